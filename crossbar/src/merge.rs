@@ -201,8 +201,9 @@ impl Merge {
     /// The highest timestamp that is delivered.
     pub fn newest(&self) -> Timestamp {
         let newest = self.lanes.values().filter_map(|lane| {
-            let (_, entry) = lane.queue.back()?;
-            transactions(entry).last().map(|last| last.tau_commit)
+            // The last entry may be a ceiling.
+            let last = lane.queue.iter().rev().find_map(|(_, entry)| transactions(entry).last());
+            last.map(|last| last.tau_commit)
         });
         newest.max().unwrap_or(self.watermark).max(self.watermark)
     }

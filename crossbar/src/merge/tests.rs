@@ -231,3 +231,12 @@ fn every_order_of_arrival_gives_the_same_history() {
         }
     }
 }
+
+#[test]
+fn a_commit_is_still_wanted_when_a_ceiling_follows_it() {
+    let mut merge = Merge::new(&journals(2), Timestamp(100));
+    merge.deliver(JournalId(0), Position(1), entry(&[110])).expect("valid");
+    let ceiling = Arc::new(JournalEntry::Ceiling(Timestamp(300)));
+    merge.deliver(JournalId(0), Position(2), ceiling).expect("valid");
+    assert_eq!(merge.newest(), Timestamp(110));
+}
