@@ -49,6 +49,8 @@ pub(crate) struct Shared {
     pub stop: AtomicBool,
     /// Set by whoever has something for the driver, cleared by the driver before it looks.
     pub signalled: AtomicBool,
+    /// Set when somebody reads, or is about to; cleared by the driver.
+    pub is_wanted: AtomicBool,
     pub thread: Mutex<Option<Thread>>,
     /// Instead of the thread, if the driver is a task.
     pub task: Mutex<Option<Waker>>,
@@ -68,6 +70,16 @@ impl Shared {
         if let Some(task) = task {
             task.wake();
         }
+    }
+
+    /// As [`Shared::signal`], and also while the driver lets deliveries gather.
+    fn urge(&self) {
+        if !self.is_wanted.swap(true, Ordering::SeqCst)
+            && let Some(thread) = self.thread.lock().as_ref()
+        {
+            thread.unpark();
+        }
+        self.signal();
     }
 
     pub fn watermark(&self) -> Timestamp {
@@ -95,6 +107,7 @@ impl Crossbar {
             backlog_bytes: AtomicUsize::new(0),
             stop: AtomicBool::new(false),
             signalled: AtomicBool::new(true),
+            is_wanted: AtomicBool::new(false),
             thread: Mutex::new(None),
             task: Mutex::new(None),
         });
@@ -162,7 +175,7 @@ impl JournalSink for Crossbar {
 impl PromiseSink for Crossbar {
     fn promised(&self, promises: Vec<PromiseAhead>) {
         self.shared.inbox.lock().inputs.extend(promises.into_iter().map(Input::Promise));
-        self.shared.signal();
+        self.shared.urge();
     }
 }
 
@@ -207,7 +220,7 @@ impl Future for Reaching {
             Some(waiter) => this.waiter = Some(waiter),
         }
         drop(inbox);
-        this.shared.signal();
+        this.shared.urge();
         Poll::Pending
     }
 }

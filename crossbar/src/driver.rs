@@ -26,6 +26,11 @@ use crate::merge::{Merge, MergeError};
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LAST_PAUSE: Duration = Duration::from_millis(100);
 
+/// On a node where nobody has read for [`UNREAD_AFTER`], deliveries gather for so long: each round costs a promise of every leader
+/// and a write to storage, however little it brings. The first reader ends that at once.
+const GATHER: Duration = Duration::from_millis(10);
+const UNREAD_AFTER: Duration = Duration::from_millis(500);
+
 /// Wakes the driver's thread when a bump is answered.
 struct DriverWaker(Arc<Shared>);
 
@@ -90,13 +95,16 @@ impl Driver {
     pub fn run(mut self) -> Result<(), String> {
         *self.shared.thread.lock() = Some(std::thread::current());
         let mut rested: Option<Instant> = None;
+        let mut read = Instant::now();
         let result = loop {
             if rested.is_some_and(|at| Instant::now() >= at) {
                 self.resting.clear();
                 rested = None;
             }
             match self.turn() {
-                Turn::Progress => {}
+                Turn::Progress if read.elapsed() < UNREAD_AFTER => {}
+                Turn::Progress if self.is_read() => read = Instant::now(),
+                Turn::Progress => self.gather(),
                 Turn::Nothing if self.resting.is_empty() => self.sleep(),
                 Turn::Nothing => {
                     let now = Instant::now();
@@ -109,6 +117,22 @@ impl Driver {
             }
         };
         self.end(result)
+    }
+
+    /// Whether somebody waits, or has since this was asked last.
+    fn is_read(&self) -> bool {
+        let inbox = self.shared.inbox.lock();
+        let waits = inbox.waiters.highest().is_some() || !inbox.room.is_empty();
+        self.shared.is_wanted.swap(false, Ordering::SeqCst) || waits
+    }
+
+    fn gather(&self) {
+        let until = Instant::now() + GATHER;
+        while let Some(left) = until.checked_duration_since(Instant::now())
+            && !self.shared.is_wanted.load(Ordering::SeqCst)
+        {
+            std::thread::park_timeout(left);
+        }
     }
 
     /// The same in a task instead of a thread; `sleep` waits for the time given. Subscribers are called in the task.
