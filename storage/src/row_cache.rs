@@ -23,7 +23,8 @@
 //! ask the engine is counted, and each [`RowCacheOptions::misses_per_load`]-th one of an index pays for loading the
 //! neighbourhood of its key.
 //!
-//! What is written all the time is not worth loading: each span thrown away puts the count of its index back by
+//! What is written all the time is not worth loading: each span that is thrown away, or written before it is whole, puts
+//! the count of its index back by
 //! [`RowCacheOptions::misses_per_drop`]. A load takes about a hundred times as long as a look-up, so loads in vain cost a few
 //! per cent at most. When there is no room, spans that were not used since the clock's hand came by last give way (the CLOCK policy, Corbató 1968);
 //! if there are none nearby, the new span is not kept, so that a scan of more than the whole cache does not empty it.
@@ -224,15 +225,19 @@ impl RowCache {
                     let start = span.start.clone();
                     state.remove(&start);
                     self.measure.dropped.increment(1);
-                    let counter = self.counter(write.key);
-                    if counter.load(Ordering::Relaxed) > -DROPS_MAX * self.options.misses_per_drop {
-                        counter.fetch_sub(self.options.misses_per_drop, Ordering::Relaxed);
-                    }
+                    self.put_off_loads(write.key);
                 }
             }
             self.count(&state);
         }
         Writing(self)
+    }
+
+    fn put_off_loads(&self, key: &[u8]) {
+        let counter = self.counter(key);
+        if counter.load(Ordering::Relaxed) > -DROPS_MAX * self.options.misses_per_drop {
+            counter.fetch_sub(self.options.misses_per_drop, Ordering::Relaxed);
+        }
     }
 
     fn count(&self, state: &State) {
@@ -302,6 +307,22 @@ impl RowCache {
     /// Loads the rows around `key`: a span of them, or what there is between two spans.
     pub fn load(self: &Arc<Self>, instant: &Instant, key: &[u8]) -> Result<(), EngineError> {
         let Some(prefix) = prefix_of(key) else { return Ok(()) };
+        self.load_within(prefix, instant, key)?;
+        let seen = instant.sequence();
+        let state = self.state.read();
+        let is_written = state.written.get(&prefix).is_some_and(|written| *written >= seen);
+        if is_written && state.holding(key).is_none() {
+            self.put_off_loads(key);
+        }
+        Ok(())
+    }
+
+    fn load_within(
+        self: &Arc<Self>,
+        prefix: Prefix,
+        instant: &Instant,
+        key: &[u8],
+    ) -> Result<(), EngineError> {
         let Some(end) = prefix_end(&prefix) else { return Ok(()) };
         let Next::Gap(later) = self.next(key, &end, Direction::Ascending) else { return Ok(()) };
         let end = later.unwrap_or_else(|| end.into());
