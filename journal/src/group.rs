@@ -2,12 +2,16 @@
 //!
 //! [`types`] says what openraft works with, [`storage`] gives it the log, [`machine`] turns committed entries into
 //! deliveries, [`network`] carries its messages, [`wire`] over the transport between machines. [`early`] delivers entries to readers far away
-//! before the leader can say that they are decided.
+//! before the leader can say that they are decided. `succession` shortens the wait for a leader that has died, `loss` brings a
+//! group back that has lost half of its voters.
 
 pub mod early;
+mod heartbeats;
+pub(crate) mod loss;
 pub(crate) mod machine;
 pub mod network;
 pub(crate) mod storage;
+pub(crate) mod succession;
 pub mod types;
 pub mod wire;
 

@@ -35,6 +35,7 @@ pub use error::{LogFailure, OpenError};
 pub use group::network::{
     GroupRequest, GroupResponse, InProcessTransport, Receiver, Transport, TransportError,
 };
+pub use group::succession::Candidacy;
 pub use group::wire::{JOURNAL_SERVICE, JournalService, WireTransport};
 pub use log::Pace;
 pub use membership::{GroupStatus, Member, MembershipError};

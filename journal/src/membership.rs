@@ -4,6 +4,7 @@
 //! far the learner is; [`Node::promote`] gives it a vote once it lacks little. Changes go through the leader; each is
 //! one step of Raft's joint membership, so the journal serves on meanwhile.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -185,9 +186,90 @@ impl Node {
         handed.map_err(|error| MembershipError::Refused { reason: error.to_string() })
     }
 
+    /// Lets the other voters elect and decide without these, if all of them agree. To be called on each of the others, and never
+    /// on one of the lost; the next change of voters must be to the others, see [`Node::survivors`].
+    ///
+    /// # Errors
+    /// [`MembershipError::Refused`] unless they are half of the voters, or more than half are left anyway.
+    pub fn declare_lost(
+        &self,
+        journal: JournalId,
+        lost: &BTreeSet<u64>,
+    ) -> Result<(), MembershipError> {
+        if let Some(half) = self.lost_half(journal, lost)? {
+            self.group(journal)?.loss.declare(half);
+        }
+        Ok(())
+    }
+
+    /// Fails where [`Node::declare_lost`] would, and changes nothing.
+    pub fn check_lost(
+        &self,
+        journal: JournalId,
+        lost: &BTreeSet<u64>,
+    ) -> Result<(), MembershipError> {
+        self.lost_half(journal, lost).map(drop)
+    }
+
+    /// The lost voters; `None` if the others are a majority.
+    fn lost_half(
+        &self,
+        journal: JournalId,
+        lost: &BTreeSet<u64>,
+    ) -> Result<Option<BTreeSet<u64>>, MembershipError> {
+        let group = self.group(journal)?;
+        let membership = group.raft.server_metrics().borrow_watched().membership_config.clone();
+        let refuse = |reason: String| Err(MembershipError::Refused { reason });
+        let mut affected = membership.membership().get_joint_config().clone();
+        affected.retain(|voters| !voters.is_disjoint(lost));
+        for voters in &affected {
+            let (gone, all) = (voters & lost, voters.len());
+            match (gone.len() * 2).cmp(&all) {
+                Ordering::Less => {}
+                Ordering::Equal if affected.len() == 1 => return Ok(Some(gone)),
+                Ordering::Equal => {
+                    return refuse(format!("journal {journal} was changing its voters"));
+                }
+                Ordering::Greater => {
+                    let gone = gone.len();
+                    return refuse(format!(
+                        "{gone} of the {all} voters of journal {journal} may have had commits that no other has"
+                    ));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Who is to vote, as long as some of the voters are declared lost.
+    pub fn survivors(&self, journal: JournalId) -> Option<BTreeSet<u64>> {
+        let group = self.group(journal).ok()?;
+        let membership = group.raft.server_metrics().borrow_watched().membership_config.clone();
+        let (lost, left): (BTreeSet<u64>, _) =
+            membership.voter_ids().partition(|voter| group.loss.includes(*voter));
+        (!lost.is_empty()).then_some(left)
+    }
+
+    /// Up to which index of the log a node has confirmed entries that are decided; known to the leader only. Such entries are
+    /// never taken out of its log again, so a node whose [`Node::last_index`] is lower has forgotten something.
+    pub fn confirmed_index(&self, journal: JournalId, node: u64) -> Option<u64> {
+        let metrics = self.group(journal).ok()?.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let matched = metrics.replication.as_ref()?.get(&node)?.as_ref()?.index;
+        Some(matched.min(metrics.last_applied?.index))
+    }
+
+    /// The index of the last entry that the log here has, or had before it was trimmed.
+    pub fn last_index(&self, journal: JournalId) -> Option<u64> {
+        let (purged, last) = self.log.bounds(journal.0);
+        let snapshot = self.group(journal).ok()?.raft.metrics().borrow_watched().snapshot;
+        purged.max(last).map(|id| id.index).max(snapshot.map(|id| id.index))
+    }
+
     /// Who has the journal, who votes, and how far each is.
     pub fn status(&self, journal: JournalId) -> Result<GroupStatus, MembershipError> {
-        let metrics = self.group(journal)?.raft.metrics();
+        let Running { raft, loss, .. } = self.group(journal)?;
+        let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -196,6 +278,7 @@ impl Node {
             .replication
             .iter()
             .flatten()
+            .filter(|(node, _)| !loss.includes(**node))
             // A node that has not answered yet lacks nobody knows how much.
             .filter_map(|(node, id)| Some((*node, id.as_ref()?.index + 1)))
             .collect();

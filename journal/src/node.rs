@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, Raft, SnapshotPolicy};
@@ -15,9 +16,11 @@ use tokio::sync::watch;
 use crate::error::{LogFailure, OpenError};
 use crate::front::{Front, Limits, Submitter};
 use crate::group::early::{self, Early};
+use crate::group::loss::Loss;
 use crate::group::machine::{Machine, MachineShared};
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
 use crate::group::storage::GroupLog;
+use crate::group::succession::{self, Candidacy};
 use crate::group::types::JournalTypes;
 use crate::log::{Log, LogConfig, Pace};
 
@@ -46,6 +49,8 @@ pub struct JournalConfig {
     pub heartbeat_ms: u64,
     /// Only with several nodes: without a word from the leader for about twice this long, another is elected.
     pub election_ms: u64,
+    /// Only with several nodes: when this one stands after the leader has died.
+    pub candidacy: Candidacy,
     /// Trimming is this coarse, in positions.
     pub trim_stride: u64,
     /// Whether somebody far away reads: then followers deliver entries as soon as they can know that a quorum has them.
@@ -68,6 +73,7 @@ impl JournalConfig {
             append_bytes_max: 256 << 20,
             heartbeat_ms: 200,
             election_ms: 1000,
+            candidacy: Candidacy::InTurn,
             trim_stride: 64,
             far_readers: None,
             in_task: None,
@@ -77,13 +83,14 @@ impl JournalConfig {
 
 pub(crate) struct Running {
     pub raft: Group,
+    pub loss: Loss,
     machine: Arc<MachineShared>,
     front: Arc<Front>,
 }
 
 /// The journals of a node.
 pub struct Node {
-    log: Log,
+    pub(crate) log: Log,
     pub(crate) running: HashMap<JournalId, Running>,
     receiver: Receiver,
     closing: watch::Sender<bool>,
@@ -161,7 +168,8 @@ impl Node {
         }
         let raft_config =
             raft_config(config).validate().map_err(|error| consensus(error.to_string()))?;
-        let network = GroupNetwork { transport: transport.clone(), journal };
+        let loss = Loss::default();
+        let network = GroupNetwork { transport: transport.clone(), journal, loss: loss.clone() };
         let raft = Raft::new(config.node, Arc::new(raft_config), network, storage, machine)
             .await
             .map_err(|error| consensus(error.to_string()))?;
@@ -173,6 +181,13 @@ impl Node {
             self.log.clone(),
             self.closing.subscribe(),
         ));
+        let heartbeat = Duration::from_millis(config.heartbeat_ms);
+        tokio::spawn(succession::watch(
+            raft.clone(),
+            transport.clone(),
+            heartbeat,
+            config.candidacy,
+        ));
         if let Some(wanted) = &config.far_readers {
             tokio::spawn(early::tell(raft.clone(), journal, transport, wanted.clone()));
         }
@@ -180,7 +195,7 @@ impl Node {
         let (front, queue) = Front::new(journal, limits, raft.clone(), shared.clone(), &self.log);
         let submitter = Submitter { raft: raft.clone(), log: self.log.clone(), queue };
         tokio::spawn(submitter.run());
-        let running = Running { raft, machine: shared, front: Arc::new(front) };
+        let running = Running { raft, loss, machine: shared, front: Arc::new(front) };
         self.running.insert(journal, running);
         Ok(())
     }
@@ -255,6 +270,10 @@ fn raft_config(config: &JournalConfig) -> Config {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         enable_pre_vote: Some(true),
+        // Appends say as much as heartbeats.
+        heartbeat_min_interval: Some(config.heartbeat_ms / 2),
+        // A leader that is heard and hears nobody falls silent for long enough that another is elected.
+        quorum_loss_probe_interval: Some(config.election_ms * 3),
         // After a restart a leader begins a new term: what the state machine knows of the old one's beginning is gone.
         enable_leader_restore: Some(false),
         // Ticks drive heartbeats and elections. A node alone needs neither, and an idle process must sleep.

@@ -19,7 +19,7 @@ pub struct Timing {
 pub fn for_round_trip(longest: Duration) -> Timing {
     let round_trip_ms = u64::try_from(longest.as_millis()).unwrap_or(ELECTION_MS_MAX);
     let election_ms =
-        (200 + 10 * round_trip_ms.min(ELECTION_MS_MAX)).clamp(ELECTION_MS_MIN, ELECTION_MS_MAX);
+        (200 + 5 * round_trip_ms.min(ELECTION_MS_MAX)).clamp(ELECTION_MS_MIN, ELECTION_MS_MAX);
     Timing { heartbeat_ms: election_ms / 5, election_ms }
 }
 
@@ -30,7 +30,7 @@ mod tests {
     #[test]
     fn elections_follow_the_distance_within_bounds() {
         let election = |ms| for_round_trip(Duration::from_millis(ms)).election_ms;
-        assert_eq!([0, 1, 30, 60, 10_000].map(election), [300, 300, 500, 800, 5_000]);
+        assert_eq!([0, 1, 30, 60, 10_000].map(election), [300, 300, 350, 500, 5_000]);
         for ms in [0, 1, 30, 200] {
             let timing = for_round_trip(Duration::from_millis(ms));
             assert!(timing.heartbeat_ms * 3 < timing.election_ms && timing.heartbeat_ms >= 50);

@@ -62,6 +62,7 @@ struct Cluster {
     authority: Authority,
     disks: BTreeMap<u64, SimulatedFiles>,
     members: BTreeMap<u64, Member>,
+    election_ms: u64,
 }
 
 fn ceiling(number: u64) -> Arc<JournalEntry> {
@@ -88,7 +89,7 @@ impl Cluster {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.self_signed(&key).expect("signed").pem();
         let authority = Authority { issuer: Issuer::new(params, key), pem };
-        Cluster { authority, disks: BTreeMap::new(), members: BTreeMap::new() }
+        Cluster { authority, disks: BTreeMap::new(), members: BTreeMap::new(), election_ms: 300 }
     }
 
     fn certificates(&self, node: u64) -> Arc<CertificateStore> {
@@ -130,7 +131,7 @@ impl Cluster {
             segment_bytes: 64 << 10,
             cache_bytes: 4000,
             heartbeat_ms: 60,
-            election_ms: 300,
+            election_ms: self.election_ms,
             trim_stride: 1,
             ..JournalConfig::single("/log")
         };
@@ -190,7 +191,10 @@ impl Cluster {
 
     /// Nodes 1 to 3, all voters, one leading both journals.
     async fn three() -> Cluster {
-        let mut cluster = Cluster::new();
+        Cluster::three_of(Cluster::new()).await
+    }
+
+    async fn three_of(mut cluster: Cluster) -> Cluster {
         cluster.start(1, &[1], 0).await;
         for number in [2, 3] {
             cluster.start(number, &[], 0).await;
@@ -363,5 +367,24 @@ async fn members_leave_and_a_node_of_another_cluster_is_refused() {
     within(member.node.remove(FIRST, 9)).await.expect("removed");
     within(cluster.journal(leader, FIRST).append(ceiling(501))).await.expect("serves on");
     stranger.close();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_connections_are_refused_is_replaced_without_waiting_for_its_silence() {
+    let mut cluster = Cluster::three_of(Cluster { election_ms: 3_600_000, ..Cluster::new() }).await;
+    for number in [2, 3] {
+        // As in a node, which asks the leader for promises.
+        let route = transport::Route { node: 1, class: Class::Control, service: JOURNAL_SERVICE };
+        let _ = transport::Transport::notify(
+            &cluster.members[&number].network,
+            route,
+            Default::default(),
+        );
+    }
+    let term = |cluster: &Cluster| cluster.members[&2].node.status(FIRST).expect("a status").term;
+    let before = term(&cluster);
+    cluster.kill(1).await;
+    until("an election", || term(&cluster) > before).await;
     cluster.stop().await;
 }

@@ -25,6 +25,8 @@ use serde::{Deserialize, Serialize};
 use transport::{StreamReceiver, StreamSender};
 
 use super::early::{Early, Synced};
+use super::heartbeats::{ANSWER_LIMIT, Heartbeats};
+use super::loss::Loss;
 use super::machine::Machine;
 use super::types::{JournalTypes, SnapshotMeta, Vote};
 use crate::log::Log;
@@ -87,6 +89,12 @@ pub trait Transport: Send + Sync {
     ) -> Option<BoxFuture<Result<AppendStream, TransportError>>> {
         let _ = (target, journal, timeout);
         None
+    }
+
+    /// Whether connecting to the node fails. A hint, on which only the speed of elections depends.
+    fn is_down(&self, node: u64) -> bool {
+        let _ = node;
+        false
     }
 
     /// Tells another voter what this node has synced as leader. May be lost.
@@ -228,19 +236,26 @@ pub(crate) type AppendAnswers<'s> = RaftFuture<
 pub(crate) struct GroupNetwork {
     pub transport: Arc<dyn Transport>,
     pub journal: JournalId,
+    pub loss: Loss,
 }
 
 /// The same towards one node.
 pub(crate) struct GroupPeer {
     network: GroupNetwork,
     target: u64,
+    /// If nothing but heartbeats goes this way.
+    heartbeats: Option<Heartbeats>,
 }
 
 impl RaftNetworkFactory<JournalTypes> for GroupNetwork {
     type Network = GroupPeer;
 
     async fn new_client(&mut self, target: u64, _node: &()) -> GroupPeer {
-        GroupPeer { network: self.clone(), target }
+        GroupPeer { network: self.clone(), target, heartbeats: None }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, _node: &()) -> GroupPeer {
+        GroupPeer { network: self.clone(), target, heartbeats: Some(Heartbeats::default()) }
     }
 }
 
@@ -250,8 +265,16 @@ impl GroupPeer {
         request: GroupRequest,
         option: &RPCOption,
     ) -> Result<GroupResponse, Unreachable<JournalTypes>> {
-        let GroupNetwork { transport, journal } = &self.network;
-        let answer = transport.send(self.target, *journal, request, option.soft_ttl()).await;
+        let GroupNetwork { transport, journal, loss } = &self.network;
+        let answer = match &self.heartbeats {
+            _ if loss.includes(self.target) => loss.answer(self.target, &request).await,
+            Some(heartbeats) => {
+                heartbeats
+                    .answer(transport.send(self.target, *journal, request, ANSWER_LIMIT))
+                    .await
+            }
+            None => transport.send(self.target, *journal, request, option.hard_ttl()).await,
+        };
         answer.map_err(|error| Unreachable::from_string(error.reason))
     }
 
@@ -340,7 +363,10 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
     where
         S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
     {
-        let GroupNetwork { transport, journal } = &self.network;
+        let GroupNetwork { transport, journal, loss } = &self.network;
+        if self.heartbeats.is_some() || loss.includes(self.target) {
+            return stream_append_sequential(self, input, option);
+        }
         match transport.open_appends(self.target, *journal, option.soft_ttl()) {
             None => stream_append_sequential(self, input, option),
             Some(opening) => Box::pin(async move {

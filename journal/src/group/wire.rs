@@ -119,6 +119,10 @@ impl Transport for WireTransport {
         }))
     }
 
+    fn is_down(&self, node: u64) -> bool {
+        self.wire.is_down(node)
+    }
+
     fn tell_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let route = Route { node: target, class: Class::Control, service: JOURNAL_SERVICE };
         if let Ok(body) = postcard::to_extend(&synced, header(journal).to_vec()) {

@@ -510,6 +510,10 @@ impl Inner {
 }
 
 impl Transport for Network {
+    fn is_down(&self, node: u64) -> bool {
+        self.problem(node, Class::Control).is_some()
+    }
+
     fn request(
         &self,
         route: Route,

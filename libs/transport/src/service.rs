@@ -46,6 +46,12 @@ pub trait Transport: Send + Sync {
     /// Sends a message that needs no answer. `Ok` means that it is on its way, not that it arrives. Never waits.
     fn notify(&self, route: Route, body: Bytes) -> Result<(), CallError>;
 
+    /// Whether the last attempt to connect to the node has failed. A hint: the node may be well, and others may reach it.
+    fn is_down(&self, node: u64) -> bool {
+        let _ = node;
+        false
+    }
+
     /// Opens a stream of messages in both directions; `timeout` bounds the opening only.
     fn open(
         &self,
