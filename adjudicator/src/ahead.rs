@@ -171,6 +171,14 @@ impl Ahead {
 
     // ----- the leader's side -----
 
+    /// Another node is told of its commit, and needs the promises of all other journals before it can see it. They go along, which
+    /// spares it a round trip. Far away they are there already.
+    pub(crate) fn committed_for_another(&self) {
+        if !*self.is_far.borrow() {
+            self.followed.notify_one();
+        }
+    }
+
     async fn lead(self: Arc<Self>) {
         loop {
             self.followed.notified().await;

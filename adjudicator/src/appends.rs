@@ -24,7 +24,7 @@ use crate::outcomes::Record;
 const MAX_ORPHANS: usize = IN_FLIGHT_MAX;
 
 impl Adjudicator {
-    /// Says how long half of the appends take.
+    /// Says how long appends take.
     pub fn appends_take(&mut self, nanos: u64) {
         let wanted = usize::try_from(nanos / ENTRY_NANOS).unwrap_or(IN_FLIGHT_MAX);
         self.max_in_flight = wanted.min(IN_FLIGHT_MAX).max(self.config.max_in_flight);

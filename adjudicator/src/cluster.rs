@@ -34,6 +34,8 @@ use crate::service::{INBOX, Request, Service, Visible, until_past};
 const OWNER_PATIENCE: Duration = Duration::from_secs(10);
 /// How often it looks.
 const OWNER_POLL: Duration = Duration::from_millis(10);
+/// How often somebody who waits for an answer looks whether the shard has another owner.
+const REPLACED_POLL: Duration = Duration::from_millis(50);
 
 /// Carries messages between shards.
 ///
@@ -448,9 +450,23 @@ impl Shared {
         shard: ShardId,
         question: Question,
     ) -> Result<Answer, NoAnswer> {
-        match &self.elsewhere {
-            Some(elsewhere) => elsewhere.ask(node, shard, question).await,
-            None => Err(NoAnswer::NotSent { reason: "this node is alone".to_owned() }),
+        let Some(elsewhere) = &self.elsewhere else {
+            return Err(NoAnswer::NotSent { reason: "this node is alone".to_owned() });
+        };
+        // A machine that has fallen silent would be waited for long after another has taken over.
+        let replaced = async {
+            loop {
+                tokio::time::sleep(REPLACED_POLL).await;
+                if ![Owner::Node(node), Owner::Nobody].contains(&elsewhere.owner(shard)) {
+                    // One that has handed over is about to answer.
+                    return tokio::time::sleep(REPLACED_POLL).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = elsewhere.ask(node, shard, question) => answer,
+            () = replaced => Err(NoAnswer::Unknown { reason: format!("node {node} leads no more") }),
         }
     }
 

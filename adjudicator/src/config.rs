@@ -6,6 +6,9 @@ pub const TRANSACTION_AGE_NANOS: u64 = 5 * 60 * 1_000_000_000;
 pub const MEMORY_AGE_NANOS: u64 = TRANSACTION_AGE_NANOS + 60 * 1_000_000_000;
 /// How far a ceiling is raised above what is needed: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
+/// How far it is raised for promises, if that is less. A successor commits nothing before the ceiling's time, so while anybody
+/// reads, a failover takes between two thirds of this and all of it.
+pub const PROMISE_STRIDE_NANOS: u64 = 600_000_000;
 /// A vote is given only when the ceiling leaves at least this much time to decide.
 pub const MINIMUM_ROOM_NANOS: u64 = STRIDE_NANOS / 4;
 /// Timestamps further than this ahead of the clock are refused.
@@ -19,6 +22,7 @@ pub const ENTRY_NANOS: u64 = 1_000_000;
 pub const IN_FLIGHT_MAX: usize = 64;
 
 const _: () = assert!(MINIMUM_ROOM_NANOS < STRIDE_NANOS);
+const _: () = assert!(MINIMUM_ROOM_NANOS < PROMISE_STRIDE_NANOS / 3 * 2);
 const _: () = assert!(MEMORY_AGE_NANOS > TRANSACTION_AGE_NANOS);
 
 /// What one adjudicator may use.

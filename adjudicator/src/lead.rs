@@ -14,13 +14,15 @@
 //!
 //! The reader measures the lateness itself, on its own clock, errors of both clocks included, and tells the leader.
 //! Readers that are near ask when they need a promise: the answer is there in less time than a lead would take. But what is on its
-//! way to the journal at their time they would have to wait for, so there is a lead for them, too, where appends take long: because
-//! voters are far away, or disks slow.
+//! way to the journal at their time they would have to wait for, so there is a lead for them, too. And one promise then serves all
+//! transactions that begin within it.
 
 use std::collections::{BTreeMap, VecDeque};
 
 const MILLI: u64 = 1_000_000;
-/// Who is nearer than this gets no lead, unless appends take longer.
+/// Where even the quickest append takes so long, voters are far away or disks slow.
+const SLOW_NANOS: u64 = 4 * MILLI;
+/// Who is nearer than this asks for promises.
 const NEAR_NANOS: u64 = 2 * MILLI;
 /// No clock and no network is so far off that a cluster works; what says so is wrong.
 const LATENESS_MAX: u64 = 1_000 * MILLI;
@@ -52,6 +54,15 @@ impl Quantile {
             self.samples.pop_front();
         }
         self.samples.push_back(sample);
+    }
+
+    /// How long appends are taken to last: the estimate where all are slow, otherwise less than any has. Commits then never wait
+    /// for a timer, whose grain would be most of their time, and busy processors are not taken for distance.
+    pub fn of_appends(&self) -> Option<u64> {
+        match self.samples.iter().copied().min()? {
+            SLOW_NANOS.. => self.estimate(),
+            quickest => Some(quickest / 4 * 3),
+        }
     }
 
     pub fn estimate(&self) -> Option<u64> {
@@ -120,10 +131,9 @@ impl Followers {
         }
     }
 
-    /// For a journal of whose appends half take so long; without any yet there is no lead.
+    /// For a journal whose appends take so long; without any yet, or without readers, there is no lead.
     pub fn lead(&self, append: Option<u64>) -> u64 {
-        let waits = |append: &u64| *append >= NEAR_NANOS && !self.is_empty();
-        append.filter(|append| self.farthest().is_some() || waits(append)).unwrap_or_default()
+        append.filter(|_| !self.is_empty()).unwrap_or_default()
     }
 }
 
@@ -144,6 +154,15 @@ mod tests {
     }
 
     #[test]
+    fn appends_count_as_slow_only_if_all_are() {
+        let mut appends = Quantile::new(8);
+        (30..45).for_each(|millis| appends.take(millis * MILLI));
+        assert_eq!(appends.of_appends(), Some(37 * MILLI));
+        appends.take(400);
+        assert_eq!(appends.of_appends(), Some(300));
+    }
+
+    #[test]
     fn the_lead_is_as_long_as_appends_take_and_the_interval_follows_the_farthest() {
         let mut followers = Followers::default();
         followers.follow(2, 1_000, Some(12 * MILLI));
@@ -154,17 +173,17 @@ mod tests {
     }
 
     #[test]
-    fn near_readers_cause_a_lead_where_appends_take_long_and_those_who_stopped_are_forgotten() {
+    fn near_readers_cause_a_lead_and_those_who_stopped_are_forgotten() {
         let mut followers = Followers::default();
         followers.follow(2, 1_000, None);
-        assert_eq!((followers.interval(), followers.lead(Some(MILLI))), (INTERVAL_MAX, 0));
+        assert_eq!((followers.interval(), followers.lead(Some(MILLI))), (INTERVAL_MAX, MILLI));
         followers.follow(2, 1_000, Some(300_000));
         followers.follow(3, 2_000, Some(20 * MILLI));
         assert_eq!(followers.present(1_000), [3]);
         assert_eq!(followers.lead(Some(30 * MILLI)), 30 * MILLI);
         assert_eq!(followers.present(2_000), []);
         followers.follow(2, 3_000, Some(300_000));
-        assert_eq!((followers.interval(), followers.lead(Some(MILLI))), (INTERVAL_NEAR, 0));
+        assert_eq!((followers.interval(), followers.lead(Some(MILLI))), (INTERVAL_NEAR, MILLI));
         assert_eq!(followers.lead(Some(9 * MILLI)), 9 * MILLI);
     }
 
@@ -175,7 +194,7 @@ mod tests {
         assert!(followers.read_here(1_000));
         assert!(!followers.read_here(2_000));
         assert_eq!(followers.present(1_000), []);
-        assert_eq!((followers.interval(), followers.lead(Some(MILLI))), (INTERVAL_NEAR, 0));
+        assert_eq!((followers.interval(), followers.lead(Some(MILLI))), (INTERVAL_NEAR, MILLI));
         assert_eq!(followers.lead(Some(30 * MILLI)), 30 * MILLI);
         assert_eq!(followers.present(2_000), []);
         assert!(followers.is_empty());

@@ -11,7 +11,7 @@
 //! keep the answer waiting for ever.
 //!
 //! The ceiling is raised when somebody needs it: at once when a promise or a vote does not fit under it, and ahead of
-//! time when a promise has used up half of the stride, so that steady traffic never waits. An idle adjudicator raises
+//! time when a promise comes near it, so that steady traffic never waits. An idle adjudicator raises
 //! nothing.
 //!
 //! Far away, asking takes as long as the way there and back. So while somebody reads there, promises are made ahead of
@@ -23,7 +23,7 @@ use protocol::journal::JournalEntry;
 use protocol::{ClockReading, Timestamp};
 
 use crate::adjudicator::{Adjudicator, Cargo, Output};
-use crate::config::Mutation;
+use crate::config::{Mutation, PROMISE_STRIDE_NANOS};
 use crate::elsewhere::NOT_LEADING;
 
 impl Adjudicator {
@@ -85,13 +85,13 @@ impl Adjudicator {
             self.bar = self.bar.max(up_to);
             let promise = Promise { journal: self.journal(), up_to, after: self.last_position };
             outputs.push(Output::Promised { token, answer: Ok(promise) });
-            if up_to.plus_nanos(self.config.stride_nanos / 2) > self.ceiling {
+            if self.is_near_ceiling(up_to) {
                 needed = needed.max(Some(up_to));
             }
         }
         self.bumps = still;
         if let Some(needed) = needed {
-            self.raise(now, needed, outputs);
+            self.raise_by(self.promise_stride(), now, needed, outputs);
         }
     }
 
@@ -121,9 +121,18 @@ impl Adjudicator {
         }
         let promise = Promise { journal: self.journal(), up_to, after: self.last_position };
         outputs.push(Output::Ahead { token, promise: Some(PromiseAhead { promise, over }) });
-        if free.plus_nanos(self.config.stride_nanos / 2) > self.ceiling {
-            self.raise(now, free, outputs);
+        if self.is_near_ceiling(free) {
+            self.raise_by(self.promise_stride(), now, free, outputs);
         }
+    }
+
+    fn promise_stride(&self) -> u64 {
+        self.config.stride_nanos.min(PROMISE_STRIDE_NANOS)
+    }
+
+    fn is_near_ceiling(&self, promised: Timestamp) -> bool {
+        let room = (self.config.stride_nanos / 2).min(PROMISE_STRIDE_NANOS / 3 * 2);
+        promised.plus_nanos(room) > self.ceiling
     }
 
     /// Makes a ceiling durable that is a stride above what is needed. One at a time: when it has come, those for whom
@@ -134,11 +143,21 @@ impl Adjudicator {
         needed: Timestamp,
         outputs: &mut Vec<Output>,
     ) {
+        self.raise_by(self.config.stride_nanos, now, needed, outputs);
+    }
+
+    fn raise_by(
+        &mut self,
+        stride_nanos: u64,
+        now: ClockReading,
+        needed: Timestamp,
+        outputs: &mut Vec<Output>,
+    ) {
         if self.raising {
             return;
         }
         self.raising = true;
-        let ceiling = needed.max(now.latest).plus_nanos(self.config.stride_nanos).max(self.ceiling);
+        let ceiling = needed.max(now.latest).plus_nanos(stride_nanos).max(self.ceiling);
         self.append(JournalEntry::Ceiling(ceiling), Cargo::Ceiling(ceiling), outputs);
     }
 

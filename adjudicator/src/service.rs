@@ -90,7 +90,7 @@ pub(crate) struct Visible {
     pub unsettled: AtomicUsize,
     /// The furthest promise so far. A promise stays true for ever, so it answers every request up to it.
     pub promise: Mutex<Option<Promise>>,
-    /// How long half of the appends take.
+    /// See [`Quantile::of_appends`].
     pub append_nanos: Mutex<Option<u64>>,
 }
 
@@ -174,6 +174,12 @@ impl Service {
                 }
                 () = pause(sleep), if sleep.is_some() => self.step(Input::Tick),
             }
+            if requests.iter().any(|request| matches!(request, Request::Commit { .. })) {
+                // A task that is woken runs before those that wait already: let them bring their commits into the same entry.
+                tokio::task::yield_now().await;
+                let room = BATCH - requests.len();
+                requests.extend(std::iter::from_fn(|| self.inbox.try_recv().ok()).take(room));
+            }
             for request in requests.drain(..) {
                 self.take(request);
             }
@@ -201,9 +207,9 @@ impl Service {
     fn take_append(&mut self, (number, result, took): AppendResult) {
         if result.is_ok() {
             self.append_time.take(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
-            let half = self.append_time.estimate();
-            *self.shared.append_nanos.lock() = half;
-            self.machine.appends_take(half.unwrap_or_default());
+            let nanos = self.append_time.of_appends();
+            *self.shared.append_nanos.lock() = nanos;
+            self.machine.appends_take(nanos.unwrap_or_default());
         }
         self.step(Input::Appended { number, result });
     }

@@ -14,9 +14,11 @@ use bytes::{Buf, BufMut, Bytes};
 use protocol::ShardId;
 use protocol::adjudication::ShardMessage;
 use protocol::journal::BoxFuture;
+use protocol::transaction::Outcome;
 use serde::Serialize;
 use transport::{CallError, Caller, Class, Route, Service, Transport};
 
+use crate::ahead::Ahead;
 use crate::cluster::Cluster;
 use crate::elsewhere::{Answer, Elsewhere, NoAnswer, Owner, Question};
 
@@ -128,11 +130,12 @@ impl Elsewhere for WireElsewhere {
 /// The receiving side.
 pub struct ShardService {
     cluster: Cluster,
+    ahead: Arc<Ahead>,
 }
 
 impl ShardService {
-    pub fn new(cluster: Cluster) -> ShardService {
-        ShardService { cluster }
+    pub fn new(cluster: Cluster, ahead: Arc<Ahead>) -> ShardService {
+        ShardService { cluster, ahead }
     }
 }
 
@@ -142,10 +145,13 @@ impl Service for ShardService {
         _caller: Caller,
         body: Bytes,
     ) -> futures::future::BoxFuture<'static, Result<Bytes, String>> {
-        let cluster = self.cluster.clone();
+        let (cluster, ahead) = (self.cluster.clone(), self.ahead.clone());
         Box::pin(async move {
             let (shard, question) = decode::<Question>(body)?;
             let answer = cluster.answer(shard, question).await;
+            if matches!(answer, Answer::Outcome(Outcome::Committed { .. })) {
+                ahead.committed_for_another();
+            }
             postcard::to_stdvec(&answer).map(Bytes::from).map_err(|error| error.to_string())
         })
     }

@@ -95,6 +95,11 @@ impl Access {
         Ok(Terms { tls, rules })
     }
 
+    /// See [`certificates::expiry`].
+    pub fn expiry(&self) -> Option<certificates::Expiry> {
+        self.store.as_ref().and_then(|_| certificates::expiry(&self.certificates))
+    }
+
     /// From now on this gateway is told of changes.
     pub fn note_gateway(&self, gateway: &Arc<Gateway>) {
         *self.gateway.lock() = Arc::downgrade(gateway);

@@ -106,7 +106,7 @@ fn remains(command: &Command, document: &StatusDocument) -> Vec<String> {
             }
             left
         }
-        Command::Decommission { nodes, .. } => nodes
+        Command::Decommission { nodes, .. } | Command::Recover { lost: nodes } => nodes
             .iter()
             .filter_map(|node| {
                 let number = u64::from(*node);

@@ -24,6 +24,7 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::data_directory::write_private;
 use crate::record::{ClusterSettings, NodeRecord, Role, Standing};
+use crate::wire;
 
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 64;
@@ -214,6 +215,24 @@ impl Book {
             None => "reachable",
             Some(_) => "unreachable",
         }
+    }
+
+    /// Has the connection of a route made, and kept.
+    pub fn connect(&self, route: Route) {
+        // It is refused until there is one.
+        let _ = self.network.notify(route, Bytes::new());
+    }
+
+    /// Asks one of the node's own services on another node.
+    pub async fn ask<T: serde::de::DeserializeOwned>(
+        &self,
+        route: Route,
+        question: &impl Serialize,
+        limit: Duration,
+    ) -> Result<T, String> {
+        let answer = self.network.request(route, wire::encode(question), limit).await;
+        let answer = answer.map_err(|error| error.to_string()).and_then(|body| wire::decode(&body));
+        answer.map_err(|reason| format!("node {}: {reason}", route.node))
     }
 
     /// The numbers of all nodes but this one.

@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 
 use crate::exit::{Code, Exit};
 
-mod files;
+pub mod files;
 pub mod issue;
 #[cfg(test)]
 mod tests;

@@ -9,11 +9,41 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 
+use crate::cert::files::{self, Found};
 use crate::cert::issue::{Authority, Kind, Request};
 use crate::exit::{Code, Exit, from_io};
 
 /// What a node makes for itself does not expire while it is used: nobody would renew it.
 const OWN_DAYS: u32 = 36_500;
+
+/// So many days before a certificate expires the status says so.
+const WARNING_DAYS: i64 = 30;
+
+/// A node's certificate that has expired, or soon will.
+pub struct Expiry(Found);
+
+impl Expiry {
+    pub fn is_past(&self) -> bool {
+        self.0.days_left < 0
+    }
+}
+
+impl std::fmt::Display for Expiry {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (file, day) = (self.0.file.display(), &self.0.expires);
+        let tense = if self.is_past() { "expired" } else { "expires" };
+        write!(
+            formatter,
+            "{file} {tense} on {day}: renew it with quorate cert rotate, and send a running node SIGHUP"
+        )
+    }
+}
+
+/// `None` while the node's certificate in the folder has long to go.
+pub fn expiry(folder: &Path) -> Option<Expiry> {
+    let chain = files::read(&folder.join(Kind::Node.certificate_file()), Kind::Node).ok()?;
+    chain.into_iter().next().filter(|own| own.days_left < WARNING_DAYS).map(Expiry)
+}
 
 /// Makes a node's certificate, and an authority that signs it, unless there is one.
 pub fn ensure(folder: &Path, host: &str, node: u32) -> Result<(), Exit> {

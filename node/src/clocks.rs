@@ -5,11 +5,16 @@
 //! | `--max-clock-offset` is given | that, on the operator's word |
 //! | others reach it on loopback only | none: all nodes have the same clock |
 //! | otherwise | what the kernel says (`adjtimex`), read every second; beyond [`LIMIT`] or unknown the node does not serve |
+//!
+//! All of these may be mistaken, so the nodes of a cluster also compare their machines' times. A node's clock follows a jump of
+//! its machine's only when most others have the new time too, and a node that most others contradict ends.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::Timestamp;
+use runtime::clock::JUMP_LIMIT;
 use runtime::{SystemClock, kernel_clock_error};
 
 use crate::exit::{Code, Exit};
@@ -77,6 +82,58 @@ fn judge(known: Option<Duration>) -> Result<Duration, Exit> {
     ))
 }
 
+/// Another machine's time beside this one's.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Comparison {
+    /// How far the other is ahead, if both ways take equally long.
+    pub offset_ms: f64,
+    /// What neither the way nor the bounds of both clocks explain of it. Unless it is zero reads may be stale.
+    pub unexplained: Duration,
+}
+
+impl Comparison {
+    /// The other read `told` at some moment of the round trip that began at `asked_at`.
+    pub fn new(
+        asked_at: Timestamp,
+        round_trip: Duration,
+        told: Timestamp,
+        errors: Duration,
+    ) -> Comparison {
+        let way = round_trip / 2;
+        let (own, other) = (Duration::from_nanos(asked_at.0) + way, Duration::from_nanos(told.0));
+        let apart = own.abs_diff(other);
+        let offset_ms = apart.as_secs_f64() * if other < own { -1e3 } else { 1e3 };
+        Comparison { offset_ms, unexplained: apart.saturating_sub(way + errors) }
+    }
+}
+
+/// What the others say of this machine's time.
+#[derive(Debug)]
+pub enum Verdict {
+    Right,
+    /// Nobody has answered, or as many agree as not.
+    Open,
+    Wrong(Exit),
+}
+
+/// A node that runs counts for itself (`own_votes` is 1); one that starts yields to those that run.
+pub fn verdict(others: &[(u32, Comparison)], own_votes: usize) -> Verdict {
+    let against: Vec<_> =
+        others.iter().filter(|(_, other)| other.unexplained > JUMP_LIMIT).collect();
+    let agreeing = others.len() - against.len();
+    if against.len() <= agreeing + own_votes {
+        return if agreeing >= against.len().max(1) { Verdict::Right } else { Verdict::Open };
+    }
+    let told =
+        against.iter().map(|(node, other)| format!("node {node}: {:+.1} s", other.offset_ms / 1e3));
+    let message = format!(
+        "this machine's clock is far from those of other nodes ({}); set it right, run chrony or another keeper of time, and \
+         start the node again",
+        told.collect::<Vec<_>>().join(", ")
+    );
+    Verdict::Wrong(Exit::new(Code::Clock, message))
+}
+
 fn is_loopback(advertised: &str) -> bool {
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -96,6 +153,36 @@ mod tests {
             assert!(clock.clock.error().is_zero() && !clock.is_kernels, "{address}");
         }
         assert!(!is_loopback("db1.example.com:7432") && !is_loopback("0.0.0.0:7432"));
+    }
+
+    #[test]
+    fn a_slow_answer_is_no_wrong_clock() {
+        let (second, at) =
+            (Duration::from_secs(1), |seconds: u64| Timestamp(seconds * 1_000_000_000));
+        let unexplained =
+            |told| Comparison::new(at(100), second * 4, at(told), second).unexplained.as_secs();
+        assert_eq!([90, 99, 100, 104, 105, 110].map(unexplained), [9, 0, 0, 0, 0, 5]);
+    }
+
+    #[test]
+    fn a_node_ends_only_when_it_is_outvoted() {
+        let off = Comparison { offset_ms: 2e3, unexplained: Duration::from_secs(2) };
+        let cases = [
+            (0, 0, 1, "Open"),
+            (0, 1, 1, "Open"),
+            (0, 1, 0, "Wrong"),
+            (0, 2, 1, "Wrong"),
+            (1, 1, 0, "Right"),
+            (1, 1, 1, "Right"),
+            (1, 2, 1, "Open"),
+            (1, 3, 1, "Wrong"),
+        ];
+        for (agreeing, against, own_votes, expected) in cases {
+            let others =
+                [vec![(2, Comparison::default()); agreeing], vec![(3, off); against]].concat();
+            let found = format!("{:?}", verdict(&others, own_votes));
+            assert!(found.starts_with(expected), "{agreeing}, {against}, {own_votes}: {found}");
+        }
     }
 
     #[test]

@@ -47,7 +47,7 @@ enum Command {
     /// Show the nodes of the cluster, drain them, take them out.
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Set what holds for the whole cluster.
+    /// Set what holds for the whole cluster; bring it back after the loss of half of its voters.
     #[command(subcommand)]
     Cluster(ClusterChange),
     /// Replace the query processors of the running node by those of another program; no client notices.
@@ -119,9 +119,12 @@ pub struct StartOptions {
     /// Groups that the node belongs to; `quorate url --tag NAME` names the nodes of one.
     #[arg(long, env = "QUORATE_TAGS", value_delimiter = ',', value_parser = region, value_name = "NAME,...", help_heading = "Cluster")]
     pub tags: Vec<String>,
-    /// What a new node is there for: a witness keeps journals and votes, and has neither rows nor an SQL port.
+    /// What a new node is there for [default: full].
     #[arg(long, env = "QUORATE_ROLE", value_name = "ROLE", help_heading = "Cluster")]
     pub role: Option<Role>,
+    /// The rows that a new storage node keeps: the K-th of N parts, with N one of 2, 4, 8, ... 256 [default: all].
+    #[arg(long, env = "QUORATE_SHARE", value_name = "K/N", help_heading = "Cluster")]
+    pub share: Option<protocol::share::Share>,
     /// The host that other nodes and the address book are told, if it is not that of the addresses.
     #[arg(long, env = "QUORATE_ADVERTISE_HOST", value_name = "HOST", help_heading = "Cluster")]
     pub advertise_host: Option<String>,

@@ -8,6 +8,7 @@ use adjudicator::Cluster;
 use adjudicator::cluster::Unsettled;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
+use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{
     CommitRequest, Outcome, Refusal, TransactionStatus, size_of_additions,
@@ -17,6 +18,8 @@ use runtime::Clock;
 use storage::Storage;
 
 use crate::book::Book;
+use crate::convoy::Convoy;
+use crate::pulse::Pulses;
 use crate::space::SpaceGuard;
 
 /// How long the end of a commit is looked for after its adjudicator was lost.
@@ -24,6 +27,11 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(15);
 const SETTLE_POLL: Duration = Duration::from_millis(50);
 /// A transaction that began below a new adjudicator's floor is told so when a new one can begin above it.
 const FLOOR_LIMIT: Duration = Duration::from_secs(3);
+/// A commit is given up when its node has been without a majority for so long. By then one that was never sent has been refused.
+const CUT_OFF_LIMIT: Duration = Duration::from_secs(10);
+const CUT_OFF_POLL: Duration = Duration::from_secs(2);
+/// How long all adjudicators together are asked what became of a transaction.
+const STATUS_LIMIT: Duration = Duration::from_secs(5);
 
 /// See the file.
 pub struct Commits {
@@ -32,6 +40,9 @@ pub struct Commits {
     pub clock: Arc<dyn Clock>,
     pub space: Arc<SpaceGuard>,
     pub book: Arc<Book>,
+    pub pulses: Arc<Pulses>,
+    pub convoy: Arc<Convoy>,
+    pub shards: ShardMap,
 }
 
 /// Whether a transaction is among what is delivered up to a timestamp; `None` if storage does not get there.
@@ -61,6 +72,17 @@ async fn settle(
     tokio::time::timeout(SETTLE_LIMIT, look).await.ok()
 }
 
+/// Resolves when this node neither hears most others nor learns what is committed.
+async fn cut_off(pulses: Arc<Pulses>, storage: Arc<Storage>, clock: Arc<dyn Clock>) {
+    loop {
+        tokio::time::sleep(CUT_OFF_POLL).await;
+        let present = storage.wait_for(clock.now().latest);
+        if tokio::time::timeout(CUT_OFF_LIMIT, present).await.is_err() && !pulses.hears_most() {
+            return;
+        }
+    }
+}
+
 impl Commit for Commits {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
         let sizes = request
@@ -78,10 +100,17 @@ impl Commit for Commits {
             return self.adjudicators.commit(request);
         }
         let unsettled = self.adjudicators.unsettled(&request);
+        if unsettled.is_some_and(|one| self.shards.home_of_shard(one.leader).is_none()) {
+            self.pulses.count_commit();
+        }
         let adjudicators = self.adjudicators.clone();
         let storage = self.storage.clone();
-        Box::pin(async move {
+        let convoy = self.convoy.clone();
+        let cut_off = cut_off(self.pulses.clone(), self.storage.clone(), self.clock.clone());
+        let deciding = async move {
+            let place = convoy.join().await;
             let outcome = adjudicators.commit(request).await;
+            drop(place);
             match (outcome, unsettled) {
                 (Outcome::Unknown { reason }, Some(unsettled)) => {
                     let settled = settle(&adjudicators, &storage, unsettled).await;
@@ -94,6 +123,13 @@ impl Commit for Commits {
                 }
                 (outcome, _) => outcome,
             }
+        };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                outcome = deciding => outcome,
+                () = cut_off => Outcome::Unknown { reason: "this node reaches no majority".to_owned() },
+            }
         })
     }
 
@@ -101,7 +137,10 @@ impl Commit for Commits {
         let asked = self.adjudicators.status(id);
         let (adjudicators, storage) = (self.adjudicators.clone(), self.storage.clone());
         Box::pin(async move {
-            match asked.await {
+            match tokio::time::timeout(STATUS_LIMIT, asked)
+                .await
+                .unwrap_or(TransactionStatus::Forgotten)
+            {
                 TransactionStatus::Forgotten | TransactionStatus::NotCommitted => {
                     match storage.outcome(id) {
                         Ok(Some(tau_commit)) => {

@@ -6,6 +6,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use protocol::key::ShardMap;
+use protocol::share::Share;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -41,6 +42,8 @@ pub struct Identity {
     pub joined: Option<Joined>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: Role,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub share: Share,
     /// The node has left its cluster: what is here must never be served again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub gone: bool,
@@ -81,6 +84,7 @@ impl Identity {
             secure: shape.secure,
             joined: None,
             role: Role::Full,
+            share: Share::ALL,
             gone: false,
         }
     }
@@ -237,8 +241,8 @@ pub fn gone(path: &Path, node: u32) -> String {
 }
 
 /// What the node of a directory is there for; `None` if the directory is nobody's yet.
-pub fn role(path: &Path) -> Option<Role> {
-    read_identity(&path.join(MARKER)).ok().map(|identity| identity.role)
+pub fn role(path: &Path) -> Option<(Role, Share)> {
+    read_identity(&path.join(MARKER)).ok().map(|identity| (identity.role, identity.share))
 }
 
 /// Whether the node of a directory has left its cluster.
@@ -279,8 +283,10 @@ impl DataDirectory {
         let text = serde_json::to_string_pretty(running).expect("plain data");
         write_private(&self.file("running.json"), text.as_bytes())
     }
+}
 
-    pub fn unpublish(&self) {
+impl Drop for DataDirectory {
+    fn drop(&mut self) {
         // Best effort: a stale file is recognised by its process id.
         let _ = std::fs::remove_file(self.file("running.json"));
     }

@@ -15,9 +15,12 @@ use protocol::storage::ReadStorage;
 use serde::{Deserialize, Serialize};
 use storage::{Condition, Storage};
 
+use crate::access::Access;
 use crate::book::Book;
 use crate::processors::{ProcessorEntry, Processors};
+use crate::pulse::Pulses;
 use crate::record::{ClusterSettings, Role, Standing};
+use crate::tolerance::{FaultTolerance, fewest_copies};
 
 /// Where the node is in its life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +46,8 @@ pub struct NodeStatus {
     pub http_addr: String,
     pub data_dir: String,
     pub book: Arc<Book>,
+    pub pulses: Arc<Pulses>,
+    pub access: Arc<Access>,
     pub journals: Arc<Journals>,
     pub storage: Arc<Storage>,
     pub space: Arc<crate::space::SpaceGuard>,
@@ -102,6 +107,15 @@ pub struct NodeEntry {
     pub tags: Vec<String>,
     /// Why it cannot be reached.
     pub problem: Option<String>,
+    /// The rows that it keeps: `all`, `none`, or `K/N`.
+    #[serde(default)]
+    pub share: String,
+    /// These three are missing while it does not answer.
+    pub round_trip_ms: Option<f64>,
+    /// How far its clock may be from the true time, as it says.
+    pub clock_bound_ms: Option<f64>,
+    /// How far its clock is ahead of this node's.
+    pub clock_offset_ms: Option<f64>,
 }
 
 /// One journal as this node sees it.
@@ -124,13 +138,6 @@ pub struct StorageStatus {
     pub size_bytes: u64,
     /// Nanoseconds since the Unix epoch.
     pub watermark: u64,
-}
-
-/// How much may fail.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct FaultTolerance {
-    pub max_node_failures_without_losing_availability: u32,
-    pub max_node_failures_without_losing_data: u32,
 }
 
 impl NodeStatus {
@@ -196,7 +203,12 @@ impl NodeStatus {
         let entries = self.book.nodes().into_iter().map(|record| {
             let led = journals.iter().filter(|one| one.leader == Some(u64::from(record.node)));
             let leads = led.map(|one| one.journal).collect();
+            let heard = self.pulses.heard(record.node);
             NodeEntry {
+                share: record.rows().to_string(),
+                round_trip_ms: heard.map(|heard| heard.round_trip.as_secs_f64() * 1e3),
+                clock_bound_ms: heard.map(|heard| heard.pulse.clock_error.as_secs_f64() * 1e3),
+                clock_offset_ms: heard.map(|heard| heard.clock.offset_ms),
                 node_id: record.node,
                 state: self.book.state(record.node).to_owned(),
                 node_addr: record.node_addr,
@@ -214,6 +226,14 @@ impl NodeStatus {
         entries.collect()
     }
 
+    fn clock_message(&self, node: u32) -> Option<String> {
+        let clock = self.pulses.heard(node)?.clock;
+        (!clock.unexplained.is_zero()).then(|| {
+            let offset = clock.offset_ms;
+            format!("The clock of node {node} is {offset:+.1} ms from this one's, beyond their bounds: reads may be stale.")
+        })
+    }
+
     pub fn document(&self) -> StatusDocument {
         let condition = self.condition();
         let mut messages = Vec::new();
@@ -224,9 +244,15 @@ impl NodeStatus {
                 "{leaderless} journals have no leader: a majority of their voters must run."
             ));
         }
-        // What all journals survive: less than half of the voters.
-        let spare = |journal: &JournalEntry| (journal.voters.len().max(1) as u32 - 1) / 2;
-        let failures = journals.iter().map(spare).min().unwrap_or(0);
+        let nodes = self.node_entries(&journals);
+        let mut running = self.book.nodes();
+        running.retain(|one| self.book.state(one.node) != "unreachable");
+        let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
+        if fewest_copies(&running) == 0 && !running.is_empty() {
+            messages.push("Some rows are on no node that can be reached.".to_owned());
+        }
+        messages.extend(self.access.expiry().map(|expiry| expiry.to_string()));
+        messages.extend(running.iter().filter_map(|one| self.clock_message(one.node)));
         if condition == "full" {
             messages.push("The disk is full: writes are refused until there is space.".to_owned());
         }
@@ -250,12 +276,9 @@ impl NodeStatus {
                 size_bytes: self.storage.approximate_bytes(),
                 watermark: self.storage.watermark().0,
             },
-            fault_tolerance: FaultTolerance {
-                max_node_failures_without_losing_availability: failures,
-                max_node_failures_without_losing_data: failures,
-            },
+            fault_tolerance: FaultTolerance::of(&running, &voters),
             settings: self.book.settings(),
-            nodes: self.node_entries(&journals),
+            nodes,
             journals,
             messages,
         }

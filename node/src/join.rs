@@ -5,7 +5,7 @@
 //!                                                          │ waits until every journal has the new node as a member:
 //!                                                          ▼ from here on nobody trims what it needs
 //!  new node ◀── cluster, its number, shards, address book ─┘
-//!  new node ── opens a stream to the member, or to another one if that is a witness
+//!  new node ── opens a stream to the member, or to another one that has its rows
 //!                                                          ──▶ a copy of its storage, as of later than all that
 //!  new node ── opens its journals behind what the copy has; their leaders send the rest
 //! ```
@@ -18,26 +18,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::JournalId;
-use protocol::key::NODE_TABLE;
-use protocol::storage::ReadStorage;
+use protocol::share::Share;
 use protocol::transaction::Write;
 use serde::{Deserialize, Serialize};
-use storage::copy::copy_in;
-use storage::{DiskEngine, DiskOptions, KvEngine};
-use transport::{
-    Caller, Class, Network, Route, Security, Service, Stream, Transport, TransportConfig, knock,
-};
+use transport::{Caller, Security, Service, TransportConfig, knock};
 use uuid::Uuid;
 
 use crate::book::{NODES_MAX, Page};
-use crate::data_directory::{DataDirectory, FORMAT};
-use crate::exit::{Code, Exit, from_io};
+use crate::data_directory::FORMAT;
+use crate::exit::{Code, Exit};
 use crate::record::{Locality, NodeRecord, Role, Standing};
 use crate::roster::{NotChanged, Roster};
+use crate::wire::{decode_part, encode, take_added};
 
-/// The number of the service that gives copies.
-pub const COPY_SERVICE: u16 = 4;
-const WIRE_VERSION: u8 = 1;
 /// A member needs a moment for its part.
 const KNOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const MEMBERSHIP_LIMIT: Duration = Duration::from_secs(25);
@@ -46,11 +39,6 @@ const POLL: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_millis(300);
 /// Between two looks for those that a member is told to join.
 const FELLOW_RETRY: Duration = Duration::from_secs(2);
-/// How often a copy is begun.
-const COPY_TRIES: usize = 10;
-const CHUNK_BYTES: usize = 256 << 10;
-/// What a witness asks for instead of everything.
-const ONLY_THE_BOOK: &[u8] = &[1];
 
 /// What a new node says of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,23 +58,20 @@ pub struct Application {
     /// Behind the role.
     #[serde(skip)]
     pub tags: Vec<String>,
+    /// Behind the tags.
+    #[serde(skip)]
+    pub share: Share,
 }
 
 impl Application {
     fn encode(&self) -> Bytes {
-        let more = (self.role, &self.tags);
-        postcard::to_extend(&more, encode(self).to_vec()).expect("plain data").into()
+        encode(&(self, self.role, &self.tags, self.share))
     }
 
     fn decode(bytes: &[u8]) -> Result<Application, String> {
-        let (application, more) = decode_part::<Application>(bytes)?;
-        if more.is_empty() {
-            return Ok(application);
-        }
-        let read = postcard::take_from_bytes::<Role>(more);
-        let (role, more) = read.map_err(|error| error.to_string())?;
-        let tags = if more.is_empty() { Ok(Vec::new()) } else { postcard::from_bytes(more) };
-        Ok(Application { role, tags: tags.map_err(|error| error.to_string())?, ..application })
+        let (application, mut more) = decode_part::<Application>(bytes)?;
+        let (role, tags) = (take_added(&mut more)?, take_added(&mut more)?);
+        Ok(Application { role, tags, share: take_added(&mut more)?, ..application })
     }
 
     /// The row of the node that says this.
@@ -101,6 +86,7 @@ impl Application {
             role: self.role,
             standing: Standing::Joining,
             tags: self.tags.clone(),
+            share: self.share,
         }
     }
 }
@@ -128,22 +114,28 @@ enum Reply {
     WelcomeToHomes(Welcome, Vec<String>),
 }
 
-fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_extend(message, vec![WIRE_VERSION]).expect("plain data").into()
-}
-
-/// The message, and what is behind it.
-fn decode_part<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), String> {
-    match bytes.split_first() {
-        Some((&WIRE_VERSION, rest)) => {
-            postcard::take_from_bytes(rest).map_err(|error| error.to_string())
-        }
-        _ => Err("of another version".to_owned()),
+impl Reply {
+    /// Behind a welcome are the whole rows of its nodes, which say who has what.
+    fn encode(&self) -> Bytes {
+        let rows: Vec<Vec<u8>> = match self {
+            Reply::Welcome(welcome) | Reply::WelcomeToHomes(welcome, _) => {
+                welcome.nodes.iter().map(NodeRecord::encode).collect()
+            }
+            Reply::NotYet(_) | Reply::Never(_) => Vec::new(),
+        };
+        encode(&(self, rows))
     }
-}
 
-fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    decode_part(bytes).map(|(message, _)| message)
+    fn decode(bytes: &[u8]) -> Result<Reply, String> {
+        let (mut reply, mut more) = decode_part::<Reply>(bytes)?;
+        let rows: Vec<Vec<u8>> = take_added(&mut more)?;
+        if let Reply::Welcome(welcome) | Reply::WelcomeToHomes(welcome, _) = &mut reply
+            && !rows.is_empty()
+        {
+            welcome.nodes = rows.iter().filter_map(|row| NodeRecord::decode(row)).collect();
+        }
+        Ok(reply)
+    }
 }
 
 /// What a member needs to take others in.
@@ -241,6 +233,12 @@ fn enter(
     if known.is_none() && page.present().count() >= NODES_MAX {
         return refused(format!("a cluster has at most {NODES_MAX} nodes"));
     }
+    if !page.nodes.iter().any(|known| known.can_give(application.role, application.share)) {
+        return refused(format!(
+            "no single node has the rows that it is to keep ({}); join with --role storage and a --share that one has, or a part of it",
+            application.share
+        ));
+    }
     Ok((vec![application.record(node).write()], node))
 }
 
@@ -257,66 +255,9 @@ impl Service for Door {
         Box::pin(async move {
             let application = Application::decode(&body)
                 .map_err(|problem| format!("the application to join is unreadable: {problem}"))?;
-            Ok(encode(&member.admit(caller, application).await))
+            Ok(member.admit(caller, application).await.encode())
         })
     }
-}
-
-/// Gives copies of storage.
-pub struct Copies(pub Arc<Member>);
-
-impl Service for Copies {
-    fn stream(
-        &self,
-        caller: Caller,
-        body: Bytes,
-        stream: Stream,
-    ) -> futures::future::BoxFuture<'static, ()> {
-        let member = self.0.clone();
-        Box::pin(async move {
-            let all = body.as_ref() != ONLY_THE_BOOK;
-            let book = &member.roster.book;
-            // Who is not told so would serve an empty database.
-            if all && book.get(book.own()).is_none_or(|own| own.role == Role::Witness) {
-                tracing::warn!(node = caller.node, "a witness has no rows to give");
-                return;
-            }
-            if let Err(reason) = give_copy(&member, all, stream).await {
-                tracing::warn!(node = caller.node, reason, "a copy of storage was not completed");
-            }
-        })
-    }
-}
-
-async fn give_copy(member: &Member, all: bool, mut stream: Stream) -> Result<(), String> {
-    // Everything that was in a journal before the new node became its member is delivered here by then.
-    let now = member.roster.clock.now().latest;
-    let storage = member.roster.storage.clone();
-    storage.wait_for(now).await.map_err(|error| error.to_string())?;
-    let (sender, mut chunks) = tokio::sync::mpsc::channel::<Result<Vec<u8>, String>>(2);
-    let reading = tokio::task::spawn_blocking(move || {
-        let mut copy = if all { storage.copy_out() } else { storage.copy_out_of(NODE_TABLE) };
-        loop {
-            let chunk = copy.next_chunk(CHUNK_BYTES).map_err(|error| error.to_string());
-            let is_last = !matches!(chunk, Ok(Some(_)));
-            if let Some(chunk) = chunk.transpose()
-                && sender.blocking_send(chunk).is_err()
-            {
-                return;
-            }
-            if is_last {
-                return;
-            }
-        }
-    });
-    while let Some(chunk) = chunks.recv().await {
-        stream.sender.send(chunk?.into()).await.map_err(|ended| ended.reason)?;
-    }
-    reading.await.map_err(|error| error.to_string())?;
-    stream.sender.finish();
-    // The receiver says when it has everything; until then the stream must not be dropped.
-    let _ = stream.receiver.next().await;
-    Ok(())
 }
 
 /// Asks the addresses in turn until one lets this node in. `founded` is asked between rounds: an operator may make this
@@ -334,7 +275,7 @@ pub async fn ask(
     loop {
         for address in addresses {
             let reason = match knock(&config, address, body.clone(), KNOCK_TIMEOUT).await {
-                Ok((member, answer)) => match decode::<Reply>(&answer) {
+                Ok((member, answer)) => match Reply::decode(&answer) {
                     Ok(Reply::Welcome(welcome)) => return Ok(Some((member, welcome))),
                     Ok(Reply::WelcomeToHomes(welcome, home_regions)) => {
                         return Ok(Some((member, Welcome { home_regions, ..welcome })));
@@ -389,104 +330,10 @@ pub async fn find_foreign(config: &TransportConfig, addresses: &[String], own: &
     std::future::pending().await
 }
 
-/// Removes what an earlier attempt to join may have left.
-fn begin_anew(directory: &DataDirectory) -> Result<(), Exit> {
-    for name in ["storage", "journal"] {
-        let folder = directory.file(name);
-        match std::fs::remove_dir_all(&folder) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(from_io(&folder, "remove", &error));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Why there is no whole copy.
-enum Broken {
-    /// Another try may get through.
-    OnTheWay(String),
-    Here(String),
-}
-
-/// Who can give a new node what it needs: whoever let it in, then those of its region, then the others.
-pub fn givers(member: u64, nodes: &[NodeRecord], new: &Application) -> Vec<u64> {
-    let has_it = |one: &&NodeRecord| {
-        let is_whole = !matches!(one.standing, Standing::Joining | Standing::Gone);
-        is_whole && (one.role == Role::Full || new.role == Role::Witness)
-    };
-    let mut givers: Vec<&NodeRecord> = nodes.iter().filter(has_it).collect();
-    givers.sort_by_key(|one| {
-        (u64::from(one.node) != member, one.locality.region != new.locality.region)
-    });
-    givers.into_iter().map(|one| u64::from(one.node)).collect()
-}
-
-/// Fills the storage folder with a copy of a member's. One that breaks off on the way is begun anew, from the next member.
-pub async fn take_copy(
-    network: &Network,
-    givers: &[u64],
-    directory: &DataDirectory,
-    disk: &DiskOptions,
-    role: Role,
-) -> Result<(), Exit> {
-    let folder = directory.file("storage");
-    let mut tries = 0;
-    let mut turns = givers.iter().cycle();
-    loop {
-        begin_anew(directory)?;
-        tries += 1;
-        let Some(&member) = turns.next() else {
-            return Err(Exit::failure("no member has the rows of this cluster".to_owned()));
-        };
-        let reason = match copy_once(network, member, &folder, disk, role).await {
-            Ok(()) => return Ok(()),
-            Err(Broken::OnTheWay(reason)) if tries < COPY_TRIES => {
-                tracing::warn!(member, reason, "the copy of its storage broke off; trying on");
-                tokio::time::sleep(RETRY).await;
-                continue;
-            }
-            Err(Broken::OnTheWay(reason) | Broken::Here(reason)) => reason,
-        };
-        let message = format!("the copy of node {member}'s storage broke off: {reason}");
-        return Err(Exit::failure(message));
-    }
-}
-
-async fn copy_once(
-    network: &Network,
-    member: u64,
-    folder: &std::path::Path,
-    disk: &DiskOptions,
-    role: Role,
-) -> Result<(), Broken> {
-    let here = |reason: String| Broken::Here(reason);
-    let route = Route { node: member, class: Class::Bulk, service: COPY_SERVICE };
-    let wanted: &'static [u8] = if role == Role::Witness { ONLY_THE_BOOK } else { &[] };
-    let opened = network.open(route, Bytes::from_static(wanted), KNOCK_TIMEOUT).await;
-    let mut stream = opened.map_err(|error| Broken::OnTheWay(error.to_string()))?;
-    let (folder, disk) = (folder.to_owned(), disk.clone());
-    let opening = tokio::task::spawn_blocking(move || DiskEngine::open(&folder, &disk));
-    let engine = opening.await.map_err(|error| here(error.to_string()))?;
-    let engine = Arc::new(engine.map_err(|error| here(error.to_string()))?);
-    loop {
-        let next = stream.receiver.next().await;
-        let Some(chunk) = next.map_err(|ended| Broken::OnTheWay(ended.reason))? else { break };
-        let engine = engine.clone();
-        let taking = tokio::task::spawn_blocking(move || copy_in(engine.as_ref(), &chunk));
-        let taken = taking.await.map_err(|error| here(error.to_string()))?;
-        taken.map_err(|error| here(error.to_string()))?;
-    }
-    stream.sender.finish();
-    let persisting = tokio::task::spawn_blocking(move || engine.persist());
-    let persisted = persisting.await.map_err(|error| here(error.to_string()))?;
-    persisted.map_err(|error| here(error.to_string()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::copies::givers;
 
     fn application() -> Application {
         Application {
@@ -500,6 +347,7 @@ mod tests {
             locality: Locality::default(),
             role: Role::Witness,
             tags: vec!["batch".to_owned()],
+            share: Share::ALL,
         }
     }
 
@@ -555,9 +403,9 @@ mod tests {
     fn messages_of_another_version_are_refused() {
         let reply = Reply::NotYet("later".to_owned());
         let bytes = encode(&reply);
-        assert_eq!(decode::<Reply>(&bytes), Ok(reply));
-        assert!(decode::<Reply>(&bytes[..1]).is_err());
-        assert!(decode::<Reply>(&[9, 1]).is_err());
-        assert!(decode::<Reply>(&[]).is_err());
+        assert_eq!(Reply::decode(&bytes), Ok(reply));
+        assert!(Reply::decode(&bytes[..1]).is_err());
+        assert!(Reply::decode(&[9, 1]).is_err());
+        assert!(Reply::decode(&[]).is_err());
     }
 }

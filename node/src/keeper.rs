@@ -13,6 +13,7 @@ use protocol::key::ShardMap;
 
 use crate::book::Book;
 use crate::placement::{Situation, Step};
+use crate::pulse::Pulses;
 use crate::record::{NodeRecord, Standing};
 use crate::roster::Roster;
 
@@ -21,15 +22,21 @@ const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// A node that is to leave and was not reached for so long is dead.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(2);
 
-async fn keep(own: u64, journal: JournalId, roster: &Roster) -> bool {
+async fn keep(own: u64, journal: JournalId, roster: &Roster, pulses: &Pulses) -> bool {
     let Roster { journals, book, .. } = roster;
     let Ok(status) = journals.status(journal) else { return true };
     let (nodes, settings) = (book.all(), book.settings());
     let is_reachable = &|node| book.problem(node).is_none();
-    let home = roster.home_of(journal);
+    let writing = pulses.writing_region().filter(|_| settings.leader_regions.is_empty());
+    let home = roster.home_of(journal).or(writing.as_deref());
     let (status, nodes, settings) = (&status, &nodes, &settings);
     let situation = Situation { own, status, nodes, settings, home, is_reachable };
-    let changed = match situation.next_step() {
+    let step = match journals.survivors(journal) {
+        Some(_) if status.is_changing => Step::Wait,
+        Some(survivors) => Step::Vote(survivors),
+        None => situation.next_step(),
+    };
+    let changed = match step {
         Step::Nothing => return true,
         Step::Wait => return false,
         Step::Learn(node) => journals.add_learner(journal, node).await,
@@ -76,7 +83,7 @@ impl Missing {
 }
 
 /// Looks after the journals until the process ends. Asleep while this node is alone.
-pub async fn run(roster: Arc<Roster>) {
+pub async fn run(roster: Arc<Roster>, pulses: Arc<Pulses>) {
     let Roster { journals, book, shards, .. } = &*roster;
     let own = u64::from(book.own());
     let mut changes = book.changes();
@@ -87,7 +94,7 @@ pub async fn run(roster: Arc<Roster>) {
         for shard in shards.shards() {
             let journal = JournalId(shard.0);
             if journals.leader(journal) == Some(own) {
-                done &= keep(own, journal, &roster).await;
+                done &= keep(own, journal, &roster, &pulses).await;
             }
         }
         if !book.several() && done {

@@ -16,27 +16,35 @@ use adjudicator::wire::{Owners, SHARD_SERVICE, ShardService, WireElsewhere};
 use bytes::Bytes;
 use crossbar::Crossbar;
 use journal::{
-    JOURNAL_SERVICE, JournalConfig, JournalService, Node as Journals, OpenError, WireTransport,
+    Candidacy, JOURNAL_SERVICE, JournalConfig, JournalService, Node as Journals, OpenError,
+    WireTransport,
 };
 use protocol::adjudication::{BumpError, Promise, Promises};
 use protocol::delivery::{ApplyError, DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::{BoxFuture, JournalEntry, Position};
 use protocol::key::{NODE_TABLE, ShardMap, table_of};
+use protocol::share::Share;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, ShardId, Timestamp};
-use runtime::Clock;
 use runtime::files::Files;
+use runtime::{Clock, SystemClock};
+use storage::scattered::Scattered;
 use storage::{DiskEngine, DiskOptions, Maintenance, RowCacheOptions, Storage, StorageOptions};
 use tokio::sync::watch;
 use transport::{CallError, Class, Network, Refusal, Route, Transport};
 
 use crate::book::{self, ADDRESS_SERVICE, Addresses, Book};
+use crate::copies::{COPY_SERVICE, Copies};
 use crate::data_directory::Identity;
 use crate::exit::{Code, Exit};
-use crate::join::{COPY_SERVICE, Copies, Door, Member};
+use crate::join::{Door, Member};
 use crate::keeper;
+use crate::pulse::{PULSE_SERVICE, Pulses};
 use crate::record::Role;
+use crate::recovery::{RECOVERY_SERVICE, Survivor};
+use crate::replicas::{OtherNodes, READ_SERVICE, Reads};
+use crate::rollback::{self, ROLLBACK_SERVICE, Reminder};
 use crate::roster::Roster;
 use crate::trimming::{Deliveries, Events, Failure, TRIMMING_SERVICE, Told, Trimming};
 
@@ -161,7 +169,7 @@ pub struct Opening<'a> {
     pub network: Network,
     /// What the network offers to other nodes.
     pub services: transport::Services,
-    pub clock: Arc<dyn Clock>,
+    pub clock: Arc<SystemClock>,
     /// Where other nodes reach this one.
     pub node_addr: String,
 }
@@ -178,6 +186,7 @@ pub struct LocalCluster {
     /// Has promises come before readers need them.
     pub ahead: Arc<Ahead>,
     pub roster: Arc<Roster>,
+    pub pulses: Arc<Pulses>,
     network: Network,
     failure: watch::Receiver<Option<Failure>>,
     driver: Option<std::thread::JoinHandle<()>>,
@@ -194,6 +203,52 @@ fn open_failed(error: &OpenError) -> Exit {
     Exit::new(code, error.to_string())
 }
 
+async fn open_storage(
+    directory: &Path,
+    disk: DiskOptions,
+    options: StorageOptions,
+) -> Result<Arc<Storage>, Exit> {
+    let folder = directory.join("storage");
+    let opening = tokio::task::spawn_blocking(move || {
+        let engine = DiskEngine::open(&folder, &disk).map_err(|error| {
+            Exit::new(
+                Code::DataDirectory,
+                format!("storage in {} could not be opened: {error}", folder.display()),
+            )
+        })?;
+        Storage::open(Arc::new(engine), options)
+            .map_err(|error| Exit::new(Code::Corrupt, format!("storage: {error}")))
+    });
+    opening.await.map_err(|error| Exit::failure(error.to_string()))?
+}
+
+fn journal_config(
+    directory: &Path,
+    identity: &Identity,
+    longest_round_trip: Duration,
+) -> JournalConfig {
+    let timing = journal::timing::for_round_trip(longest_round_trip);
+    // A witness stands only where nobody else can win: what it would lead must move on at once. Much more patience, and it
+    // would still refuse its vote when the others stand.
+    let (election_ms, candidacy) = match identity.role {
+        Role::Witness => (timing.election_ms * 3 / 2, Candidacy::Last),
+        _ => (timing.election_ms, Candidacy::InTurn),
+    };
+    JournalConfig {
+        identity: identity.cluster_id.as_u64_pair().0,
+        node: u64::from(identity.node_id),
+        // Who joins is added to journals that exist.
+        voters: match identity.joined {
+            None => vec![u64::from(identity.node_id)],
+            Some(_) => Vec::new(),
+        },
+        heartbeat_ms: timing.heartbeat_ms,
+        election_ms,
+        candidacy,
+        ..JournalConfig::single(directory.join("journal"))
+    }
+}
+
 impl LocalCluster {
     /// Opens everything below the directory. [`LocalCluster::become_ready`] waits until transactions can commit.
     pub async fn open(opening: Opening<'_>) -> Result<LocalCluster, Exit> {
@@ -208,19 +263,12 @@ impl LocalCluster {
             clock,
             node_addr,
         } = opening;
-        let folder = directory.join("storage");
-        let opening = tokio::task::spawn_blocking(move || {
-            let engine = DiskEngine::open(&folder, &disk).map_err(|error| {
-                Exit::new(
-                    Code::DataDirectory,
-                    format!("storage in {} could not be opened: {error}", folder.display()),
-                )
-            })?;
-            let options = StorageOptions { row_cache, ..StorageOptions::default() };
-            Storage::open(Arc::new(engine), options)
-                .map_err(|error| Exit::new(Code::Corrupt, format!("storage: {error}")))
-        });
-        let storage = opening.await.map_err(|error| Exit::failure(error.to_string()))??;
+        let options = StorageOptions {
+            row_cache,
+            share: identity.role.rows(identity.share),
+            ..StorageOptions::default()
+        };
+        let storage = open_storage(directory, disk, options).await?;
         let applied = storage.applied();
         let shards = identity.shards();
         let positions: BTreeMap<JournalId, Position> = shards
@@ -233,9 +281,14 @@ impl LocalCluster {
         let known = book::read(storage.as_ref(), applied.watermark)
             .map_err(|error| Exit::new(Code::Corrupt, format!("the address book: {error}")))?;
         let book = Book::open(identity.node_id, network.clone(), directory, known);
+        let pulses = Pulses::new(book.clone(), clock.clone(), storage.clone());
+        services.register(PULSE_SERVICE, pulses.clone());
+        let (compared, confirmed, distance) =
+            tokio::join!(pulses.begin(), rollback::ask(&book), longest_round_trip(&network, &book));
+        compared?;
         let later = Arc::new(Later::default());
         let rows: Arc<dyn DeliverySink> = match identity.role {
-            Role::Full => storage.clone(),
+            Role::Full | Role::Storage | Role::Gateway => storage.clone(),
             Role::Witness => Arc::new(OnlyTheBook(storage.clone())),
         };
         let subscribers: Vec<Arc<dyn DeliverySink>> = vec![rows, later.clone(), book.clone()];
@@ -257,29 +310,22 @@ impl LocalCluster {
             })
             .map_err(|error| Exit::failure(format!("no thread for the crossbar: {error}")))?;
         let (far, is_far) = watch::channel(false);
-        let timing = journal::timing::for_round_trip(longest_round_trip(&network, &book).await);
-        // A witness stands only where nobody else can win: what it would lead must move on at once.
-        let patience = if identity.role == Role::Witness { 2 } else { 1 };
         let config = JournalConfig {
-            identity: identity.cluster_id.as_u64_pair().0,
-            node: u64::from(identity.node_id),
-            // Who joins is added to journals that exist.
-            voters: match identity.joined {
-                None => vec![u64::from(identity.node_id)],
-                Some(_) => Vec::new(),
-            },
-            heartbeat_ms: timing.heartbeat_ms,
-            election_ms: timing.election_ms * patience,
             far_readers: Some(is_far),
-            ..JournalConfig::single(directory.join("journal"))
+            ..journal_config(directory, identity, distance)
         };
         let sink = Arc::new(Deliveries { sink: crossbar.clone(), trimming: trimming.clone() });
-        let opened = positions.into_iter().collect();
+        let opened = positions.clone().into_iter().collect();
         let wire: Arc<dyn transport::Transport> = Arc::new(network.clone());
         let transport = Arc::new(WireTransport::new(wire.clone()));
         let journals = Journals::open(config, files, opened, sink, Some(transport))
             .await
             .map_err(|error| open_failed(&error))?;
+        if let Err(exit) = rollback::check(identity.node_id, &confirmed, &journals, &positions) {
+            crossbar.stop();
+            journals.shutdown().await;
+            return Err(exit);
+        }
         let journals = Arc::new(journals);
         trimming.connect(journals.clone());
         let led = shards
@@ -291,8 +337,11 @@ impl LocalCluster {
         let bounds = adjudicator::Config::default();
         let adjudicators = Cluster::start_with(shards, led, clock.clone(), bounds, Some(elsewhere));
         services.register(JOURNAL_SERVICE, Arc::new(JournalService::new(journals.receiver())));
-        services.register(SHARD_SERVICE, Arc::new(ShardService::new(adjudicators.clone())));
         let ahead = Ahead::start(adjudicators.clone(), wire, clock.clone(), crossbar.clone(), far);
+        services.register(
+            SHARD_SERVICE,
+            Arc::new(ShardService::new(adjudicators.clone(), ahead.clone())),
+        );
         services.register(AHEAD_SERVICE, ahead.clone());
         services.register(TRIMMING_SERVICE, Arc::new(Told(trimming.clone())));
         let roster = Arc::new(Roster {
@@ -312,10 +361,22 @@ impl LocalCluster {
         services.register(transport::STRANGERS, Arc::new(Door(member.clone())));
         services.register(COPY_SERVICE, Arc::new(Copies(member)));
         services.register(ADDRESS_SERVICE, Arc::new(Addresses(book.clone())));
+        services.register(RECOVERY_SERVICE, Arc::new(Survivor(roster.clone())));
+        services.register(
+            READ_SERVICE,
+            Arc::new(Reads { storage: storage.clone(), ahead: ahead.clone() }),
+        );
+        let reminder = Reminder { shards, journals: journals.clone(), trimming: trimming.clone() };
+        services.register(ROLLBACK_SERVICE, Arc::new(reminder));
+        let (pulsing, failed) = (pulses.clone(), trimming.failure.clone());
+        tokio::spawn(async move {
+            let Exit { code, message } = pulsing.run().await;
+            failed.send_replace(Some((code, message)));
+        });
         let told = roster.clone();
         let is_told = move || told.commits.get().is_some();
         tokio::spawn(book::tell_address(book.clone(), node_addr, is_told));
-        tokio::spawn(keeper::run(roster.clone()));
+        tokio::spawn(keeper::run(roster.clone(), pulses.clone()));
         let _ = later.0.set(adjudicators.clone());
         let maintenance = Maintenance::start(storage.clone(), Events(trimming))
             .map_err(|error| Exit::failure(format!("no thread for storage: {error}")))?;
@@ -332,8 +393,18 @@ impl LocalCluster {
             book,
             ahead,
             roster,
+            pulses,
             network,
         })
+    }
+
+    /// All rows, wherever they are.
+    pub fn rows(&self) -> Arc<dyn ReadStorage> {
+        if self.storage.options().share == Share::ALL {
+            return self.storage.clone();
+        }
+        let replicas = Arc::new(OtherNodes::new(self.book.clone(), self.pulses.clone()));
+        Arc::new(Scattered { here: self.storage.clone(), replicas })
     }
 
     /// Waits until storage has everything that was ever committed, and snapshots are young enough to commit.

@@ -6,6 +6,7 @@ use clap::Parser;
 
 mod access;
 mod admin;
+mod announcement;
 mod book;
 mod bootstrap;
 mod cert;
@@ -13,10 +14,14 @@ mod certificates;
 mod clocks;
 mod command_line;
 mod commits;
+mod convoy;
+mod copies;
 mod data_directory;
 mod demo;
 mod exit;
 mod garbage;
+#[cfg(test)]
+mod golden_tests;
 mod http;
 mod join;
 mod keeper;
@@ -26,13 +31,20 @@ mod node_view;
 mod orders;
 mod placement;
 mod processors;
+mod pulse;
 mod record;
+mod recovery;
+mod replicas;
+mod rollback;
 mod roster;
 mod serving;
 mod space;
 mod start;
 mod status;
+mod tolerance;
 mod trimming;
+mod wire;
+mod writers;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

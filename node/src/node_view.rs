@@ -7,7 +7,6 @@ use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
 use protocol::{JournalId, ShardId, TableId, Timestamp};
 use query_processor::{NodeView, Start};
-use storage::Storage;
 use types::{Array, Datum, oid};
 
 use crate::access::Access;
@@ -21,7 +20,7 @@ const COUNTED_ROWS: usize = 200_000;
 
 /// The node as its query processors see it.
 pub struct View {
-    pub storage: Arc<Storage>,
+    pub storage: Arc<dyn ReadStorage>,
     pub garbage: Arc<Garbage>,
     pub book: Arc<Book>,
     pub journals: Arc<journal::Node>,
@@ -44,6 +43,7 @@ impl View {
         let rows = self.book.nodes().into_iter().map(|record| {
             let node = u64::from(record.node);
             let led = leaders.iter().filter(|(_, leader)| *leader == Some(node));
+            let share = record.rows().to_string();
             vec![
                 number(node),
                 Datum::text(record.sql_addr),
@@ -57,6 +57,7 @@ impl View {
                     oid::TEXT,
                     record.tags.iter().map(|tag| Datum::text(tag.as_str())).collect(),
                 ))),
+                Datum::text(share),
             ]
         });
         rows.collect()

@@ -75,15 +75,30 @@ pub enum ClusterChange {
         #[command(flatten)]
         way: Way,
     },
+    /// Go on after half of the voters were lost for good, such as three of six. No acknowledged commit is lost.
+    ///
+    /// All other nodes must run. If the lost ones may only be cut off, never give this command on both sides: there would be
+    /// two databases.
+    Recover {
+        /// All nodes that will not come back.
+        #[arg(long, value_delimiter = ',', required = true, value_name = "NODE,...")]
+        lost: Vec<u32>,
+        #[command(flatten)]
+        way: Way,
+    },
 }
 
 impl ClusterChange {
     pub fn order(self) -> (Command, Way) {
-        let ClusterChange::Set { journal_replicas, leader_region, way } = self;
-        let leader_regions = leader_region.map(|regions| {
-            let names = regions.split(',').map(str::trim).filter(|name| !name.is_empty());
-            names.map(str::to_owned).collect()
-        });
-        (Command::Set { journal_replicas, leader_regions }, way)
+        match self {
+            ClusterChange::Recover { lost, way } => (Command::Recover { lost }, way),
+            ClusterChange::Set { journal_replicas, leader_region, way } => {
+                let leader_regions = leader_region.map(|regions| {
+                    let names = regions.split(',').map(str::trim).filter(|name| !name.is_empty());
+                    names.map(str::to_owned).collect()
+                });
+                (Command::Set { journal_replicas, leader_regions }, way)
+            }
+        }
     }
 }

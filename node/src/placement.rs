@@ -31,7 +31,7 @@ pub struct Situation<'a> {
     /// The whole book, with those that have gone.
     pub nodes: &'a [NodeRecord],
     pub settings: &'a ClusterSettings,
-    /// The region whose tables have this journal to themselves.
+    /// The region whose tables have this journal to themselves, or where nearly all of its commits come from.
     pub home: Option<&'a str>,
     pub is_reachable: &'a (dyn Fn(u32) -> bool + Sync),
 }
@@ -78,12 +78,12 @@ impl Situation<'_> {
             lacks.is_some_and(|lacks| lacks <= LACKS_MAX) && (self.is_reachable)(record.node)
         };
         let is_there = self.is_own(record.node) || self.votes(record.node);
-        record.standing.may_vote() && (is_there || is_near())
+        record.may_vote() && (is_there || is_near())
     }
 
     /// How many shall vote when everybody who stays has caught up.
     fn wanted(&self) -> usize {
-        let staying = self.nodes.iter().filter(|record| record.standing.may_vote()).count();
+        let staying = self.nodes.iter().filter(|record| record.may_vote()).count();
         places(staying, self.settings.journal_replicas as usize)
     }
 
@@ -130,7 +130,7 @@ impl Situation<'_> {
         let record = self.nodes.iter().find(|record| u64::from(record.node) == node)?;
         let regions = &self.settings.leader_regions;
         let place = regions.iter().position(|region| *region == record.locality.region);
-        let leads = record.role == Role::Full && record.standing == Standing::Member;
+        let leads = record.role.keeps_rows() && record.standing == Standing::Member;
         leads.then(|| match self.is_at_home(record) {
             true => 0,
             false => 1 + place.unwrap_or(regions.len()),

@@ -1,7 +1,7 @@
 //! Rows of the address book: one a node, and one for what is set for the whole cluster.
 //!
 //! ```text
-//! node       version │ number, addresses, locality, version of the program │ from version 2: role, standing │ tags
+//! node       version │ number, addresses, locality, version of the program │ from version 2: role, standing │ tags │ share
 //! settings   version │ voters of a journal, regions that lead
 //! ```
 //!
@@ -9,8 +9,11 @@
 
 use bytes::Bytes;
 use protocol::key::{NODE_TABLE, PRIMARY_INDEX, prefix};
+use protocol::share::Share;
 use protocol::transaction::{ConflictClass, Write};
 use serde::{Deserialize, Serialize};
+
+use crate::wire::take_added;
 
 const PLAIN_VERSION: u8 = 1;
 const WHOLE_VERSION: u8 = 2;
@@ -57,6 +60,10 @@ pub enum Role {
     Full,
     /// Keeps journals and votes; has no rows and serves no SQL.
     Witness,
+    /// Keeps journals and rows, all or a --share of them; votes and leads; serves no SQL.
+    Storage,
+    /// Serves SQL with the rows of the nearest nodes that have them; never votes.
+    Gateway,
 }
 
 impl Role {
@@ -64,7 +71,23 @@ impl Role {
         match self {
             Role::Full => "full",
             Role::Witness => "witness",
+            Role::Storage => "storage",
+            Role::Gateway => "gateway",
         }
+    }
+
+    pub fn serves_sql(self) -> bool {
+        matches!(self, Role::Full | Role::Gateway)
+    }
+
+    /// Those that do also lead journals.
+    pub fn keeps_rows(self) -> bool {
+        matches!(self, Role::Full | Role::Storage)
+    }
+
+    /// The rows of a node of this role that was started with `--share`, or with its default.
+    pub fn rows(self, share: Share) -> Share {
+        if self.keeps_rows() { share } else { Share::NONE }
     }
 }
 
@@ -99,8 +122,8 @@ impl Standing {
         }
     }
 
-    /// Whether it may keep, or be given, a vote.
-    pub fn may_vote(self) -> bool {
+    /// Whether it has joined and is not to leave.
+    pub fn stays(self) -> bool {
         matches!(self, Standing::Member | Standing::Drained)
     }
 }
@@ -110,7 +133,7 @@ impl Standing {
 pub struct NodeRecord {
     pub node: u32,
     pub node_addr: String,
-    /// Empty for a witness.
+    /// Empty where no SQL is served.
     pub sql_addr: String,
     pub http_addr: String,
     pub locality: Locality,
@@ -123,6 +146,9 @@ pub struct NodeRecord {
     /// Groups that the node belongs to. Behind these; programs that do not know of them do not look there.
     #[serde(skip)]
     pub tags: Vec<String>,
+    /// Of a storage node, behind the tags; see [`NodeRecord::rows`].
+    #[serde(skip)]
+    pub share: Share,
 }
 
 impl NodeRecord {
@@ -137,17 +163,33 @@ impl NodeRecord {
         NodeRecord { node, standing: Standing::Gone, ..NodeRecord::default() }
     }
 
-    fn encode(&self) -> Vec<u8> {
+    /// Whether it may keep, or be given, a vote.
+    pub fn may_vote(&self) -> bool {
+        self.standing.stays() && self.role != Role::Gateway
+    }
+
+    /// The rows that can be read or copied there.
+    pub fn rows(&self) -> Share {
+        match self.standing {
+            Standing::Joining | Standing::Gone => Share::NONE,
+            _ => self.role.rows(self.share),
+        }
+    }
+
+    /// Whether a new node can begin with a copy from this one.
+    pub fn can_give(&self, role: Role, share: Share) -> bool {
+        let is_whole = !matches!(self.standing, Standing::Joining | Standing::Gone);
+        let has_catalog = self.role != Role::Witness;
+        is_whole && (role == Role::Witness || has_catalog && self.rows().includes(role.rows(share)))
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
         let more = (self.role, self.standing);
         if more == (Role::Full, Standing::Member) && self.tags.is_empty() {
             return postcard::to_extend(self, vec![PLAIN_VERSION]).expect("plain data");
         }
-        let plain = postcard::to_extend(self, vec![WHOLE_VERSION]).expect("plain data");
-        let whole = postcard::to_extend(&more, plain).expect("plain data");
-        match self.tags.is_empty() {
-            true => whole,
-            false => postcard::to_extend(&self.tags, whole).expect("plain data"),
-        }
+        postcard::to_extend(&(self, more, &self.tags, self.share), vec![WHOLE_VERSION])
+            .expect("plain data")
     }
 
     /// The row as a transaction writes it.
@@ -162,10 +204,9 @@ impl NodeRecord {
         match *version {
             PLAIN_VERSION => Some(record),
             WHOLE_VERSION => {
-                let ((role, standing), more) = postcard::take_from_bytes(more).ok()?;
-                let tags =
-                    if more.is_empty() { Vec::new() } else { postcard::from_bytes(more).ok()? };
-                Some(NodeRecord { role, standing, tags, ..record })
+                let ((role, standing), mut more) = postcard::take_from_bytes(more).ok()?;
+                let (tags, share) = (take_added(&mut more).ok()?, take_added(&mut more).ok()?);
+                Some(NodeRecord { role, standing, tags, share, ..record })
             }
             _ => None,
         }
@@ -241,7 +282,9 @@ mod tests {
         let drained = NodeRecord { standing: Standing::Drained, ..plain.clone() };
         let witness = NodeRecord { role: Role::Witness, ..plain.clone() };
         let tagged = NodeRecord { tags: vec!["batch".to_owned()], ..plain.clone() };
-        for record in [plain, drained, witness, tagged, NodeRecord::gone(9)] {
+        let share = "3/4".parse().expect("a share");
+        let storage = NodeRecord { role: Role::Storage, share, ..plain.clone() };
+        for record in [plain, storage, drained, witness, tagged, NodeRecord::gone(9)] {
             let written = record.write();
             assert_eq!(written.key, NodeRecord::key(record.node));
             assert_eq!(NodeRecord::decode(&written.value.expect("a value")), Some(record));

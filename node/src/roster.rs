@@ -27,7 +27,9 @@ use storage::Storage;
 use uuid::Uuid;
 
 use crate::book::{self, Book, Page};
-use crate::record::{NodeRecord, Role, Standing};
+use crate::record::{NodeRecord, Standing};
+use crate::recovery;
+use crate::tolerance::fewest_copies;
 
 /// How long a change is tried, against others and new leaders.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
@@ -56,6 +58,10 @@ pub enum Command {
     Decommission {
         nodes: Vec<u32>,
         force: bool,
+    },
+    /// A decommission of nodes without which journals have no majority.
+    Recover {
+        lost: Vec<u32>,
     },
     /// What is not given stays.
     Set {
@@ -138,6 +144,12 @@ impl Roster {
     /// Carries out a command; answers with what there is to know.
     pub async fn command(&self, command: &Command) -> Result<String, NotChanged> {
         let is_reachable = &|node| node == self.book.own() || self.book.problem(node).is_none();
+        if let Command::Recover { lost } = command {
+            // What would be refused afterwards is refused before anything is changed.
+            let known = Page { nodes: self.book.all(), settings: self.book.settings() };
+            decide(&known, command, is_reachable)?;
+            recovery::declare(self, lost).await?;
+        }
         self.change(|page| decide(page, command, is_reachable)).await
     }
 
@@ -207,6 +219,7 @@ fn decide(
         Command::Drain { node } => drain(page, *node)?,
         Command::Undrain { node } => undrain(page, *node)?,
         Command::Decommission { nodes, force } => decommission(page, nodes, *force, is_reachable)?,
+        Command::Recover { lost } => decommission(page, lost, true, is_reachable)?,
         Command::Set { journal_replicas, leader_regions } => {
             if let Some(replicas) = journal_replicas {
                 if !REPLICAS.contains(replicas) {
@@ -243,8 +256,7 @@ fn drain(page: &Page, node: u32) -> Decided {
         Standing::Drained => Ok((Vec::new(), format!("node {node} is drained already"))),
         Standing::Member => {
             let serve_on = |other: &NodeRecord| {
-                let is_full = other.role == Role::Full && other.standing == Standing::Member;
-                is_full && other.node != node
+                other.role.serves_sql() && other.standing == Standing::Member && other.node != node
             };
             if !page.present().any(serve_on) {
                 return Err(refused(format!("no other node would serve if {node} were drained")));
@@ -291,12 +303,13 @@ fn decommission(
         }
     }
     let stays = |record: &&NodeRecord| {
-        let is_member = record.standing.may_vote() && !nodes.contains(&record.node);
+        let is_member = record.may_vote() && !nodes.contains(&record.node);
         is_member && is_reachable(record.node)
     };
-    let left: Vec<&NodeRecord> = page.present().filter(stays).collect();
-    if !left.iter().any(|record| record.role == Role::Full) {
-        return Err(refused("no node with rows that can be reached would be left".to_owned()));
+    let left: Vec<NodeRecord> = page.present().filter(stays).cloned().collect();
+    let fewest_copies = fewest_copies(&left);
+    if fewest_copies == 0 {
+        return Err(refused("some rows would be on no node that can be reached".to_owned()));
     }
     let wanted = page.settings.journal_replicas as usize;
     if left.len() < wanted && !force && !writes.is_empty() {
@@ -305,6 +318,12 @@ fn decommission(
              on with fewer voters",
             left.len()
         )));
+    }
+    if fewest_copies == 1 && !force && !writes.is_empty() {
+        return Err(refused(
+            "some rows would be on one node only: let another join first, or say --force"
+                .to_owned(),
+        ));
     }
     let said = if writes.is_empty() { "they are leaving already" } else { "they are leaving" };
     Ok((writes, said.to_owned()))

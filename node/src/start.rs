@@ -1,14 +1,13 @@
 //! `quorate start`: from the command line to a serving node, and back to a stopped one.
 
-use std::io::IsTerminal;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use gateway::{Entrance, Gateway, GatewayConfig};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use protocol::share::Share;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings};
 use runtime::files::SystemFiles;
 use session::CancelRegistry;
@@ -19,6 +18,7 @@ use tokio::signal::unix::SignalKind;
 use transport::{CertificateFiles, CertificateStore, Network, Security, TransportConfig};
 
 use crate::access::Access;
+use crate::announcement::announce;
 use crate::clocks::NodeClock;
 use crate::command_line::{StartOptions, unrepeated};
 use crate::commits::Commits;
@@ -36,7 +36,7 @@ use crate::processors::{self, Processors};
 use crate::record::{Locality, Role, Standing};
 use crate::serving::{Ended, SqlAddress, SqlListener, Stops, bind, signals};
 use crate::space::SpaceGuard;
-use crate::{access, admin, bootstrap, certificates, data_directory, serving};
+use crate::{access, admin, bootstrap, certificates, copies, data_directory, serving};
 
 /// Seconds of a histogram's buckets in `/metrics`.
 const BUCKETS: &[f64] = &[
@@ -64,11 +64,11 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
             }
         }
     }
-    let role = role(&options)?;
+    let (role, share) = role(&options)?;
     // All ports before any other work: a clash must not leave half a node behind.
-    let sql = match role {
-        Role::Full => Some(bind(options.sql_addr, "--sql-addr").await?),
-        Role::Witness => None,
+    let sql = match role.serves_sql() {
+        true => Some(bind(options.sql_addr, "--sql-addr").await?),
+        false => None,
     };
     let reader = match options.reader_addr.filter(|_| sql.is_some()) {
         Some(address) => Some(bind(address, "--reader-addr").await?),
@@ -88,6 +88,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         locality: options.locality.clone().unwrap_or_default(),
         role,
         tags: options.tags.clone(),
+        share,
     };
     let node_clock = NodeClock::open(options.max_clock_offset, &application.node_addr)?;
     let (mut directory, welcome) = enter(&options, &application).await?;
@@ -123,8 +124,8 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         for record in &welcome.nodes {
             network.set_address(u64::from(record.node), record.node_addr.clone());
         }
-        let givers = join::givers(member, &welcome.nodes, &application);
-        join::take_copy(&network, &givers, &directory, &disk, role).await?;
+        let givers = copies::givers(member, &welcome.nodes, &application);
+        copies::take_copy(&network, &givers, &directory, &disk).await?;
         directory.note_joined(Joined::Wholly)?;
     }
     let cluster = LocalCluster::open(Opening {
@@ -156,6 +157,8 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         http_addr: http_addr.to_string(),
         data_dir: directory.path.display().to_string(),
         book: cluster.book.clone(),
+        pulses: cluster.pulses.clone(),
+        access: access.clone(),
         journals: cluster.journals.clone(),
         storage: cluster.storage.clone(),
         space: space.clone(),
@@ -181,7 +184,22 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         clock: cluster.clock.clone(),
         space: space.clone(),
         book: cluster.book.clone(),
+        pulses: cluster.pulses.clone(),
+        convoy: Arc::default(),
+        shards: cluster.shards,
     });
+    // Before it is ready: a node that waits for a majority can be asked why, and told to recover.
+    directory.publish(&Running {
+        pid: std::process::id(),
+        sql_addr: status.sql_addr.clone(),
+        http_addr: http_addr.to_string(),
+        secure: directory.identity.secure,
+        authority: options
+            .certs_dir
+            .as_ref()
+            .and_then(|folder| std::fs::canonicalize(folder.join("ca.crt")).ok()),
+        command_token,
+    })?;
     tokio::select! {
         ready = cluster.become_ready() => ready?,
         exit = node_clock.failed() => return Err(exit),
@@ -220,17 +238,6 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         }
     };
     correct_book(&cluster, application).await?;
-    directory.publish(&Running {
-        pid: std::process::id(),
-        sql_addr: status.sql_addr.clone(),
-        http_addr: http_addr.to_string(),
-        secure: directory.identity.secure,
-        authority: options
-            .certs_dir
-            .as_ref()
-            .and_then(|folder| std::fs::canonicalize(folder.join("ca.crt")).ok()),
-        command_token,
-    })?;
     let mut told = false;
     let ready = || {
         if !std::mem::replace(&mut told, true) {
@@ -244,7 +251,6 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         // A part has failed: nothing more may be acknowledged.
         exit = cluster.failed() => Err(exit),
     };
-    directory.unpublish();
     // Others may stop listening to a node that leaves before it hears that its end is noted.
     let leaves = matches!(cluster.book.standing(), Standing::Leaving | Standing::Gone);
     match ended {
@@ -288,19 +294,25 @@ fn farewell(directory: &DataDirectory) {
 }
 
 /// What the node is there for: its data directory says, and the command line says of a new one.
-fn role(options: &StartOptions) -> Result<Role, Exit> {
+fn role(options: &StartOptions) -> Result<(Role, Share), Exit> {
     let usage = |message: String| Err(Exit::new(Code::Usage, message));
-    match (data_directory::role(&options.data_dir), options.role) {
-        (Some(known), Some(asked)) if known != asked => {
-            let known = if known == Role::Witness { "a witness" } else { "no witness" };
-            usage(format!("{} is that of {known}; leave --role out", options.data_dir.display()))
+    if let Some((role, share)) = data_directory::role(&options.data_dir) {
+        if options.role.unwrap_or(role) == role && options.share.unwrap_or(share) == share {
+            return Ok((role, share));
         }
-        (Some(known), _) => Ok(known),
-        (None, Some(Role::Witness)) if options.join.is_empty() => {
-            usage("a witness has no data of its own to begin with: say whom to --join".to_owned())
-        }
-        (None, asked) => Ok(asked.unwrap_or_default()),
+        let (path, name, rows) = (options.data_dir.display(), role.name(), role.rows(share));
+        return usage(format!(
+            "{path} is that of a {name} node (rows: {rows}); leave --role and --share out"
+        ));
     }
+    let role = options.role.unwrap_or_default();
+    if options.share.is_some() && role != Role::Storage {
+        return usage("--share goes with --role storage".to_owned());
+    }
+    if role != Role::Full && options.join.is_empty() {
+        return usage(format!("a {} node cannot found a cluster: say whom to --join", role.name()));
+    }
+    Ok((role, options.share.unwrap_or_default()))
 }
 
 fn address_of(listener: &TcpListener) -> Result<SocketAddr, Exit> {
@@ -339,7 +351,10 @@ fn security(options: &StartOptions) -> Result<Security, Exit> {
             format!("{error}; a node that joins needs certificates: see quorate cert --help"),
         )
     })?;
-    Ok(Security::Tls(store))
+    match certificates::expiry(&certificate_folder(options)) {
+        Some(expiry) if expiry.is_past() => Err(Exit::new(Code::Usage, expiry.to_string())),
+        _ => Ok(Security::Tls(store)),
+    }
 }
 
 /// Opens the data directory: one that is there, that of a new cluster, or that of a node that another one lets in.
@@ -401,6 +416,7 @@ async fn enter(
         node_id: welcome.node,
         joined: Some(Joined::Halfway),
         role: application.role,
+        share: application.share,
         ..Identity::found(&Shape {
             adjudicators: Some(welcome.adjudicators),
             home_regions: welcome.home_regions.clone(),
@@ -438,8 +454,9 @@ fn make_services(
     std::fs::create_dir_all(&spill_directory)
         .map_err(|error| crate::exit::from_io(&spill_directory, "create", &error))?;
     let garbage = Arc::new(Garbage::default());
+    let rows = cluster.rows();
     let view = View {
-        storage: cluster.storage.clone(),
+        storage: rows.clone(),
         garbage: garbage.clone(),
         book: cluster.book.clone(),
         journals: cluster.journals.clone(),
@@ -455,7 +472,7 @@ fn make_services(
         ..ProcessorConfig::default()
     };
     let services = Services::new(
-        cluster.storage.clone(),
+        rows,
         commits,
         cluster.clock.clone(),
         registry.clone(),
@@ -492,86 +509,4 @@ fn open_gateway(
         access.note_gateway(&gateway);
         Ok(gateway)
     }
-}
-
-#[expect(clippy::print_stdout, reason = "the connection block is this command's output")]
-fn announce(
-    options: &StartOptions,
-    directory: &DataDirectory,
-    status: &NodeStatus,
-    password: Option<&str>,
-    took: Duration,
-) {
-    let sql = &status.sql_addr;
-    let (host, port) = sql.rsplit_once(':').unwrap_or((sql, "5432"));
-    let authority = certificate_folder(options).join("ca.crt");
-    let parameters = match status.secure {
-        true => format!("?sslmode=verify-full&sslrootcert={}", authority.display()),
-        false => "?sslmode=disable".to_owned(),
-    };
-    let url = format!("postgresql://admin@{host}:{port}/postgres{parameters}");
-    if options.json || !std::io::stdout().is_terminal() {
-        let event = serde_json::json!({
-            "event": "ready",
-            "took_ms": took.as_millis() as u64,
-            "sql_addr": sql,
-            "http_addr": status.http_addr,
-            "sql_url": (!sql.is_empty()).then_some(url),
-            "secure": status.secure,
-            "data_dir": status.data_dir,
-            "password_file": (status.secure && directory.identity.joined.is_none())
-                .then(|| directory.file(bootstrap::PASSWORD_FILE)),
-            "cluster_id": status.cluster_id,
-            "node_id": status.node_id,
-            "pid": std::process::id(),
-        });
-        println!("{event}");
-        return;
-    }
-    let kind = if directory.is_new { "new" } else { "existing" };
-    println!(
-        "Quorate {} is ready ({} ms, {kind} data)",
-        env!("CARGO_PKG_VERSION"),
-        took.as_millis()
-    );
-    println!();
-    match sql.is_empty() {
-        true => println!("role       witness: it keeps journals and votes"),
-        false => announce_sql(directory, status, &url, &authority),
-    }
-    println!("status     http://{}/api/v1/status", status.http_addr);
-    println!("metrics    http://{}/metrics", status.http_addr);
-    match (status.secure, password) {
-        (true, Some(password)) => {
-            println!("password   {password}");
-            println!(
-                "           shown once; kept in {}",
-                directory.file(bootstrap::PASSWORD_FILE).display()
-            );
-        }
-        (true, None) if directory.identity.joined.is_some() => {
-            println!("password   that of the cluster");
-        }
-        (true, None) => {
-            println!("password   in {}", directory.file(bootstrap::PASSWORD_FILE).display());
-        }
-        (false, _) => println!("security   none: no TLS, no passwords, loopback only"),
-    }
-    println!("data       {}", directory.path.display());
-    println!("cluster    {}, node {}", status.cluster_id, status.node_id);
-    println!("pid        {}", std::process::id());
-    println!();
-    println!("Ctrl-C stops the node; the data is kept.");
-}
-
-#[expect(clippy::print_stdout, reason = "a part of the connection block")]
-fn announce_sql(directory: &DataDirectory, status: &NodeStatus, url: &str, authority: &Path) {
-    let mode = match status.secure {
-        true => format!("&sslmode=verify-full&sslrootcert={}", authority.display()),
-        false => "&sslmode=disable".to_owned(),
-    };
-    println!("sql        {url}");
-    println!("jdbc       jdbc:postgresql://{}/postgres?user=admin{mode}", status.sql_addr);
-    println!("psql       psql '{url}'");
-    println!("shell      quorate sql --data-dir {}", directory.path.display());
 }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::data_directory;
 use crate::exit::{Code, Exit};
 use crate::http::StatusDocument;
-use crate::record::{Role, Standing};
+use crate::record::Standing;
 
 /// The longest answer that is read, in bytes.
 const MAXIMUM_ANSWER_BYTES: u64 = 1 << 20;
@@ -115,23 +115,27 @@ fn show_json(entries: &impl serde::Serialize) {
 #[expect(clippy::print_stdout, reason = "the list is this command's output")]
 fn show_nodes(document: &StatusDocument) {
     println!(
-        "{:>4}  {:<11}  {:<8}  {:<21}  {:<24}  leads",
-        "node", "state", "standing", "sql", "locality"
+        "{:>4}  {:<11}  {:<8}  {:<7}  {:<5}  {:<21}  {:<24}  {:<9}  leads",
+        "node", "state", "standing", "role", "rows", "sql", "locality", "clock"
     );
     for node in &document.nodes {
         let leads: Vec<String> = node.leads.iter().map(u32::to_string).collect();
         println!(
-            "{:>4}  {:<11}  {:<8}  {:<21}  {:<24}  {}",
+            "{:>4}  {:<11}  {:<8}  {:<7}  {:<5}  {:<21}  {:<24}  {:<9}  {}",
             node.node_id,
             node.state,
-            if node.role == Role::Witness { "witness" } else { node.standing.name() },
+            node.standing.name(),
+            node.role.name(),
+            node.share,
             node.sql_addr,
             node.locality,
+            node.clock_bound_ms.map(|bound| format!("±{bound:.1} ms")).unwrap_or_default(),
             leads.join(" ")
         );
     }
     let spare = document.fault_tolerance.max_node_failures_without_losing_availability;
     println!("nodes that may fail without a loss: {spare}");
+    document.messages.iter().for_each(|message| println!("{message}"));
 }
 
 #[expect(clippy::print_stdout, reason = "the list is this command's output")]

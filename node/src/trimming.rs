@@ -20,10 +20,10 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::book::Book;
 use crate::exit::Code;
+use crate::wire;
 
 /// The number of this service among a node's.
 pub const TRIMMING_SERVICE: u16 = 3;
-const WIRE_VERSION: u8 = 1;
 
 /// What ends the process: the code and the line.
 pub type Failure = (Code, String);
@@ -64,6 +64,12 @@ impl Trimming {
         let _ = self.journals.set(journals);
     }
 
+    /// Up to where a node has said that its storage has a journal durably, since this one started.
+    pub fn told_by(&self, node: u64, journal: JournalId) -> Position {
+        let durable = self.durable.lock();
+        durable.get(&node).and_then(|told| told.get(&journal)).copied().unwrap_or_default()
+    }
+
     fn note(&self, node: u64, positions: Positions) {
         self.durable.lock().insert(node, positions);
         let Some(journals) = self.journals.get() else { return };
@@ -94,8 +100,7 @@ impl MaintenanceEvents for Events {
         let others = trimming.book.others();
         if !others.is_empty() {
             let positions = applied.positions.iter().map(|(journal, at)| (*journal, *at)).collect();
-            let body = postcard::to_extend(&Durable { positions }, vec![WIRE_VERSION]);
-            let body = Bytes::from(body.expect("plain data"));
+            let body = wire::encode(&Durable { positions });
             for node in others {
                 let route = Route { node, class: Class::Control, service: TRIMMING_SERVICE };
                 if let Err(error) = trimming.network.notify(route, body.clone()) {
@@ -117,11 +122,7 @@ pub struct Told(pub Arc<Trimming>);
 
 impl Service for Told {
     fn notice(&self, caller: Caller, body: Bytes) {
-        let durable = match body.split_first() {
-            Some((&WIRE_VERSION, rest)) => postcard::from_bytes::<Durable>(rest).ok(),
-            _ => None,
-        };
-        match durable {
+        match wire::decode::<Durable>(&body).ok() {
             Some(durable) => self.0.note(caller.node, durable.positions.into_iter().collect()),
             None => tracing::warn!(node = caller.node, "a message about trimming is unreadable"),
         }

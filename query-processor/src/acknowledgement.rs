@@ -7,6 +7,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::Timestamp;
@@ -42,9 +43,21 @@ pub fn channel() -> (Decision, Acknowledgement) {
 }
 
 impl Decision {
-    pub fn tell(mut self, result: Result<Timestamp, CommitFailure>, storage: &dyn ReadStorage) {
+    /// With `patience`, a commit is told after so long even if storage here does not have it.
+    pub fn tell(
+        mut self,
+        result: Result<Timestamp, CommitFailure>,
+        storage: &dyn ReadStorage,
+        patience: Option<Duration>,
+    ) {
         if let Some(state) = self.state.take() {
-            let visible = |tau| storage.wait_for(tau);
+            let visible = |tau| -> BoxFuture<_> {
+                let visible = storage.wait_for(tau);
+                let Some(patience) = patience else { return visible };
+                Box::pin(
+                    async move { tokio::time::timeout(patience, visible).await.unwrap_or(Ok(())) },
+                )
+            };
             tell(&state, result.map(|tau| (tau, visible(tau))));
         }
     }

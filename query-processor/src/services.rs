@@ -12,7 +12,7 @@ use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor, SessionActivity};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use protocol::adjudication::Commit;
-use protocol::key::prefix_end;
+use protocol::key::{JOB_TABLE, prefix_end, table_of};
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
 use protocol::{TableId, Timestamp, TransactionId};
@@ -429,12 +429,18 @@ impl Services {
             };
             (asked, Arc::clone(&self.history), Arc::clone(&self.clock))
         });
+        // One of several nodes may be cut off just after a commit. A session's next snapshot waits for it anyway; the
+        // system's own work, jobs among it, goes on from the watermark.
+        let is_job = |write: &Write| table_of(&write.key) == Some(JOB_TABLE);
+        let may_be_unseen =
+            session.is_some() && self.node.others_commit() && !request.writes.iter().any(is_job);
+        let patience = may_be_unseen.then_some(SNAPSHOT_PATIENCE);
         self.runtime.spawn(async move {
             let result = deciding::decide(&*commit, tries, session, request).await;
             if let Some((asked, history, clock)) = remembered {
                 history.decided(asked, micros_of(clock.now().latest), &result);
             }
-            decision.tell(result, &*storage);
+            decision.tell(result, &*storage, patience);
         });
         acknowledgement
     }

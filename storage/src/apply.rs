@@ -18,6 +18,7 @@ use bytes::Bytes;
 use encoding::deltas::add_to_columns;
 use protocol::Timestamp;
 use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, table_of};
+use protocol::share::Share;
 use protocol::transaction::{Addition, DecidedTransaction, DecidedWrite};
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
@@ -85,16 +86,20 @@ impl<'a> BatchBuilder<'a> {
         self.size_bytes
     }
 
-    /// Transactions come in order of `tau_commit`.
-    pub fn add(&mut self, transaction: &'a DecidedTransaction) -> Result<(), EngineError> {
+    /// Transactions come in order of `tau_commit`. Of their rows those of `share` are kept, of their outcomes all.
+    pub fn add(
+        &mut self,
+        transaction: &'a DecidedTransaction,
+        share: Share,
+    ) -> Result<(), EngineError> {
         let tau = transaction.tau_commit;
         self.last_tau = tau;
         self.transactions += 1;
         self.size_bytes += transaction.size_bytes();
-        for write in &transaction.writes {
+        for write in transaction.writes.iter().filter(|write| share.has(&write.key)) {
             self.write(write, tau)?;
         }
-        for addition in &transaction.additions {
+        for addition in transaction.additions.iter().filter(|addition| share.has(&addition.key)) {
             self.fold(addition, tau)?;
         }
         self.batch.put(Space::Outcomes, &outcome_key(transaction.id), &[&encode_timestamp(tau)]);

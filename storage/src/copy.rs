@@ -12,10 +12,11 @@ use std::ops::Bound;
 
 use protocol::TableId;
 use protocol::key::prefix_end;
+use protocol::share::Share;
 use protocol::storage::Direction;
 
 use crate::engine::{EngineError, KvEngine, KvView, Pairs, Space, WriteBatch};
-use crate::layout::{APPLIED_KEY, Applied};
+use crate::layout::{APPLIED_KEY, Applied, key_of_history};
 use crate::storage::Storage;
 
 const PAIR_HEADER_BYTES: usize = 9;
@@ -27,6 +28,7 @@ pub struct CopyOut {
     spaces: Vec<Space>,
     /// Only the newest versions of this table's rows.
     only: Option<TableId>,
+    share: Share,
     pairs: Option<(Space, Pairs)>,
     applied: Option<Applied>,
 }
@@ -36,7 +38,13 @@ impl Storage {
     pub fn copy_out(&self) -> CopyOut {
         let (view, applied) = self.instant();
         let spaces = Space::ALL.into_iter().rev().collect();
-        CopyOut { view, spaces, only: None, pairs: None, applied: Some(applied) }
+        CopyOut { view, spaces, only: None, share: Share::ALL, pairs: None, applied: Some(applied) }
+    }
+
+    /// The same of a part of the rows here, with their earlier versions and all outcomes.
+    pub fn copy_out_share(&self, share: Share) -> CopyOut {
+        assert!(self.options().share.includes(share), "only rows that are here can be copied");
+        CopyOut { share, ..self.copy_out() }
     }
 
     /// The same of one table, for a replica that keeps nothing else. Earlier versions and outcomes are left out.
@@ -77,6 +85,9 @@ impl CopyOut {
             match pairs.next()? {
                 None => self.pairs = None,
                 Some((key, _)) if *space == Space::Meta && key == APPLIED_KEY => {}
+                Some((key, _)) if *space == Space::Latest && !self.share.has(key) => {}
+                Some((key, _))
+                    if *space == Space::History && !self.share.has(&key_of_history(key)) => {}
                 Some((key, value)) => put(&mut chunk, *space, key, value)?,
             }
         }

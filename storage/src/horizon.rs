@@ -55,6 +55,10 @@ impl Horizon {
         Timestamp(before).max(target)
     }
 
+    pub fn oldest_hold(&self) -> Option<Timestamp> {
+        self.shared.holds.lock().first_key_value().map(|(tau, _)| *tau)
+    }
+
     pub fn holds(&self) -> usize {
         self.shared.holds.lock().values().sum()
     }

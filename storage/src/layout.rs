@@ -94,6 +94,16 @@ pub fn history_key(key: &[u8], tau: Timestamp) -> Vec<u8> {
     placed
 }
 
+/// The key that a [`history_key`] was made of.
+pub fn key_of_history(placed: &[u8]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(placed.len());
+    let mut bytes = placed.iter().copied();
+    while let Some(byte) = bytes.next().filter(|byte| *byte != 0 || bytes.next() == Some(0xFF)) {
+        key.push(byte);
+    }
+    key
+}
+
 /// The range of the versions of `key` at or before `tau`, newest first; both ends belong to it.
 pub fn history_range(key: &[u8], tau: Timestamp) -> (Vec<u8>, Vec<u8>) {
     let start = history_key(key, tau);

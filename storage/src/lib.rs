@@ -45,8 +45,8 @@
 //!
 //! # What it does not do
 //!
-//! It does not vote, filter or undo: what is delivered is decided. It knows nothing of tables except two numbers, those
-//! of descriptors and names, whose changes it dates for the catalog caches.
+//! It does not vote or undo: what is delivered is decided. It knows nothing of tables but the system's own, which every replica
+//! keeps and whose changes it dates for the catalog caches. Of other rows a replica may keep a share: see [`scattered`].
 //!
 //! Upholds: I2.
 
@@ -62,6 +62,7 @@ mod layout;
 mod maintenance;
 mod measure;
 mod row_cache;
+pub mod scattered;
 mod storage;
 mod watches;
 

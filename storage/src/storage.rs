@@ -137,6 +137,11 @@ impl Storage {
         &self.options
     }
 
+    /// The oldest timestamp that somebody holds.
+    pub fn oldest_hold(&self) -> Option<Timestamp> {
+        self.horizon.oldest_hold()
+    }
+
     /// Bytes in use.
     pub fn approximate_bytes(&self) -> u64 {
         self.engine.approximate_bytes()
@@ -291,7 +296,7 @@ impl Storage {
                 let next = BatchBuilder::new(self.engine.as_ref());
                 self.write_batch(&mut writer, std::mem::replace(&mut builder, next), applied)?;
             }
-            builder.add(transaction)?;
+            builder.add(transaction, self.options.share)?;
             self.watches.note(transaction);
             last = transaction.tau_commit;
         }

@@ -6,6 +6,10 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
+/// A node that writes meanwhile takes some of what was found free.
+const FILL_TRIES: usize = 100;
+const LAST_STEP_BYTES: u64 = 1 << 20;
+
 /// Whether file systems can be mounted here.
 pub fn can_mount() -> bool {
     Disk::mount(1).is_some()
@@ -54,9 +58,20 @@ impl Disk {
     pub fn fill(&self, left: u64) -> PathBuf {
         let path = self.path().join("filler");
         let file = File::options().create(true).append(true).open(&path).expect("a file");
-        let length = file.metadata().expect("its length").len() + self.free() - left;
-        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, length)
-            .expect("space can be taken");
+        let is_filled = (0..FILL_TRIES).any(|_| {
+            let taken = file.metadata().expect("its length").len();
+            let wanted = self.free().saturating_sub(left);
+            // By halves, since a try that fails gives back all that it took.
+            let step = if wanted > LAST_STEP_BYTES {
+                (wanted / 2).next_multiple_of(LAST_STEP_BYTES)
+            } else {
+                wanted
+            };
+            let flags = rustix::fs::FallocateFlags::empty();
+            wanted == 0
+                || (rustix::fs::fallocate(&file, flags, taken, step).is_ok() && step == wanted)
+        });
+        assert!(is_filled, "space can be taken");
         path
     }
 }

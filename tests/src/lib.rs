@@ -12,6 +12,7 @@
 //! | [`script`] | interleaved steps of several sessions as a table |
 //! | [`bank`] | transfers with a ledger, and the checks of what must hold after a crash |
 //! | [`disk`] | file systems that can be filled |
+//! | [`namespace`] | networks of their own, whose packets a test carries |
 //! | [`writers`] | clients that write a table while its definition changes, and know what must be in it |
 //! | [`changes`] | such changes, made under these clients, also through a kill |
 //! | [`wait`] | polling with a deadline |
@@ -26,6 +27,7 @@ pub mod changes;
 pub mod connect;
 pub mod disk;
 pub mod forming;
+pub mod namespace;
 pub mod script;
 pub mod server;
 pub mod wait;

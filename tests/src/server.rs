@@ -12,6 +12,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use crate::namespace::Namespace;
 use crate::wait::poll;
 
 /// A first start makes keys and a catalog, and the machine may be busy with other tests.
@@ -31,6 +32,8 @@ pub struct Options {
     pub folder: Option<PathBuf>,
     /// Where other nodes reach it; otherwise a free port.
     pub node: Option<SocketAddr>,
+    /// Its network, in which it listens at the host of `node`; otherwise ours.
+    pub namespace: Option<Namespace>,
     /// Another program than the one under test.
     pub program: Option<PathBuf>,
     /// Variables of its environment, besides ours.
@@ -50,6 +53,13 @@ impl Options {
     pub fn with(mut self, arguments: &[&str]) -> Options {
         self.more.extend(arguments.iter().map(|argument| (*argument).to_owned()));
         self
+    }
+
+    /// For SQL, HTTP and other nodes.
+    fn addresses(&self) -> [SocketAddr; 3] {
+        let node = self.node.unwrap_or_else(free_address);
+        let beside = || SocketAddr::new(node.ip(), free_address().port());
+        [beside(), beside(), node]
     }
 }
 
@@ -71,15 +81,8 @@ impl Server {
             None => TempDir::new(),
         };
         let directory = directory.expect("a temporary directory can be made");
-        let mut server = Server {
-            process: None,
-            directory,
-            options,
-            sql: free_address(),
-            http: free_address(),
-            node: SocketAddr::from(([127, 0, 0, 1], 0)),
-        };
-        server.node = server.options.node.unwrap_or_else(free_address);
+        let [sql, http, node] = options.addresses();
+        let mut server = Server { process: None, directory, options, sql, http, node };
         match std::env::var("QUORATE_TEST_URL") {
             Ok(address) => server.sql = address.parse().expect("QUORATE_TEST_URL is HOST:PORT"),
             Err(_) => server.launch(),
@@ -92,15 +95,28 @@ impl Server {
         self.process.is_none()
     }
 
+    /// What the next start is given.
+    pub fn options_mut(&mut self) -> &mut Options {
+        &mut self.options
+    }
+
+    /// Starts a node that has ended, and does not wait for it: it may be meant to refuse.
+    pub fn spawn(&mut self) {
+        let mut command = self.command();
+        let child = match &self.options.namespace {
+            Some(namespace) => namespace.within(|| command.spawn()),
+            None => command.spawn(),
+        };
+        self.process = Some(child.expect("the program can be started"));
+    }
+
     fn launch(&mut self) {
         for _ in 0..START_TRIES {
-            let child = self.command().spawn().expect("the program can be started");
-            self.process = Some(child);
+            self.spawn();
             match self.wait_ready() {
                 Ok(()) => return,
                 Err(Some(status)) if status.code() == Some(EXIT_PORT_IN_USE) => {
-                    (self.sql, self.http) = (free_address(), free_address());
-                    self.node = self.options.node.unwrap_or_else(free_address);
+                    [self.sql, self.http, self.node] = self.options.addresses();
                 }
                 Err(status) => {
                     let log = self.log();
@@ -371,11 +387,13 @@ pub fn processors(server: &Server) -> Vec<u32> {
 
 /// How many query processors the node has started.
 pub fn starts(server: &Server) -> Option<f64> {
+    metric(server, "quorate_query_processor_starts_total")
+}
+
+/// The sum over all its labels.
+pub fn metric(server: &Server, name: &str) -> Option<f64> {
     let (_, text) = http_get(server.http_address(), "/metrics").ok()?;
-    let lines = text.lines().filter(|line| !line.starts_with('#'));
-    let found: Vec<f64> = lines
-        .filter(|line| line.starts_with("quorate_query_processor_starts_total"))
-        .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
-        .collect();
+    let lines = text.lines().filter(|line| line.starts_with(name));
+    let found: Vec<f64> = lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
     (!found.is_empty()).then(|| found.iter().sum())
 }

@@ -198,3 +198,13 @@ fn commands_run_and_mistakes_are_told() {
     assert_eq!(there.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&there.stderr).contains("exists already"));
 }
+
+/// The founder has tuned its heartbeats before there was anybody to be far from.
+#[test]
+fn a_cluster_commits_after_a_rest_although_answers_take_longer_than_its_heartbeats() {
+    let mut command = Command::new(program());
+    command.args(["demo", "--empty", "--latency", "140ms", "-e", "select pg_sleep(1)"]);
+    command.args(["-e", "create table t (id int primary key)"]).stdin(Stdio::null());
+    let output = command.output().expect("the program starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

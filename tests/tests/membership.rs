@@ -1,5 +1,5 @@
 //! Nodes come, go and are replaced while others serve: growing and shrinking under load, draining, lost disks, old data that
-//! comes back, witnesses, zones that fail.
+//! comes back, witnesses, storage nodes and gateways, zones that fail.
 //!
 //! Checks: D1, F1, A1
 
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tests::bank::{self, Load};
 use tests::connect::{connect, rows, sqlstate, try_connect};
 use tests::forming::{self, voters};
@@ -66,6 +67,21 @@ async fn write(client: &tokio_postgres::Client, statement: &str) {
 
 fn at(locality: &str) -> Options {
     Options::default().with(&["--cache", "16MiB", "--locality", locality])
+}
+
+fn number(server: &Server) -> u64 {
+    forming::status(server)["node_id"].as_u64().expect("a number")
+}
+
+/// In zones a, b, c, a, b, c.
+fn six_voters(adjudicators: u32) -> Vec<Server> {
+    let founder = Options::adjudicators(adjudicators).with(&["--locality", "zone=a"]);
+    let mut servers = vec![Server::start(founder)];
+    done(&servers[0], &["cluster", "set", "--journal-replicas", "6"]);
+    let zones = ["zone=b", "zone=c", "zone=a", "zone=b", "zone=c"];
+    servers.extend(forming::join(&servers[0], zones.map(at).to_vec()));
+    forming::wait_formed(&servers[0], 6);
+    servers
 }
 
 /// One more node.
@@ -178,7 +194,6 @@ async fn two_regions_and_a_witness_survive_either_region() {
     let setup =
         "create table t (id int primary key); insert into t select generate_series(1, 5000)";
     client.batch_execute(setup).await.expect("made");
-    let number = |server: &Server| forming::status(server)["node_id"].as_u64().expect("a number");
     let leads = |node: u64, seen: &Server| {
         let all = || forming::leaders(seen).iter().all(|leader| *leader == node).then_some(());
         assert!(poll(LIMIT, all).is_some(), "{}", forming::status(seen));
@@ -207,12 +222,7 @@ async fn two_regions_and_a_witness_survive_either_region() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn six_voters_over_three_zones_survive_a_zone_and_lose_nothing_with_one_more() {
-    let founder = Options::adjudicators(1).with(&["--locality", "zone=a"]);
-    let mut servers = vec![Server::start(founder)];
-    done(&servers[0], &["cluster", "set", "--journal-replicas", "6"]);
-    let zones = ["zone=b", "zone=c", "zone=a", "zone=b", "zone=c"];
-    servers.extend(forming::join(&servers[0], zones.map(at).to_vec()));
-    forming::wait_formed(&servers[0], 6);
+    let mut servers = six_voters(1);
     let client = connect(&servers[1]).await;
     client.batch_execute("create table t (id int primary key)").await.expect("made");
     // Zone a holds the founder, which leads.
@@ -232,4 +242,108 @@ async fn six_voters_over_three_zones_survive_a_zone_and_lose_nothing_with_one_mo
     let servers = back.await.expect("the node starts");
     let client = connect(&servers[5]).await;
     assert_eq!(rows(&client, "select id from t order by id").await, ["1", "2"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn three_of_six_voters_read_the_past_and_recover_without_a_loss() {
+    let mut servers = six_voters(2);
+    bank::create(&servers[1]).await.expect("the bank is made");
+    let lost = [0, 3, 5].map(|index| number(&servers[index]).to_string()).join(",");
+    let recover = ["cluster", "recover", "--lost", &lost];
+    assert!(error(&order(&servers[1], &recover)).contains("is not lost"));
+    // The worst case: of those that are left, one alone has the last commits.
+    servers[2].signal(Signal::STOP);
+    servers[4].signal(Signal::STOP);
+    let load = Load::start(&[&servers[1]], &Arc::new(AtomicU64::new(1))).await;
+    load.progress("with four voters", &[&servers[1]]).await;
+    let mut acknowledged = Vec::new();
+    load.end(&mut acknowledged).await;
+    [0, 2, 3, 4, 5].into_iter().for_each(|index| servers[index].kill());
+    let reader = connect(&servers[1]).await;
+    reader.batch_execute("set quorate.max_staleness = '5min'").await.expect("set");
+    let seen: usize =
+        rows(&reader, "select count(*) from ledger").await[0].parse().expect("a count");
+    assert!(seen >= acknowledged.len(), "{seen} transfers");
+    let refusal = |arguments: &[&str], reason: &str| {
+        let said = || error(&order(&servers[1], arguments));
+        assert!(poll(LIMIT, || said().contains(reason).then_some(())).is_some(), "{}", said());
+    };
+    refusal(&recover, "must run and agree");
+    let other =
+        forming::voters(&servers[1]).into_iter().filter(|node| *node != number(&servers[1]));
+    let five: Vec<String> = other.map(|node| node.to_string()).collect();
+    refusal(&["cluster", "recover", "--lost", &five.join(",")], "5 of the 6 voters");
+    // Without a majority the two are not ready before the command is given.
+    let [_, ahead, behind, _, also_behind, _] = &mut servers[..] else { unreachable!("six") };
+    std::thread::scope(|scope| {
+        scope.spawn(|| behind.restart());
+        scope.spawn(|| also_behind.restart());
+        let recovered = poll(LIMIT, || order(ahead, &recover).status.success().then_some(()));
+        assert!(recovered.is_some(), "{}", error(&order(ahead, &recover)));
+    });
+    assert_eq!(voters(&servers[1]).len(), 3);
+    // They are a cluster like any other, which survives the one that had everything.
+    servers[1].kill();
+    write(&connect(&servers[2]).await, "create table t (id int primary key)").await;
+    for server in [&servers[2], &servers[4]] {
+        assert_eq!(bank::violations(server, &acknowledged).await, [""; 0]);
+    }
+    let back = start_on(&servers[0].data_directory(), &[]);
+    assert!(error(&back).contains("was taken out"), "{}", error(&back));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_gateway_serves_rows_of_storage_nodes_that_each_keep_a_share() {
+    let mut founder = Server::start(Options::adjudicators(2).with(&["--locality", "zone=a"]));
+    let setup = "create table t (id bigint primary key, n int); create index on t (n);
+                 insert into t select i * 1000, i from generate_series(1, 2000) i";
+    connect(&founder).await.batch_execute(setup).await.expect("made");
+    let keeping = |(zone, share)| at(zone).with(&["--role", "storage", "--share", share]);
+    let halves = [("zone=a", "1/2"), ("zone=a", "2/2"), ("zone=b", "1/2"), ("zone=c", "2/2")];
+    let mut storage = forming::join(&founder, halves.map(keeping).to_vec());
+    let gateway =
+        forming::join(&storage[0], vec![at("zone=a").with(&["--role", "gateway"])]).remove(0);
+    assert!(try_connect(&storage[0]).await.is_err(), "it has no SQL port");
+    done(&gateway, &["node", "decommission", "1"]);
+    assert!(founder.wait_exit().success());
+    forming::wait_formed(&gateway, 3);
+    assert!(!voters(&gateway).contains(&number(&gateway)));
+    let client = connect(&gateway).await;
+    write(&client, "alter table t alter n type bigint").await;
+    bank::create(&gateway).await.expect("the bank is made");
+    let load = Load::start(&[&gateway], &Arc::new(AtomicU64::new(1))).await;
+    // A share is split while it is written, and the nearest replica of the other one dies.
+    let [near, far] = [0, 2].map(|index| number(&storage[index]).to_string());
+    let too_early = order(&gateway, &["node", "decommission", &near, &far, "--force"]);
+    assert!(error(&too_early).contains("rows would be on no node"), "{}", error(&too_early));
+    let _quarters =
+        forming::join(&gateway, [("zone=a", "1/4"), ("zone=a", "2/4")].map(keeping).to_vec());
+    done(&gateway, &["node", "decommission", &near]);
+    storage[1].kill();
+    load.progress("without the nearest replica", &[&gateway]).await;
+    let mut acknowledged = Vec::new();
+    load.end(&mut acknowledged).await;
+    assert_eq!(bank::violations(&gateway, &acknowledged).await, [""; 0]);
+    let descending: Vec<String> = (1..=2000).rev().map(|n| n.to_string()).collect();
+    assert_eq!(rows(&client, "select n from t order by id desc").await, descending);
+    assert_eq!(rows(&client, "select id from t where n = 77").await, ["77000"]);
+    let shares = rows(&client, "select share from sys.nodes order by 1").await;
+    assert_eq!(shares, ["1/2", "1/4", "2/2", "2/2", "2/4", "none"]);
+    client.batch_execute("begin; select from account").await.expect("begun");
+    storage[3].kill();
+    let missing = client.batch_execute("select sum(id) from t").await.expect_err("half is away");
+    assert_eq!(sqlstate(&missing), "57P03");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn journals_move_to_the_region_that_writes() {
+    let servers =
+        forming::nodes_of(["region=east", "region=west", "region=north"].map(at).to_vec(), None);
+    bank::create(&servers[0]).await.expect("the bank is made");
+    let load = Load::start(&[&servers[2]], &Arc::new(AtomicU64::new(1))).await;
+    let moved = poll(LIMIT * 3, || (forming::leaders(&servers[0]) == [3; 4]).then_some(()));
+    assert!(moved.is_some(), "{}", forming::status(&servers[0]));
+    load.progress("after the move", &[&servers[2]]).await;
+    let acknowledged = load.end_without_errors().await;
+    assert_eq!(bank::violations(&servers[1], &acknowledged).await, [""; 0]);
 }

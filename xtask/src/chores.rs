@@ -133,12 +133,12 @@ fn step(command: &mut Command) -> Result<(), String> {
         .chain([command.get_program().display().to_string()])
         .chain(command.get_args().map(|argument| argument.display().to_string()));
     let shown = words.collect::<Vec<_>>().join(" ");
-    println!("\n── {shown}");
+    eprintln!("\n── {shown}");
     let begun = Instant::now();
     let status = command.status().map_err(|error| format!("{shown}: {error}"))?;
     if !status.success() {
         return Err(format!("{shown}: {status}"));
     }
-    println!("── done in {:.1} s", begun.elapsed().as_secs_f64());
+    eprintln!("── done in {:.1} s", begun.elapsed().as_secs_f64());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The chores of the project, one entry for all: `cargo xtask check | test | tidy | sim | blackbox | soak | docs-sql | diff-postgres | bench vs-postgres | ci`.
+//! The chores of the project, one entry for all: `cargo xtask check | test | tidy | sim | blackbox | soak | docs-sql | diff-postgres | bench | ci`.
 //!
 //! Continuous integration runs `ci` and nothing else, so what passes here passes there.
 #![expect(clippy::print_stdout, reason = "a program whose output is its purpose")]
@@ -6,7 +6,9 @@
 mod blackbox;
 mod chores;
 mod diff_postgres;
+mod peers;
 mod simulate;
+mod speed;
 mod tidy;
 mod versus_postgres;
 
@@ -41,7 +43,7 @@ enum Chore {
     Blackbox(blackbox::Options),
     /// The same workloads for a long time, with a fault a minute, and what nodes use meanwhile.
     Soak(blackbox::SoakOptions),
-    /// Measurements against other systems.
+    /// Measurements against goals and against other systems.
     Bench {
         #[command(subcommand)]
         bench: Bench,
@@ -52,6 +54,9 @@ enum Chore {
 enum Bench {
     /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
     VsPostgres(versus_postgres::Options),
+    /// Clusters on this machine: latency, failover, shards, peers.
+    #[command(subcommand)]
+    Cluster(speed::Measurement),
     /// A server that knows one answer; `vs-postgres` starts it.
     #[command(hide = true)]
     Exchange(versus_postgres::exchange::Options),
@@ -69,6 +74,7 @@ fn main() -> ExitCode {
         Chore::Blackbox(options) => blackbox::run(&options),
         Chore::Soak(options) => blackbox::soak(&options),
         Chore::Bench { bench: Bench::VsPostgres(options) } => versus_postgres::run(&options),
+        Chore::Bench { bench: Bench::Cluster(measurement) } => speed::run(&measurement),
         Chore::Bench { bench: Bench::Exchange(options) } => {
             versus_postgres::exchange::serve(&options)
         }

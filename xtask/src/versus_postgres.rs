@@ -8,8 +8,8 @@
 
 pub mod exchange;
 mod pgbench;
-mod replicas;
-mod report;
+pub mod replicas;
+pub mod report;
 pub mod servers;
 
 use std::fs::{self, File};
@@ -186,7 +186,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let fsync_millis = median_fsync_millis(folder.path())?;
 
     let postgres = PostgresServer::start(&binaries, folder.path())?;
-    let quorate = QuorateServer::start(&program, &binaries, folder.path())?;
+    let quorate = QuorateServer::start(&program, &binaries, &folder.path().join("quorate"), &[])?;
     let _replicas = match options.replicated {
         true => Some((
             replicas::of_postgres(&postgres, &binaries, folder.path())?,
@@ -306,7 +306,7 @@ fn expect_balance(binaries: &Binaries, target: &Target) -> Result<(), String> {
 }
 
 /// A folder that other users may enter, because PostgreSQL does not run as root.
-fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, String> {
+pub fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, String> {
     use std::os::unix::fs::PermissionsExt;
     let mut builder = tempfile::Builder::new();
     builder.prefix("quorate-versus-").permissions(fs::Permissions::from_mode(0o755));
@@ -318,7 +318,7 @@ fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, String> 
 }
 
 /// What one small append and fdatasync cost on this disk: the floor under every durable commit.
-fn median_fsync_millis(folder: &Path) -> Result<f64, String> {
+pub fn median_fsync_millis(folder: &Path) -> Result<f64, String> {
     const TRIES: usize = 200;
     let path = folder.join("fsync-probe");
     let measure = || -> std::io::Result<Vec<f64>> {
@@ -342,6 +342,6 @@ fn median_fsync_millis(folder: &Path) -> Result<f64, String> {
 }
 
 /// Progress goes beside the report, so that `--json` stays one document.
-fn progress(line: &str) {
+pub fn progress(line: &str) {
     eprintln!("{line}");
 }

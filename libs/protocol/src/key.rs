@@ -110,6 +110,23 @@ pub struct ShardMap {
 /// stripe ends 12 bits before the end of an 8-byte integer.
 pub const STRIPE_BITS: u32 = 60;
 
+/// The same for all keys of a stripe. Where rows are stored follows from it, so it never changes.
+pub(crate) fn stripe_hash(table: TableId, key: &[u8]) -> u64 {
+    let table = table.0;
+    let columns = key.get(PREFIX_BYTES..).unwrap_or_default();
+    let mut window = [0u8; 9];
+    let taken = columns.len().min(window.len());
+    window[..taken].copy_from_slice(&columns[..taken]);
+    // Nine bytes, less the low twelve bits: the tag byte and the upper 52 bits of an integer.
+    let tag = u64::from(window[0]);
+    let rest = u64::from_be_bytes(window[1..].try_into().expect("eight bytes")) >> 12;
+    let index = u64::from(key.get(5).copied().unwrap_or_default());
+    (rest ^ (tag << 52) ^ (u64::from(table) << 20) ^ (index << 56))
+        .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+        .rotate_left(29)
+        .wrapping_mul(0xBF58_476D_1CE4_E5B9)
+}
+
 impl ShardMap {
     /// # Panics
     /// If `shards` is zero: a database without an adjudicator cannot commit.
@@ -147,20 +164,7 @@ impl ShardMap {
         if self.shards == 1 {
             return ShardId(0);
         }
-        let table = table.0;
-        let columns = key.get(PREFIX_BYTES..).unwrap_or_default();
-        let mut window = [0u8; 9];
-        let taken = columns.len().min(window.len());
-        window[..taken].copy_from_slice(&columns[..taken]);
-        // Nine bytes, less the low twelve bits: the tag byte and the upper 52 bits of an integer.
-        let tag = u64::from(window[0]);
-        let rest = u64::from_be_bytes(window[1..].try_into().expect("eight bytes")) >> 12;
-        let index = u64::from(key.get(5).copied().unwrap_or_default());
-        let mixed = (rest ^ (tag << 52) ^ (u64::from(table) << 20) ^ (index << 56))
-            .wrapping_mul(0x9E37_79B9_7F4A_7C15)
-            .rotate_left(29)
-            .wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        ShardId(((mixed >> 32) as u32) % self.shards)
+        ShardId(((stripe_hash(table, key) >> 32) as u32) % self.shards)
     }
 
     /// The shards that may own a key in `start..end`. Stripes of one range are dealt to all shards, so a range that is

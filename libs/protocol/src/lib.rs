@@ -9,6 +9,8 @@ pub mod delivery;
 pub mod identity;
 pub mod journal;
 pub mod key;
+pub mod paging;
+pub mod share;
 pub mod storage;
 pub mod time;
 pub mod transaction;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::journal::BoxFuture;
 use crate::time::Timestamp;
@@ -22,6 +23,8 @@ pub enum ReadError {
     Corrupt(String),
     /// The engine failed.
     Engine(String),
+    /// The rows are on other nodes, none of which answers (57P03).
+    Unreachable(String),
 }
 
 impl fmt::Display for ReadError {
@@ -36,6 +39,9 @@ impl fmt::Display for ReadError {
             ReadError::Filter(error) => error.fmt(formatter),
             ReadError::Corrupt(what) => write!(formatter, "storage is corrupt: {what}"),
             ReadError::Engine(what) => write!(formatter, "storage engine: {what}"),
+            ReadError::Unreachable(why) => {
+                write!(formatter, "no node that has the rows answers ({why}); see quorate node ls")
+            }
         }
     }
 }
@@ -78,7 +84,7 @@ pub struct ScanRequest {
 }
 
 /// Which end of the range comes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Direction {
     Ascending,
     Descending,

@@ -14,11 +14,37 @@ use protocol::{ClockReading, Timestamp};
 /// Contract: `earliest` and `latest` never go back between two calls on one clock object.
 pub trait Clock: Send + Sync {
     fn now(&self) -> ClockReading;
+
+    /// What another process of this machine gives to [`SystemClock::set_anchor`] to tell the same time; zero for none.
+    fn anchor(&self) -> Timestamp {
+        Timestamp::ZERO
+    }
+}
+
+/// A clock with an anchor does not follow the machine's when that is set by more than this.
+pub const JUMP_LIMIT: Duration = Duration::from_millis(500);
+
+/// The time of day as the machine tells it, jumps and all.
+pub fn machine_time() -> Timestamp {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX / 2))
+}
+
+/// When the machine was started, going by its time of day. It changes only when that is set: keepers of time that make it run
+/// faster or slower do the same to the time since the start.
+pub fn machine_anchor() -> Timestamp {
+    machine_time().minus_nanos(uptime_nanos())
+}
+
+fn uptime_nanos() -> u64 {
+    let uptime = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    uptime.tv_sec.unsigned_abs() * 1_000_000_000 + uptime.tv_nsec.unsigned_abs()
 }
 
 /// The operating system's clock with a bound on its error; never runs backwards.
 #[derive(Debug)]
 pub struct SystemClock {
+    anchor: AtomicU64,
     error_nanos: AtomicU64,
     earliest: AtomicU64,
     latest: AtomicU64,
@@ -29,6 +55,7 @@ impl SystemClock {
     /// itself.
     pub fn new(error_nanos: u64) -> SystemClock {
         SystemClock {
+            anchor: AtomicU64::new(0),
             error_nanos: AtomicU64::new(error_nanos),
             earliest: AtomicU64::new(0),
             latest: AtomicU64::new(0),
@@ -41,15 +68,33 @@ impl SystemClock {
         self.error_nanos.store(nanos, Ordering::Relaxed);
     }
 
+    /// Takes a [`machine_anchor`] for true. While the machine's time is more than [`JUMP_LIMIT`] away from what follows from it,
+    /// this clock counts on from the anchor: one timestamp from the future in a journal would stop all commits until then.
+    pub fn set_anchor(&self, anchor: Timestamp) {
+        self.anchor.store(anchor.0, Ordering::Relaxed);
+    }
+
+    fn read(&self) -> u64 {
+        let told = machine_time().0;
+        let counted = match self.anchor() {
+            Timestamp::ZERO => return told,
+            anchor => anchor.plus_nanos(uptime_nanos()).0,
+        };
+        if Duration::from_nanos(told.abs_diff(counted)) > JUMP_LIMIT { counted } else { told }
+    }
+
     pub fn error(&self) -> Duration {
         Duration::from_nanos(self.error_nanos.load(Ordering::Relaxed))
     }
 }
 
 impl Clock for SystemClock {
+    fn anchor(&self) -> Timestamp {
+        Timestamp(self.anchor.load(Ordering::Relaxed))
+    }
+
     fn now(&self) -> ClockReading {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX / 2);
+        let now = self.read();
         let error = self.error_nanos.load(Ordering::Relaxed);
         // Both limits that an earlier reading gave are still true: that time has passed the earliest, and a latest that is
         // too late only makes the interval wider.
@@ -123,6 +168,16 @@ mod tests {
                 threads.spawn(read);
             }
         });
+    }
+
+    #[test]
+    fn a_jump_of_the_machines_time_is_followed_only_when_the_anchor_moves() {
+        const HOUR: u64 = 3_600_000_000_000;
+        let clock = SystemClock::new(0);
+        clock.set_anchor(machine_anchor().minus_nanos(HOUR));
+        assert!(clock.now().latest < machine_time().minus_nanos(HOUR / 2));
+        clock.set_anchor(machine_anchor());
+        assert!(clock.now().earliest > machine_time().minus_nanos(HOUR / 2));
     }
 
     #[test]

@@ -81,7 +81,7 @@ pub fn all(directory: &Path) -> Result<Vec<Found>, Exit> {
     Ok(found)
 }
 
-fn read(file: &Path, kind: Kind) -> Result<Vec<Found>, Exit> {
+pub fn read(file: &Path, kind: Kind) -> Result<Vec<Found>, Exit> {
     let unusable = |reason: &dyn fmt::Display| {
         Exit::new(Code::DataDirectory, format!("{} cannot be read: {reason}", file.display()))
     };

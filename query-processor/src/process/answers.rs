@@ -4,10 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use encoding::write_datum;
 use protocol::Timestamp;
 use protocol::key::{JOB_TABLE, NOTIFICATION_TABLE};
+use protocol::paging::{FarReadError, Page};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::{CommitRequest, Outcome};
 use rustix::net::{RecvFlags, recv};
@@ -17,16 +18,9 @@ use crate::advisory::{Mode, Waiter, Wanted};
 use crate::process::far_locks::word;
 use crate::process::host::{Attempt, Child};
 use crate::process::lines::{Line, encode, receive};
-use crate::process::messages::{
-    FarLock, FarReadError, FarSqlError, Page, Question, ShownLock, Stamps, Wish,
-};
+use crate::process::messages::{FarLock, FarSqlError, Question, ShownLock, Stamps, Wish};
 use crate::process::tally;
 use crate::services::{CommitFailure, Services};
-
-/// A page of rows ends when it has this many bytes.
-const PAGE_BYTES: usize = 256 << 10;
-/// Rows read before the first look at how many bytes they are.
-const FIRST_ROWS: usize = 16;
 
 /// Answers one line until it ends.
 pub fn serve_questions(child: &Arc<Child>, mut line: Line) {
@@ -68,7 +62,7 @@ fn answer(child: &Arc<Child>, line: &Line, question: Question) -> io::Result<Vec
             let direction =
                 if is_descending { Direction::Descending } else { Direction::Ascending };
             let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
-            tell(services, &far(page(&**storage, request, rows as usize)))
+            tell(services, &far(Page::read(&**storage, request, rows as usize)))
         }
         Question::Cut { start, end, tau, parts } => {
             tell(services, &far(cut(&**storage, (start, end), tau, parts as usize)))
@@ -207,30 +201,6 @@ fn interrupted(line: &Line) -> SqlResult<()> {
             Err(SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement due to user request"))
         }
     }
-}
-
-fn page(storage: &dyn ReadStorage, request: ScanRequest, rows: usize) -> Result<Page, ReadError> {
-    let mut cursor = storage.scan(request)?;
-    let mut bytes = BytesMut::new();
-    let (mut taken, mut step) = (0, FIRST_ROWS);
-    let mut more = true;
-    while more && taken < rows && bytes.len() < PAGE_BYTES {
-        let wanted = step.min(rows - taken);
-        let visited = cursor.visit(wanted, &mut |key, value| {
-            taken += 1;
-            bytes.reserve(8 + key.len() + value.len());
-            bytes.put_u32_le(key.len() as u32);
-            bytes.put_u32_le(value.len() as u32);
-            bytes.put_slice(key);
-            bytes.put_slice(value);
-            Ok(())
-        })?;
-        more = visited.more;
-        // As many as fit if they are like those before.
-        let average = bytes.len() / taken.max(1) + 1;
-        step = (PAGE_BYTES.saturating_sub(bytes.len()) / average).max(1);
-    }
-    Ok(Page { more, rows: bytes.freeze() })
 }
 
 /// Where the parts begin that storage would cut the range into, the first part left out.

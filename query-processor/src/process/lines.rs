@@ -186,6 +186,7 @@ impl Known {
     /// Messages may be noted in any order.
     pub fn note(&self, stamps: Stamps) {
         self.clock.set_error(Duration::from_nanos(stamps.clock_error_nanos));
+        self.clock.set_anchor(stamps.clock_anchor);
         self.others_commit.store(stamps.others_commit, Ordering::Relaxed);
         self.statistics.fetch_max(stamps.statistics, Ordering::Relaxed);
         // Before the watermark: who sees that sees these.

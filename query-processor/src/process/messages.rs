@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use catalog::{AdvisoryKey, Sequence, SessionActivity};
-use protocol::storage::ReadError;
 use protocol::transaction::{
     Addition, Check, CommitRequest, ConflictClass, Delta, Outcome, RangeCheck, Refusal, SchemaUse,
     Write,
@@ -22,7 +21,7 @@ use crate::services::{ProcessorConfig, Services};
 use crate::usage::Counted;
 
 /// The version of everything in this file.
-const NUMBER: u32 = 3;
+const NUMBER: u32 = 4;
 /// The longest message: a commit of 64 MiB in a million keys fits.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 256 << 20;
 /// What the first message of a processor begins with, in every version; its protocol and its program's version follow.
@@ -79,10 +78,12 @@ pub struct Stamps {
     pub statistics: u64,
     /// How far the clock may be from the true time.
     pub clock_error_nanos: u64,
+    /// See [`runtime::Clock::anchor`].
+    pub clock_anchor: Timestamp,
     pub others_commit: bool,
 }
 
-pub const STAMPS_BYTES: usize = 41;
+pub const STAMPS_BYTES: usize = 49;
 
 impl Stamps {
     pub fn now(services: &Services) -> Stamps {
@@ -95,6 +96,7 @@ impl Stamps {
             catalog_changed_at: services.storage.catalog_changed_at(),
             statistics: services.kept_statistics.epoch(),
             clock_error_nanos: clock.latest.nanos_since(clock.earliest) / 2,
+            clock_anchor: services.clock.anchor(),
             others_commit: services.node.others_commit(),
         }
     }
@@ -107,6 +109,7 @@ impl Stamps {
             self.catalog_changed_at.0,
             self.statistics,
             self.clock_error_nanos,
+            self.clock_anchor.0,
         ];
         for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
             place.copy_from_slice(&number.to_le_bytes());
@@ -126,6 +129,7 @@ impl Stamps {
             catalog_changed_at: Timestamp(number(2)),
             statistics: number(3),
             clock_error_nanos: number(4),
+            clock_anchor: Timestamp(number(5)),
             others_commit: bytes[STAMPS_BYTES - 1] != 0,
         }
     }
@@ -347,48 +351,8 @@ impl Wish {
     }
 }
 
-/// Rows one behind the other: the lengths of key and value (4 bytes each), key, value.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Page {
-    /// The range is not exhausted.
-    pub more: bool,
-    pub rows: Bytes,
-}
-
 /// What each session does, as the child answers it.
 pub type Activities = Vec<SessionActivity>;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub enum FarReadError {
-    TooOld { oldest: Timestamp },
-    NotYet { watermark: Timestamp },
-    Corrupt(String),
-    Engine(String),
-}
-
-impl From<ReadError> for FarReadError {
-    fn from(error: ReadError) -> FarReadError {
-        match error {
-            ReadError::TooOld { oldest } => FarReadError::TooOld { oldest },
-            ReadError::NotYet { watermark } => FarReadError::NotYet { watermark },
-            ReadError::Corrupt(what) => FarReadError::Corrupt(what),
-            // Filters stay with the query processor.
-            ReadError::Engine(what) => FarReadError::Engine(what),
-            ReadError::Filter(error) => FarReadError::Engine(error.to_string()),
-        }
-    }
-}
-
-impl From<FarReadError> for ReadError {
-    fn from(error: FarReadError) -> ReadError {
-        match error {
-            FarReadError::TooOld { oldest } => ReadError::TooOld { oldest },
-            FarReadError::NotYet { watermark } => ReadError::NotYet { watermark },
-            FarReadError::Corrupt(what) => ReadError::Corrupt(what),
-            FarReadError::Engine(what) => ReadError::Engine(what),
-        }
-    }
-}
 
 /// The fields that the node's own errors have.
 #[derive(Debug, Serialize, Deserialize)]

@@ -267,8 +267,9 @@ pub async fn open(setup: Setup, failed: Arc<OnceLock<String>>) -> Result<Arc<Nod
     let bounds = plan.config.clone();
     let adjudicators = Cluster::start_with(shards, led, clock.clone(), bounds, Some(elsewhere));
     services.register(JOURNAL_SERVICE, Arc::new(JournalService::new(journals.receiver())));
-    services.register(SHARD_SERVICE, Arc::new(ShardService::new(adjudicators.clone())));
     let ahead = Ahead::start(adjudicators.clone(), wire, clock.clone(), crossbar, far);
+    services
+        .register(SHARD_SERVICE, Arc::new(ShardService::new(adjudicators.clone(), ahead.clone())));
     services.register(AHEAD_SERVICE, ahead.clone());
     // Set once, here.
     let _ = later.cluster.set(adjudicators.clone());

@@ -217,7 +217,9 @@ pub fn read_error(error: ReadError) -> SqlError {
             SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "transaction is too old")
                 .detail(error.to_string())
         }
-        ReadError::NotYet { .. } => SqlError::new(sqlstate::CANNOT_CONNECT_NOW, error.to_string()),
+        ReadError::NotYet { .. } | ReadError::Unreachable(_) => {
+            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, error.to_string())
+        }
         ReadError::Corrupt(_) => SqlError::new(sqlstate::DATA_CORRUPTED, error.to_string()),
         ReadError::Engine(_) => SqlError::new(sqlstate::IO_ERROR, error.to_string()),
     }

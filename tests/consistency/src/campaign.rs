@@ -7,14 +7,15 @@
 
 use std::any::Any;
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::bad_days::Survival;
 use crate::cluster::Cluster;
 use crate::layout::Layout;
 use crate::nemesis::Nemesis;
+use crate::network::Wiring;
 use crate::page;
 use crate::run::{Plan, run};
 use crate::verdict::{Report, name};
@@ -28,6 +29,8 @@ pub struct Campaign {
     /// Nodes of one cluster of somebody else; then there are no layouts.
     pub nodes: Vec<SocketAddr>,
     pub nemeses: Vec<Nemesis>,
+    /// The nemeses are bad days, on nodes that are wired so.
+    pub bad_days: Option<Wiring>,
     /// Each group runs at once.
     pub groups: Vec<Vec<Workload>>,
     pub time: Duration,
@@ -48,6 +51,7 @@ pub struct Entry {
     pub is_valid: bool,
     pub transactions: u64,
     pub faults: u64,
+    pub survival: Survival,
     /// The part of the page that tells of this run.
     pub section: String,
 }
@@ -81,7 +85,11 @@ impl Campaign {
             }
         });
         let board = board.into_inner().unwrap_or_else(PoisonError::into_inner);
-        println!("\n{}", page::table(&board.entries, &layouts));
+        let table = match self.bad_days {
+            Some(wiring) => page::bad_days(&board.entries, self, wiring),
+            None => page::table(&board.entries, &layouts),
+        };
+        println!("\n{table}");
         println!("report: {}", self.folder.join("report.html").display());
         !board.entries.is_empty() && board.entries.iter().all(|entry| entry.is_valid)
     }
@@ -104,7 +112,9 @@ impl Campaign {
                 let workloads = workloads.clone();
                 let plan = Plan { workloads, nemesis, time, clients, pause, seed };
                 let begun = Instant::now();
-                let outcome = catch_unwind(AssertUnwindSafe(|| self.one(layout, &plan)));
+                // On a thread of its own, which may panic, or move into a namespace.
+                let outcome =
+                    std::thread::scope(|scope| scope.spawn(|| self.one(layout, &plan)).join());
                 let entry = outcome.unwrap_or_else(|panic| broken(layout, nemesis, &*panic));
                 self.note(entry, begun.elapsed(), board);
                 seed += 1;
@@ -113,9 +123,10 @@ impl Campaign {
     }
 
     fn one(&self, layout: Option<Layout>, plan: &Plan) -> Entry {
-        let cluster = match layout {
-            Some(layout) => Cluster::start(layout, plan.nemesis),
-            None => Cluster::foreign(&self.nodes),
+        let cluster = match (layout, self.bad_days) {
+            (Some(layout), Some(wiring)) => Cluster::for_bad_days(layout, plan.nemesis, wiring),
+            (Some(layout), None) => Cluster::start(layout, plan.nemesis),
+            (None, _) => Cluster::foreign(&self.nodes),
         };
         let (mut report, cluster) = run(plan, cluster);
         if self.histories || !report.is_valid() {
@@ -130,6 +141,7 @@ impl Campaign {
             is_valid: report.is_valid(),
             transactions: report.transactions(),
             faults: report.faults.0,
+            survival: report.survival,
             section: page::section(&layout_name(layout), &report),
         }
     }
@@ -188,5 +200,6 @@ fn broken(layout: Option<Layout>, nemesis: Nemesis, panic: &(dyn Any + Send)) ->
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
     println!("{} × {}: {text}", layout_name(layout), name(nemesis));
     let section = page::broken(&layout_name(layout), nemesis, text);
-    Entry { layout, nemesis, is_valid: false, transactions: 0, faults: 0, section }
+    let survival = Survival::default();
+    Entry { layout, nemesis, is_valid: false, transactions: 0, faults: 0, survival, section }
 }

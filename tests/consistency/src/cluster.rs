@@ -10,17 +10,19 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 use tempfile::TempDir;
+use tests::connect::Tls;
 use tests::disk::Disk;
 use tests::server::starts;
 use tests::wait::poll;
 use tests::{Options, Server, forming};
 
-use crate::faults::{self, Faults};
+use crate::authority::{Authority, FOUNDER};
+use crate::faults::{self, Faults, nanos};
 use crate::gauges::{self, Gauge};
 use crate::layout::{Layout, Seat};
 use crate::nemesis::Nemesis;
-use crate::network::{Network, Ways};
-use crate::session::have_written;
+use crate::network::{Network, Ways, Wiring};
+use crate::session::{Entrance, have_written};
 
 /// So long a node whose writes are limited may take to meet the limit; then it is killed.
 const TORN_LIMIT: Duration = Duration::from_secs(2);
@@ -30,17 +32,27 @@ const FAILED_LIMIT: Duration = Duration::from_secs(20);
 const TORN_BYTES: u64 = 8 << 10;
 /// Of a disk that is to be filled. Below the reserve that nodes keep, and nothing.
 const DISK_MEBIBYTES: u32 = 700;
-const SPACE_LEFT: [u64; 2] = [100 << 20, 0];
+pub(crate) const SPACE_LEFT: [u64; 2] = [100 << 20, 0];
+/// Nodes in namespaces cannot know that they have one clock, and the machine may have no keeper of time.
+const ONE_CLOCK: [&str; 2] = ["--max-clock-offset", "1ms"];
 
 /// One node of our own.
 pub(crate) struct Own {
     pub(crate) server: Box<Server>,
-    faults: Faults,
+    pub(crate) faults: Faults,
     pub(crate) seat: Seat,
     /// Where the network finds it.
     pub(crate) place: usize,
     /// Unmounted after the server is gone.
-    disk: Option<Disk>,
+    pub(crate) disk: Option<Disk>,
+}
+
+impl Own {
+    /// A witness has none.
+    pub(crate) fn entrance(&self) -> Option<Entrance> {
+        let tls = self.server.is_secure().then(|| Tls::trusting(&self.server));
+        self.seat.serves_sql().then(|| Entrance { address: self.server.sql_address(), tls })
+    }
 }
 
 /// All nodes of a run.
@@ -49,6 +61,8 @@ pub struct Cluster {
     foreign: Vec<SocketAddr>,
     /// Between several nodes of our own.
     pub(crate) network: Option<Network>,
+    /// Nodes of bad days have certificates; others are `--insecure`.
+    pub(crate) authority: Option<Authority>,
     nemesis: Nemesis,
     /// Who is next when all have their turn.
     pub(crate) next: usize,
@@ -59,16 +73,32 @@ pub struct Cluster {
 impl Cluster {
     /// Nodes of our own that form a cluster and can suffer the nemesis.
     pub fn start(layout: Layout, nemesis: Nemesis) -> Cluster {
+        Cluster::form(layout, nemesis, None)
+    }
+
+    /// The same with certificates, on which faults take the course of [`crate::bad_days`].
+    pub fn for_bad_days(layout: Layout, nemesis: Nemesis, wiring: Wiring) -> Cluster {
+        Cluster::form(layout, nemesis, Some(wiring))
+    }
+
+    pub(crate) fn has_bad_days(&self) -> bool {
+        self.authority.is_some()
+    }
+
+    fn form(layout: Layout, nemesis: Nemesis, bad_days: Option<Wiring>) -> Cluster {
         let folder = TempDir::new().expect("a temporary directory can be made");
         faults::compile(folder.path());
         let seats = layout.seats();
-        // Who replaces another stands beside it for a while.
-        let places = seats.len() + usize::from(nemesis == Nemesis::Members);
-        let network = (seats.len() > 1).then(|| Network::start(places));
+        let places = seats.len() + nemesis.spare_places();
+        let network = (seats.len() > 1).then(|| match bad_days {
+            Some(Wiring::Namespaces) => Network::of_namespaces(places),
+            Some(Wiring::Loopback) | None => Network::start(places),
+        });
         let mut cluster = Cluster {
             own: Vec::new(),
             foreign: Vec::new(),
             network,
+            authority: bad_days.map(|_| Authority::create(folder.path())),
             nemesis,
             next: 0,
             folder: Some(folder),
@@ -89,9 +119,16 @@ impl Cluster {
         let faults = Faults::new(folder, place);
         let mut options: Options = faults.with(self.nemesis.options());
         options.more.extend(seat.options());
+        if let Some(authority) = &self.authority {
+            options = authority.with(options, member.map_or(FOUNDER, |_| authority.new_number()));
+            if !self.nemesis.moves_clocks() {
+                options = options.with(&ONE_CLOCK);
+            }
+        }
         if let Some(network) = &self.network {
             let own = network.places[place];
             options.node = Some(own.node);
+            options.namespace = network.namespaces.get(place).cloned();
             options = options.with(&["--advertise-host", &own.told.ip().to_string()]);
             for other in &self.own {
                 network.ways.set_usual(place, other.place, seat.delay(other.seat));
@@ -99,8 +136,7 @@ impl Cluster {
             if let Some(member) = member {
                 // How many shards there are is the founder's say.
                 options.adjudicators = None;
-                let address = network.places[member.place].told.to_string();
-                options = options.with(&["--join", &address]);
+                options = options.with(&["--join", &self.told(member)]);
             }
         }
         let disk = self.nemesis.fills_disks().then(|| Disk::mount(DISK_MEBIBYTES)).flatten();
@@ -114,6 +150,7 @@ impl Cluster {
             own: Vec::new(),
             foreign: addresses.to_vec(),
             network: None,
+            authority: None,
             nemesis: Nemesis::None,
             next: 0,
             folder: None,
@@ -125,11 +162,22 @@ impl Cluster {
         self.network.as_ref().map(|network| network.ways.clone())
     }
 
+    /// Where other nodes find this one.
+    pub(crate) fn told(&self, own: &Own) -> String {
+        let network = self.network.as_ref().expect("several nodes have a network");
+        network.places[own.place].told.to_string()
+    }
+
+    /// Where no node of the cluster stands.
+    pub(crate) fn free_places(&self) -> impl Iterator<Item = usize> {
+        let places = self.network.as_ref().map_or(0, |network| network.places.len());
+        (0..places).filter(|place| self.own.iter().all(|own| own.place != *place))
+    }
+
     /// Where clients find the nodes that serve them.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
-        let serving = self.own.iter().filter(|own| !own.seat.is_witness);
-        let own = serving.map(|own| own.server.sql_address());
-        own.chain(self.foreign.iter().copied()).collect()
+    pub fn entrances(&self) -> Vec<Entrance> {
+        let foreign = self.foreign.iter().map(|address| Entrance { address: *address, tls: None });
+        self.own.iter().filter_map(Own::entrance).chain(foreign).collect()
     }
 
     /// What the nodes printed, each under its place.
@@ -203,11 +251,13 @@ impl Cluster {
     /// Syncs fail: the node has to end by itself at the first, since nobody knows what is on the disk. It is started again on
     /// a disk that works.
     pub fn failing_disk(&mut self, random: &mut StdRng) -> Result<(), String> {
-        let serving = self.addresses()[0];
-        let Own { server, faults, seat, .. } = self.pick(random);
+        let any = self.entrances().swap_remove(0);
+        let own = self.pick(random);
+        let serving = own.entrance().unwrap_or(any);
+        let Own { server, faults, .. } = own;
         faults.failing_disk(true);
         // Clients may be at their end or wait for something, and a node without work does not sync.
-        have_written(if seat.is_witness { serving } else { server.sql_address() });
+        have_written(&serving);
         let ended = poll(FAILED_LIMIT, || (!server.is_running()).then_some(()));
         faults.failing_disk(false);
         server.kill();
@@ -230,7 +280,7 @@ impl Cluster {
 
     /// Every node's clock jumps to somewhere within the bound.
     pub fn clocks(&mut self, random: &mut StdRng, bound: Duration) {
-        let most = i64::try_from(bound.as_nanos()).unwrap_or(i64::MAX);
+        let most = nanos(bound);
         for own in &self.own {
             own.faults.clock(random.random_range(-most..=most));
         }
@@ -238,7 +288,7 @@ impl Cluster {
 
     /// One node's clock is so far behind.
     pub fn clock_behind(&self, index: usize, by: Duration) {
-        self.own[index].faults.clock(-i64::try_from(by.as_nanos()).unwrap_or(i64::MAX));
+        self.own[index].faults.clock(-nanos(by));
     }
 
     /// Disks and clocks are as they should be.
@@ -258,7 +308,7 @@ impl Cluster {
 
     /// How many query processors were started beyond the first of each node.
     pub fn processors_replaced(&self) -> u64 {
-        let serving = self.own.iter().filter(|own| !own.seat.is_witness);
+        let serving = self.own.iter().filter(|own| own.seat.serves_sql());
         let starts = serving.filter_map(|own| starts(&own.server));
         starts.map(|starts| (starts as u64).saturating_sub(1)).sum()
     }

@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
+use crate::bad_days::{self, Survival};
 use crate::cluster::Cluster;
 use crate::gauges::{self, Gauge};
 use crate::nemesis::{CLOCK_BOUND, Nemesis};
@@ -37,6 +38,7 @@ pub struct Deeds {
     /// Query processors that were started beyond the first of each node.
     pub processors_replaced: u64,
     pub gauges: Vec<Gauge>,
+    pub survival: Survival,
 }
 
 impl Deeds {
@@ -103,7 +105,18 @@ pub fn disturb(
         }
         let kind = kinds[turn % kinds.len()];
         let from = begun.elapsed();
-        match once(kind, &mut random, &mut cluster, switches) {
+        let outcome = match cluster.has_bad_days() {
+            true => {
+                bad_days::once(kind, turn, seed, &mut random, &mut cluster, &mut deeds.survival)
+                    .map(|()| true)
+            }
+            false => once(kind, &mut random, &mut cluster, switches),
+        };
+        // A node may have been replaced.
+        for (switches, node) in switches.iter().zip(cluster.entrances()) {
+            switches.lead_to(node.address);
+        }
+        match outcome {
             Ok(true) => deeds.timeline.push(Fault { kind, from, to: begun.elapsed() }),
             Ok(false) => {}
             Err(finding) => deeds.findings.push(finding),
@@ -161,12 +174,7 @@ fn once(
         Nemesis::Storm => return Ok(cluster.kill_processor(random)),
         Nemesis::Upgrade => cluster.upgrade(random)?,
         Nemesis::Rolling => cluster.maintain_next()?,
-        Nemesis::Members => {
-            cluster.replace(random)?;
-            for (switches, address) in switches.iter().zip(cluster.addresses()) {
-                switches.lead_to(address);
-            }
-        }
+        Nemesis::Members => cluster.replace(random)?,
         Nemesis::Cut | Nemesis::Stall => network(kind, random, switches),
         Nemesis::Part | Nemesis::OneWay | Nemesis::Bridge | Nemesis::Slow | Nemesis::Loss => {
             between_nodes(kind, random, &ways.ok_or("there is one node only")?);
@@ -177,6 +185,7 @@ fn once(
         Nemesis::FailingDisk => cluster.failing_disk(random)?,
         Nemesis::FullDisk => cluster.full_disk(random),
         Nemesis::None | Nemesis::Recycle | Nemesis::Cancel | Nemesis::Mixed => return Ok(false),
+        _ => return Err(format!("{kind:?} needs nodes that were started for bad days")),
     }
     Ok(true)
 }

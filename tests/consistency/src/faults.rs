@@ -35,6 +35,11 @@ pub fn compile(folder: &Path) {
     assert!(status.success(), "faults.c compiles");
 }
 
+/// As the offset of a clock.
+pub fn nanos(length: Duration) -> i64 {
+    i64::try_from(length.as_nanos()).unwrap_or(i64::MAX)
+}
+
 /// What one node is asked to suffer.
 #[derive(Debug)]
 pub struct Faults {

@@ -16,6 +16,8 @@ pub enum Layout {
     Three,
     /// Two regions with a node each, and a witness in a third, 30 ms from each other.
     Regions,
+    /// A gateway with two storage nodes of half the rows each in one zone, and full nodes in two others.
+    Shares,
 }
 
 /// Where one node stands, and what it is there for.
@@ -23,31 +25,42 @@ pub enum Layout {
 pub struct Seat {
     pub region: &'static str,
     pub zone: &'static str,
-    pub is_witness: bool,
+    /// As `--role` and `--share` take them.
+    pub role: &'static str,
+    pub share: Option<&'static str>,
 }
 
 const fn full(region: &'static str, zone: &'static str) -> Seat {
-    Seat { region, zone, is_witness: false }
+    Seat { region, zone, role: "full", share: None }
 }
 
 impl Layout {
     /// The first one founds the cluster.
     pub fn seats(self) -> &'static [Seat] {
         const THREE: [Seat; 3] = [full("here", "a"), full("here", "b"), full("here", "c")];
-        const REGIONS: [Seat; 3] = [
-            full("east", "a"),
-            full("west", "a"),
-            Seat { region: "north", zone: "a", is_witness: true },
+        const REGIONS: [Seat; 3] =
+            [full("east", "a"), full("west", "a"), Seat { role: "witness", ..full("north", "a") }];
+        const SHARES: [Seat; 5] = [
+            THREE[0],
+            THREE[1],
+            Seat { role: "storage", share: Some("1/2"), ..THREE[2] },
+            Seat { role: "storage", share: Some("2/2"), ..THREE[2] },
+            Seat { role: "gateway", ..THREE[2] },
         ];
         match self {
             Layout::One => &THREE[..1],
             Layout::Three => &THREE,
             Layout::Regions => &REGIONS,
+            Layout::Shares => &SHARES,
         }
     }
 }
 
 impl Seat {
+    pub fn serves_sql(self) -> bool {
+        matches!(self.role, "full" | "gateway")
+    }
+
     /// How long a message takes from here to there when nothing disturbs it.
     pub fn delay(self, other: Seat) -> Duration {
         if self.region == other.region { Duration::ZERO } else { BETWEEN_REGIONS }
@@ -56,8 +69,11 @@ impl Seat {
     /// What a node of this seat is started with.
     pub fn options(self) -> Vec<String> {
         let locality = format!("region={},zone={}", self.region, self.zone);
-        let role = self.is_witness.then_some(["--role", "witness"]);
-        let role = role.into_iter().flatten().map(str::to_owned);
-        ["--locality".to_owned(), locality].into_iter().chain(role).collect()
+        let share = self.share.into_iter().flat_map(|share| ["--share", share]);
+        ["--locality", &locality, "--role", self.role]
+            .into_iter()
+            .chain(share)
+            .map(str::to_owned)
+            .collect()
     }
 }

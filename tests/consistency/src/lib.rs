@@ -20,9 +20,11 @@
 //! | [`cluster`] | the nodes: own processes, or addresses of nodes that somebody else runs |
 //! | [`members`] | maintenance, replacement and upgrades of nodes that serve |
 //! | [`proxy`] | the way from clients to a node: cut, stalled, answers held back |
-//! | [`network`] | the ways between nodes: blocked, slow, reset, each direction on its own |
+//! | [`network`] | the ways between nodes: blocked, slow, reset, each direction on its own; by proxies, or packet by packet |
 //! | [`faults`] | inside a node's process: clocks that are off, disks that are slow or fail |
 //! | [`nemesis`], [`disturb`] | the kinds of faults; who does them |
+//! | [`bad_days`] | faults that last, the reaction that each must have, and that the survivors go on |
+//! | `authority` | certificates of nodes, also such that expire |
 //! | [`session`] | one client's connection, and what an end of a transaction means |
 //! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`] | the workloads, each with its judge |
 //! | [`workload`], [`run`] | workloads at the same time under one nemesis, from start to verdict |
@@ -31,10 +33,12 @@
 //! | [`campaign`], [`page`] | all runs, one after the other on each layout; the report as a page |
 //! | [`edn`] | histories in the form that Jepsen's Elle reads |
 //!
-//! What it does not show: clocks beyond their bound, disks that lie.
+//! What it does not show: clocks a little beyond their bound, disks that lie.
 //!
 //! Checks: L1, I1, I2, I3, D1, D2, A1,
 
+mod authority;
+pub mod bad_days;
 pub mod bank;
 pub mod campaign;
 pub mod cluster;
@@ -61,6 +65,7 @@ pub mod workload;
 pub use cluster::Cluster;
 pub use layout::Layout;
 pub use nemesis::Nemesis;
+pub use network::Wiring;
 pub use run::{Plan, run};
 pub use verdict::Report;
 pub use workload::Workload;

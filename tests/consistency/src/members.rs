@@ -11,7 +11,7 @@ use tests::server::program;
 use tests::wait::poll;
 use tests::{Server, forming};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Own};
 
 /// A command may wait for sessions to end and for copies of the data.
 const ORDER_LIMIT: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ impl Cluster {
     pub(crate) fn maintain_next(&mut self) -> Result<(), String> {
         let index = self.next % self.own.len();
         self.next += 1;
-        let number = self.number(index)?;
+        let number = self.own[index].number()?.to_string();
         order(&self.own[index].server, &["node", "drain", &number])?;
         let status = self.own[index].server.stop();
         if !status.success() {
@@ -39,25 +39,22 @@ impl Cluster {
     /// A new node takes the place of one that leaves for good. Half of the time that one has been lost before.
     pub(crate) fn replace(&mut self, random: &mut StdRng) -> Result<(), String> {
         let index = random.random_range(0..self.own.len());
-        let number = self.number(index)?;
+        let number = self.own[index].number()?;
         let is_lost = random.random_bool(0.5);
         if is_lost {
             self.own[index].server.kill();
         }
-        let other = (index + 1) % self.own.len();
-        let taken = |place: &usize| self.own.iter().any(|own| own.place == *place);
-        let place = (0..=self.own.len()).find(|place| !taken(place));
-        let place = place.expect("there is one place more than nodes");
-        let new = self.start_node(self.own[index].seat, place, Some(&self.own[other]));
-        order(&self.own[other].server, &["node", "decommission", &number])?;
-        let mut old = std::mem::replace(&mut self.own[index], new);
-        if !is_lost {
-            let status = old.server.wait_exit();
-            if !status.success() {
-                return Err(format!("a decommissioned node ended with {status}"));
-            }
-        }
-        Ok(())
+        let mut old = self.succeed(index, number)?;
+        if is_lost { Ok(()) } else { old.wait_gone() }
+    }
+
+    /// A new node joins, and the one with this index and number is decommissioned and returned.
+    pub(crate) fn succeed(&mut self, index: usize, number: u64) -> Result<Own, String> {
+        let other = &self.own[(index + 1) % self.own.len()];
+        let place = self.free_places().next().expect("there is one place more than nodes");
+        let new = self.start_node(self.own[index].seat, place, Some(other));
+        other.decommission(number)?;
+        Ok(std::mem::replace(&mut self.own[index], new))
     }
 
     /// Each node starts its query processors from another file from now on.
@@ -69,7 +66,7 @@ impl Cluster {
             std::fs::copy(program(), &file).map_err(|error| format!("copying quorate: {error}"))?;
         }
         let serving: Vec<&Server> =
-            self.own.iter().filter(|own| !own.seat.is_witness).map(|own| &*own.server).collect();
+            self.own.iter().filter(|own| own.seat.serves_sql()).map(|own| &*own.server).collect();
         let server = serving[random.random_range(0..serving.len())];
         order(server, &["upgrade", "--binary", &file.display().to_string()])
     }
@@ -85,11 +82,25 @@ impl Cluster {
         // It may have been replaced just now.
         process.is_some_and(|process| kill_process(process, Signal::KILL).is_ok())
     }
+}
 
-    fn number(&self, index: usize) -> Result<String, String> {
-        let server = &self.own[index].server;
-        let number = poll(ORDER_LIMIT, || forming::status(server)["node_id"].as_u64());
-        number.map(|number| number.to_string()).ok_or_else(|| "a node has no number".to_owned())
+impl Own {
+    pub(crate) fn number(&self) -> Result<u64, String> {
+        let number = poll(ORDER_LIMIT, || forming::status(&self.server)["node_id"].as_u64());
+        number.ok_or_else(|| "a node has no number".to_owned())
+    }
+
+    /// Has this node take another one out of the cluster.
+    pub(crate) fn decommission(&self, number: u64) -> Result<(), String> {
+        order(&self.server, &["node", "decommission", &number.to_string()])
+    }
+
+    /// A node that was decommissioned ends by itself, and well.
+    pub(crate) fn wait_gone(&mut self) -> Result<(), String> {
+        match self.server.wait_exit() {
+            status if status.success() => Ok(()),
+            status => Err(format!("a decommissioned node ended with {status}")),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use tests::Options;
 
+use crate::bad_days;
 use crate::layout::Layout;
 
 /// Much longer than a message between nodes takes, so that a bound that is not waited for shows.
@@ -59,6 +60,28 @@ pub enum Nemesis {
     FullDisk,
     /// Many of them in turn.
     Mixed,
+    /// A node comes back with an earlier copy of its directory.
+    OldData,
+    /// A node of another cluster stands at a member's address, and is told to join.
+    Stranger,
+    /// A node comes back with an empty directory, and is replaced.
+    WipedDisk,
+    /// A node's certificate expires.
+    Expired,
+    /// SIGSTOP for six seconds or more.
+    LongPause,
+    /// Nine of ten packets from and to one node are lost.
+    HeavyLoss,
+    /// No sync of one node returns for six seconds or more.
+    StalledDisk,
+    /// Clocks drift apart, within what nodes are told of them.
+    ClockDrift,
+    /// A node's clock jumps by an hour.
+    ClockJump,
+    /// More nodes join than journals have votes, and leave again.
+    Surplus,
+    /// All nodes but one are killed, and come back.
+    NoQuorum,
     /// One node hears late and its clock is behind by more than it is told: stale reads must follow, and be noticed. Shows
     /// that checks are not blind; no promise holds under it.
     #[value(skip)]
@@ -66,6 +89,7 @@ pub enum Nemesis {
 }
 
 impl Nemesis {
+    /// All but those that only [`bad_days`] have.
     pub const ALL: [Nemesis; 23] = [
         Nemesis::None,
         Nemesis::Kill,
@@ -106,14 +130,35 @@ impl Nemesis {
                 Part | OneWay | Bridge | Slow | Loss | Behind | Members | Rolling,
                 Some(Layout::One),
             ) => Some("needs several nodes"),
+            (_, Some(Layout::One)) if self.is_bad_day_only() => Some("needs several nodes"),
             (FullDisk, _) if !tests::disk::can_mount() => Some("needs the right to mount"),
             _ => None,
         }
     }
 
+    /// Whether it needs [`crate::Cluster::for_bad_days`].
+    pub fn is_bad_day_only(self) -> bool {
+        bad_days::reaction(self).is_some() && !Nemesis::ALL.contains(&self)
+    }
+
+    /// How many nodes stand beside those of the layout for a while.
+    pub fn spare_places(self) -> usize {
+        match self {
+            Nemesis::Members | Nemesis::WipedDisk => 1,
+            Nemesis::Surplus => bad_days::SURPLUS,
+            _ => 0,
+        }
+    }
+
+    /// Whether nodes are told of [`CLOCK_BOUND`].
+    pub fn moves_clocks(self) -> bool {
+        matches!(self, Nemesis::Clock | Nemesis::ClockDrift | Nemesis::ClockJump | Nemesis::Mixed)
+    }
+
     /// Whether clients should hear of nothing but conflicts.
     pub fn is_unnoticed(self) -> bool {
-        matches!(self, Nemesis::None | Nemesis::Recycle | Nemesis::Upgrade | Nemesis::Clock)
+        use Nemesis::{Clock, ClockDrift, Recycle, Surplus, Upgrade};
+        matches!(self, Nemesis::None | Recycle | Upgrade | Clock | ClockDrift | Surplus)
     }
 
     pub fn cancels(self) -> bool {
@@ -133,7 +178,7 @@ impl Nemesis {
         if matches!(self, Nemesis::Storm | Nemesis::Upgrade) {
             options = options.with(&["--qp-isolation", "process"]);
         }
-        if matches!(self, Nemesis::Clock | Nemesis::Mixed) {
+        if self.moves_clocks() {
             let bound = format!("{}ms", CLOCK_BOUND.as_millis());
             options = options.with(&["--max-clock-offset", &bound]);
         }

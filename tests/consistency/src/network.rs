@@ -8,6 +8,10 @@
 //! Every node tells the others an address at which a proxy listens. A blocked direction holds its bytes back, as TCP does when
 //! packets are lost, and both ends believe in the connection until their own time limits. What is held back arrives when the way
 //! is free again, unless the connection is reset before.
+//!
+//! With [`Wiring::Namespaces`] there are no proxies, and the same switches act on packets.
+
+mod packets;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener as Listener};
 use std::path::Path;
@@ -16,9 +20,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use ::tests::namespace::Namespace;
 use ::tests::server::free_address;
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::unix::pipe;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
@@ -31,6 +41,15 @@ const PORT_TRIES: usize = 20;
 const SENDER_TRIES: usize = 5;
 /// Linux sends again after 200 ms at least.
 const SENT_AGAIN: Duration = Duration::from_millis(200);
+
+/// What carries the bytes between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wiring {
+    /// [`Network::start`]
+    Loopback,
+    /// [`Network::of_namespaces`], which takes the calling thread along.
+    Namespaces,
+}
 
 /// How one direction between two nodes is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,10 +133,12 @@ pub struct Place {
     pub told: SocketAddr,
 }
 
-/// The proxies of all nodes, on a thread of their own.
+/// The proxies of all nodes or their packet switch, on a thread of their own.
 pub struct Network {
     pub places: Vec<Place>,
     pub ways: Ways,
+    /// Of each place; none on loopback.
+    pub namespaces: Vec<Namespace>,
     end: Option<tokio::sync::oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -126,23 +147,33 @@ impl Network {
     /// Takes addresses for so many nodes, and passes on what reaches them.
     pub fn start(nodes: usize) -> Network {
         let (places, listeners): (Vec<_>, Vec<_>) = (0..nodes).map(place).unzip();
-        let ways = Ways::new(nodes);
-        let (end, ended) = tokio::sync::oneshot::channel();
         let all = Arc::new(places.clone());
+        Network::run(places, Vec::new(), move |ways| {
+            for (index, listener) in listeners.into_iter().enumerate() {
+                tokio::task::spawn_local(serve(index, listener, all.clone(), ways.clone()));
+            }
+        })
+    }
+
+    /// The tasks that `spawn` starts work until the network is dropped.
+    fn run(
+        places: Vec<Place>,
+        namespaces: Vec<Namespace>,
+        spawn: impl FnOnce(Ways) + Send + 'static,
+    ) -> Network {
+        let ways = Ways::new(places.len());
+        let (end, ended) = tokio::sync::oneshot::channel();
         let own = ways.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.expect("a runtime can be made");
             LocalSet::new().block_on(&runtime, async move {
-                for (index, listener) in listeners.into_iter().enumerate() {
-                    let (all, own) = (all.clone(), own.clone());
-                    tokio::task::spawn_local(serve(index, listener, all, own));
-                }
+                spawn(own);
                 // Ends by a message, or because nobody is left to send one.
                 let _ = ended.await;
             });
         });
-        Network { places, ways, end: Some(end), thread: Some(thread) }
+        Network { places, ways, namespaces, end: Some(end), thread: Some(thread) }
     }
 }
 
@@ -173,13 +204,16 @@ fn place(index: usize) -> (Place, Listener) {
 async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, ways: Ways) {
     let listener = TcpListener::from_std(listener).expect("the runtime takes a socket");
     while let Ok((stream, source)) = listener.accept().await {
-        // The kernel's table may change while it is read, and then lacks some.
-        let Some(from) = (0..SENDER_TRIES).find_map(|_| sender(source, &places)) else {
-            // Not a node's, or of one that has just been killed.
-            continue;
-        };
-        let (target, ways) = (places[to].node, ways.clone());
-        tokio::task::spawn_local(async move { pass(stream, target, &ways, from, to).await });
+        let (target, places, ways) = (places[to].node, places.clone(), ways.clone());
+        tokio::task::spawn_local(async move {
+            // The kernel's table may change while it is read, and then lacks some. Reading it takes long, and nodes dial a dead
+            // one again and again: on this thread that would stop all other ways.
+            let find = move || (0..SENDER_TRIES).find_map(|_| sender(source, &places));
+            // Otherwise it is not a node's, or of one that has just been killed.
+            if let Ok(Some(from)) = tokio::task::spawn_blocking(find).await {
+                pass(stream, target, &ways, from, to).await;
+            }
+        });
     }
 }
 
@@ -194,10 +228,10 @@ async fn pass(stream: TcpStream, target: SocketAddr, ways: &Ways, from: usize, t
         TcpStream::connect(target).await.ok()
     };
     let server = tokio::select! {
-        Some(server) = open => server,
-        _ = cuts.changed() => return,
-        else => return,
+        server = open => server,
+        _ = cuts.changed() => None,
     };
+    let Some(server) = server else { return };
     for stream in [&stream, &server] {
         // Failing to ask for a reset leaves an ordinary end, which is a fault as well.
         let _ = stream.set_zero_linger();
@@ -235,8 +269,9 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: watch::Recei
         }
     };
     let write = async {
+        let mut timer = Timer::new().expect("the kernel has a timer left");
         while let Some((due, bytes)) = receiver.recv().await {
-            tokio::time::sleep_until(due).await;
+            timer.sleep_until(due).await.expect("a timer of our own can be set and read");
             if blocked.wait_for(|way| !way.blocked).await.is_err()
                 || to.write_all(&bytes).await.is_err()
             {
@@ -247,6 +282,29 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: watch::Recei
     tokio::select! {
         () = read => {}
         () = write => {}
+    }
+}
+
+/// A timer of the kernel. Those of tokio are late by a millisecond or two, more than the whole way between zones takes.
+struct Timer(pipe::Receiver);
+
+impl Timer {
+    fn new() -> std::io::Result<Timer> {
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
+        // It is read like a pipe: eight bytes come when it expires.
+        pipe::Receiver::from_owned_fd_unchecked(timer).map(Timer)
+    }
+
+    async fn sleep_until(&mut self, due: Instant) -> std::io::Result<()> {
+        let left = due.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Ok(());
+        }
+        let it_value = left.try_into().map_err(std::io::Error::other)?;
+        let once = Itimerspec { it_value, it_interval: Timespec::default() };
+        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
+        self.0.read_u64().await.map(drop)
     }
 }
 

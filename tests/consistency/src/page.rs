@@ -3,10 +3,12 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use crate::bad_days::{Survival, reaction};
 use crate::campaign::{Campaign, Entry, layout_name};
 use crate::gauges;
 use crate::layout::Layout;
 use crate::nemesis::Nemesis;
+use crate::network::Wiring;
 use crate::timeline::{End, Fault, Sample};
 use crate::verdict::{Report, name};
 
@@ -41,15 +43,46 @@ pub fn table(entries: &[Entry], layouts: &[Option<Layout>]) -> String {
         // Writing to a string does not fail.
         let _ = writeln!(text, "| `{}` | {} |", name(nemesis), cells.join(" | "));
     }
+    text + &totals(entries)
+}
+
+/// A line for each run of bad days.
+pub fn bad_days(entries: &[Entry], campaign: &Campaign, wiring: Wiring) -> String {
+    let workloads: Vec<String> = campaign.groups.iter().flatten().copied().map(name).collect();
+    let wired = match wiring {
+        Wiring::Namespaces => "in network namespaces of their own",
+        Wiring::Loopback => "on loopback behind proxies",
+    };
+    let mut text = format!(
+        "Nodes {wired}; workloads {}; {} s each.\n\n\
+         | bad day | layout | reaction | faults (on a leader) | longest commit of a survivor \
+         | transactions | verdict |\n|{}\n",
+        workloads.join(", "),
+        campaign.time.as_secs(),
+        " --- |".repeat(7)
+    );
+    for entry in entries {
+        let Survival { leaders_hit, longest } = entry.survival;
+        let cells = [
+            format!("`{}`", name(entry.nemesis)),
+            layout_name(entry.layout),
+            reaction(entry.nemesis).unwrap_or_default().to_owned(),
+            format!("{} ({leaders_hit})", entry.faults),
+            longest.map_or_else(|| "–".to_owned(), |took| format!("{:.2} s", took.as_secs_f64())),
+            entry.transactions.to_string(),
+            if entry.is_valid { "valid" } else { "**not valid**" }.to_owned(),
+        ];
+        let _ = writeln!(text, "| {} |", cells.join(" | "));
+    }
+    text + &totals(entries)
+}
+
+fn totals(entries: &[Entry]) -> String {
     let invalid = entries.iter().filter(|entry| !entry.is_valid).count();
     let transactions: u64 = entries.iter().map(|entry| entry.transactions).sum();
     let faults: u64 = entries.iter().map(|entry| entry.faults).sum();
     let runs = entries.len();
-    let _ = writeln!(
-        text,
-        "\n{runs} runs, {transactions} transactions, {faults} faults, {invalid} not valid"
-    );
-    text
+    format!("\n{runs} runs, {transactions} transactions, {faults} faults, {invalid} not valid\n")
 }
 
 fn cell<'a>(entries: impl Iterator<Item = &'a Entry>) -> String {
@@ -189,6 +222,7 @@ mod tests {
             is_valid,
             transactions: 7,
             faults: 2,
+            survival: Survival::default(),
             section: String::new(),
         };
         let entries = [entry(Layout::Three, true), entry(Layout::Regions, false)];

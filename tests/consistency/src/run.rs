@@ -16,7 +16,7 @@ use crate::disturb::{self, Deeds};
 use crate::gauges;
 use crate::nemesis::Nemesis;
 use crate::proxy;
-use crate::session::{CancelTokens, Outcome, Session};
+use crate::session::{CancelTokens, Entrance, Outcome, Session};
 use crate::timeline::{Log, Timeline};
 use crate::verdict::{Report, Verdict};
 use crate::workload::{Work, Workload};
@@ -93,7 +93,11 @@ pub fn run(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     findings.extend(gauges::findings(&deeds.gauges, time));
     let Plan { nemesis, seed, .. } = *plan;
     let (faults, gauges) = ((deeds.faults, deeds.timeline), deeds.gauges);
-    (Report { nemesis, seed, time, verdicts, findings, timeline, faults, gauges }, cluster)
+    let survival = deeds.survival;
+    (
+        Report { nemesis, seed, time, verdicts, findings, timeline, faults, gauges, survival },
+        cluster,
+    )
 }
 
 async fn drive(plan: &Plan, cluster: Cluster) -> Done {
@@ -102,15 +106,15 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
     let working = works.len() * plan.clients;
     // Each workload has one more, for the time before and after.
     let tokens: CancelTokens = Rc::new(RefCell::new(vec![None; working + works.len()]));
-    let (mut addresses, mut switches) = (Vec::new(), Vec::new());
-    for node in cluster.addresses() {
-        let (address, own) = proxy::start(node).await.expect("a port is free");
-        addresses.push(address);
+    let (mut proxies, mut switches) = (Vec::new(), Vec::new());
+    for node in cluster.entrances() {
+        let (address, own) = proxy::start(node.address).await.expect("a port is free");
+        proxies.push(Entrance { address, ..node });
         switches.push(own);
     }
     let soon = Instant::now() + HEALED_LIMIT;
     let unjudged: Log = Rc::new(RefCell::new(Timeline::new(Instant::now())));
-    let mut first = Session::new(working, cluster.addresses(), tokens.clone(), unjudged, soon);
+    let mut first = Session::new(working, cluster.entrances(), tokens.clone(), unjudged, soon);
     assert!(first.ready().await, "a node takes connections");
     for workload in &plan.workloads {
         // Repeated as a user would: leaders may still change, and what it does may be done twice.
@@ -135,7 +139,7 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
     let mut random = StdRng::seed_from_u64(plan.seed);
     let clients: Vec<_> = (0..working)
         .map(|slot| {
-            let session = Session::new(slot, addresses.clone(), tokens.clone(), log.clone(), end);
+            let session = Session::new(slot, proxies.clone(), tokens.clone(), log.clone(), end);
             let workload = slot / plan.clients;
             let (work, progress) = (works[workload].clone(), progress[workload].clone());
             let seed = random.random();
@@ -165,7 +169,7 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
     }
     let until = Instant::now() + HEALED_LIMIT;
     for (index, work) in works.iter().enumerate() {
-        let (slot, nodes) = (working + index, cluster.addresses());
+        let (slot, nodes) = (working + index, cluster.entrances());
         let mut last = Session::new(slot, nodes, tokens.clone(), log.clone(), until);
         let finished = work.finish(&mut last).await;
         let name = plan.workloads[index];

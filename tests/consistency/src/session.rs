@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use tests::connect::{Tls, connect_through};
 use tokio_postgres::{CancelToken, Client, Config, Error, NoTls, SimpleQueryMessage};
 
+use crate::authority::HOST;
 use crate::timeline::Log;
 
 /// Longer than any pause of a nemesis; who waits longer gives up and does not know.
@@ -29,12 +31,19 @@ pub type CancelTokens = Rc<RefCell<Vec<Option<CancelToken>>>>;
 /// A row of a simple query: text or NULL.
 pub type Row = Vec<Option<String>>;
 
+/// Where clients find a node, and whom they trust if it speaks TLS.
+#[derive(Clone)]
+pub struct Entrance {
+    pub address: SocketAddr,
+    pub tls: Option<Tls>,
+}
+
 /// One client.
 pub struct Session {
     /// Who it is in the history: another one after each unknown outcome, since what it sent may still be under way.
     pub process: u32,
     slot: usize,
-    addresses: Vec<SocketAddr>,
+    nodes: Vec<Entrance>,
     connection: Option<Client>,
     tokens: CancelTokens,
     log: Log,
@@ -47,7 +56,7 @@ pub struct Session {
 impl Session {
     pub fn new(
         slot: usize,
-        addresses: Vec<SocketAddr>,
+        nodes: Vec<Entrance>,
         tokens: CancelTokens,
         log: Log,
         until: Instant,
@@ -56,7 +65,7 @@ impl Session {
         Session {
             process,
             slot,
-            addresses,
+            nodes,
             connection: None,
             tokens,
             log,
@@ -73,14 +82,14 @@ impl Session {
                 return false;
             }
             // Each attempt goes to the next node, so that all of them are asked.
-            let address = self.addresses[(self.slot + self.connections) % self.addresses.len()];
+            let node = &self.nodes[(self.slot + self.connections) % self.nodes.len()];
             self.connections += 1;
-            match connect(address).await {
-                Some(client) => {
+            match tokio::time::timeout(CONNECT_LIMIT, connect(node)).await {
+                Ok(Ok(client)) => {
                     self.tokens.borrow_mut()[self.slot] = Some(client.cancel_token());
                     self.connection = Some(client);
                 }
-                None => tokio::time::sleep(CONNECT_PAUSE).await,
+                _ => tokio::time::sleep(CONNECT_PAUSE).await,
             }
         }
         true
@@ -187,28 +196,47 @@ impl From<Error> for Failure {
     }
 }
 
-async fn connect(address: SocketAddr) -> Option<Client> {
+async fn connect(node: &Entrance) -> Result<Client, Error> {
     let mut config = Config::new();
-    config.host(address.ip().to_string()).port(address.port());
-    config.user("admin").dbname("postgres").connect_timeout(CONNECT_LIMIT);
-    let attempt = tokio::time::timeout(CONNECT_LIMIT, config.connect(NoTls)).await;
-    let (client, connection) = attempt.ok()?.ok()?;
+    config.host(HOST).hostaddr(node.address.ip()).port(node.address.port());
+    config.user("admin").dbname("postgres");
+    if let Some(tls) = &node.tls {
+        return connect_through(tls.clone(), &config).await;
+    }
+    let (client, connection) = config.connect(NoTls).await?;
     // An error of the connection reaches its client.
-    tokio::task::spawn_local(async move { drop(connection.await) });
-    Some(client)
+    tokio::spawn(async move { drop(connection.await) });
+    Ok(client)
 }
 
-/// Has a node write something, whatever becomes of it, from a thread of its own that may block.
-pub fn have_written(address: SocketAddr) {
-    const WRITE: &str = "create table if not exists written (); insert into written default values";
+/// Why a node did not acknowledge something.
+pub struct Unserved {
+    pub sqlstate: Option<String>,
+    pub said: String,
+}
+
+/// Connects and executes, from a thread of its own that may block.
+pub fn execute_once(node: &Entrance, sql: &str, limit: Duration) -> Result<(), Unserved> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let writing = tokio::task::LocalSet::new();
-    let work = writing.run_until(async {
-        let client = connect(address).await?;
-        tokio::time::timeout(CONNECT_LIMIT, client.batch_execute(WRITE)).await.ok()
-    });
+    let runtime = runtime.expect("a runtime can be made");
+    let work = async { connect(node).await?.batch_execute(sql).await };
+    let Ok(answer) = runtime.block_on(async { tokio::time::timeout(limit, work).await }) else {
+        return Err(Unserved { sqlstate: None, said: format!("no answer in {limit:?}") });
+    };
+    answer.map_err(|error| match error.as_db_error() {
+        Some(error) => {
+            let code = error.code().code();
+            Unserved { sqlstate: Some(code.to_owned()), said: format!("{code} {error}") }
+        }
+        None => Unserved { sqlstate: None, said: format!("{error:?}") },
+    })
+}
+
+/// Has a node write something, whatever becomes of it.
+pub fn have_written(node: &Entrance) {
+    const WRITE: &str = "create table if not exists written (); insert into written default values";
     // The node may be about to end.
-    let _ = runtime.expect("a runtime can be made").block_on(work);
+    let _ = execute_once(node, WRITE, CONNECT_LIMIT * 2);
 }
 
 /// The rows of the last statement.

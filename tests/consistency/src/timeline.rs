@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::Error;
 
+use crate::bad_days::NO_QUORUM;
 use crate::nemesis::Nemesis;
 use crate::session::Outcome;
 
@@ -92,6 +93,7 @@ impl Timeline {
 fn is_excused(code: &str, nemesis: Nemesis) -> bool {
     match code {
         "40001" | "23505" => true,
+        _ if nemesis == Nemesis::NoQuorum => NO_QUORUM.contains(&code),
         "57014" => nemesis.cancels(),
         "53100" => nemesis.fills_disks(),
         // Nodes that end, that cannot reach a majority, or that do not know how a commit ended.
@@ -113,6 +115,8 @@ mod tests {
             ("57P01", Nemesis::Recycle, false),
             ("57014", Nemesis::Kill, false),
             ("57014", Nemesis::Cancel, true),
+            ("57P03", Nemesis::NoQuorum, true),
+            ("08006", Nemesis::NoQuorum, false),
             ("XX000", Nemesis::Mixed, false),
         ] {
             assert_eq!(is_excused(code, nemesis), excused, "{code} under {nemesis:?}");

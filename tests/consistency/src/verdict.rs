@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
+use crate::bad_days::Survival;
 use crate::gauges::Gauge;
 use crate::nemesis::Nemesis;
 use crate::timeline::{Fault, Timeline};
@@ -34,6 +35,8 @@ pub struct Report {
     pub faults: (u64, Vec<Fault>),
     /// What nodes used.
     pub gauges: Vec<Gauge>,
+    /// Of bad days only.
+    pub survival: Survival,
 }
 
 /// As the command line calls it.

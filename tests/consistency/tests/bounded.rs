@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use consistency::{Cluster, Layout, Nemesis, Plan, Workload, run};
+use consistency::{Cluster, Layout, Nemesis, Plan, Wiring, Workload, run};
 
 const SECONDS: u64 = 4;
 const NOTICED_TRIES: usize = 5;
@@ -68,6 +68,24 @@ fn three_nodes_whose_clocks_are_off_and_that_suffer_everything_show_no_anomaly()
 #[test]
 fn two_regions_that_do_not_hear_each_other_show_no_anomaly() {
     under(Layout::Regions, Nemesis::Part, &[Nemesis::Part, Nemesis::OneWay]);
+}
+
+/// The victim is the leader. On loopback, so that it is the same test for root and for others.
+fn bad_day(nemesis: Nemesis) {
+    let plan = plan(nemesis, &[Workload::Bank, Workload::Append]);
+    let (report, _cluster) =
+        run(&plan, Cluster::for_bad_days(Layout::Three, nemesis, Wiring::Loopback));
+    assert!(report.is_valid(), "{nemesis:?}, seed {}\n{report}", plan.seed);
+}
+
+#[test]
+fn a_node_that_comes_back_with_old_data_is_refused_and_the_others_go_on() {
+    bad_day(Nemesis::OldData);
+}
+
+#[test]
+fn a_node_whose_clock_jumps_by_an_hour_ends_and_the_others_go_on() {
+    bad_day(Nemesis::ClockJump);
 }
 
 /// The black box is not blind to clocks: a node that is not told how far its clock is behind reads stale, and it is seen.

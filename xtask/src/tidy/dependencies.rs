@@ -32,6 +32,8 @@ enum Layer {
     BlackBox,
     /// Black-box runs whose histories the simulation's checkers judge.
     Consistency,
+    /// Black-box measurements, on the network of those runs.
+    Speed,
     Chores,
 }
 
@@ -46,6 +48,7 @@ fn layer(folder: &str) -> Option<Layer> {
         "xtask" => Layer::Chores,
         "tests" => Layer::BlackBox,
         "tests/consistency" => Layer::Consistency,
+        "tests/speed" => Layer::Speed,
         folder if folder.starts_with("libs/") => Layer::Library,
         folder if folder.starts_with("sql/") => Layer::Engine,
         folder if folder.starts_with("clients/") => Layer::Client,
@@ -66,16 +69,17 @@ fn may_import(importer: Layer, imported: Layer) -> bool {
             matches!(imported, Layer::Library | Layer::Engine | Layer::Coordinator)
         }
         Layer::Node => {
-            use Layer::{BlackBox, Chores, Consistency, Node, Simulation};
-            !matches!(imported, Node | Simulation | BlackBox | Consistency | Chores)
+            use Layer::{BlackBox, Chores, Consistency, Node, Simulation, Speed};
+            !matches!(imported, Node | Simulation | BlackBox | Consistency | Speed | Chores)
         }
         Layer::Simulation => {
-            use Layer::{BlackBox, Chores, Client, Consistency, Node};
-            !matches!(imported, Node | Client | BlackBox | Consistency | Chores)
+            use Layer::{BlackBox, Chores, Client, Consistency, Node, Speed};
+            !matches!(imported, Node | Client | BlackBox | Consistency | Speed | Chores)
         }
         Layer::Consistency => {
             matches!(imported, Layer::Library | Layer::BlackBox | Layer::Simulation)
         }
+        Layer::Speed => matches!(imported, Layer::BlackBox | Layer::Consistency),
         Layer::Chores => false,
     }
 }

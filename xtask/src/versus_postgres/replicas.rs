@@ -7,9 +7,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::progress;
-use super::servers::{
-    Binaries, PostgresServer, QuorateServer, Server, Target, free_port, node_command, output,
-};
+use super::servers::{Binaries, PostgresServer, QuorateServer, Server, free_port, output};
 
 /// How long until both copies take part.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -39,7 +37,7 @@ pub fn of_postgres(
     target.query(binaries, names)?;
     target.query(binaries, "select pg_reload_conf()")?;
     let synchronous = "select count(*) from pg_stat_replication where sync_state = 'quorum'";
-    await_answer(target, binaries, synchronous, "2")?;
+    await_answer(|sql| target.query(binaries, sql), synchronous, "2")?;
     Ok(standbys)
 }
 
@@ -49,36 +47,34 @@ pub fn of_quorate(
     program: &Path,
     binaries: &Binaries,
     folder: &Path,
-) -> Result<Vec<Server>, String> {
+) -> Result<Vec<QuorateServer>, String> {
     progress("starting two more nodes of Quorate");
     let address = format!("127.0.0.1:{}", founder.node_port);
     let mut nodes = Vec::new();
     for zone in ["b", "c"] {
         let data = folder.join(format!("quorate-{zone}"));
-        let mut command = node_command(program, &data, free_port()?, free_port()?)?;
-        command.args(["--join", &address, "--locality", &format!("region=here,zone={zone}")]);
-        let log = folder.join(format!("quorate-{zone}.log"));
-        nodes.push(Server::spawn(&mut command, &log, Signal::TERM)?);
+        let more = ["--join", &address, "--locality", &format!("region=here,zone={zone}")];
+        nodes.push(QuorateServer::start(program, binaries, &data, &more)?);
     }
     let voters = "select min(cardinality(voters)) from sys.shards";
-    await_answer(founder.target(), binaries, voters, "3")?;
+    await_answer(|sql| founder.target().query(binaries, sql), voters, "3")?;
     Ok(nodes)
 }
 
-fn await_answer(
-    target: &Target,
-    binaries: &Binaries,
+/// Asks until the answer is the wanted one. A server that starts may refuse meanwhile.
+pub fn await_answer(
+    query: impl Fn(&str) -> Result<String, String>,
     sql: &str,
     wanted: &str,
 ) -> Result<(), String> {
     let begun = Instant::now();
     loop {
-        let answer = target.query(binaries, sql)?;
+        let answer = query(sql).unwrap_or_else(|complaint| complaint);
         if answer == wanted {
             return Ok(());
         }
         if begun.elapsed() > LIMIT {
-            return Err(format!("{}: {sql} says {answer}, not {wanted}", target.name));
+            return Err(format!("{sql} says {answer}, not {wanted}"));
         }
         thread::sleep(Duration::from_millis(100));
     }

@@ -74,14 +74,19 @@ fn installed_versions() -> Vec<PathBuf> {
 
 /// User and group `postgres`, if we are root.
 pub fn server_user() -> Result<Option<(u32, u32)>, String> {
+    instead_of_root("postgres")
+}
+
+/// That user and its group, if we are root.
+pub fn instead_of_root(name: &str) -> Result<Option<(u32, u32)>, String> {
     if !geteuid().is_root() {
         return Ok(None);
     }
     let users =
         fs::read_to_string("/etc/passwd").map_err(|error| format!("/etc/passwd: {error}"))?;
-    find_user(&users, "postgres")
+    find_user(&users, name)
         .map(Some)
-        .ok_or_else(|| "PostgreSQL does not run as root, and there is no user postgres".to_owned())
+        .ok_or_else(|| format!("the server does not run as root, and there is no user {name}"))
 }
 
 fn find_user(users: &str, name: &str) -> Option<(u32, u32)> {
@@ -93,10 +98,10 @@ fn find_user(users: &str, name: &str) -> Option<(u32, u32)> {
 /// A database that answers.
 pub struct Target {
     pub name: &'static str,
-    port: u16,
-    user: &'static str,
+    pub port: u16,
+    pub user: &'static str,
     /// The server's process.
-    process: u32,
+    pub process: u32,
 }
 
 /// `(user and system time with that of children that have ended, the parent's number)`, from `/proc/PID/stat`.
@@ -105,6 +110,24 @@ fn times(stat: &str) -> Option<(u64, u32)> {
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = fields.get(11..15)?.iter().map(|ticks| ticks.parse::<u64>().ok());
     Some((ticks.sum::<Option<u64>>()?, fields.get(1)?.parse().ok()?))
+}
+
+/// Processor time of these processes and their children so far, in the kernel too.
+pub fn processor_time(processes: &[u32]) -> Result<Duration, String> {
+    let failed = |error: std::io::Error| format!("/proc: {error}");
+    let mut ticks = 0;
+    for entry in fs::read_dir("/proc").map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let number = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok());
+        // Processes end while they are listed.
+        let stat = number.and_then(|_| fs::read_to_string(entry.path().join("stat")).ok());
+        if let Some((own, parent)) = stat.as_deref().and_then(times)
+            && processes.iter().any(|process| number == Some(*process) || parent == *process)
+        {
+            ticks += own;
+        }
+    }
+    Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
 }
 
 impl Target {
@@ -122,20 +145,7 @@ impl Target {
 
     /// Processor time of the server's process and its children so far, in the kernel too.
     pub fn processor_time(&self) -> Result<Duration, String> {
-        let failed = |error: std::io::Error| format!("/proc: {error}");
-        let mut ticks = 0;
-        for entry in fs::read_dir("/proc").map_err(failed)? {
-            let entry = entry.map_err(failed)?;
-            let number = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok());
-            // Processes end while they are listed.
-            let stat = number.and_then(|_| fs::read_to_string(entry.path().join("stat")).ok());
-            if let Some((own, parent)) = stat.as_deref().and_then(times)
-                && (number == Some(self.process) || parent == self.process)
-            {
-                ticks += own;
-            }
-        }
-        Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
+        processor_time(&[self.process])
     }
 
     /// Tells a client program where to connect.
@@ -233,20 +243,36 @@ pub struct QuorateServer {
     target: Target,
     /// Where other nodes reach it.
     pub node_port: u16,
-    _server: Server,
+    command: Command,
+    log: PathBuf,
+    server: Server,
 }
 
 impl QuorateServer {
+    /// A node with that data directory and more options, once it answers.
     pub fn start(
         program: &Path,
         binaries: &Binaries,
-        folder: &Path,
+        directory: &Path,
+        more: &[&str],
     ) -> Result<QuorateServer, String> {
         let (port, node_port) = (free_port()?, free_port()?);
-        let mut command = node_command(program, &folder.join("quorate"), port, node_port)?;
-        let mut server = Server::spawn(&mut command, &folder.join("quorate.log"), Signal::TERM)?;
+        let mut command = node_command(program, directory, port, node_port)?;
+        let log = directory.with_extension("log");
+        let mut server = Server::spawn(command.args(more), &log, Signal::TERM)?;
         let target = Target::of(&mut server, "quorate", port, binaries)?;
-        Ok(QuorateServer { target, node_port, _server: server })
+        Ok(QuorateServer { target, node_port, command, log, server })
+    }
+
+    pub fn kill(&mut self) {
+        self.server.kill();
+    }
+
+    /// After a kill: the same node on the same ports, once it answers.
+    pub fn restart(&mut self, binaries: &Binaries) -> Result<(), String> {
+        self.server = Server::spawn(&mut self.command, &self.log, Signal::TERM)?;
+        self.target = Target::of(&mut self.server, self.target.name, self.target.port, binaries)?;
+        Ok(())
     }
 
     pub fn target(&self) -> &Target {
@@ -255,7 +281,7 @@ impl QuorateServer {
 }
 
 /// Starts a node on ports of this machine.
-pub fn node_command(
+fn node_command(
     program: &Path,
     data: &Path,
     sql_port: u16,
@@ -290,10 +316,20 @@ impl Server {
     pub fn id(&self) -> u32 {
         self.child.id()
     }
+
+    /// SIGKILL; returns when the process is gone.
+    pub fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // The number of a process that is gone may be another's by now.
+        if !matches!(self.child.try_wait(), Ok(None)) {
+            return;
+        }
         let _ = kill_process(Pid::from_child(&self.child), self.stop);
         let begun = Instant::now();
         while begun.elapsed() < STOP_LIMIT {
@@ -302,8 +338,7 @@ impl Drop for Server {
                 _ => return,
             }
         }
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.kill();
     }
 }
 
@@ -314,7 +349,9 @@ pub fn output(command: &mut Command, who: &str) -> Result<String, String> {
     if output.status.success() {
         return Ok(text);
     }
-    let complaint = String::from_utf8_lossy(&output.stderr);
+    // sysbench complains on its standard output.
+    let complaint = if output.stderr.is_empty() { &output.stdout } else { &output.stderr };
+    let complaint = String::from_utf8_lossy(complaint);
     Err(format!("{who}: {}: {}", output.status, complaint.trim()))
 }
 

@@ -1,0 +1,270 @@
+//! Scans of rows that lie in another process or on another node.
+//!
+//! Rows come in pages. Whoever has them keeps nothing between two pages, and a read as of a timestamp is the same everywhere, so
+//! the next page may come from somebody else. Filters and limits are applied where the pages arrive.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+use crate::storage::{
+    Direction, Filtered, ReadError, ReadStorage, RowFilter, ScanCursor, ScanRequest, StoredRow,
+    Visited, Visitor,
+};
+use crate::time::Timestamp;
+
+/// A page ends when it has this many bytes; one row may go beyond.
+pub const PAGE_BYTES: usize = 256 << 10;
+/// Rows read before the first look at how many bytes they are.
+const FIRST_STEP: usize = 16;
+/// Rows asked for at first; each further time four times as many. A page ends earlier if its rows are large.
+const FIRST_ROWS: u32 = 64;
+const MAXIMUM_ROWS: u32 = 16_384;
+/// A visit comes back after so many rows, wanted or not.
+const LOOKED_AT_MAX: usize = 10_000;
+
+/// A [`ReadError`] as it travels.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum FarReadError {
+    TooOld { oldest: Timestamp },
+    NotYet { watermark: Timestamp },
+    Corrupt(String),
+    Engine(String),
+    Unreachable(String),
+}
+
+impl From<ReadError> for FarReadError {
+    fn from(error: ReadError) -> FarReadError {
+        match error {
+            ReadError::TooOld { oldest } => FarReadError::TooOld { oldest },
+            ReadError::NotYet { watermark } => FarReadError::NotYet { watermark },
+            ReadError::Corrupt(what) => FarReadError::Corrupt(what),
+            ReadError::Unreachable(why) => FarReadError::Unreachable(why),
+            ReadError::Engine(what) => FarReadError::Engine(what),
+            // Filters stay with whoever asks.
+            ReadError::Filter(error) => FarReadError::Engine(error.to_string()),
+        }
+    }
+}
+
+impl From<FarReadError> for ReadError {
+    fn from(error: FarReadError) -> ReadError {
+        match error {
+            FarReadError::TooOld { oldest } => ReadError::TooOld { oldest },
+            FarReadError::NotYet { watermark } => ReadError::NotYet { watermark },
+            FarReadError::Corrupt(what) => ReadError::Corrupt(what),
+            FarReadError::Engine(what) => ReadError::Engine(what),
+            FarReadError::Unreachable(why) => ReadError::Unreachable(why),
+        }
+    }
+}
+
+/// Rows as they travel, one behind the other: the lengths of key and value (4 bytes each), key, value.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Page {
+    /// The range is not exhausted.
+    pub more: bool,
+    pub rows: Bytes,
+}
+
+/// The rows of a page, at least one unless the range is exhausted.
+#[derive(Debug)]
+pub struct Rows {
+    pub more: bool,
+    pub rows: VecDeque<StoredRow>,
+}
+
+impl Page {
+    /// The first `rows` rows of the range, or fewer if they are large.
+    pub fn read(
+        storage: &dyn ReadStorage,
+        request: ScanRequest,
+        rows: usize,
+    ) -> Result<Page, ReadError> {
+        let mut cursor = storage.scan(request)?;
+        let mut bytes = BytesMut::new();
+        let (mut taken, mut step) = (0, FIRST_STEP);
+        let mut more = true;
+        while more && taken < rows && bytes.len() < PAGE_BYTES {
+            let mut is_cut = false;
+            let visited = cursor.visit(step.min(rows - taken), &mut |key, value| {
+                // Large rows may follow small ones.
+                is_cut = bytes.len() >= PAGE_BYTES;
+                if !is_cut {
+                    taken += 1;
+                    bytes.reserve(8 + key.len() + value.len());
+                    bytes.put_u32_le(key.len() as u32);
+                    bytes.put_u32_le(value.len() as u32);
+                    bytes.put_slice(key);
+                    bytes.put_slice(value);
+                }
+                Ok(())
+            })?;
+            more = visited.more || is_cut;
+            // As many as fit if they are like those before.
+            let average = bytes.len() / taken.max(1) + 1;
+            step = (PAGE_BYTES.saturating_sub(bytes.len()) / average).max(1);
+        }
+        Ok(Page { more, rows: bytes.freeze() })
+    }
+
+    /// The rows share the page's memory.
+    pub fn unpack(self) -> Result<Rows, ReadError> {
+        let damaged = || ReadError::Engine("a page of rows is damaged".to_owned());
+        let (mut bytes, mut rows) = (self.rows, VecDeque::new());
+        while !bytes.is_empty() {
+            let key = bytes.try_get_u32_le().map_err(|_| damaged())? as usize;
+            let value = bytes.try_get_u32_le().map_err(|_| damaged())? as usize;
+            if bytes.len() < key + value {
+                return Err(damaged());
+            }
+            rows.push_back(StoredRow { key: bytes.split_to(key), value: bytes.split_to(value) });
+        }
+        if self.more && rows.is_empty() {
+            return Err(damaged());
+        }
+        Ok(Rows { more: self.more, rows })
+    }
+}
+
+/// Where the pages of one scan come from.
+pub trait PageSource: Send + Sized + 'static {
+    /// About `rows` rows from the front of `rest`, which is what earlier pages have left of the range; unfiltered.
+    fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError>;
+
+    /// Ascending keys at which the range can be cut into up to `parts`; none if it is to stay whole.
+    fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError>;
+
+    /// A source for another scan.
+    fn another(&self) -> Self;
+}
+
+/// A scan over pages.
+pub struct PagedCursor<S> {
+    source: S,
+    /// The range that is not read yet.
+    request: ScanRequest,
+    /// Rows that are still wanted.
+    left: Option<u64>,
+    next_rows: u32,
+    /// What has come and was not shown.
+    page: Rows,
+}
+
+impl<S: PageSource> PagedCursor<S> {
+    pub fn new(source: S, request: ScanRequest) -> PagedCursor<S> {
+        let page = Rows { more: request.start < request.end, rows: VecDeque::new() };
+        PagedCursor { source, left: request.limit, request, next_rows: FIRST_ROWS, page }
+    }
+
+    fn fetch(&mut self) -> Result<(), ReadError> {
+        let mut rows = self.next_rows;
+        if let (None, Some(left)) = (&self.request.filter, self.left) {
+            rows = rows.min(u32::try_from(left).unwrap_or(u32::MAX));
+        }
+        self.next_rows = (self.next_rows * 4).min(MAXIMUM_ROWS);
+        self.page = self.source.next(&self.request, rows)?;
+        if let Some(StoredRow { key, .. }) = self.page.rows.back() {
+            match self.request.direction {
+                Direction::Ascending => self.request.start = [&key[..], &[0]].concat().into(),
+                Direction::Descending => self.request.end = Bytes::copy_from_slice(key),
+            }
+        }
+        Ok(())
+    }
+
+    /// The next row as it lies in the page.
+    fn next_row(&mut self) -> Result<Option<StoredRow>, ReadError> {
+        if self.is_exhausted() {
+            return Ok(None);
+        }
+        if self.page.rows.is_empty() {
+            self.fetch()?;
+        }
+        Ok(self.page.rows.pop_front())
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.left == Some(0) || (!self.page.more && self.page.rows.is_empty())
+    }
+
+    /// The row's value as the filter wants it; `None` drops the row.
+    fn apply(
+        filter: Option<&dyn RowFilter>,
+        key: &Bytes,
+        value: Bytes,
+    ) -> Result<Option<Bytes>, ReadError> {
+        let Some(filter) = filter else { return Ok(Some(value)) };
+        Ok(match filter.apply(key, &value).map_err(ReadError::Filter)? {
+            Filtered::Drop => None,
+            Filtered::Keep => Some(value),
+            Filtered::Replace(other) => Some(other),
+        })
+    }
+
+    fn took_one(&mut self) {
+        if let Some(left) = &mut self.left {
+            *left -= 1;
+        }
+    }
+}
+
+impl<S: PageSource> ScanCursor for PagedCursor<S> {
+    fn next_batch(&mut self, rows: &mut Vec<StoredRow>, limit: usize) -> Result<bool, ReadError> {
+        let filter = self.request.filter.clone();
+        let mut taken = 0;
+        while taken < limit {
+            let Some(StoredRow { key, value }) = self.next_row()? else { return Ok(false) };
+            if let Some(value) = Self::apply(filter.as_deref(), &key, value)? {
+                // A row that is kept must not keep the whole page.
+                let (key, value) = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
+                rows.push(StoredRow { key, value });
+                taken += 1;
+                self.took_one();
+            }
+        }
+        Ok(!self.is_exhausted())
+    }
+
+    fn visit(&mut self, limit: usize, visitor: Visitor<'_>) -> Result<Visited, ReadError> {
+        let filter = self.request.filter.clone();
+        let (mut taken, mut looked_at) = (0, 0);
+        while taken < limit && looked_at < LOOKED_AT_MAX {
+            let Some(StoredRow { key, value }) = self.next_row()? else {
+                return Ok(Visited { more: false, looked_at });
+            };
+            looked_at += 1;
+            if let Some(value) = Self::apply(filter.as_deref(), &key, value)? {
+                visitor(&key, &value).map_err(ReadError::Filter)?;
+                taken += 1;
+                self.took_one();
+            }
+        }
+        Ok(Visited { more: !self.is_exhausted(), looked_at })
+    }
+
+    fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
+        if !self.page.more || self.left.is_some() || parts < 2 {
+            return Ok(vec![self]);
+        }
+        let mut bounds = vec![self.request.start.clone()];
+        bounds.extend(self.source.cut(&self.request, u32::try_from(parts).unwrap_or(u32::MAX))?);
+        bounds.push(self.request.end.clone());
+        let part = |pair: &[Bytes]| {
+            let (start, end) = (pair[0].clone(), pair[1].clone());
+            PagedCursor::new(
+                self.source.another(),
+                ScanRequest { start, end, ..self.request.clone() },
+            )
+        };
+        let mut scans: Vec<PagedCursor<S>> = bounds.windows(2).map(part).collect();
+        if self.request.direction == Direction::Descending {
+            scans.reverse();
+        }
+        // Rows that are here already come before all others.
+        scans[0].page.rows = self.page.rows;
+        let boxed = |scan| -> Box<dyn ScanCursor> { Box::new(scan) };
+        Ok(scans.into_iter().map(boxed).collect())
+    }
+}

@@ -1,0 +1,273 @@
+//! Reading rows that other replicas keep, each a [`Share`] of them.
+//!
+//! ```text
+//!  get(key, τ) ──▶ the nearest replica whose share has the key
+//!  scan(a..z, τ) ─┬▶ slots   0..128 of a..z at replica 2 ─┬─ merged by key ──▶ rows
+//!                 └▶ slots 128..256 of a..z at replica 5 ─┘
+//! ```
+//!
+//! The replica here keeps the system's own tables and follows the journals, so watermark, catalog, outcomes and watches need no
+//! other node. A replica that is asked waits until it has got to τ, and then answers as every other would. So nothing has to be
+//! agreed on when one fails: replica 5 dies in the middle of the scan above, after the rows up to `m` were handed on; its slots
+//! are divided among those that have them, and these are asked for what lies behind `m`. A replica refuses slots that it does
+//! not have, so a wrong idea of who has what loses no row.
+//!
+//! Upholds: I2
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::error::Error;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::journal::BoxFuture;
+use protocol::key::FIRST_USER_TABLE;
+use protocol::paging::{PAGE_BYTES, Page, PageSource, PagedCursor, Rows};
+use protocol::share::Share;
+use protocol::storage::{
+    ChangeWatch, Direction, Filtered, HoldGuard, ReadError, ReadStorage, RowFilter, ScanCursor,
+    ScanRequest,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::storage::Storage;
+
+/// Keys in one question.
+const KEYS_MAX: usize = 1_024;
+
+/// What a replica is asked for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Wanted {
+    Keys(Vec<Bytes>),
+    /// The first rows of a range that are in the share. The system's own count as in the first slot.
+    Range {
+        start: Bytes,
+        end: Bytes,
+        direction: Direction,
+        share: Share,
+        rows: u32,
+    },
+}
+
+/// What it answers.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Found {
+    /// Of the first keys, as many as fit into a page; at least one.
+    Values(Vec<Option<Bytes>>),
+    Page(Page),
+}
+
+/// The way to the replicas of other nodes.
+pub trait Replicas: Send + Sync {
+    /// Who keeps what, in the order in which they should be asked.
+    fn holders(&self) -> Vec<(u32, Share)>;
+
+    /// Asks all at the same time, and blocks for a bounded time until each has answered or failed. In the order of the questions.
+    fn ask(&self, tau: Timestamp, questions: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>>;
+}
+
+struct OnlyShare(Share);
+
+impl RowFilter for OnlyShare {
+    fn apply(&self, key: &[u8], _value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
+        let is_in = (self.0.start..self.0.end).contains(&Share::of(key).start);
+        Ok(if is_in { Filtered::Keep } else { Filtered::Drop })
+    }
+}
+
+impl Storage {
+    /// Answers another node, as of a timestamp that this replica has reached.
+    pub fn find(&self, tau: Timestamp, wanted: Wanted) -> Result<Found, ReadError> {
+        let own = self.options().share;
+        match wanted {
+            Wanted::Keys(keys) if keys.iter().all(|key| own.has(key)) => {
+                let (mut values, mut bytes) = (Vec::new(), 0);
+                while let Some(key) = keys.get(values.len()).filter(|_| bytes < PAGE_BYTES) {
+                    let value = self.get(key, tau)?;
+                    bytes += value.as_ref().map_or(0, Bytes::len);
+                    values.push(value);
+                }
+                Ok(Found::Values(values))
+            }
+            Wanted::Range { start, end, direction, share, rows } if own.includes(share) => {
+                let filter: Option<Arc<dyn RowFilter>> = Some(Arc::new(OnlyShare(share)));
+                let request = ScanRequest { start, end, tau, direction, filter, limit: None };
+                Page::read(self, request, rows as usize).map(Found::Page)
+            }
+            _ => Err(ReadError::Unreachable(format!("the share of the one asked is {own}"))),
+        }
+    }
+}
+
+/// Those that one read may still ask, and why the last of the others failed.
+struct Candidates {
+    holders: Vec<(u32, Share)>,
+    failure: Option<ReadError>,
+}
+
+impl Candidates {
+    fn new(replicas: &dyn Replicas) -> Candidates {
+        Candidates { holders: replicas.holders(), failure: None }
+    }
+
+    fn divide(&mut self, share: Share) -> Result<Vec<(u32, Share)>, ReadError> {
+        let nobody = || ReadError::Unreachable("the cluster has none".to_owned());
+        share.divide(&self.holders).ok_or_else(|| self.failure.take().unwrap_or_else(nobody))
+    }
+
+    fn strike(&mut self, node: u32, answer: Result<Found, ReadError>) {
+        self.holders.retain(|(holder, _)| *holder != node);
+        let unfit = || ReadError::Engine(format!("node {node} answers another question"));
+        self.failure = Some(answer.err().unwrap_or_else(unfit));
+    }
+}
+
+/// All rows, for a node that keeps only the system's own.
+pub struct Scattered {
+    pub here: Arc<Storage>,
+    pub replicas: Arc<dyn Replicas>,
+}
+
+impl ReadStorage for Scattered {
+    fn watermark(&self) -> Timestamp {
+        self.here.watermark()
+    }
+
+    fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>> {
+        self.here.wait_for(tau)
+    }
+
+    fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
+        if Share::NONE.has(key) {
+            return self.here.get(key, tau);
+        }
+        Ok(self.multi_get(&[Bytes::copy_from_slice(key)], tau)?.pop().flatten())
+    }
+
+    fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
+        let mut values = vec![None; keys.len()];
+        let mut open: Vec<usize> = (0..keys.len()).collect();
+        let mut candidates = Candidates::new(&*self.replicas);
+        while !open.is_empty() {
+            let mut asked = BTreeMap::<u32, Vec<usize>>::new();
+            for place in open.split_off(open.len().saturating_sub(KEYS_MAX)) {
+                match candidates.divide(Share::of(&keys[place]))?.first() {
+                    Some((node, _)) => asked.entry(*node).or_default().push(place),
+                    None => values[place] = self.here.get(&keys[place], tau)?,
+                }
+            }
+            let question = |(node, places): (&u32, &Vec<usize>)| {
+                (*node, Wanted::Keys(places.iter().map(|place| keys[*place].clone()).collect()))
+            };
+            let answers = self.replicas.ask(tau, asked.iter().map(question).collect());
+            for ((node, places), answer) in asked.into_iter().zip(answers) {
+                let mut places = places.into_iter();
+                match answer {
+                    Ok(Found::Values(found)) if !found.is_empty() => {
+                        for (value, place) in found.into_iter().zip(&mut places) {
+                            values[place] = value;
+                        }
+                    }
+                    other => candidates.strike(node, other),
+                }
+                open.extend(places);
+            }
+        }
+        Ok(values)
+    }
+
+    fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
+        if request.end[..] <= FIRST_USER_TABLE.to_be_bytes()[..] {
+            return self.here.scan(request);
+        }
+        Ok(Box::new(PagedCursor::new(Gathering::new(self.replicas.clone()), request)))
+    }
+
+    fn catalog_changed_at(&self) -> Timestamp {
+        self.here.catalog_changed_at()
+    }
+
+    fn changed_at(&self) -> Timestamp {
+        self.here.changed_at()
+    }
+
+    /// The others hear of it by [`Storage::oldest_hold`], long before their retention is over.
+    fn hold(&self, tau: Timestamp) -> HoldGuard {
+        self.here.hold(tau)
+    }
+
+    fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
+        self.here.watch(start, end)
+    }
+}
+
+/// One scan. Each slot is in `dry`, in `flowing`, or exhausted.
+struct Gathering {
+    replicas: Arc<dyn Replicas>,
+    /// Slots whose next row is not known.
+    dry: Vec<Share>,
+    /// Slots with rows that are not handed on yet.
+    flowing: Vec<(Share, Rows)>,
+}
+
+impl Gathering {
+    fn new(replicas: Arc<dyn Replicas>) -> Gathering {
+        Gathering { replicas, dry: vec![Share::ALL], flowing: Vec::new() }
+    }
+
+    fn refill(&mut self, rest: &ScanRequest, rows: u32) -> Result<(), ReadError> {
+        let mut candidates = Candidates::new(&*self.replicas);
+        while let Some(share) = self.dry.last() {
+            let parts = candidates.divide(*share)?;
+            self.dry.pop();
+            let question = |&(node, share): &(u32, Share)| {
+                let (start, end) = (rest.start.clone(), rest.end.clone());
+                (node, Wanted::Range { start, end, direction: rest.direction, share, rows })
+            };
+            let answers = self.replicas.ask(rest.tau, parts.iter().map(question).collect());
+            for ((node, share), answer) in parts.into_iter().zip(answers) {
+                match answer {
+                    Ok(Found::Page(page)) => self.flowing.push((share, page.unpack()?)),
+                    other => {
+                        candidates.strike(node, other);
+                        self.dry.push(share);
+                    }
+                }
+            }
+        }
+        self.flowing.retain(|(_, page)| !page.rows.is_empty());
+        Ok(())
+    }
+}
+
+impl PageSource for Gathering {
+    fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
+        self.refill(rest, rows)?;
+        let mut rows = VecDeque::new();
+        // The next row of dry slots may come before all that are here.
+        while self.dry.is_empty() {
+            let fronts = self.flowing.iter().map(|(_, page)| &page.rows[0].key).enumerate();
+            let first = match rest.direction {
+                Direction::Ascending => fronts.min_by_key(|(_, key)| *key),
+                Direction::Descending => fronts.min_by_key(|(_, key)| Reverse(*key)),
+            };
+            let Some((place, _)) = first else { break };
+            let (share, page) = &mut self.flowing[place];
+            rows.extend(page.rows.pop_front());
+            if page.rows.is_empty() {
+                self.dry.extend(page.more.then_some(*share));
+                self.flowing.swap_remove(place);
+            }
+        }
+        Ok(Rows { more: !self.dry.is_empty(), rows })
+    }
+
+    fn cut(&self, _rest: &ScanRequest, _parts: u32) -> Result<Vec<Bytes>, ReadError> {
+        Ok(Vec::new())
+    }
+
+    fn another(&self) -> Gathering {
+        Gathering::new(self.replicas.clone())
+    }
+}

@@ -1,0 +1,156 @@
+//! Rows in shares on several replicas, which fail at random, read as from one replica that has all.
+//!
+//! Checks: I2
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
+use protocol::journal::JournalEntry;
+use protocol::key::prefix;
+use protocol::share::Share;
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
+use protocol::transaction::{DecidedTransaction, DecidedWrite};
+use protocol::{JournalId, TableId, Timestamp, TransactionId};
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use rand::{Rng, SeedableRng};
+use storage::copy::copy_in;
+use storage::scattered::{Found, Replicas, Scattered, Wanted};
+use storage::{MemoryEngine, Storage, StorageOptions};
+
+/// Each slot is in two of them.
+const SHARES: [&str; 6] = ["1/2", "2/2", "1/4", "2/4", "3/4", "4/4"];
+const COMMITS: u64 = 10;
+
+/// Whenever a read looks for replicas, they come in another order and another one fails.
+struct Unreliable {
+    replicas: Vec<Arc<Storage>>,
+    state: Mutex<(StdRng, u32)>,
+}
+
+impl Replicas for Unreliable {
+    fn holders(&self) -> Vec<(u32, Share)> {
+        let (random, failing) = &mut *self.state.lock();
+        let mut holders: Vec<_> =
+            (0..).zip(self.replicas.iter().map(|one| one.options().share)).collect();
+        *failing = holders.choose(random).expect("some").0;
+        holders.shuffle(random);
+        holders
+    }
+
+    fn ask(&self, tau: Timestamp, questions: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
+        let answer = |(node, wanted): (u32, Wanted)| match node == self.state.lock().1 {
+            true => Err(ReadError::Unreachable("dead".to_owned())),
+            false => self.replicas[node as usize].find(tau, wanted),
+        };
+        questions.into_iter().map(answer).collect()
+    }
+}
+
+/// Of a system table or one of two others; eight to a stripe.
+fn key(random: &mut StdRng) -> Bytes {
+    let table = TableId(*[4, 2_000, 2_001].choose(random).expect("three"));
+    let number = random.random_range(0..800_u64) << 9;
+    [&prefix(table, 1)[..], &[1], &number.to_be_bytes()].concat().into()
+}
+
+fn commit(random: &mut StdRng, tau: u64) -> Delivery {
+    let write = |_| {
+        let bytes = if random.random_ratio(1, 40) { 100_000 } else { 4 };
+        let value = random.random_ratio(4, 5).then(|| vec![random.random(); bytes].into());
+        DecidedWrite { key: key(random), value }
+    };
+    let entry = Arc::new(JournalEntry::Transactions(vec![DecidedTransaction {
+        id: TransactionId(uuid::Uuid::from_u128(tau.into())),
+        tau_start: Timestamp(tau - 1),
+        tau_commit: Timestamp(tau),
+        writes: (0..300).map(write).collect(),
+        additions: Vec::new(),
+    }]));
+    let transactions = DeliveredTransaction::new(JournalId(0), entry, 0).into_iter().collect();
+    Delivery { transactions, watermark: Timestamp(tau), positions: Vec::new() }
+}
+
+fn copy(of: &Storage, share: Share) -> Arc<Storage> {
+    let (engine, mut copy) = (Arc::new(MemoryEngine::default()), of.copy_out_share(share));
+    while let Some(chunk) = copy.next_chunk(1 << 16).expect("readable") {
+        copy_in(engine.as_ref(), &chunk).expect("taken");
+    }
+    Storage::open(engine, StorageOptions { share, ..StorageOptions::default() }).expect("opens")
+}
+
+/// A whole replica, and shares that were copied from it half-way through its history.
+fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
+    let whole =
+        Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default()).expect("opens");
+    (1..=COMMITS / 2).for_each(|tau| whole.apply(&commit(random, tau)).expect("applied"));
+    let replicas: Vec<_> =
+        shares.iter().map(|share| copy(&whole, share.parse().expect("a share"))).collect();
+    let here = copy(&whole, Share::NONE);
+    for tau in COMMITS / 2 + 1..=COMMITS {
+        let delivery = commit(random, tau);
+        replicas
+            .iter()
+            .chain([&whole, &here])
+            .for_each(|one| one.apply(&delivery).expect("applied"));
+    }
+    for replica in &replicas {
+        let kept = read(&**replica, everything()).expect("readable");
+        assert!(kept.iter().all(|row| replica.options().share.has(&row.key)));
+    }
+    let state = Mutex::new((StdRng::from_rng(random), 0));
+    (whole, Scattered { here, replicas: Arc::new(Unreliable { replicas, state }) })
+}
+
+fn everything() -> ScanRequest {
+    let (start, end, tau) = (Bytes::new(), Bytes::from_static(&[255]), Timestamp(COMMITS));
+    ScanRequest { start, end, tau, direction: Direction::Ascending, filter: None, limit: None }
+}
+
+fn read(storage: &dyn ReadStorage, request: ScanRequest) -> Result<Vec<StoredRow>, ReadError> {
+    let (mut cursor, mut rows) = (storage.scan(request)?, Vec::new());
+    // Cut when it is under way.
+    if cursor.next_batch(&mut rows, 7)? {
+        for mut part in cursor.split(3)? {
+            while part.next_batch(&mut rows, 50)? {}
+        }
+    }
+    Ok(rows)
+}
+
+#[test]
+fn scattered_rows_read_as_those_of_one_replica_while_replicas_fail() {
+    for seed in 0..4 {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let (whole, scattered) = world(random, &SHARES);
+        for _ in 0..30 {
+            let tau = Timestamp(random.random_range(1..=COMMITS));
+            let mut ends = [key(random), key(random)];
+            ends.sort();
+            let [start, end] = ends;
+            let direction =
+                if random.random() { Direction::Ascending } else { Direction::Descending };
+            let limit = random.random_ratio(1, 3).then(|| random.random_range(0..200));
+            let request = ScanRequest { start, end, tau, direction, filter: None, limit };
+            let expected = read(&*whole, request.clone()).expect("readable");
+            assert!(read(&scattered, request).expect("one is left") == expected, "seed {seed}");
+            let keys: Vec<Bytes> =
+                (0..random.random_range(0..1_500)).map(|_| key(random)).collect();
+            let expected = whole.multi_get(&keys, tau).expect("readable");
+            assert!(
+                scattered.multi_get(&keys, tau).expect("one is left") == expected,
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_share_that_nobody_answers_for_is_an_error_and_no_fewer_rows() {
+    let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2]);
+    assert!(matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_))));
+    let foreign = Wanted::Keys(vec![prefix(TableId(2_000), 1).to_vec().into()]);
+    assert!(scattered.here.find(Timestamp(1), foreign).is_err());
+}

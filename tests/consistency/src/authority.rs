@@ -1,0 +1,91 @@
+//! The certificates of a cluster with TLS: made and renewed by `quorate cert`, as an operator would. Only those that last for
+//! seconds are signed here, since the program counts in days.
+
+use std::error::Error;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
+
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair};
+use tests::Options;
+use tests::server::program;
+
+/// The number of whoever founds a cluster.
+pub const FOUNDER: u64 = 1;
+/// Every node's certificate has this name, wherever the node is.
+pub const HOST: &str = "localhost";
+const RULES_FILE: &str = "pg_hba.conf";
+
+/// Who signs for the nodes of one run.
+pub struct Authority {
+    folder: PathBuf,
+    next_number: AtomicU64,
+}
+
+impl Authority {
+    /// Keeps its files below the folder.
+    pub fn create(folder: &Path) -> Authority {
+        let next_number = AtomicU64::new(FOUNDER + 1);
+        let authority = Authority { folder: folder.join("certificates"), next_number };
+        authority.run(&["create-ca"]);
+        authority.create_node(FOUNDER);
+        fs::write(authority.folder.join(RULES_FILE), "hostssl all all all trust\n")
+            .expect("a temporary folder takes files");
+        authority
+    }
+
+    /// Makes a certificate with a number that nobody had.
+    pub fn new_number(&self) -> u64 {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        self.create_node(number);
+        number
+    }
+
+    /// A node that is started with these has that number, and asks clients for no password.
+    pub fn with(&self, options: Options, number: u64) -> Options {
+        Options { secure: true, ..options }
+            .with(&["--certs-dir", &self.folder_of(number).to_string_lossy()])
+            .with(&["--hba-file", &self.folder.join(RULES_FILE).to_string_lossy()])
+    }
+
+    /// Signs all certificates anew, where the nodes read them.
+    pub fn rotate(&self) {
+        self.run(&["rotate"]);
+    }
+
+    /// Replaces the certificate of a node by one that is good until then.
+    pub fn expire(&self, number: u64, at: SystemTime) {
+        self.sign(number, at).expect("the program's keys can sign");
+    }
+
+    fn sign(&self, number: u64, until: SystemTime) -> Result<(), Box<dyn Error>> {
+        let own = self.folder_of(number);
+        let signing = KeyPair::from_pem(&fs::read_to_string(self.folder.join("ca.key"))?)?;
+        let issuer = Issuer::from_ca_cert_pem(&fs::read_to_string(own.join("ca.crt"))?, signing)?;
+        let key = KeyPair::from_pem(&fs::read_to_string(own.join("node.key"))?)?;
+        let names = [format!("node-{number}.quorate.internal"), HOST.to_owned()];
+        let mut wanted = CertificateParams::new(names)?;
+        wanted.distinguished_name.push(DnType::CommonName, format!("node {number}"));
+        wanted.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        wanted.not_after = until.into();
+        Ok(fs::write(own.join("node.crt"), wanted.signed_by(&key, &issuer)?.pem())?)
+    }
+
+    fn folder_of(&self, number: u64) -> PathBuf {
+        self.folder.join(format!("node-{number}"))
+    }
+
+    fn create_node(&self, number: u64) {
+        self.run(&["create-node", "--node-id", &number.to_string()]);
+    }
+
+    fn run(&self, arguments: &[&str]) {
+        let mut command = Command::new(program());
+        command.arg("cert").args(arguments).arg("--certs-dir").arg(&self.folder);
+        let output = command.output().expect("the program can be started");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}

@@ -1,0 +1,150 @@
+//! Figures beside their goals, as a Markdown table or as JSON.
+
+use std::time::Instant;
+
+use serde_json::{Value, json};
+
+/// In the unit of its figure.
+#[derive(Clone, Copy)]
+pub enum Goal {
+    None,
+    AtMost(f64),
+    AtLeast(f64),
+}
+
+struct Figure {
+    what: String,
+    value: f64,
+    unit: &'static str,
+    goal: Goal,
+    /// What it is the median of, if it is one.
+    samples: Vec<f64>,
+}
+
+impl Figure {
+    /// The goal's sign and bound, and by how much it is missed: not above zero if it is reached.
+    fn verdict(&self) -> Option<(char, f64, f64)> {
+        match self.goal {
+            Goal::None => None,
+            Goal::AtMost(bound) => Some(('≤', bound, self.value - bound)),
+            Goal::AtLeast(bound) => Some(('≥', bound, bound - self.value)),
+        }
+    }
+
+    fn to_row(&self) -> String {
+        let with_unit = |value| format!("{} {}", rounded(value), self.unit).trim_end().to_owned();
+        let verdict = match self.verdict() {
+            None => "|".to_owned(),
+            Some((sign, bound, ..=0.0)) => format!("{sign} {} | yes", with_unit(bound)),
+            Some((sign, bound, miss)) => {
+                format!("{sign} {} | **no**, by {}", with_unit(bound), with_unit(miss))
+            }
+        };
+        let [low, high] = [0.05, 0.95].map(|part| rounded(quantile(&self.samples, part)));
+        let spread = match self.samples.len() {
+            0 => String::new(),
+            count => format!("{low} to {high} ({count}) "),
+        };
+        format!("| {} | {} | {verdict} | {spread}|", self.what, with_unit(self.value))
+    }
+
+    fn to_json(&self) -> Value {
+        json!({
+            "what": self.what,
+            "value": self.value,
+            "unit": self.unit,
+            "goal": self.verdict().map(|(_, bound, _)| bound),
+            "reached": self.verdict().map(|(_, _, miss)| miss <= 0.0),
+            "samples": self.samples.len(),
+            "p5": quantile(&self.samples, 0.05),
+            "p95": quantile(&self.samples, 0.95),
+        })
+    }
+}
+
+/// Figures in the order in which they were taken; each is also told on stderr at once.
+pub struct Report {
+    method: String,
+    figures: Vec<Figure>,
+}
+
+impl Report {
+    pub fn new(method: String) -> Report {
+        Report { method, figures: Vec::new() }
+    }
+
+    pub fn add(&mut self, what: &str, value: f64, unit: &'static str, goal: Goal) {
+        self.push(Figure { what: what.to_owned(), value, unit, goal, samples: Vec::new() });
+    }
+
+    pub fn add_median(&mut self, what: &str, samples: &[f64], unit: &'static str, goal: Goal) {
+        let (value, samples) = (median(samples), samples.to_vec());
+        self.push(Figure { what: what.to_owned(), value, unit, goal, samples });
+    }
+
+    fn push(&mut self, figure: Figure) {
+        eprintln!("{}: {} {}", figure.what, rounded(figure.value), figure.unit);
+        self.figures.push(figure);
+    }
+
+    pub fn to_table(&self) -> String {
+        let head =
+            "| | figure | goal | reached | p5 to p95 (samples) |\n| --- | --- | --- | --- | --- |";
+        let rows: Vec<String> = self.figures.iter().map(Figure::to_row).collect();
+        format!("{}\n\n{head}\n{}", self.method, rows.join("\n"))
+    }
+
+    pub fn to_json(&self) -> Value {
+        let figures: Vec<Value> = self.figures.iter().map(Figure::to_json).collect();
+        json!({ "method": self.method, "figures": figures })
+    }
+}
+
+fn rounded(value: f64) -> String {
+    let digits = if value.abs() < 100.0 { 2 } else { 0 };
+    format!("{value:.digits$}")
+}
+
+pub fn millis_since(begun: Instant) -> f64 {
+    begun.elapsed().as_secs_f64() * 1_000.0
+}
+
+pub fn median(samples: &[f64]) -> f64 {
+    quantile(samples, 0.5)
+}
+
+/// What that part (0 to 1) of the samples is below, interpolated. Of no samples it is NaN, which reaches no goal.
+pub fn quantile(samples: &[f64], part: f64) -> f64 {
+    let Some(last) = samples.len().checked_sub(1) else { return f64::NAN };
+    let mut sorted = samples.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    let rank = part * last as f64;
+    let (below, above) = (sorted[rank.floor() as usize], sorted[rank.ceil() as usize]);
+    below + (above - below) * rank.fract()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantiles_lie_between_their_neighbours() {
+        assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
+        assert_eq!(quantile(&[4.0, 1.0, 2.0], 1.0), 4.0);
+    }
+
+    #[test]
+    fn a_goal_is_reached_at_its_bound_and_never_without_samples() {
+        let mut report = Report::new(String::new());
+        report.add("even", 3.0, "ms", Goal::AtMost(3.0));
+        report.add("slow", 3.5, "ms", Goal::AtMost(3.0));
+        report.add("few", 0.7, "", Goal::AtLeast(0.8));
+        report.add_median("nothing", &[], "ms", Goal::AtMost(3.0));
+        for (figure, is_reached) in report.figures.iter().zip([true, false, false, false]) {
+            assert_eq!(figure.to_json()["reached"], is_reached);
+            assert_eq!(figure.to_row().contains("yes"), is_reached);
+        }
+        let row = "| slow | 3.50 ms | ≤ 3.00 ms | **no**, by 0.50 ms | |";
+        assert_eq!(report.figures[1].to_row(), row);
+    }
+}

@@ -1,0 +1,96 @@
+//! Network namespaces without a name, and TUN devices in them. Making one needs root.
+//!
+//! Nothing has to be cleaned up, however a test ends: the kernel removes a namespace with the last thread and handle that it
+//! has, and a device with its handle. The machine's own network is never changed.
+//!
+//! Two system calls here have no safe form in rustix, and Miri can run neither; the tests of the packet switch in
+//! `tests/consistency` make both.
+
+use std::fs::File;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::AsFd;
+use std::process::Command;
+use std::sync::Arc;
+
+use rustix::fs::{Mode, OFlags};
+use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
+
+const DEVICE: &str = "wire";
+/// Linux's TUNSETIFF.
+const ATTACH: Opcode = opcode::write::<i32>(b'T', 202);
+/// IFF_TUN and IFF_NO_PI: IP packets with nothing before them.
+const BARE_PACKETS: u16 = 0x1001;
+
+/// Linux's `struct ifreq`.
+#[repr(C, align(8))]
+#[derive(Default)]
+struct DeviceRequest {
+    name: [u8; 16],
+    flags: u16,
+    rest: [u8; 22],
+}
+
+/// A network of its own, with loopback and one device.
+#[derive(Clone, Debug)]
+pub struct Namespace(Arc<File>);
+
+impl Namespace {
+    /// A new one, and the far end of its device, which has that address in a /24: each read is a packet that was sent there,
+    /// each write one that arrives. Neither blocks.
+    pub fn create(address: Ipv4Addr) -> io::Result<(Namespace, File)> {
+        on_another_thread(|| {
+            leave_network()?;
+            let device = open_device()?;
+            ip(&["link", "set", "lo", "up"])?;
+            ip(&["address", "add", &format!("{address}/24"), "dev", DEVICE])?;
+            ip(&["link", "set", DEVICE, "up"])?;
+            Ok((Namespace(Arc::new(File::open("/proc/thread-self/ns/net")?)), device))
+        })
+    }
+
+    /// Moves this thread there for good, with all threads and processes that it starts from now on.
+    pub fn enter(&self) {
+        move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network))
+            .expect("who made a namespace may enter it");
+    }
+
+    /// Sockets and processes that the work makes are in the namespace, and stay there.
+    pub fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        on_another_thread(|| {
+            self.enter();
+            work()
+        })
+    }
+}
+
+fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let ended = std::thread::scope(|scope| scope.spawn(work).join());
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+#[expect(unsafe_code, reason = "rustix has no safe unshare")]
+fn leave_network() -> io::Result<()> {
+    // SAFETY: only unsharing the table of file descriptors can harm other threads, and that stays shared.
+    Ok(unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?)
+}
+
+#[expect(unsafe_code, reason = "one ioctl; the maintained crates for it bring many others")]
+fn open_device() -> io::Result<File> {
+    let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let device = rustix::fs::open("/dev/net/tun", flags, Mode::empty())?;
+    let mut request = DeviceRequest { flags: BARE_PACKETS, ..DeviceRequest::default() };
+    request.name[..DEVICE.len()].copy_from_slice(DEVICE.as_bytes());
+    // SAFETY: TUNSETIFF reads and writes one `struct ifreq`, whose size the request has; any bytes are valid in it.
+    unsafe { ioctl(&device, Updater::<ATTACH, DeviceRequest>::new(&mut request)) }?;
+    Ok(device.into())
+}
+
+fn ip(arguments: &[&str]) -> io::Result<()> {
+    let output = Command::new("ip").args(arguments).output()?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr))),
+    }
+}
