@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use protocol::Timestamp;
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::key::{NODE_TABLE, PREFIX_BYTES, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::{ActiveVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
@@ -111,6 +111,7 @@ pub struct Book {
     nodes: RwLock<BTreeMap<u32, NodeRecord>>,
     settings: RwLock<ClusterSettings>,
     several: AtomicBool,
+    version: ActiveVersion,
     changed: watch::Sender<u64>,
 }
 
@@ -128,6 +129,7 @@ impl Book {
             nodes: RwLock::default(),
             settings: RwLock::default(),
             several: AtomicBool::new(false),
+            version: ActiveVersion::latest(),
             changed: watch::Sender::new(0),
         };
         book.put(known.settings, nodes);
@@ -171,6 +173,11 @@ impl Book {
     /// Whether there is, or ever was, another node than this one.
     pub fn several(&self) -> bool {
         self.several.load(Ordering::SeqCst)
+    }
+
+    /// The active cluster version.
+    pub fn version(&self) -> &ActiveVersion {
+        &self.version
     }
 
     pub fn own(&self) -> u32 {

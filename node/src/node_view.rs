@@ -5,7 +5,7 @@ use std::sync::Arc;
 use adjudicator::ahead::Ahead;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
-use protocol::{JournalId, ShardId, TableId, Timestamp};
+use protocol::{ClusterVersion, JournalId, ShardId, TableId, Timestamp};
 use query_processor::{NodeView, Start};
 use types::{Array, Datum, oid};
 
@@ -137,6 +137,10 @@ impl NodeView for View {
 
     fn number(&self) -> u32 {
         self.book.own()
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        self.book.version().get()
     }
 
     fn others_commit(&self) -> bool {

@@ -15,7 +15,7 @@ use protocol::adjudication::Commit;
 use protocol::key::{JOB_TABLE, prefix_end, table_of};
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
-use protocol::{TableId, Timestamp, TransactionId};
+use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use runtime::Clock;
 use serde::{Deserialize, Serialize};
 use session::CancelRegistry;
@@ -106,6 +106,11 @@ pub trait NodeView: Send + Sync {
     /// The node's number in its cluster.
     fn number(&self) -> u32 {
         1
+    }
+
+    /// The active cluster version.
+    fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::LATEST
     }
 
     /// Whether other nodes commit too. Then storage here may lack what they have acknowledged, and a transaction that
@@ -227,6 +232,23 @@ impl Services {
         });
         services.advisory.attach(Arc::downgrade(&services));
         services
+    }
+
+    /// Whether formats and messages introduced in `version` may be written and sent.
+    pub fn allows(&self, version: ClusterVersion) -> bool {
+        self.node.cluster_version() >= version
+    }
+
+    /// Refuses a feature that has no form that nodes older than `version` understand.
+    pub fn require_version(&self, version: ClusterVersion, feature: &str) -> SqlResult<()> {
+        if self.allows(version) {
+            return Ok(());
+        }
+        let message = format!("{feature} requires cluster version {version}");
+        let mut error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+        error.fields_mut().hint =
+            Some("Upgrade every node, then run \"quorate cluster finalize\".".to_owned());
+        Err(error)
     }
 
     /// Microseconds since 2000-01-01 UTC.

@@ -14,6 +14,8 @@ pub mod share;
 pub mod storage;
 pub mod time;
 pub mod transaction;
+pub mod version;
 
 pub use identity::{JournalId, NodeId, ShardId, TableId, TransactionId};
 pub use time::{ClockReading, Timestamp};
+pub use version::{ActiveVersion, ClusterVersion};

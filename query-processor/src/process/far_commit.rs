@@ -6,7 +6,7 @@ use encoding::read_datum;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
-use protocol::{TableId, Timestamp, TransactionId};
+use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use types::Datum;
 
 use crate::process::lines::Lines;
@@ -72,6 +72,10 @@ impl NodeView for FarView {
 
     fn number(&self) -> u32 {
         self.number
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        self.lines.known.cluster_version()
     }
 
     fn others_commit(&self) -> bool {

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! question:  length (4) │ postcard
-//! answer:    length (4) │ stamps (41) │ postcard
+//! answer:    length (4) │ stamps │ postcard
 //! ```
 
 use std::fmt;
@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::Timestamp;
 use protocol::storage::ReadError;
+use protocol::{ActiveVersion, ClusterVersion, Timestamp};
 use runtime::SystemClock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -155,6 +155,7 @@ pub struct Known {
     catalog_changed_at: AtomicU64,
     statistics: AtomicU64,
     others_commit: AtomicBool,
+    cluster_version: ActiveVersion,
     /// The highest floor that a commit was refused for.
     floor: AtomicU64,
     pub clock: Arc<SystemClock>,
@@ -168,6 +169,7 @@ impl Known {
             catalog_changed_at: AtomicU64::new(0),
             statistics: AtomicU64::new(0),
             others_commit: AtomicBool::new(false),
+            cluster_version: ActiveVersion::new(stamps.cluster_version),
             floor: AtomicU64::new(0),
             clock: Arc::new(SystemClock::new(0)),
         };
@@ -188,6 +190,7 @@ impl Known {
         self.clock.set_error(Duration::from_nanos(stamps.clock_error_nanos));
         self.clock.set_anchor(stamps.clock_anchor);
         self.others_commit.store(stamps.others_commit, Ordering::Relaxed);
+        self.cluster_version.advance(stamps.cluster_version);
         self.statistics.fetch_max(stamps.statistics, Ordering::Relaxed);
         // Before the watermark: who sees that sees these.
         self.catalog_changed_at.fetch_max(stamps.catalog_changed_at.0, Ordering::Release);
@@ -209,6 +212,10 @@ impl Known {
 
     pub fn statistics(&self) -> u64 {
         self.statistics.load(Ordering::Relaxed)
+    }
+
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.cluster_version.get()
     }
 
     pub fn others_commit(&self) -> bool {

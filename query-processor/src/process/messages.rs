@@ -11,7 +11,7 @@ use protocol::transaction::{
     Addition, Check, CommitRequest, ConflictClass, Delta, Outcome, RangeCheck, Refusal, SchemaUse,
     Write,
 };
-use protocol::{TableId, Timestamp, TransactionId};
+use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use session::{PreparedStatement, SessionState, TemporaryState};
 use types::{Oid, SqlError, sqlstate};
@@ -21,7 +21,7 @@ use crate::services::{ProcessorConfig, Services};
 use crate::usage::Counted;
 
 /// The version of everything in this file.
-const NUMBER: u32 = 4;
+const NUMBER: u32 = 5;
 /// The longest message: a commit of 64 MiB in a million keys fits.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 256 << 20;
 /// What the first message of a processor begins with, in every version; its protocol and its program's version follow.
@@ -80,10 +80,11 @@ pub struct Stamps {
     pub clock_error_nanos: u64,
     /// See [`runtime::Clock::anchor`].
     pub clock_anchor: Timestamp,
+    pub cluster_version: ClusterVersion,
     pub others_commit: bool,
 }
 
-pub const STAMPS_BYTES: usize = 49;
+pub const STAMPS_BYTES: usize = 57;
 
 impl Stamps {
     pub fn now(services: &Services) -> Stamps {
@@ -97,6 +98,7 @@ impl Stamps {
             statistics: services.kept_statistics.epoch(),
             clock_error_nanos: clock.latest.nanos_since(clock.earliest) / 2,
             clock_anchor: services.clock.anchor(),
+            cluster_version: services.node.cluster_version(),
             others_commit: services.node.others_commit(),
         }
     }
@@ -110,6 +112,7 @@ impl Stamps {
             self.statistics,
             self.clock_error_nanos,
             self.clock_anchor.0,
+            u64::from(self.cluster_version.0),
         ];
         for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
             place.copy_from_slice(&number.to_le_bytes());
@@ -130,6 +133,7 @@ impl Stamps {
             statistics: number(3),
             clock_error_nanos: number(4),
             clock_anchor: Timestamp(number(5)),
+            cluster_version: ClusterVersion(u32::try_from(number(6)).unwrap_or_default()),
             others_commit: bytes[STAMPS_BYTES - 1] != 0,
         }
     }

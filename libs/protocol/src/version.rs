@@ -1,0 +1,86 @@
+//! The cluster version: which stored formats and messages every node of a cluster understands.
+//!
+//! A binary supports the versions from [`ClusterVersion::OLDEST`] to [`ClusterVersion::LATEST`]. The cluster's *active*
+//! version rises only after every node runs a binary that supports the new one, and it never falls.
+//!
+//! - Code that writes or sends a new format asks [`ActiveVersion::allows`] first.
+//! - Code that reads or receives never asks: nodes learn of a new version at slightly different times.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use serde::{Deserialize, Serialize};
+
+/// A set of stored formats and messages. Each version includes the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ClusterVersion(pub u32);
+
+impl ClusterVersion {
+    /// The first release, which stores no cluster version.
+    pub const V1: ClusterVersion = ClusterVersion(1);
+    /// The first version that is stored and finalized.
+    pub const V2: ClusterVersion = ClusterVersion(2);
+
+    /// The oldest version this binary can run at.
+    pub const OLDEST: ClusterVersion = ClusterVersion::V1;
+    /// The newest version this binary can run at. New clusters start here.
+    pub const LATEST: ClusterVersion = ClusterVersion::V2;
+}
+
+impl Default for ClusterVersion {
+    /// The version of a record or message that names none.
+    fn default() -> ClusterVersion {
+        ClusterVersion::V1
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+/// The active version as this process knows it. Clones share the value; a read is one atomic load.
+#[derive(Clone, Debug)]
+pub struct ActiveVersion(Arc<AtomicU32>);
+
+impl ActiveVersion {
+    pub fn new(version: ClusterVersion) -> ActiveVersion {
+        ActiveVersion(Arc::new(AtomicU32::new(version.0)))
+    }
+
+    /// A handle at [`ClusterVersion::LATEST`], for tests and simulations.
+    pub fn latest() -> ActiveVersion {
+        ActiveVersion::new(ClusterVersion::LATEST)
+    }
+
+    pub fn get(&self) -> ClusterVersion {
+        ClusterVersion(self.0.load(Ordering::Acquire))
+    }
+
+    /// Whether formats and messages introduced in `version` may be written and sent.
+    pub fn allows(&self, version: ClusterVersion) -> bool {
+        self.get() >= version
+    }
+
+    /// Raises the version. A lower one is ignored.
+    pub fn advance(&self, version: ClusterVersion) {
+        self.0.fetch_max(version.0, Ordering::AcqRel);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_active_version_is_shared_and_never_falls() {
+        let active = ActiveVersion::new(ClusterVersion::V1);
+        let clone = active.clone();
+        assert!(clone.allows(ClusterVersion::V1) && !clone.allows(ClusterVersion::V2));
+        active.advance(ClusterVersion::V2);
+        active.advance(ClusterVersion::V1);
+        assert_eq!(clone.get(), ClusterVersion::V2);
+    }
+}
