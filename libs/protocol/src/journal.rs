@@ -54,7 +54,7 @@ pub trait Journal: Send + Sync {
     fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>>;
 
     /// The highest ceiling in the journal at the time this node became its leader, after all entries before that are
-    /// delivered; waits until this node leads. The adjudicator's floor.
+    /// delivered or held back by the sink; waits until this node leads. The adjudicator's floor.
     fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>>;
 }
 
@@ -73,6 +73,13 @@ pub struct Leadership {
 /// Receives what becomes durable. Called from the journal's own task: it must be quick and must not block.
 pub trait JournalSink: Send + Sync {
     fn deliver(&self, journal: JournalId, entries: Vec<(Position, Arc<JournalEntry>)>);
+
+    /// `Some` while the sink holds too much of this journal; the future resolves when it has room again. Until then
+    /// committed entries stay in the log. Appends and elections do not wait for the sink.
+    fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
+        let _ = journal;
+        None
+    }
 
     /// The entries behind `from` up to `to` will never be delivered here: all nodes that had them have trimmed them.
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {
