@@ -27,6 +27,7 @@ use crate::repetition::SinceSync;
 use crate::services::Services;
 use crate::session_cell::SessionCell;
 use crate::statement::{self, Prepared};
+use crate::table_locks::{LockRetry, Wait};
 use crate::transaction::Transaction;
 use crate::usage::Counters;
 use crate::wire::{self, TransactionStatus};
@@ -75,6 +76,7 @@ pub struct Session {
     /// The key that the last transaction lost a conflict on: the next one, likely the same again, takes its turn before
     /// it begins.
     pub lost: Option<(bytes::Bytes, Instant)>,
+    pub lock_retry: LockRetry,
     /// What ran since the last Sync.
     pub since_sync: SinceSync,
     /// What functions ask of the session while it waits for them.
@@ -162,6 +164,7 @@ impl Session {
             measured: None,
             completion: None,
             lost: None,
+            lock_retry: LockRetry::default(),
             since_sync: SinceSync::Nothing,
             requests,
             acting_role: None,
@@ -287,7 +290,12 @@ impl Session {
             environment.current_role = *role;
             environment.current_role_name = Arc::clone(name);
         }
-        Ok(Arc::new(environment))
+        let environment = Arc::new(environment);
+        if let Some(ids) = self.lock_retry.take_ids().filter(|_| !environment.read_only) {
+            Box::pin(self.lease_ids(&environment, ids, Wait::UntilFree)).await?;
+            return Box::pin(self.environment()).await;
+        }
+        Ok(environment)
     }
 
     /// As [`Session::environment`], for a message that belongs to the same statement as the one before: it takes over what that
@@ -438,6 +446,7 @@ impl Session {
         if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {
             self.publish_names();
         }
+        environment.transaction.tables.note_plan(&plan);
         let ready = Ready { plan, parameters, columns, formats, environment };
         if ready.plan.kind != planner::plan::StatementKind::Select && self.services.turns.any() {
             return Box::pin(self.run_in_turn(ready)).await;

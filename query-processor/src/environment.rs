@@ -22,7 +22,7 @@ use planner::{CatalogView, Statistics};
 use protocol::TableId;
 use protocol::key::is_temporary;
 use protocol::storage::ScanCursor;
-use protocol::transaction::{Addition, Check, Refusal, SchemaUse, Write};
+use protocol::transaction::{Addition, Check, SchemaUse, Write};
 use session::SessionHandle;
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
@@ -32,8 +32,6 @@ use crate::transaction::{BULK_BYTES, Transaction};
 use crate::usage::RelationUse;
 use crate::{errors, search_path, settings, transaction};
 
-/// Between two looks whether a table has its new rows.
-const NEW_ROWS_TICK: Duration = Duration::from_millis(2);
 /// Rows between two looks at the clock.
 const INTERRUPT_PERIOD: u64 = 64;
 
@@ -203,22 +201,6 @@ impl StatementEnvironment {
         }
     }
 
-    /// Waits until new rows have taken the place of a table's, which this transaction does not know then. After the time
-    /// that was asked for it goes on: whoever makes the rows has not been fast enough, or is gone.
-    fn wait_for_new_rows(&self, relation: &Relation) -> SqlResult<()> {
-        while relation.writers_wait_until > self.services.now() {
-            if self.services.storage.catalog_changed_at() > self.catalog.version {
-                let refusal = Refusal::Schema { table: TableId(relation.oid) };
-                return Err(errors::from_refusal(refusal, |_, _| {
-                    Some(errors::table_detail(&relation.name, None))
-                }));
-            }
-            self.check_interrupts_now()?;
-            self.services.block_on(tokio::time::sleep(NEW_ROWS_TICK));
-        }
-        Ok(())
-    }
-
     /// DETAIL of a conflict: the table's name and, where the key can be read, its columns.
     pub fn describe_key(&self, table: TableId, key: &[u8]) -> Option<String> {
         describe_key(&self.catalog, table, key, &self.formats)
@@ -240,7 +222,9 @@ pub fn describe_key(
     if table.0 < protocol::key::FIRST_USER_TABLE {
         return Some(errors::table_detail("the catalog", None));
     }
-    let relation = catalog.relation_of_table(table)?;
+    let relation = catalog.relation_of_table(table);
+    // A schema conflict names a lock id.
+    let relation = relation.or_else(|| catalog.relation(crate::table_locks::relation_of(table)))?;
     let schema = catalog.schema(relation.schema)?;
     let name = catalog::qualified(&schema.name, &relation.name);
     // The key may be that of a row that the user may not see.
@@ -617,9 +601,6 @@ impl Environment for StatementEnvironment {
         // Nobody else could define a temporary table anew meanwhile.
         if relation.is_temporary() {
             return Ok(());
-        }
-        if relation.writers_wait_until > self.services.now() {
-            self.wait_for_new_rows(relation)?;
         }
         let mut touched = self.touched.lock();
         if !touched.contains(&relation.oid) {

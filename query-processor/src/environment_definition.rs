@@ -42,6 +42,10 @@ impl DefinitionContext for StatementEnvironment {
         self.services.temporary_tables.allocate(&self.services)
     }
 
+    fn allocate_index_id(&self, table: &Relation) -> SqlResult<u16> {
+        crate::index_ids::allocate(self, table)
+    }
+
     fn home_regions(&self) -> Vec<String> {
         let rows = self.services.node.system_rows("home_regions").unwrap_or_default();
         let region = |row: Vec<Datum>| match row.into_iter().next() {

@@ -35,6 +35,14 @@ pub fn conflict() -> SqlError {
     .hint("The transaction did not happen. Retry it from its beginning.")
 }
 
+/// The failure of an internal commit, for a client whose own transaction has certainly not committed.
+pub fn not_committed(error: SqlError) -> SqlError {
+    match error.sqlstate() {
+        sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => from_refusal(Refusal::Expired, |_, _| None),
+        _ => error,
+    }
+}
+
 /// A commit that was refused; `describe` names a table and a key for the DETAIL.
 pub fn from_refusal(
     refusal: Refusal,

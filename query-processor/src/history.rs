@@ -73,7 +73,9 @@ fn conflict(refusal: &Refusal) -> Option<(&'static str, u32, Bytes, Option<Trans
     Some(match refusal {
         Refusal::Data { table, key, winner } => ("data", table.0, key.clone(), *winner),
         Refusal::Fenced { table, key, holder } => ("data", table.0, key.clone(), Some(*holder)),
-        Refusal::Schema { table } => ("schema", table.0, Bytes::new(), None),
+        Refusal::Schema { table } => {
+            ("schema", crate::table_locks::relation_of(*table), Bytes::new(), None)
+        }
         Refusal::TooOld { .. } | Refusal::Expired | Refusal::Unavailable { .. } => return None,
     })
 }

@@ -4,10 +4,11 @@
 //! (40001) if another one has since its snapshot done what the mode forbids, and so is that other one if it comes
 //! later. And before, as advice: transactions of this node that lock the same table in modes that exclude each other
 //! take turns, and whoever waited moves its snapshot behind the one it waited for, so that it need not fail at all.
+//! From SHARE upwards the tables are also leased, so writers on all nodes wait: [`crate::table_locks`].
 //!
 //! | mode | at COMMIT | turns |
 //! | --- | --- | --- |
-//! | ACCESS SHARE, ROW SHARE | nothing: a snapshot does not change | none |
+//! | ACCESS SHARE, ROW SHARE | as a reader: no ACCESS EXCLUSIVE, if the transaction writes | none |
 //! | ROW EXCLUSIVE | as a writer: no other definition of the table | none |
 //! | SHARE UPDATE EXCLUSIVE | no other definition of the table | exclusive |
 //! | SHARE | no writer, no other definition | shared |
@@ -25,6 +26,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::advisory::{Mode, Wanted};
 use crate::client_session::Session;
 use crate::environment::StatementEnvironment;
+use crate::table_locks::{Locked, TableLock, Wait};
 use crate::utility::{Answer, tag};
 
 /// How transactions take turns on a table.
@@ -109,14 +111,36 @@ fn take_turn(
     })?;
     match held {
         Some(held) => environment.transaction.locked(Some(held)),
-        None => {
-            return Err(SqlError::new(
-                sqlstate::LOCK_NOT_AVAILABLE,
-                format!("could not obtain lock on relation \"{}\"", relation.name),
-            ));
-        }
+        None => return Err(not_available(relation)),
     }
     Ok(())
+}
+
+fn not_available(relation: &Relation) -> SqlError {
+    let message = format!("could not obtain lock on relation \"{}\"", relation.name);
+    SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message)
+}
+
+/// The relations that the statement names, and their partitions.
+fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Vec<Arc<Relation>>> {
+    let mut relations = Vec::new();
+    for table in &lock.tables {
+        let (schema, name) = (table.name.schema(), table.name.name());
+        let Some(relation) = planner::CatalogView::relation(environment, schema, name)? else {
+            let name = schema.map_or(name.to_owned(), |schema| format!("{schema}.{name}"));
+            let message = format!("relation \"{name}\" does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+        };
+        check(environment, &relation, lock.mode)?;
+        // The tables under a view are checked by whoever writes them.
+        if relation.kind == RelationKind::Table {
+            let mut tree = definition::locks::partition_tree(&environment.catalog, &relation);
+            tree.truncate(if table.only { 1 } else { tree.len() });
+            relations
+                .extend(tree.iter().filter_map(|oid| environment.catalog.relation(*oid)).cloned());
+        }
+    }
+    Ok(relations)
 }
 
 impl Session {
@@ -124,40 +148,39 @@ impl Session {
         if self.acting_role.is_none() {
             self.require_block("LOCK TABLE")?;
         }
-        let environment = self.environment().await?;
-        for table in &lock.tables {
-            let name = &table.name;
-            let missing = || {
-                SqlError::new(
-                    sqlstate::UNDEFINED_TABLE,
-                    match name.schema() {
-                        Some(schema) => {
-                            format!("relation \"{schema}.{}\" does not exist", name.name())
-                        }
-                        None => format!("relation \"{}\" does not exist", name.name()),
-                    },
-                )
-            };
-            let found: Option<Arc<Relation>> =
-                planner::CatalogView::relation(&*environment, name.schema(), name.name())?;
-            let relation = found.ok_or_else(missing)?;
-            check(&environment, &relation, lock.mode)?;
-            // The tables under a view are checked by whoever writes them.
-            if relation.kind != RelationKind::Table {
-                continue;
-            }
-            if let Some(used) = schema_use(lock.mode, relation.table_id) {
-                environment.transaction.schema_use(used);
-            }
-            // Nodes do not know each other's turns: there the check at COMMIT is all.
-            if let Some(turn) = turn(lock.mode)
-                && !self.services.node.others_commit()
-            {
-                let (environment, waits) = (Arc::clone(&environment), !lock.no_wait);
-                self.run_blocking(move || take_turn(&environment, &relation, turn, waits)).await?;
-            }
+        // The lock queue knows the sessions of one node only.
+        if let Some(turn) = turn(lock.mode)
+            && !self.services.node.others_commit()
+        {
+            let (environment, waits) = (self.environment().await?, !lock.no_wait);
+            let relations = resolve(&environment, lock)?;
+            let take =
+                move |relation: &Arc<Relation>| take_turn(&environment, relation, turn, waits);
+            self.run_blocking(move || relations.iter().try_for_each(take)).await?;
         }
-        tag("LOCK TABLE")
+        loop {
+            let environment = self.environment().await?;
+            let relations = resolve(&environment, lock)?;
+            let locks = relations.iter().filter_map(|one| TableLock::new(one, lock.mode));
+            let locks: Vec<TableLock> = locks.collect();
+            // Leases are exclusive. A second holder of SHARE goes without one.
+            let is_shared = lock.mode == LockMode::Share;
+            let wait = if lock.no_wait || is_shared { Wait::No } else { Wait::UntilFree };
+            match self.lease_tables(&environment, &locks, wait).await? {
+                Locked::NewCatalog => continue,
+                Locked::Busy if !is_shared => return Err(not_available(&relations[0])),
+                Locked::Busy | Locked::SameCatalog => {}
+            }
+            let transaction = &environment.transaction;
+            transaction.tables.lock(locks);
+            for relation in relations.iter().filter(|relation| !relation.is_temporary()) {
+                match schema_use(lock.mode, TableId(relation.oid)) {
+                    Some(used) => transaction.schema_use(used),
+                    None => transaction.tables.note_relation(relation),
+                }
+            }
+            return tag("LOCK TABLE");
+        }
     }
 }
 

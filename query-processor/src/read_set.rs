@@ -70,6 +70,11 @@ impl ReadSet {
         self.ranges.truncate(self.finished.1);
     }
 
+    /// All keys and ranges read so far, by the running statement too; `None` if any is missing.
+    pub fn recorded(&self) -> Option<(&[Bytes], &[(Bytes, Bytes)])> {
+        (self.complete && self.tracks).then_some((&self.keys, &self.ranges))
+    }
+
     /// Compares all that finished statements have read at two timestamps; storage has reached both.
     pub fn compare(
         &self,

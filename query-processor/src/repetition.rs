@@ -18,7 +18,11 @@ use crate::client_session::Session;
 use crate::statement::{self, Prepared};
 
 /// How often a transaction runs again at most. Each time it first takes its turn on the key that it lost on.
-pub const REPETITIONS: u32 = 10;
+const REPETITIONS: u32 = 10;
+/// A series of migrations aborts a writer once each, so this many retries after DDL count as one.
+const DDL_RETRIES: u32 = 10;
+/// What [`Session::retry_cost`] is subtracted from.
+pub const RETRY_BUDGET: u32 = REPETITIONS * DDL_RETRIES;
 /// CloseComplete, which drivers let follow an answer.
 const CLOSE_COMPLETE: [u8; 5] = [b'3', 0, 0, 0, 4];
 
@@ -58,6 +62,11 @@ impl Session {
             && !self.client_gone
     }
 
+    /// How much of the budget a retry of the last commit uses.
+    pub fn retry_cost(&mut self) -> u32 {
+        if self.lock_retry.take_lost_to_ddl() { 1 } else { DDL_RETRIES }
+    }
+
     /// Remembers the only statement since the last Sync, if its transaction can fail.
     pub fn answered(
         &mut self,
@@ -79,10 +88,9 @@ impl Session {
     /// Runs the only statement since the last Sync again, whose commit failed, and tells the client what came of it.
     pub async fn answer_again(&mut self, since: SinceSync, mut error: SqlError) {
         let SinceSync::One(mut answered) = since else { return self.send_error(&error, "") };
-        for _ in 0..REPETITIONS {
-            if !self.may_repeat_after(&error) {
-                break;
-            }
+        let mut left = RETRY_BUDGET;
+        while left > 0 && self.may_repeat_after(&error) {
+            left = left.saturating_sub(self.retry_cost());
             let behind = self.connection.unsent_since(answered.ends).map(<[u8]>::to_vec);
             let only_closes = |behind: &Vec<u8>| {
                 behind.chunks(CLOSE_COMPLETE.len()).all(|message| message == CLOSE_COMPLETE)

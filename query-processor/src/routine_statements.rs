@@ -196,6 +196,7 @@ impl Call {
         let columns = plan.root.columns.iter().map(|column| (column.name.clone(), column.ty));
         let columns: Vec<(String, SqlType)> = columns.collect();
         let kind = plan.kind;
+        environment.transaction.tables.note_plan(&plan);
         let context: Arc<dyn Environment> = environment as Arc<_>;
         let mut execution = Execution::start(plan, parameters, context)?;
         let mut rows: Vec<Row> = Vec::new();

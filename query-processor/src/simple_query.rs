@@ -12,7 +12,7 @@ use types::SqlResult;
 use crate::client_session::{Measured, Session, guarded};
 use crate::errors;
 use crate::portal::{BATCH_ROWS, Running, Source};
-use crate::repetition::{REPETITIONS, is_repeatable};
+use crate::repetition::{RETRY_BUDGET, is_repeatable};
 use crate::statement::{self, Prepared};
 use crate::utility::Answer;
 use crate::wire::{self, Format};
@@ -22,7 +22,8 @@ impl Session {
     pub async fn simple_query(&mut self, text: Arc<str>) {
         self.portals.remove("");
         let (begins, position) = (self.block.is_none(), self.connection.position());
-        for left in (0..=REPETITIONS).rev() {
+        let mut left = RETRY_BUDGET;
+        loop {
             self.cell.may_repeat.store(begins && left > 0, Ordering::Relaxed);
             self.holds_completion = true;
             let ended = match self.run_repeated(&text).await {
@@ -38,6 +39,7 @@ impl Session {
             if !self.may_repeat_after(&error) || !self.connection.take_back(position) {
                 return self.send_error(&error, &text);
             }
+            left = left.saturating_sub(self.retry_cost());
         }
     }
 

@@ -1,5 +1,6 @@
 //! Prepared statements: parsed text, inferred parameters, and the plan as long as it fits the catalog.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use catalog::Catalog;
@@ -27,6 +28,8 @@ pub struct Prepared {
     pub prepared_at: i64,
     without_parameters: bool,
     plan: Mutex<Option<CachedPlan>>,
+    /// The plan was made for fixed parameter types, which a new Parse might infer differently.
+    replanned: AtomicBool,
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
@@ -66,6 +69,7 @@ impl Prepared {
             prepared_at,
             without_parameters: false,
             plan: Mutex::new(None),
+            replanned: AtomicBool::new(false),
             counters: Mutex::new(None),
         }
     }
@@ -129,6 +133,7 @@ impl Prepared {
     ) -> bool {
         *self.text == *text
             && self.given_types == given_types
+            && !self.replanned.load(Ordering::Relaxed)
             && self.known_plan(environment).is_some()
     }
 
@@ -143,8 +148,11 @@ impl Prepared {
         let (epoch, statistics_epoch) =
             (environment.session.settings_epoch(), environment.services.kept_statistics.epoch());
         let statement = self.statement.as_ref().expect("only statements are planned");
-        let planned =
-            Arc::new(plan(statement, &self.given_types, self.without_parameters, environment)?);
+        // Parameters keep the types that the client was told, even if DDL changed their columns since.
+        let described: Vec<Oid> = self.parameters.iter().map(|ty| ty.oid).collect();
+        let types = if described.is_empty() { &self.given_types } else { &described };
+        let planned = Arc::new(plan(statement, types, self.without_parameters, environment)?);
+        self.replanned.store(!described.is_empty(), Ordering::Relaxed);
         *self.plan.lock() = Some(CachedPlan {
             catalog: Arc::downgrade(&environment.catalog),
             settings_epoch: epoch,

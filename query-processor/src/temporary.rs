@@ -283,7 +283,7 @@ impl Session {
     pub fn unnamed(&self, mut prefixes: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         // An index of a temporary table was being built: the shared catalog would not say that the table is there.
         let kept = self.cell.temporary.prefixes();
-        prefixes.retain(|prefix| !kept.contains(prefix));
+        prefixes.retain(|prefix| !kept.iter().any(|table| prefix.starts_with(table)));
         prefixes
     }
 }

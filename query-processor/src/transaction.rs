@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use executor::environment::{DeferredCheck, ReadRequest};
 use parking_lot::Mutex;
-use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX};
+use protocol::key::{FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX};
 use protocol::storage::{Direction, HoldGuard, ReadStorage, ScanCursor, ScanRequest};
 use protocol::transaction::{
     Addition, Check, CommitRequest, ConflictClass, RangeCheck, SchemaUse, Write,
@@ -33,6 +33,7 @@ use crate::buffered_write::BufferedWrite;
 use crate::errors;
 use crate::overlay::{Empty, Overlay};
 use crate::read_set::{Comparison, ReadSet};
+use crate::table_locks::TableAccess;
 use crate::turns::{Turn, Turns};
 
 /// Bounds on one transaction (DESIGN section 8).
@@ -105,6 +106,7 @@ pub struct Mark {
     undo: usize,
     bytes: usize,
     locks: usize,
+    table_locks: usize,
 }
 
 /// An open transaction.
@@ -113,6 +115,7 @@ pub struct Transaction {
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
     pub serializable: bool,
+    pub(crate) tables: TableAccess,
     storage: Arc<dyn ReadStorage>,
     limits: TransactionLimits,
     inner: Mutex<Inner>,
@@ -135,6 +138,7 @@ impl Transaction {
             id: id.map(OnceLock::from).unwrap_or_default(),
             tau_start: AtomicU64::new(tau_start.0),
             serializable,
+            tables: TableAccess::default(),
             storage,
             limits,
             inner: Mutex::new(Inner {
@@ -196,6 +200,30 @@ impl Transaction {
             self.tau_start.store(after.0, Ordering::Relaxed);
         }
         Ok(result)
+    }
+
+    /// Moves the snapshot to `tau`, at which the caller has validated all reads. The older snapshot pin covers it.
+    pub(crate) fn advance_snapshot(&self, tau: Timestamp) {
+        self.tau_start.fetch_max(tau.0, Ordering::Relaxed);
+    }
+
+    /// The keys read and the starts of the ranges read; `None` if not all were recorded.
+    pub(crate) fn recorded_reads(&self) -> Option<(Vec<Bytes>, Vec<Bytes>)> {
+        let inner = self.inner.lock();
+        let (keys, ranges) = inner.reads.recorded()?;
+        Some((keys.to_vec(), ranges.iter().map(|(start, _)| start.clone()).collect()))
+    }
+
+    /// Checks for the system rows that were written without being read. A delete conflicts with new dependents too.
+    pub(crate) fn checks_of_system_writes(&self) -> Vec<Check> {
+        let end = Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes());
+        let inner = self.inner.lock();
+        let written = inner.earlier.range(..end).filter(|(_, write)| write.class.is_some());
+        let check = |(key, write): (&Bytes, &BufferedWrite)| Check {
+            key: key.clone(),
+            class: write.value.as_ref().map_or(ConflictClass::Exclusive, |_| ConflictClass::Read),
+        };
+        written.map(check).collect()
     }
 
     /// An advisory lock was taken, for this transaction if `held`: what follows shall see what its holders before did.
@@ -260,8 +288,14 @@ impl Transaction {
         self.inner.lock().turns.iter().map(|turn| turn.key().clone()).collect()
     }
 
+    pub(crate) fn leave_hot_key_queues(&self) {
+        let turns = std::mem::take(&mut self.inner.lock().turns);
+        drop(turns);
+    }
+
     /// The transaction has ended: whoever waits for it may go on.
     pub fn end_turns(&self) {
+        self.tables.release();
         let mut inner = self.inner.lock();
         let ended = (std::mem::take(&mut inner.turns), std::mem::take(&mut inner.locks));
         drop(inner);
@@ -289,6 +323,7 @@ impl Transaction {
             inner.read_keys.insert(Bytes::copy_from_slice(key), ());
         }
         inner.reads.add_key(key);
+        self.tables.note_key(key);
         let tau = self.read_at(&inner, key);
         drop(inner);
         self.storage.get(key, tau).map_err(errors::from_read)
@@ -300,6 +335,8 @@ impl Transaction {
             let simple = inner.earlier.is_empty() && inner.fresh.is_empty() && !self.serializable;
             if simple {
                 keys.iter().for_each(|key| inner.reads.add_key(key));
+                keys.chunk_by(|a, b| a.get(..4) == b.get(..4))
+                    .for_each(|same| self.tables.note_key(&same[0]));
             }
             simple
         };
@@ -333,6 +370,7 @@ impl Transaction {
             }
         }
         inner.reads.add_range(&request.start, &request.end);
+        self.tables.note_key(&request.start);
         let mut own: Vec<(Bytes, Option<Bytes>)> = Vec::new();
         let range = request.start.clone()..request.end.clone();
         if latest && !inner.statement.is_empty() {
@@ -484,7 +522,9 @@ impl Transaction {
         let mut prefixes: Vec<Vec<u8>> = Vec::new();
         for (key, write) in std::mem::take(&mut inner.statement) {
             if write.value.is_some() && is_fresh(inner, &key) && !inner.earlier.contains_key(&key) {
-                let prefix = key[..4.min(key.len())].to_vec();
+                // Of an existing table only the new index becomes garbage.
+                let length = if inner.fresh.contains_key(&key[..4]) { 4 } else { PREFIX_BYTES };
+                let prefix = key[..length].to_vec();
                 if prefixes.last() != Some(&prefix) {
                     prefixes.push(prefix);
                 }
@@ -632,7 +672,12 @@ impl Transaction {
 
     pub fn mark(&self) -> Mark {
         let inner = self.inner.lock();
-        Mark { undo: inner.undo.len(), bytes: inner.bytes, locks: inner.locks.len() }
+        Mark {
+            undo: inner.undo.len(),
+            bytes: inner.bytes,
+            locks: inner.locks.len(),
+            table_locks: self.tables.mark(),
+        }
     }
 
     /// Goes back to a mark: everything after it never happened.
@@ -667,6 +712,7 @@ impl Transaction {
         }
         inner.bytes = mark.bytes;
         inner.locks.truncate(mark.locks);
+        self.tables.roll_back_to(mark.table_locks);
     }
 
     /// Whether there is anything to commit; read-only transactions ask nobody.

@@ -150,8 +150,9 @@ impl Session {
             READ_ONLY_COMMITTED.increment(1);
             return Ok(());
         }
+        let mut request = transaction.commit_request();
+        self.order_against_ddl(&transaction, &mut request).await?;
         let started = Instant::now();
-        let request = transaction.commit_request();
         let id = request.id;
         let result = self.services.commit_for(Some(self.state.process_id), request).await;
         metrics::histogram!("quorate_txn_commit_seconds").record(started.elapsed().as_secs_f64());
@@ -178,9 +179,10 @@ impl Session {
                 }
                 let catalog = self.current_catalog()?;
                 let formats = self.cell.with_settings(|settings| Arc::clone(settings.formats()));
-                Err(errors::from_refusal(refusal, |table, key| {
+                let error = errors::from_refusal(refusal.clone(), |table, key| {
                     describe_key(&catalog, table, key, &formats)
-                }))
+                });
+                Err(self.note_refusal(&transaction, &refusal, error))
             }
             Err(CommitFailure::Unknown { attempt, reason }) => {
                 metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "unknown")

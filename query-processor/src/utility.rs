@@ -318,16 +318,12 @@ impl Session {
             self.check_index_build(create)?;
         }
         self.check_alone(statement)?;
-        let environment = self.environment().await?;
-        let shared = Arc::new(statement.clone());
-        let context = Arc::clone(&environment);
+        let again = Arc::new(statement.clone());
+        let (environment, made, jobs) = self.plan_ddl(&again).await?;
         let emptied = match statement {
             Statement::Truncate(truncate) => truncation::fires(truncate, &environment),
             _ => Vec::new(),
         };
-        let again = Arc::clone(&shared);
-        let made = self.run_blocking(move || definition::execute(&shared, &*context)).await?;
-        let jobs = self.jobs_for(statement, &environment, &made)?;
         if !jobs.is_empty() {
             return self.define_online(statement, environment, made, jobs).await;
         }

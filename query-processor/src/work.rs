@@ -14,7 +14,7 @@ use executor::modify::writer::index_values;
 use executor::{Environment, Execution, RowCodec};
 use planner::plan::StatementKind;
 use protocol::TableId;
-use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, StoredRow};
 use protocol::transaction::{Check, ConflictClass, Write};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
@@ -25,7 +25,7 @@ use crate::conversion::Conversion;
 use crate::environment::StatementEnvironment;
 use crate::sequences::{self, Counter};
 use crate::vector_indexes;
-use crate::{databases, errors};
+use crate::{databases, ddl_conflicts, errors, index_ids};
 
 /// The command tag that does not count the rows of the query.
 const REFRESHED: &str = "REFRESH MATERIALIZED VIEW";
@@ -36,13 +36,15 @@ const BATCH_ROWS: usize = 1_000;
 pub async fn apply(
     session: &mut Session,
     environment: Arc<StatementEnvironment>,
-    made: Definition,
+    mut made: Definition,
 ) -> SqlResult<String> {
-    for notice in made.notices {
+    for notice in made.notices.drain(..) {
         session.cell.notice(notice);
     }
     let transaction = Arc::clone(&environment.transaction);
-    write_descriptors(&environment, &made.changes)?;
+    let class_of = |object| ddl_conflicts::descriptor_class(&made, object);
+    write_descriptors_as(&environment, &made.changes, class_of)?;
+    ddl_conflicts::record(&environment, &made);
     let catalog = Arc::new(environment.catalog.with_changes(&made.changes));
     let is_own = |table: TableId| {
         let known = environment.catalog.relation(table.0).or_else(|| catalog.relation(table.0));
@@ -96,6 +98,14 @@ pub fn write_descriptors(
     environment: &StatementEnvironment,
     changes: &[DescriptorChange],
 ) -> SqlResult<()> {
+    write_descriptors_as(environment, changes, |_| ConflictClass::Exclusive)
+}
+
+fn write_descriptors_as(
+    environment: &StatementEnvironment,
+    changes: &[DescriptorChange],
+    class_of: impl Fn(Oid) -> ConflictClass,
+) -> SqlResult<()> {
     let write = |key: Bytes, value: Option<Bytes>| {
         environment.transaction.write(Write { key, value, class: Some(ConflictClass::Exclusive) })
     };
@@ -128,7 +138,8 @@ pub fn write_descriptors(
         }
         let stored = |one: &Descriptor| one.clone().turned(database, BOOTSTRAP_DATABASE).encode();
         let Some(key) = key_after.or(key_before) else { continue };
-        write(key, after.map(stored))?;
+        let (value, class) = (after.map(stored), Some(class_of(oid)));
+        environment.transaction.write(Write { key, value, class })?;
         if after.is_none()
             && let Some(Descriptor::Relation(relation)) = &before
             && relation.sequence.is_some()
@@ -182,6 +193,9 @@ pub fn perform(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResul
             databases::fill(environment, *database, *template)
         }
         Work::EmptyDatabase { database } => databases::empty(environment, *database),
+        Work::DropRows { table } if table.0 < FIRST_TEMPORARY_TABLE => {
+            environment.transaction.write(index_ids::counter_removal(*table))
+        }
         Work::DropRows { .. } | Work::DropIndexRows { .. } | Work::FreshTable { .. } => Ok(()),
     }?;
     Ok(None)
@@ -313,6 +327,7 @@ fn execute(
     plan: planner::plan::Statement,
     mut take: impl FnMut(Vec<Row>),
 ) -> SqlResult<u64> {
+    environment.transaction.tables.note_plan(&plan);
     let context = Arc::clone(environment) as Arc<dyn Environment>;
     let mut execution = Execution::start(Arc::new(plan), Vec::new(), context)?;
     while let Some(batch) = execution.next_batch(BATCH_ROWS)? {
@@ -503,11 +518,13 @@ fn validate_foreign_key(
         equal.push(format!("p.{theirs} = c.{own}"));
         selected.push(format!("c.{own}::text"));
     }
+    // MATCH FULL exempts only keys that are entirely NULL.
+    let joiner = if key.match_full { " OR " } else { " AND " };
     let text = format!(
-        "SELECT {} FROM {} c WHERE {} AND NOT EXISTS (SELECT 1 FROM {} p WHERE {}) LIMIT 1",
+        "SELECT {} FROM {} c WHERE ({}) AND NOT EXISTS (SELECT 1 FROM {} p WHERE {}) LIMIT 1",
         selected.join(", "),
         qualified(environment, &child),
-        present.join(" AND "),
+        present.join(joiner),
         qualified(environment, &parent),
         equal.join(" AND ")
     );

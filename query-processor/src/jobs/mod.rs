@@ -41,7 +41,7 @@ use uuid::Uuid;
 
 pub use record::{Job, State, Task, WorkerName, rows};
 pub use rewrite::is_filled;
-pub use session::{job_column, wait};
+pub use session::{SMALL_ROWS, job_column, wait};
 
 use crate::services::Services;
 

@@ -14,11 +14,12 @@
 //! Example with a crash: the node is killed while it copies. Started again, it begins anew with another place for the new
 //! rows; those of the first attempt are garbage. Killed just after the last step, it finds the definition in force.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use catalog::{Catalog, Descriptor, DescriptorChange, Relation, RelationKind};
+use catalog::{Catalog, Column, Descriptor, DescriptorChange, Relation, RelationKind};
 use definition::{Definition, Work};
 use executor::Environment;
 use executor::bulk::{CopiedRow, RowCopier};
@@ -34,8 +35,10 @@ use super::work::{Clerk, PAUSE};
 use crate::conversion::Conversion;
 use crate::environment::StatementEnvironment;
 use crate::services::{CommitFailure, Services};
+use crate::settings::Settings;
+use crate::table_locks::read_id;
 use crate::work::{while_rewriting, write_descriptors};
-use crate::{errors, identifiers};
+use crate::{ddl_conflicts, errors, identifiers};
 
 /// Rows of one transaction, and bytes of them.
 const STEP_ROWS: usize = 2_000;
@@ -104,7 +107,7 @@ impl Form {
             && !new.is_partitioned()
             && new.partition.is_none()
             && !new.indexes.iter().any(|index| index.is_vector());
-        if !is_plain {
+        if !is_plain || depends_on_session(environment, old, new, columns) {
             return Ok(None);
         }
         // Earlier actions of the statement have changed the one that `old` is. What they added has no place in the rows, and the
@@ -128,6 +131,33 @@ impl Form {
     pub fn new_table(&self) -> SqlResult<TableId> {
         Ok(decoded(&self.new)?.table_id)
     }
+}
+
+/// Whether converted values may depend on settings that the session has changed. A job runs with the defaults.
+fn depends_on_session(
+    environment: &StatementEnvironment,
+    old: &Relation,
+    new: &Relation,
+    columns: &[Option<String>],
+) -> bool {
+    use types::oid::{BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, UUID, VARCHAR};
+    const UNAFFECTED: [Oid; 9] = [BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, UUID, VARCHAR];
+    const SETTINGS: [&str; 4] = ["TimeZone", "DateStyle", "IntervalStyle", "bytea_output"];
+    let is_plain_cast = |((old, new), sql): ((&Column, &Column), &Option<String>)| {
+        sql.as_ref().is_none_or(|sql| {
+            *sql == catalog::quote_identifier(&old.name)
+                && UNAFFECTED.contains(&old.type_oid)
+                && UNAFFECTED.contains(&new.type_oid)
+        })
+    };
+    if old.columns.iter().zip(&new.columns).zip(columns).all(is_plain_cast) {
+        return false;
+    }
+    let defaults = Settings::new(BTreeMap::new(), BTreeMap::new());
+    let differs = |own: &Settings| {
+        SETTINGS.iter().any(|name| own.show(name).ok() != defaults.show(name).ok())
+    };
+    environment.formats.extra_float_digits < 1 || environment.session.with_settings(differs)
 }
 
 /// Whether a job writes rows there that no definition names yet.
@@ -173,6 +203,8 @@ struct Rewrite<'a> {
     old: Arc<Relation>,
     new: Arc<Relation>,
     columns: Arc<[Option<String>]>,
+    /// The catalog when the copy began.
+    first_catalog: Arc<Catalog>,
     watch: Arc<dyn ChangeWatch>,
     /// The new rows are those of the table as of then.
     reached: Timestamp,
@@ -191,7 +223,8 @@ impl<'a> Rewrite<'a> {
     async fn begin(clerk: &'a Clerk, job: &'a mut Job, form: Form) -> Result<Rewrite<'a>, Stop> {
         let services = &clerk.services;
         let (old, mut new) = (decoded(&form.old)?, decoded(&form.new)?);
-        stands(&clerk.begin().await?.catalog, &old, &new)?;
+        let first_catalog = Arc::clone(&clerk.begin().await?.catalog);
+        stands(&first_catalog, &old, &new)?;
         let context = Arc::clone(services);
         let earlier = new.table_id;
         new.table_id = clerk.run(move || identifiers::allocate_rows(&context, earlier)).await?;
@@ -206,11 +239,11 @@ impl<'a> Rewrite<'a> {
         let watch = services.storage.watch(start, end).ok_or_else(|| {
             SqlError::new(sqlstate::INTERNAL_ERROR, "jobs run where the rows are")
         })?;
-        // Later than the watch: what it does not know of is in the snapshot.
-        let reached = services.fresh_snapshot(Timestamp::ZERO).await?;
+        // The watch misses what storage has already applied, which may be ahead of this node's clock.
+        let reached = services.fresh_snapshot(services.storage.watermark()).await?;
         let hold = services.storage.hold(reached);
         let (old, new, columns) = (Arc::new(old), Arc::new(new), form.columns.into());
-        Ok(Rewrite { clerk, job, old, new, columns, watch, reached, _hold: hold })
+        Ok(Rewrite { clerk, job, old, new, columns, first_catalog, watch, reached, _hold: hold })
     }
 
     async fn finish(&mut self) -> Result<(), Stop> {
@@ -408,6 +441,7 @@ impl<'a> Rewrite<'a> {
         let environment = self.clerk.begin_over(self.reached, catalog);
         self.check(&environment)?;
         self.check_names(&environment)?;
+        self.check_dependencies(&environment)?;
         self.define(&environment, (*self.new).clone())?;
         let transaction = &environment.transaction;
         // Whoever does not want the job any more is too late from then on.
@@ -415,6 +449,7 @@ impl<'a> Rewrite<'a> {
         let done = Job { state: State::Succeeded, finished_at, ..self.job.clone() };
         transaction.write(done.write(Some(ConflictClass::Exclusive))?)?;
         transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.old.oid)));
+        transaction.schema_use(SchemaUse::Definition(read_id(self.old.oid)));
         // Whoever has looked for a parent here has locked the row that was.
         for child in self.old.referenced_by.iter().filter(|child| **child != self.old.oid) {
             transaction.schema_use(SchemaUse::Definition(TableId(*child)));
@@ -429,6 +464,26 @@ impl<'a> Rewrite<'a> {
                 Ok(table == Some(self.new.table_id))
             }
         }
+    }
+
+    /// During the copy, a view may have come to depend on a changed column, or a new column type may have changed.
+    fn check_dependencies(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
+        definition::check_type_changes(&self.old, &self.new, environment)?;
+        let (first, now) = (&self.first_catalog, &environment.catalog);
+        let types = self.new.live_columns().map(|column| column.type_oid);
+        let needed = definition::locks::dependencies(first, types.collect());
+        let has_changed = |oid: &Oid| {
+            first.user_type(*oid).map(|one| &one.kind) != now.user_type(*oid).map(|one| &one.kind)
+        };
+        if needed.iter().any(has_changed) {
+            return Err(schema_conflict(&self.old));
+        }
+        // Fails if a function or a type in the new table's expressions is gone.
+        let new = DescriptorChange::Put(Descriptor::Relation(Box::new((*self.new).clone())));
+        let after = Arc::new(now.with_changes(&[new]));
+        self.clerk.begin_over(self.reached, after).target(self.new.oid)?;
+        ddl_conflicts::check_objects(environment, &needed, ConflictClass::KeyShare);
+        Ok(())
     }
 
     /// Names that the new definition brings may have been taken meanwhile.
@@ -459,9 +514,13 @@ fn stands(catalog: &Catalog, old: &Relation, new: &Relation) -> Result<(), Stop>
     if is_same(now, old) {
         return Ok(());
     }
+    Err(schema_conflict(old))
+}
+
+fn schema_conflict(old: &Relation) -> Stop {
     let refusal = protocol::transaction::Refusal::Schema { table: TableId(old.oid) };
     let error = errors::from_refusal(refusal, |_, _| Some(errors::table_detail(&old.name, None)));
-    Err(Stop::Ended(State::failed(&error)))
+    Stop::Ended(State::failed(&error))
 }
 
 /// But for the request to writers.

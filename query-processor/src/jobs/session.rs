@@ -21,7 +21,7 @@ use crate::services::Services;
 use crate::utility::{Answer, text_column};
 
 /// What concerns fewer rows is done by the transaction that defines it.
-const SMALL_ROWS: u64 = 1_000;
+pub const SMALL_ROWS: u64 = 1_000;
 /// Finished jobs are shown for so long.
 const KEPT_MICROSECONDS: i64 = 24 * 60 * 60 * 1_000_000;
 /// Between two looks at a job, growing from the one to the other.

@@ -3,7 +3,7 @@
 //! Numbers of objects stand in many places of descriptors. So that none is forgotten, a descriptor is written in its stored
 //! form by a serializer that looks at every number of that type on its way.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use serde::ser::{self, Serialize};
 use types::Oid;
@@ -15,9 +15,17 @@ const PLAIN: &[&str] = &["modulus", "remainder"];
 
 /// The descriptor with numbers replaced as `new` says; those that it does not have stay.
 pub fn renumbered(descriptor: &Descriptor, new: &HashMap<Oid, Oid>) -> Descriptor {
-    let mut writer = Writer { out: Vec::new(), new, is_plain: false };
+    let mut writer = Writer { out: Vec::new(), new, is_plain: false, seen: Vec::new() };
     descriptor.serialize(&mut writer).expect("descriptors always serialize");
     postcard::from_bytes(&writer.out).expect("written as postcard writes it")
+}
+
+/// Every OID in the descriptor: its own, those of its parts, and those that it refers to.
+pub fn oids_in(descriptor: &Descriptor) -> BTreeSet<Oid> {
+    let new = &HashMap::new();
+    let mut writer = Writer { out: Vec::new(), new, is_plain: false, seen: Vec::new() };
+    descriptor.serialize(&mut writer).expect("descriptors always serialize");
+    writer.seen.into_iter().collect()
 }
 
 /// Writes what `postcard` would.
@@ -25,6 +33,7 @@ struct Writer<'a> {
     out: Vec<u8>,
     new: &'a HashMap<Oid, Oid>,
     is_plain: bool,
+    seen: Vec<Oid>,
 }
 
 impl Writer<'_> {
@@ -66,6 +75,7 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
     }
 
     fn serialize_u32(self, value: u32) -> Done {
+        self.seen.extend((!self.is_plain).then_some(value));
         let new = self.new.get(&value).filter(|_| !self.is_plain);
         self.varint(new.copied().unwrap_or(value).into());
         Ok(())

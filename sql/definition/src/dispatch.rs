@@ -3,6 +3,7 @@
 use syntax::ast::{ObjectType, SecurityLabel, Statement};
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::locks::Locks;
 use crate::run::{Run, error, unsupported};
 use crate::view::has_into;
 use crate::{Definition, DefinitionContext};
@@ -101,7 +102,9 @@ fn no_label_provider(label: &SecurityLabel) -> SqlError {
 pub fn execute(statement: &Statement, context: &dyn DefinitionContext) -> SqlResult<Definition> {
     let mut definition = Run::new(context);
     run(&mut definition, statement)?;
-    Ok(definition.done)
+    let Run { catalog, mut done, resolved, .. } = definition;
+    done.locks = Locks::of(statement, (context.catalog(), &catalog), &done, resolved.into_inner());
+    Ok(done)
 }
 
 /// Runs one statement on the catalog as it is by now.

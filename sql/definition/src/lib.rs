@@ -23,6 +23,12 @@ pub trait DefinitionContext: CatalogView {
     /// Where the rows of a new temporary table go: likewise.
     fn allocate_temporary_table(&self) -> SqlResult<TableId>;
 
+    /// An id for a new index of `table`, at least its `next_index`. A context whose index entries can outlive a rollback
+    /// must never return the same id twice.
+    fn allocate_index_id(&self, table: &catalog::Relation) -> SqlResult<u16> {
+        Ok(table.next_index)
+    }
+
     /// Regions that tables may have as their home, by its number.
     fn home_regions(&self) -> Vec<String> {
         Vec::new()
@@ -54,6 +60,7 @@ pub struct Definition {
     pub tag: String,
     pub changes: Vec<DescriptorChange>,
     pub schema: Vec<SchemaUse>,
+    pub locks: locks::Locks,
     /// In this order, after the changes are in the transaction's catalog.
     pub work: Vec<Work>,
     pub notices: Vec<SqlError>,
@@ -111,6 +118,20 @@ pub fn execute(statement: &Statement, context: &dyn DefinitionContext) -> SqlRes
     dispatch::execute(statement, context)
 }
 
+/// Fails if an object in the context's catalog forbids the column type changes that lead from `old` to `new`.
+pub fn check_type_changes(
+    old: &catalog::Relation,
+    new: &catalog::Relation,
+    context: &dyn DefinitionContext,
+) -> SqlResult<()> {
+    let run = run::Run::new(context);
+    let pairs = old.columns.iter().zip(&new.columns);
+    let mut changed = pairs.filter(|(old, new)| {
+        (old.type_oid, old.modifier, old.dropped) != (new.type_oid, new.modifier, new.dropped)
+    });
+    changed.try_for_each(|(column, _)| run.require_retypable(new, column))
+}
+
 mod aggregate;
 mod alter;
 mod alter_column;
@@ -127,6 +148,7 @@ mod dispatch;
 mod drop;
 mod grant;
 mod index;
+pub mod locks;
 mod names;
 mod operator;
 mod owned;
@@ -134,6 +156,7 @@ mod partition;
 mod policy;
 mod privileges;
 mod range_type;
+mod reindex;
 mod rename;
 mod rewrite;
 mod role;

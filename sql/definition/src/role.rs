@@ -10,7 +10,6 @@ use syntax::ast::{
 };
 use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
-use crate::Definition;
 use crate::run::{Run, error, unsupported};
 
 /// PostgreSQL's invalid_grant_operation.
@@ -350,7 +349,7 @@ impl Run<'_> {
         uses.extend(self.uses_here(role));
         for database in self.catalog.databases().filter(|one| one.oid != self.catalog.database) {
             let catalog = (*self.context.catalog_of(database.oid)?).clone();
-            let there = Run { context: self.context, catalog, done: Definition::default() };
+            let there = Run::over(self.context, catalog);
             let count = there.uses_here(role).len();
             if count > 0 {
                 let objects = if count == 1 { "object" } else { "objects" };

@@ -1,5 +1,7 @@
 //! One definition while it runs: the catalog with what it has changed so far.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation, UserType};
@@ -15,6 +17,8 @@ pub(crate) struct Run<'a> {
     pub context: &'a dyn DefinitionContext,
     pub catalog: Catalog,
     pub done: Definition,
+    /// The objects that analyzed expressions and queries name.
+    pub resolved: RefCell<BTreeSet<Oid>>,
 }
 
 pub(crate) fn error(state: &'static str, message: impl Into<String>) -> SqlError {
@@ -39,7 +43,11 @@ pub(crate) fn home_region(relation: &Relation) -> Option<&str> {
 
 impl<'a> Run<'a> {
     pub fn new(context: &'a dyn DefinitionContext) -> Run<'a> {
-        Run { context, catalog: context.catalog().clone(), done: Definition::default() }
+        Run::over(context, context.catalog().clone())
+    }
+
+    pub fn over(context: &'a dyn DefinitionContext, catalog: Catalog) -> Run<'a> {
+        Run { context, catalog, done: Definition::default(), resolved: RefCell::default() }
     }
 
     pub fn tag(&mut self, tag: &str) {
@@ -48,6 +56,15 @@ impl<'a> Run<'a> {
 
     pub fn allocate(&self) -> SqlResult<Oid> {
         self.context.allocate_oid()
+    }
+
+    /// The id under which a new index of the table stores its entries.
+    pub fn allocate_index_id(&self, table: &mut Relation) -> SqlResult<u16> {
+        let id = self.context.allocate_index_id(table)?;
+        table.next_index = id.checked_add(1).ok_or_else(|| {
+            error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the table has had too many indexes")
+        })?;
+        Ok(id)
     }
 
     /// Where new rows of a table go: its first, or those in place of its old ones.

@@ -1,16 +1,11 @@
-//! Approximate indexes on vectors, with the options, classes and errors of pgvector, and REINDEX.
-//!
-//! REINDEX builds anew what depends on the rows that were there: the lists of indexes on vectors. Other indexes are as they
-//! would be if they were built now.
+//! Approximate indexes on vectors, with the options, classes and errors of pgvector.
 
-use catalog::{IndexKey, Relation, RelationKind};
+use catalog::{IndexKey, Relation};
 use functions::vector_index::VectorClass;
-use syntax::ast::{CreateIndex, ObjectType, Reindex};
-use types::{Oid, SqlResult, oid, sqlstate};
+use syntax::ast::CreateIndex;
+use types::{SqlResult, oid, sqlstate};
 
-use crate::Work;
 use crate::index::known_options;
-use crate::names::Found;
 use crate::run::{Run, error, unsupported};
 use crate::sequence::option_text;
 
@@ -115,82 +110,5 @@ impl Run<'_> {
             ));
         }
         Ok(name.to_owned())
-    }
-
-    pub fn reindex(&mut self, reindex: &Reindex) -> SqlResult<()> {
-        self.tag("REINDEX");
-        match (reindex.object_type, &reindex.name) {
-            (ObjectType::Index, Some(name)) => match self.find(name)? {
-                Some(Found::Index(table, index)) => {
-                    self.require_relation_owner(&table)?;
-                    self.rebuild(table.oid, Some(index))
-                }
-                Some(Found::Relation(_)) => Err(error(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not an index", name.name()),
-                )),
-                None => Err(error(
-                    sqlstate::UNDEFINED_TABLE,
-                    format!("relation \"{}\" does not exist", name.name()),
-                )),
-            },
-            (ObjectType::Table, Some(name)) => {
-                let table = self.relation_elsewhere(name)?;
-                if !matches!(table.kind, RelationKind::Table | RelationKind::MaterializedView) {
-                    return Err(error(
-                        sqlstate::WRONG_OBJECT_TYPE,
-                        format!("\"{}\" is not a table or materialized view", table.name),
-                    ));
-                }
-                self.require_relation_owner(&table)?;
-                self.rebuild(table.oid, None)
-            }
-            (ObjectType::Schema, Some(name)) => {
-                let schema = self.schema_named(name.name())?;
-                if !self.owns(schema.owner) {
-                    return Err(crate::privileges::must_be_owner("schema", name.name()));
-                }
-                self.rebuild_all(Some(schema.oid))
-            }
-            _ => self.rebuild_all(None),
-        }
-    }
-
-    /// All that the role owns, in one schema or in every one.
-    fn rebuild_all(&mut self, schema: Option<Oid>) -> SqlResult<()> {
-        let tables: Vec<Oid> = self
-            .catalog
-            .relations()
-            .filter(|table| schema.is_none_or(|schema| table.schema == schema))
-            .filter(|table| self.owns(table.owner))
-            .map(|table| table.oid)
-            .collect();
-        tables.into_iter().try_for_each(|table| self.rebuild(table, None))
-    }
-
-    /// The lists of one index on vectors, or of all of the table. The new ones lie elsewhere, so whoever reads as of
-    /// before finds the old.
-    fn rebuild(&mut self, table: Oid, only: Option<Oid>) -> SqlResult<()> {
-        let mut table = (*self.known_relation(table)?).clone();
-        let mut is_changed = false;
-        for at in 0..table.indexes.len() {
-            let index = &table.indexes[at];
-            if !index.is_vector() || only.is_some_and(|only| only != index.oid) {
-                continue;
-            }
-            let (oid, old) = (index.oid, index.number);
-            table.indexes[at].number = table.next_index;
-            table.next_index = table.next_index.checked_add(1).ok_or_else(|| {
-                error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the table has had too many indexes")
-            })?;
-            self.work(Work::BuildIndex { table: table.oid, index: oid });
-            self.work(Work::DropIndexRows { table: table.table_id, index: old });
-            is_changed = true;
-        }
-        if is_changed {
-            self.changes_definition(table.oid, true);
-            self.put_relation(table);
-        }
-        Ok(())
     }
 }

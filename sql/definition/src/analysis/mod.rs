@@ -187,6 +187,11 @@ impl<'a, 'c> Analysis<'a, 'c> {
         self.depth += 1;
         let result = run(self);
         self.depth -= 1;
+        if self.depth == 0 {
+            let mut resolved = self.run.resolved.borrow_mut();
+            resolved.extend(self.uses.iter().map(|(relation, _)| relation));
+            resolved.extend(self.types_used.iter().chain(&self.routines).chain(&self.parts));
+        }
         result
     }
 

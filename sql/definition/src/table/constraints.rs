@@ -312,10 +312,7 @@ impl Run<'_> {
             }
             return Ok(oid);
         }
-        index.number = table.next_index;
-        table.next_index = table.next_index.checked_add(1).ok_or_else(|| {
-            error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the table has had too many indexes")
-        })?;
+        index.number = self.allocate_index_id(table)?;
         table.indexes.push(index);
         // A rewrite fills all indexes.
         if !is_new && !self.is_rewritten(table.oid) {

@@ -362,8 +362,7 @@ impl<'a> TableWriter<'a> {
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
         for &position in &self.secondary {
             for entry in self.entries(position, old, key)?.into_iter().flat_map(|found| found.0) {
-                let class = self.class_of(position, &entry);
-                self.write(entry.key, None, class)?;
+                self.remove_entry(position, entry)?;
             }
         }
         Ok(())
@@ -529,6 +528,24 @@ impl<'a> TableWriter<'a> {
         self.write(entry.key, Some(entry.value), class)
     }
 
+    fn remove_entry(&self, position: usize, entry: IndexEntry) -> SqlResult<()> {
+        if self.is_of_another_row(position, &entry)? {
+            return Ok(());
+        }
+        let class = self.class_of(position, &entry);
+        self.write(entry.key, None, class)
+    }
+
+    /// During the backfill of a unique index two rows may still have the same key, and the stored entry may be the other's.
+    fn is_of_another_row(&self, position: usize, entry: &IndexEntry) -> SqlResult<bool> {
+        let state = self.target.relation.indexes[position].state;
+        if !entry.exclusive || state != catalog::IndexState::Building {
+            return Ok(false);
+        }
+        let Some(stored) = self.env.get_latest(&entry.key)? else { return Ok(false) };
+        Ok(split_entry(&stored)?.0 != split_entry(&entry.value)?.0)
+    }
+
     fn change_entries(
         &self,
         position: usize,
@@ -545,6 +562,9 @@ impl<'a> TableWriter<'a> {
             entries.binary_search_by(|entry| entry.key[..].cmp(key)).is_ok()
         };
         for entry in before.iter().filter(|entry| !find(&after, &entry.key)) {
+            if self.is_of_another_row(position, entry)? {
+                continue;
+            }
             let class = entry.exclusive.then_some(ConflictClass::Exclusive);
             self.write(entry.key.clone(), None, class)?;
         }
@@ -565,6 +585,9 @@ impl<'a> TableWriter<'a> {
     ) -> SqlResult<()> {
         match (before, after) {
             (before, after) if before == after => Ok(()),
+            (before, after) if self.is_of_another_row(position, &before)? => {
+                self.write_entry(position, after, values)
+            }
             (before, after) if before.key == after.key => {
                 let class = after.exclusive.then_some(
                     if split_entry(&before.value)?.0 == split_entry(&after.value)?.0 {

@@ -1,0 +1,110 @@
+//! Turns the locks and dependencies of a DDL statement into its transaction's conflict checks.
+//!
+//! Objects are ordered through their descriptor rows, as a foreign key orders parent and child: a new dependent takes
+//! a key share on the row, and ACCESS EXCLUSIVE writes it exclusively. Rows are ordered by [`crate::table_locks`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use catalog::{Catalog, Descriptor, DescriptorChange};
+use definition::{Definition, Work};
+use protocol::transaction::{Check, ConflictClass, SchemaUse};
+use syntax::ast::{LockMode, Statement};
+use types::{Oid, SqlResult};
+
+use crate::automatic_analyze::has_rows;
+use crate::client_session::Session;
+use crate::environment::StatementEnvironment;
+use crate::environment_definition::row_type;
+use crate::jobs::{Job, SMALL_ROWS};
+use crate::table_locks::{Locked, TableLock, Wait};
+
+impl Session {
+    /// Evaluates a DDL statement, and leases its tables unless background jobs will do its work on rows.
+    pub async fn plan_ddl(
+        &mut self,
+        statement: &Arc<Statement>,
+    ) -> SqlResult<(Arc<StatementEnvironment>, Definition, Vec<Job>)> {
+        loop {
+            let environment = self.environment().await?;
+            let (shared, context) = (Arc::clone(statement), Arc::clone(&environment));
+            let made = self.run_blocking(move || definition::execute(&shared, &*context)).await?;
+            let jobs = self.jobs_for(statement, &environment, &made)?;
+            // A short autocommit statement tries without a lease. Its retry takes one.
+            if jobs.is_empty() && (!self.is_alone() || scans_many_rows(&environment, &made)?) {
+                let locks = table_locks(&environment.catalog, &made);
+                let locked = self.lease_tables(&environment, &locks, Wait::UntilFree).await?;
+                if locked == Locked::NewCatalog {
+                    continue;
+                }
+            }
+            return Ok((environment, made, jobs));
+        }
+    }
+}
+
+fn scans_many_rows(environment: &StatementEnvironment, made: &Definition) -> SqlResult<bool> {
+    let reads_no_table = |work: &Work| {
+        matches!(work, Work::DropRows { .. } | Work::FreshTable { .. } | Work::Populate { .. })
+    };
+    if made.work.iter().all(reads_no_table) {
+        return Ok(false);
+    }
+    for used in &made.schema {
+        if let SchemaUse::DefinitionAndRows(table) = used
+            && let Some(relation) = environment.catalog.relation(table.0)
+            && has_rows(&environment.services, relation, SMALL_ROWS)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn table_locks(catalog: &Catalog, made: &Definition) -> Vec<TableLock> {
+    let modes = made.locks.modes.iter();
+    modes.filter_map(|(oid, mode)| TableLock::new(catalog.relation(*oid)?, *mode)).collect()
+}
+
+/// The conflict class with which the statement writes the descriptor of `object`.
+pub fn descriptor_class(made: &Definition, object: Oid) -> ConflictClass {
+    match made.locks.modes.get(&object) {
+        None | Some(LockMode::AccessExclusive) => ConflictClass::Exclusive,
+        Some(_) => ConflictClass::NonKeyUpdate,
+    }
+}
+
+/// `environment` has the catalog from before the statement.
+pub fn record(environment: &StatementEnvironment, made: &Definition) {
+    let (catalog, transaction) = (&environment.catalog, &environment.transaction);
+    transaction.tables.lock(table_locks(catalog, made));
+    check_objects(environment, &made.locks.dependencies, ConflictClass::KeyShare);
+    check_objects(environment, &made.locks.granted_roles, ConflictClass::Read);
+    for change in &made.changes {
+        let DescriptorChange::Put(Descriptor::Relation(new)) = change else { continue };
+        let old = catalog.relation(new.oid);
+        if old.is_none() {
+            transaction.tables.note_created(new.oid);
+        }
+        // A row type has no name row, but must conflict with a new type of the same name.
+        let has_new_name = old.is_none_or(|old| (old.schema, &old.name) != (new.schema, &new.name));
+        if has_new_name && new.type_oid != 0 && !new.is_temporary() {
+            let row_type = Descriptor::Type(Arc::unwrap_or_clone(row_type(new)));
+            for key in row_type.keys_in(catalog.database).1 {
+                transaction.check(Check { key, class: ConflictClass::Exclusive });
+            }
+        }
+    }
+}
+
+/// Checks the descriptor rows of `objects` at commit.
+pub fn check_objects(
+    environment: &StatementEnvironment,
+    objects: &BTreeSet<Oid>,
+    class: ConflictClass,
+) {
+    let catalog = &environment.catalog;
+    for object in objects.iter().filter_map(|oid| catalog.descriptor(*oid)) {
+        environment.transaction.check(Check { key: object.keys_in(catalog.database).0, class });
+    }
+}

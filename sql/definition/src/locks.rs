@@ -1,0 +1,184 @@
+//! The lock mode of each DDL statement, and the locks and dependencies that follow from it.
+//!
+//! Modes are PostgreSQL's. A statement takes its mode on every existing object that it changes, and a shared lock on
+//! every object that it newly refers to. The query processor turns both into conflict checks; see `docs/ddl.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::renumber::oids_in;
+use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
+use functions::TypeCatalog;
+use protocol::transaction::SchemaUse;
+use syntax::ast::LockMode::{
+    self, AccessExclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
+};
+use syntax::ast::{AlterColumnAction, AlterTableAction, ConstraintKind, Statement};
+use types::Oid;
+
+use crate::Definition;
+
+/// What a DDL statement must be ordered against.
+#[derive(Debug, Default)]
+pub struct Locks {
+    /// Existing objects that the statement changes, with the partitions of such tables.
+    pub modes: BTreeMap<Oid, LockMode>,
+    /// Objects that the statement newly refers to. They must not be dropped or redefined concurrently.
+    pub dependencies: BTreeSet<Oid>,
+    /// Roles whose memberships were checked for a cycle. They must not change at all.
+    pub granted_roles: BTreeSet<Oid>,
+}
+
+/// The statement → lock mode table. A statement that is not listed takes the strongest mode.
+fn statement_mode(statement: &Statement) -> LockMode {
+    match statement {
+        Statement::Comment(_)
+        | Statement::Grant(_)
+        | Statement::CreateStatistics(_)
+        | Statement::AlterStatistics(_) => ShareUpdateExclusive,
+        Statement::CreateIndex(_) => Share,
+        // CREATE TABLE changes the tables that its foreign keys reference.
+        Statement::CreateTable(_) | Statement::CreateTrigger(_) | Statement::AlterSequence(_) => {
+            ShareRowExclusive
+        }
+        Statement::RefreshMaterializedView(refresh) if refresh.concurrently => LockMode::Exclusive,
+        Statement::AlterTable(alter) => {
+            alter.actions.iter().map(action_mode).fold(ShareUpdateExclusive, stronger)
+        }
+        _ => AccessExclusive,
+    }
+}
+
+fn action_mode(action: &AlterTableAction) -> LockMode {
+    match action {
+        AlterTableAction::ValidateConstraint(_)
+        | AlterTableAction::ClusterOn(_)
+        | AlterTableAction::SetWithoutCluster
+        | AlterTableAction::AlterColumn { action: AlterColumnAction::SetStatistics(_), .. } => {
+            ShareUpdateExclusive
+        }
+        AlterTableAction::Trigger { .. } => ShareRowExclusive,
+        AlterTableAction::AddConstraint(constraint)
+            if matches!(constraint.kind, ConstraintKind::ForeignKey { .. }) =>
+        {
+            ShareRowExclusive
+        }
+        _ => AccessExclusive,
+    }
+}
+
+/// `LockMode` lists the modes from the weakest to the strongest.
+fn stronger(left: LockMode, right: LockMode) -> LockMode {
+    std::cmp::max_by_key(left, right, |mode| *mode as u8)
+}
+
+/// Whether `mode` conflicts with ROW EXCLUSIVE, the mode of INSERT, UPDATE and DELETE.
+pub fn excludes_writers(mode: LockMode) -> bool {
+    stronger(mode, Share) == mode
+}
+
+/// The table and its partitions at all levels.
+pub fn partition_tree(catalog: &Catalog, table: &Relation) -> Vec<Oid> {
+    let mut tree = vec![table.oid];
+    let mut next = 0;
+    while let Some(oid) = tree.get(next).copied() {
+        tree.extend(catalog.relation(oid).iter().flat_map(|table| &table.partitions));
+        next += 1;
+    }
+    tree
+}
+
+impl Locks {
+    /// `resolved` holds the objects that the statement's expressions and queries name.
+    pub(crate) fn of(
+        statement: &Statement,
+        (before, after): (&Catalog, &Catalog),
+        made: &Definition,
+        mut resolved: BTreeSet<Oid>,
+    ) -> Locks {
+        let mode = statement_mode(statement);
+        let mut locks = Locks::default();
+        for change in &made.changes {
+            let new = match change {
+                DescriptorChange::Put(new) => new,
+                DescriptorChange::Remove(oid) => {
+                    locks.take(*oid, AccessExclusive);
+                    continue;
+                }
+            };
+            let old = before.descriptor(new.oid());
+            if !new.is_temporary() {
+                let known = old.as_ref().map(oids_in).unwrap_or_default();
+                resolved.extend(oids_in(new).difference(&known));
+            }
+            match (&old, new) {
+                (None, _) => {}
+                (Some(Descriptor::Role(old)), Descriptor::Role(new)) => {
+                    let granted = new.member_of.iter().filter(|one| !old.member_of.contains(one));
+                    locks
+                        .granted_roles
+                        .extend(granted.flat_map(|one| before.memberships(one.role)));
+                    locks.take(new.oid, ShareUpdateExclusive);
+                }
+                // Only DROP invalidates a reference to a role or a database.
+                (Some(_), Descriptor::Database(new)) => locks.take(new.oid, ShareUpdateExclusive),
+                (Some(_), _) => locks.take(new.oid(), mode),
+            }
+        }
+        for used in made.schema.iter().filter(|used| before.relation(used.table().0).is_some()) {
+            let scans_rows = matches!(used, SchemaUse::DefinitionAndRows(_));
+            locks.take(used.table().0, if scans_rows { stronger(mode, Share) } else { mode });
+        }
+        locks.extend_to_partitions(before, after);
+        let is_stored = |change: &DescriptorChange| matches!(change, DescriptorChange::Put(new) if !new.is_temporary());
+        if made.changes.iter().any(is_stored) {
+            locks.dependencies = dependencies(before, resolved);
+        }
+        locks
+    }
+
+    fn take(&mut self, object: Oid, mode: LockMode) {
+        let held = self.modes.entry(object).or_insert(mode);
+        *held = stronger(*held, mode);
+    }
+
+    /// A lock on a table covers its partitions. Adding or removing a partition leaves the other ones alone, but changes
+    /// what readers of the table see.
+    fn extend_to_partitions(&mut self, before: &Catalog, after: &Catalog) {
+        for (oid, mode) in self.modes.clone() {
+            let Some((old, new)) = before.relation(oid).zip(after.relation(oid)) else { continue };
+            if old.partitions != new.partitions {
+                self.take(oid, AccessExclusive);
+            } else if excludes_writers(mode) {
+                partition_tree(before, old).into_iter().for_each(|table| self.take(table, mode));
+            }
+        }
+    }
+}
+
+/// The stored objects behind `oids`, their schemas (stored expressions name those), and what their types are made of.
+pub fn dependencies(catalog: &Catalog, oids: BTreeSet<Oid>) -> BTreeSet<Oid> {
+    let mut pending: Vec<Oid> = oids.into_iter().collect();
+    let (mut seen, mut found) = (BTreeSet::new(), BTreeSet::new());
+    while let Some(oid) = pending.pop() {
+        if !seen.insert(oid) {
+            continue;
+        }
+        match catalog.descriptor(oid) {
+            Some(object) if object.is_temporary() => {}
+            Some(object) => {
+                found.insert(oid);
+                pending.extend(object.schema());
+                if matches!(object, Descriptor::Type(_)) {
+                    pending.extend(oids_in(&object));
+                }
+            }
+            // Row types, indexes and array types are stored in another object's descriptor.
+            None => {
+                let table = catalog.relation_of_row_type(oid).or(catalog.table_of_index(oid));
+                pending.extend(table.map(|table| table.oid));
+                pending.extend(catalog.facts(oid).map(|facts| facts.element));
+            }
+        }
+    }
+    found
+}
