@@ -23,7 +23,7 @@ use crate::data_directory::{self, Running};
 use crate::exit::{Code, Exit};
 use crate::http::StatusDocument;
 use crate::roster::{Command, NotChanged, Roster};
-use crate::status;
+use crate::{http_client, status};
 
 const PATH: &str = "/api/v1/cluster";
 /// How long a node is asked that does not take a command.
@@ -52,16 +52,24 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && differences == 0
 }
 
+/// Requires the command token.
+pub fn authorize(headers: &HeaderMap, expected: &str) -> Result<(), (StatusCode, String)> {
+    let value = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
+    let token = value.and_then(|value| value.strip_prefix(b"Bearer "));
+    if token.is_some_and(|token| is_same(token, expected.as_bytes())) {
+        return Ok(());
+    }
+    let reason = "the token of running.json in the node's data directory is needed";
+    Err((StatusCode::UNAUTHORIZED, reason.to_owned()))
+}
+
 async fn take(
     State(office): State<Arc<Office>>,
     headers: HeaderMap,
     body: String,
 ) -> (StatusCode, String) {
-    let said = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
-    let token = said.and_then(|said| said.strip_prefix(b"Bearer "));
-    if !token.is_some_and(|token| is_same(token, office.token.as_bytes())) {
-        let reason = "the token of running.json in the node's data directory is needed";
-        return (StatusCode::UNAUTHORIZED, reason.to_owned());
+    if let Err(refusal) = authorize(&headers, &office.token) {
+        return refusal;
     }
     let command = match serde_json::from_str::<Command>(&body) {
         Ok(command) => command,
@@ -78,10 +86,8 @@ async fn take(
 }
 
 async fn send(running: &Running, command: &Command) -> Result<String, Exit> {
-    let body = serde_json::to_string(command).expect("plain data");
-    let token = &running.command_token;
-    let head = format!("Authorization: Bearer {token}\r\nContent-Type: application/json\r\n");
-    let (code, answer) = status::exchange(&running.http_addr, "POST", PATH, &head, &body).await?;
+    let reply = http_client::post(running, PATH, command).await?;
+    let (code, answer) = (reply.status().as_u16(), reply.text().await?);
     match code {
         200 => Ok(answer),
         503 => Err(Exit::new(Code::NotReady, answer)),

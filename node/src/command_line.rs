@@ -9,6 +9,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::data_directory::Shape;
 use crate::exit::{Code, Exit};
+use crate::local_node::LocalNode;
 use crate::orders::{ClusterChange, NodeChange, Way};
 use crate::processors::Isolation;
 use crate::record::{Locality, Role};
@@ -58,7 +59,7 @@ enum Command {
     /// Make and renew the certificates of a cluster.
     Cert(crate::cert::CertOptions),
     /// Run a workload and measure it.
-    Bench(Box<bench::BenchOptions>),
+    Bench(Box<BenchOptions>),
     /// Start a whole cluster on this machine, to look at and to break.
     Demo(demo::DemoOptions),
 }
@@ -233,15 +234,8 @@ struct SqlOptions {
     /// No welcome line and no command tags.
     #[arg(short, long)]
     quiet: bool,
-    /// The data directory of a node on this machine.
-    #[arg(
-        long,
-        env = "QUORATE_DATA_DIR",
-        default_value = "quorate-data",
-        value_name = "DIR",
-        help_heading = "Connection"
-    )]
-    data_dir: PathBuf,
+    #[command(flatten, next_help_heading = "Connection")]
+    node: LocalNode,
     /// Host name or address.
     #[arg(long, env = "QUORATE_HOST", help_heading = "Connection")]
     host: Option<String>,
@@ -266,10 +260,18 @@ struct SqlOptions {
 }
 
 #[derive(Debug, Args)]
+#[group(skip)]
+struct BenchOptions {
+    #[command(flatten)]
+    options: bench::BenchOptions,
+    #[command(flatten, next_help_heading = "Connection")]
+    node: LocalNode,
+}
+
+#[derive(Debug, Args)]
 struct StatusOptions {
-    /// The data directory of a node on this machine.
-    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
-    data_dir: PathBuf,
+    #[command(flatten)]
+    node: LocalNode,
     /// The node's HTTP address, instead of what its data directory says.
     #[arg(long, value_name = "HOST:PORT")]
     http_addr: Option<String>,
@@ -286,9 +288,8 @@ struct UrlOptions {
     /// All nodes with this tag that can be reached, in one URL.
     #[arg(long, value_name = "NAME")]
     tag: Option<String>,
-    /// The data directory of a node on this machine.
-    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
-    data_dir: PathBuf,
+    #[command(flatten)]
+    node: LocalNode,
 }
 
 #[derive(Debug, Args)]
@@ -336,7 +337,11 @@ enum NodeCommand {
 /// Runs the command; the code is that of success unless the command says otherwise.
 pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
     match command_line.command {
-        Command::Start(options) => start::run(*options).await.map(|()| ExitCode::SUCCESS),
+        Command::Start(options) => {
+            let data_dir = options.data_dir.clone();
+            start::run(*options).await.map_err(|exit| exit.or_corruption(&data_dir))?;
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Sql(options) => run_shell(*options).await,
         Command::Bench(options) => run_bench(*options).await,
         Command::Demo(options) => demo::run(options).await,
@@ -367,7 +372,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Node(NodeCommand::Change(change)) => order(change.order()).await,
         Command::Cluster(change) => order(change.order()).await,
         Command::Url(options) => {
-            status::print_url(&options.data_dir, options.tag.as_deref()).await?;
+            status::print_url(&options.node, options.tag.as_deref()).await?;
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -375,7 +380,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
 
 async fn show(options: StatusOptions, part: status::Part) -> Result<ExitCode, Exit> {
     let address = options.http_addr.as_deref();
-    status::run(&options.data_dir, address, options.json, options.wait, part).await?;
+    status::run(&options.node, address, options.json, options.wait, part).await?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -412,10 +417,11 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
         quiet: options.quiet,
         more: None,
     };
+    // The shell exits with 2 whenever it cannot connect.
+    let no_connection = |exit: Exit| Exit::new(Code::Usage, exit.message);
     if shell.url.is_none()
-        && shell.host.is_none()
         && shell.port.is_none()
-        && let Some(local) = status::local_target(&options.data_dir)
+        && let Some(local) = options.node.resolve(shell.host.as_deref()).map_err(no_connection)?
     {
         shell.host = Some(local.host);
         shell.port = Some(local.port);
@@ -427,16 +433,16 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
     Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
 }
 
-async fn run_bench(mut options: bench::BenchOptions) -> Result<ExitCode, Exit> {
-    if options.url.is_empty() && options.host.is_none() && options.port.is_none() {
-        let default = std::path::Path::new("quorate-data");
-        let directory = std::env::var_os("QUORATE_DATA_DIR").map(PathBuf::from);
-        if let Some(local) = status::local_target(directory.as_deref().unwrap_or(default)) {
-            options.host = Some(local.host);
-            options.port = Some(local.port);
-            options.password = options.password.or(local.password);
-            options.ca_file = options.ca_file.or(local.ca_file);
-        }
+async fn run_bench(BenchOptions { mut options, node }: BenchOptions) -> Result<ExitCode, Exit> {
+    let no_connection = |exit: Exit| Exit::failure(exit.message);
+    if options.url.is_empty()
+        && options.port.is_none()
+        && let Some(local) = node.resolve(options.host.as_deref()).map_err(no_connection)?
+    {
+        options.host = Some(local.host);
+        options.port = Some(local.port);
+        options.password = options.password.or(local.password);
+        options.ca_file = options.ca_file.or(local.ca_file);
     }
     let code = bench::run(options).await.map_err(|error| Exit::failure(error.to_string()))?;
     Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::key::ShardMap;
 use protocol::share::Share;
+use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -147,6 +148,8 @@ impl Claim {
             ));
         }
         let lock = take_lock(&path.join(LOCK))?;
+        // After a crash it names ports that may belong to another node by now. Usually there is none to remove.
+        let _ = std::fs::remove_file(path.join("running.json"));
         Ok(Claim { path: path.to_owned(), marker, lock })
     }
 
@@ -287,13 +290,17 @@ impl DataDirectory {
 
 impl Drop for DataDirectory {
     fn drop(&mut self) {
-        // Best effort: a stale file is recognised by its process id.
+        // Best effort: a stale file is recognised by the lock that nobody holds.
         let _ = std::fs::remove_file(self.file("running.json"));
     }
 }
 
 /// The node that runs on a data directory, as it told of itself.
 pub fn running(path: &Path) -> Option<Running> {
+    let is_unlocked = |lock: File| flock(&lock, FlockOperation::NonBlockingLockShared).is_ok();
+    if File::open(path.join(LOCK)).is_ok_and(is_unlocked) {
+        return None;
+    }
     let text = std::fs::read_to_string(path.join("running.json")).ok()?;
     serde_json::from_str(&text).ok()
 }
@@ -305,6 +312,22 @@ fn is_empty(path: &Path) -> Result<bool, Exit> {
     Ok(entries.all(|entry| entry.is_ok_and(|entry| may_be(entry.file_name()))))
 }
 
+/// Fails at once if another node has the lock, but waits out the shared lock that [`running`] holds for an instant.
+fn lock_exclusively(file: &File) -> rustix::io::Result<()> {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+    let begun = std::time::Instant::now();
+    loop {
+        match flock(file, FlockOperation::NonBlockingLockExclusive) {
+            Err(rustix::io::Errno::WOULDBLOCK) if begun.elapsed() < TIMEOUT => {
+                flock(file, FlockOperation::NonBlockingLockShared)?;
+                flock(file, FlockOperation::Unlock)?;
+                std::thread::yield_now();
+            }
+            result => return result,
+        }
+    }
+}
+
 fn take_lock(path: &Path) -> Result<File, Exit> {
     let mut file = OpenOptions::new()
         .read(true)
@@ -314,7 +337,7 @@ fn take_lock(path: &Path) -> Result<File, Exit> {
         .mode(0o600)
         .open(path)
         .map_err(|e| from_io(path, "open", &e))?;
-    match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
+    match lock_exclusively(&file) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();

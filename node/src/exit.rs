@@ -31,6 +31,17 @@ impl Exit {
     pub fn failure(message: impl Into<String>) -> Exit {
         Exit::new(Code::Failure, message)
     }
+
+    /// Any part of a node can fail over a corrupt block. If storage has recorded one, that is the cause to report.
+    pub fn or_corruption(self, data_dir: &std::path::Path) -> Exit {
+        match storage::recorded_corruption(&data_dir.join("storage")) {
+            Some(reason) if self.code == Code::Failure => match self.message.contains(&reason) {
+                true => Exit::new(Code::Corrupt, self.message),
+                false => Exit::new(Code::Corrupt, format!("{self}; storage is corrupt: {reason}")),
+            },
+            _ => self,
+        }
+    }
 }
 
 impl fmt::Display for Exit {

@@ -22,6 +22,9 @@ use crate::pulse::Pulses;
 use crate::record::{ClusterSettings, Role, Standing};
 use crate::tolerance::{FaultTolerance, fewest_copies};
 
+/// The node state, and the storage condition, after a corrupt block was met.
+pub const CORRUPT: &str = "corrupt";
+
 /// Where the node is in its life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -155,6 +158,9 @@ impl NodeStatus {
     }
 
     fn condition(&self) -> String {
+        if self.storage.corruption().is_some() {
+            return CORRUPT.to_owned();
+        }
         if self.space.is_full() {
             return "full".to_owned();
         }
@@ -171,6 +177,7 @@ impl NodeStatus {
             Phase::Starting => Some("starting".to_owned()),
             Phase::Draining => Some("draining".to_owned()),
             Phase::Drained => Some("drained".to_owned()),
+            Phase::Serving if self.storage.corruption().is_some() => Some(CORRUPT.to_owned()),
             Phase::Serving => None,
         }
     }
@@ -253,6 +260,9 @@ impl NodeStatus {
         }
         messages.extend(self.access.expiry().map(|expiry| expiry.to_string()));
         messages.extend(running.iter().filter_map(|one| self.clock_message(one.node)));
+        messages.extend(self.storage.corruption().map(|reason| {
+            format!("Storage is corrupt ({reason}): replace this node, or restore it from a copy.")
+        }));
         if condition == "full" {
             messages.push("The disk is full: writes are refused until there is space.".to_owned());
         }
@@ -325,6 +335,8 @@ async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     metrics::gauge!("quorate_journals_led").set(led.count() as f64);
     metrics::gauge!("quorate_journals_leaderless").set(leaderless.count() as f64);
     metrics::gauge!("quorate_storage_size_bytes").set(status.storage.approximate_bytes() as f64);
+    let is_corrupt = status.storage.corruption().is_some();
+    metrics::gauge!("quorate_storage_corrupt").set(f64::from(is_corrupt));
     let lag = (status.now_nanos)().saturating_sub(status.storage.watermark().0);
     metrics::gauge!("quorate_storage_watermark_lag_seconds").set(lag as f64 / 1e9);
     status.prometheus.run_upkeep();

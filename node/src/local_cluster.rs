@@ -212,7 +212,10 @@ async fn open_storage(
     let opening = tokio::task::spawn_blocking(move || {
         let engine = DiskEngine::open(&folder, &disk).map_err(|error| {
             Exit::new(
-                Code::DataDirectory,
+                match error {
+                    storage::EngineError::Corrupt(_) => Code::Corrupt,
+                    _ => Code::DataDirectory,
+                },
                 format!("storage in {} could not be opened: {error}", folder.display()),
             )
         })?;

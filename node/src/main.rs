@@ -23,9 +23,11 @@ mod garbage;
 #[cfg(test)]
 mod golden_tests;
 mod http;
+mod http_client;
 mod join;
 mod keeper;
 mod local_cluster;
+mod local_node;
 mod logging;
 mod node_view;
 mod orders;

@@ -1,20 +1,17 @@
 //! `quorate status`: asks a running node how it is.
 
 use std::io::IsTerminal;
-use std::path::Path;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use crate::data_directory;
 use crate::exit::{Code, Exit};
-use crate::http::StatusDocument;
+use crate::http::{CORRUPT, StatusDocument};
+use crate::http_client;
+use crate::local_node::LocalNode;
 use crate::record::Standing;
 
-/// The longest answer that is read, in bytes.
-const MAXIMUM_ANSWER_BYTES: u64 = 1 << 20;
-/// A command waits for a commit.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A request gets at least this long, also at the end of `--wait`.
+const MINIMUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Which part of the status is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,85 +21,58 @@ pub enum Part {
     Journals,
 }
 
-/// Prints the status; fails with [`Code::NotReady`] unless the node is ready.
+/// Prints the status; fails with [`Code::NotReady`] unless the node is ready, or with [`Code::Corrupt`].
 pub async fn run(
-    data_dir: &Path,
+    node: &LocalNode,
     http_addr: Option<&str>,
     json: bool,
     wait: Option<Duration>,
     part: Part,
 ) -> Result<(), Exit> {
-    let address = match http_addr {
-        Some(address) => address.to_owned(),
-        None => match data_directory::running(data_dir) {
-            Some(running) => running.http_addr,
-            None if data_dir.exists() => {
-                return Err(Exit::new(
-                    Code::NotReady,
-                    format!("no node runs on {}; start it with: quorate start", data_dir.display()),
-                ));
-            }
-            None => "127.0.0.1:8432".to_owned(),
-        },
-    };
     let begun = tokio::time::Instant::now();
-    loop {
-        let answer = fetch(&address).await;
-        let ready = answer.as_ref().is_ok_and(|document| document.state == "ready");
-        if !ready && wait.is_some_and(|wait| begun.elapsed() < wait) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            continue;
+    let remaining = || wait.map(|wait| wait.saturating_sub(begun.elapsed()));
+    let is_final = |document: &StatusDocument| ["ready", CORRUPT].contains(&&*document.state);
+    let document = loop {
+        let timeout = remaining().unwrap_or(Duration::MAX).max(MINIMUM_TIMEOUT);
+        let answer = find_and_fetch(node, http_addr, timeout).await;
+        if answer.as_ref().is_ok_and(is_final) || remaining().is_none_or(|left| left.is_zero()) {
+            break answer?;
         }
-        let document = answer?;
-        match (part, json) {
-            (Part::Node, json) => show(&document, json),
-            (Part::Nodes, true) => show_json(&document.nodes),
-            (Part::Nodes, false) => show_nodes(&document),
-            (Part::Journals, true) => show_json(&document.journals),
-            (Part::Journals, false) => show_journals(&document),
-        }
-        return match ready {
-            true => Ok(()),
-            false => Err(Exit::new(Code::NotReady, format!("the node is {}", document.state))),
-        };
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    match (part, json) {
+        (Part::Node, json) => show(&document, json),
+        (Part::Nodes, true) => show_json(&document.nodes),
+        (Part::Nodes, false) => show_nodes(&document),
+        (Part::Journals, true) => show_json(&document.journals),
+        (Part::Journals, false) => show_journals(&document),
+    }
+    match document.state.as_str() {
+        "ready" => Ok(()),
+        CORRUPT => Err(Exit::new(Code::Corrupt, "the node's storage is corrupt")),
+        state => Err(Exit::new(Code::NotReady, format!("the node is {state}"))),
     }
 }
 
-/// One request to a node's HTTP listener: the answer's code and body.
-pub async fn exchange(
-    address: &str,
-    method: &str,
-    path: &str,
-    head: &str,
-    body: &str,
-) -> Result<(u16, String), Exit> {
-    let unreachable = |error: &dyn std::fmt::Display| {
-        Exit::new(Code::NotReady, format!("no node answers at http://{address}: {error}"))
-    };
-    let length = body.len();
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {length}\r\n{head}\r\n{body}"
-    );
-    let exchange = async {
-        let mut stream = tokio::net::TcpStream::connect(address).await?;
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.take(MAXIMUM_ANSWER_BYTES).read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
-    };
-    let answer = tokio::time::timeout(ANSWER_LIMIT, exchange)
-        .await
-        .map_err(|_| unreachable(&"no answer in time"))?
-        .map_err(|error| unreachable(&error))?;
-    let text = String::from_utf8_lossy(&answer);
-    let code = text.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or(0);
-    Ok((code, text.split_once("\r\n\r\n").map_or("", |(_, body)| body).to_owned()))
+/// The address is looked up each time: the node may start, or restart on another port, during `--wait`.
+async fn find_and_fetch(
+    node: &LocalNode,
+    http_addr: Option<&str>,
+    timeout: Duration,
+) -> Result<StatusDocument, Exit> {
+    let address = http_addr.map_or_else(|| node.http_address(), |given| Ok(given.to_owned()))?;
+    let answer = tokio::time::timeout(timeout, fetch(&address)).await;
+    answer.unwrap_or_else(|_| Err(http_client::no_answer(&address, &"no answer in time")))
 }
 
 pub async fn fetch(address: &str) -> Result<StatusDocument, Exit> {
-    let (_, body) = exchange(address, "GET", "/api/v1/status", "", "").await?;
+    let body = http_client::get(address, "/api/v1/status").await?.text().await?;
     serde_json::from_str(&body).map_err(|_| {
-        let message = format!("what answers at http://{address} is not a Quorate node");
+        let refusal: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
+        let message = match refusal["reason"].as_str() {
+            Some(reason) => format!("the node is {reason}"),
+            None => format!("what answers at http://{address} is not a Quorate node"),
+        };
         Exit::new(Code::NotReady, message)
     })
 }
@@ -193,42 +163,14 @@ fn show(document: &StatusDocument, json: bool) {
     }
 }
 
-/// How the local node is reached, for the shell and the bench.
-pub fn local_target(data_dir: &Path) -> Option<LocalTarget> {
-    let running = data_directory::running(data_dir)?;
-    let (host, port) = running.sql_addr.rsplit_once(':')?;
-    let password = std::fs::read_to_string(data_dir.join(crate::bootstrap::PASSWORD_FILE)).ok();
-    Some(LocalTarget {
-        host: host.trim_matches(['[', ']']).to_owned(),
-        port: port.parse().ok()?,
-        password: password.map(|text| text.trim().to_owned()).filter(|_| running.secure),
-        ca_file: match running.secure {
-            true => running.authority.or_else(|| Some(data_dir.join("certs/ca.crt"))),
-            false => None,
-        },
-    })
-}
-
-/// A node on this machine.
-#[derive(Clone, Debug)]
-pub struct LocalTarget {
-    pub host: String,
-    pub port: u16,
-    pub password: Option<String>,
-    pub ca_file: Option<std::path::PathBuf>,
-}
-
 /// Prints the connection URL of the local node, or of those with a tag.
 #[expect(clippy::print_stdout, reason = "the URL is this command's output")]
-pub async fn print_url(data_dir: &Path, tag: Option<&str>) -> Result<(), Exit> {
+pub async fn print_url(node: &LocalNode, tag: Option<&str>) -> Result<(), Exit> {
     let not_ready = |message: String| Exit::new(Code::NotReady, message);
-    let target = local_target(data_dir)
-        .ok_or_else(|| not_ready(format!("no node runs on {}", data_dir.display())))?;
+    let target = node.sql_target()?;
     let mut places = format!("{}:{}", target.host, target.port);
     if let Some(tag) = tag {
-        let running = data_directory::running(data_dir);
-        let running = running.ok_or_else(|| not_ready("the node has ended".to_owned()))?;
-        let nodes = fetch(&running.http_addr).await?.nodes;
+        let nodes = fetch(&node.running()?.http_addr).await?.nodes;
         let serves = |node: &&crate::http::NodeEntry| {
             let is_there = node.state != "unreachable" && node.standing == Standing::Member;
             is_there && !node.sql_addr.is_empty() && node.tags.iter().any(|known| known == tag)

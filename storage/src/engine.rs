@@ -5,6 +5,7 @@
 
 #[cfg(test)]
 pub mod conformance;
+pub mod corruption;
 pub mod disk;
 pub mod memory;
 
@@ -207,6 +208,17 @@ pub trait KvEngine: Send + Sync + 'static {
 
     /// Bytes that may still be written; `None` if there is no such limit.
     fn free_bytes(&self) -> Option<u64>;
+
+    /// The first corrupt block that a read or a verification has met. Other blocks can still be read.
+    fn corruption(&self) -> Option<String> {
+        None
+    }
+
+    /// Verifies the checksums of the engine's files, if it has any. `proceed` gets the size of each piece that was read, and
+    /// stops the verification by returning `false`.
+    fn verify(&self, _proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
+        Ok(())
+    }
 
     /// A name for logs and metrics.
     fn name(&self) -> &'static str;

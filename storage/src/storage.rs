@@ -133,6 +133,16 @@ impl Storage {
         self.condition.read().clone()
     }
 
+    /// See [`KvEngine::corruption`].
+    pub fn corruption(&self) -> Option<String> {
+        self.engine.corruption()
+    }
+
+    /// See [`KvEngine::verify`].
+    pub fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
+        self.engine.verify(proceed)
+    }
+
     pub fn options(&self) -> &StorageOptions {
         &self.options
     }

@@ -12,6 +12,7 @@
 use std::any::Any;
 use std::collections::HashSet;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -27,6 +28,7 @@ use fjall::{
 use parking_lot::Mutex;
 use protocol::storage::Direction;
 
+use super::corruption::{CorruptionLatch, verify_files};
 use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch};
 
 /// How often free space is asked for: after this many bytes written, and at every write while the disk is full.
@@ -43,6 +45,9 @@ const RESTART_INTERVAL: u8 = 4;
 
 /// Keys no longer than this are looked up without allocating.
 const SHORT_KEY_BYTES: usize = 256;
+
+/// How much is verified to explain a failed write. The process cannot exit before that is done.
+const DIAGNOSIS_BYTES: u64 = 2 << 30;
 
 /// How the disk engine uses the machine.
 #[derive(Clone, Debug)]
@@ -81,6 +86,7 @@ pub struct DiskEngine {
     /// Journal files of fjall that have their room.
     roomy: Mutex<HashSet<PathBuf>>,
     memtables: Memtables,
+    corruption: Arc<CorruptionLatch>,
 }
 
 impl DiskEngine {
@@ -105,6 +111,7 @@ impl DiskEngine {
                 })
                 .map_err(translate)?;
             let engine = DiskEngine {
+                corruption: Arc::new(CorruptionLatch::open(folder, &tree)?),
                 database,
                 tree,
                 folder: folder.to_owned(),
@@ -118,6 +125,16 @@ impl DiskEngine {
             engine.take_room_for_journals();
             Ok(engine)
         })
+    }
+
+    /// A compaction that meets a corrupt block only poisons fjall, without a reason. So the files are searched for one.
+    fn diagnose(&self, error: EngineError) -> EngineError {
+        let mut total = 0;
+        let verified = self.verify(&mut |bytes| {
+            total += bytes;
+            total < DIAGNOSIS_BYTES
+        });
+        verified.err().filter(|found| matches!(found, EngineError::Corrupt(_))).unwrap_or(error)
     }
 
     /// fjall's journal files.
@@ -229,6 +246,12 @@ fn translate(error: fjall::Error) -> EngineError {
         fjall::Error::Poisoned => {
             EngineError::Fatal("an earlier write failed and the engine takes no more".to_owned())
         }
+        // A truncated file, or a damaged length in one.
+        fjall::Error::Io(io) | fjall::Error::Storage(fjall::LsmError::Io(io))
+            if matches!(io.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) =>
+        {
+            EngineError::Corrupt(error.to_string())
+        }
         fjall::Error::Io(_) | fjall::Error::KeyspaceDeleted => {
             EngineError::Fatal(error.to_string())
         }
@@ -263,10 +286,15 @@ impl KvEngine for DiskEngine {
             let found = with_spaced_key(space, key, |key| self.tree.get(key)).map_err(translate)?;
             Ok(found.map(|value| Bytes::copy_from_slice(&value)))
         })
+        .inspect_err(|error| self.corruption.observe(error))
     }
 
     fn view(&self) -> Box<dyn KvView> {
-        Box::new(DiskView { snapshot: self.database.snapshot(), tree: self.tree.clone() })
+        Box::new(DiskView {
+            snapshot: self.database.snapshot(),
+            tree: self.tree.clone(),
+            corruption: Arc::clone(&self.corruption),
+        })
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
@@ -283,6 +311,7 @@ impl KvEngine for DiskEngine {
             self.memtables.hold(self.tree.tree.active_memtable());
             writes.commit().map_err(translate)
         })
+        .map_err(|error| self.diagnose(error))
     }
 
     fn persist(&self) -> Result<(), EngineError> {
@@ -292,6 +321,7 @@ impl KvEngine for DiskEngine {
             self.sync_journal_files();
             self.database.persist(PersistMode::SyncAll).map_err(translate)
         })
+        .map_err(|error| self.diagnose(error))
     }
 
     fn approximate_bytes(&self) -> u64 {
@@ -303,6 +333,15 @@ impl KvEngine for DiskEngine {
         Some(device.f_bavail.saturating_mul(device.f_frsize))
     }
 
+    fn corruption(&self) -> Option<String> {
+        self.corruption.reason()
+    }
+
+    fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
+        guarded(|| verify_files(&self.tree, proceed))
+            .inspect_err(|error| self.corruption.observe(error))
+    }
+
     fn name(&self) -> &'static str {
         "disk"
     }
@@ -310,6 +349,7 @@ impl KvEngine for DiskEngine {
 
 struct DiskView {
     snapshot: Snapshot,
+    corruption: Arc<CorruptionLatch>,
     tree: Keyspace,
 }
 
@@ -319,6 +359,7 @@ impl KvView for DiskView {
             let found = with_spaced_key(space, key, |key| self.snapshot.get(&self.tree, key));
             Ok(found.map_err(translate)?.map(|value| Bytes::copy_from_slice(&value)))
         })
+        .inspect_err(|error| self.corruption.observe(error))
     }
 
     fn range(
@@ -341,8 +382,8 @@ impl KvView for DiskView {
         }
         let pairs = self.snapshot.range(&self.tree, (start, end));
         match direction {
-            Direction::Ascending => Box::new(DiskPairs::new(pairs)),
-            Direction::Descending => Box::new(DiskPairs::new(pairs.rev())),
+            Direction::Ascending => Box::new(DiskPairs::new(pairs, &self.corruption)),
+            Direction::Descending => Box::new(DiskPairs::new(pairs.rev(), &self.corruption)),
         }
     }
 }
@@ -371,11 +412,12 @@ struct DiskPairs<I> {
     /// The pair shown last; it shares the block it was read from.
     current: Option<(Slice, Slice)>,
     failed: bool,
+    corruption: Arc<CorruptionLatch>,
 }
 
 impl<I: Iterator<Item = Guard>> DiskPairs<I> {
-    fn new(pairs: I) -> DiskPairs<I> {
-        DiskPairs { pairs, current: None, failed: false }
+    fn new(pairs: I, corruption: &Arc<CorruptionLatch>) -> DiskPairs<I> {
+        DiskPairs { pairs, current: None, failed: false, corruption: Arc::clone(corruption) }
     }
 }
 
@@ -389,7 +431,7 @@ impl<I: Iterator<Item = Guard> + Send> PairStream for DiskPairs<I> {
             None => Ok(None),
         });
         self.failed = pair.is_err();
-        self.current = pair?;
+        self.current = pair.inspect_err(|error| self.corruption.observe(error))?;
         Ok(self.current.as_ref().map(|(key, value)| (&key[1..], &value[..])))
     }
 }
