@@ -76,8 +76,9 @@ pub const WORK_BYTES_MAX: usize = 32 << 20;
 pub const HANDSHAKES_MAX: usize = 64;
 /// Accepted connections.
 pub const CONNECTIONS_MAX: usize = 1024;
-/// Accepted connections of one node and class: an old and a new one while certificates change.
-pub const CONNECTIONS_PER_PEER_MAX: usize = 2;
+/// Accepted connections of one node and class: the one in use, those that drain, and abandoned attempts that arrive
+/// late when a cut link heals.
+pub const CONNECTIONS_PER_PEER_MAX: usize = 8;
 
 const _: () = assert!(WINDOW_BYTES <= OUTBOX_BYTES_MAX && OUTBOX_SLACK_BYTES <= OUTBOX_BYTES_MAX);
 
@@ -98,6 +99,8 @@ pub struct TransportConfig {
     pub handshake_timeout: Duration,
     /// A silent connection is asked for a sign of life after this time, and given up after three times it.
     pub keep_alive: Duration,
+    /// Where relaying is allowed, a dialer pings after this much silence and tries another path after three times it.
+    pub probe_interval: Duration,
     /// A peer that takes nothing for this long is cut off.
     pub write_timeout: Duration,
     /// The first pause before another attempt to connect; it doubles with each failure, with jitter.
@@ -150,6 +153,7 @@ impl TransportConfig {
             security,
             handshake_timeout: Duration::from_secs(5),
             keep_alive: Duration::from_secs(2),
+            probe_interval: Duration::from_millis(300),
             write_timeout: Duration::from_secs(10),
             backoff_first: Duration::from_millis(20),
             backoff_max: Duration::from_secs(1),

@@ -113,36 +113,43 @@ pub(crate) async fn dial(
     node: u64,
     class: Class,
 ) -> Result<Introduced, Failure> {
-    let failed = |error| format!("cannot connect to {address}: {error}");
-    let connecting = async {
-        match sockets {
-            Some(sockets) => {
-                let io = sockets.dial(address).await.map_err(failed)?;
-                greet(config, io, None, node, class).await
-            }
-            None => {
-                let stream = TcpStream::connect(address).await.map_err(failed)?;
-                introduce(config, stream, node, class).await
-            }
-        }
-    };
+    let connecting =
+        async { introduce(config, connect(config, sockets, address).await?, node, class).await };
     match tokio::time::timeout(config.handshake_timeout, connecting).await {
         Ok(introduced) => introduced,
         Err(_) => Err(Failure::Broken(format!("{address} did not answer in time"))),
     }
 }
 
-async fn introduce(
+/// Opens a connection on which nothing has been said yet.
+pub(crate) async fn connect(
     config: &TransportConfig,
-    stream: TcpStream,
+    sockets: Option<&Arc<dyn Sockets>>,
+    address: &str,
+) -> Result<Box<dyn Io>, String> {
+    let failed = |error| format!("cannot connect to {address}: {error}");
+    if let Some(sockets) = sockets {
+        return sockets.dial(address).await.map_err(failed);
+    }
+    let stream = TcpStream::connect(address).await.map_err(failed)?;
+    stream.set_nodelay(true).map_err(failed)?;
+    Ok(Box::new(match config.security {
+        Security::Insecure => on_loopback(stream)?,
+        Security::Tls(_) => stream,
+    }))
+}
+
+/// TLS and hello over a direct or relayed connection.
+pub(crate) async fn introduce(
+    config: &TransportConfig,
+    stream: Box<dyn Io>,
     node: u64,
     class: Class,
 ) -> Result<Introduced, Failure> {
     let failed = |error: io::Error| Failure::of(node, &error);
-    stream.set_nodelay(true).map_err(failed)?;
     let mut certificate = None;
     let io: Box<dyn Io> = match &config.security {
-        Security::Insecure => Box::new(on_loopback(stream)?),
+        Security::Insecure => stream,
         Security::Tls(store) => {
             let configs = store.configs();
             // Node 0 is whoever is there.

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! - [`service`] is the contract: requests with a deadline, messages without answer, streams with back-pressure.
-//! - [`network`] keeps one connection per peer and class of traffic, dialed when first wanted and again when it breaks;
-//!   [`in_process`] is the same by function calls.
+//! - [`network`] keeps one connection per peer and class of traffic, dialed when first wanted and again when it breaks,
+//!   through a third node if the direct link is cut; [`in_process`] is the same by function calls.
 //! - [`sockets`] is where connections come from if not from TCP: a simulated network.
 //! - `link` is one connection, [`frame`] and [`hello`] its bytes, [`certificates`] who may speak.
 //! - [`config`] has every limit.
@@ -22,7 +22,7 @@
 //! broken connection, after three silent keep-alive periods if it does not, and never later than the deadline. Node 1
 //! dials again after 10 to 20 ms, then at doubling intervals up to a second, or at once when node 2 dials it.
 //!
-//! It does not route, retry, discover addresses or know what messages mean.
+//! It does not retry, discover addresses or know what messages mean.
 
 pub mod certificates;
 pub mod config;

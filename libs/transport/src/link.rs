@@ -14,8 +14,11 @@ use parking_lot::Mutex;
 use runtime::mischief::{Mark, Site, fires, reached};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
-use crate::config::{Class, OUTBOX_BYTES_MAX, REQUESTS_MAX, STREAMS_MAX, WORK_BYTES_MAX};
+use crate::config::{
+    Class, OUTBOX_BYTES_MAX, REQUESTS_MAX, STREAMS_MAX, TransportConfig, WORK_BYTES_MAX,
+};
 use crate::error::{CallError, Refusal};
 use crate::frame::{FailureCode, Frame, HEADER_BYTES};
 use crate::outbox::{NotTaken, Outbox};
@@ -35,8 +38,16 @@ type Answer = Result<Bytes, CallError>;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Pace {
-    pub keep_alive: Duration,
-    pub write_timeout: Duration,
+    keep_alive: Duration,
+    probe_interval: Duration,
+    write_timeout: Duration,
+}
+
+impl Pace {
+    pub fn of(config: &TransportConfig) -> Pace {
+        let TransportConfig { keep_alive, probe_interval, write_timeout, .. } = *config;
+        Pace { keep_alive, probe_interval, write_timeout }
+    }
 }
 
 pub(crate) struct Link {
@@ -47,6 +58,7 @@ pub(crate) struct Link {
     services: Services,
     pace: Pace,
     next_id: AtomicU64,
+    answers: AtomicU64,
     pending: Mutex<HashMap<u64, oneshot::Sender<Answer>>>,
     streams: Mutex<HashMap<u64, Arc<Shared>>>,
     work: Arc<Work>,
@@ -120,6 +132,7 @@ impl Link {
             services,
             pace,
             next_id: AtomicU64::new(1),
+            answers: AtomicU64::new(0),
             pending: Mutex::default(),
             streams: Mutex::default(),
             work: Arc::default(),
@@ -166,6 +179,16 @@ impl Link {
     /// Nothing waits for an answer and no stream is open.
     pub fn is_idle(&self) -> bool {
         self.pending.lock().is_empty() && self.streams.lock().is_empty()
+    }
+
+    /// Rises whenever something arrives. The peer's own pings do not count: they also come when it hears nothing.
+    pub fn answers(&self) -> u64 {
+        self.answers.load(Ordering::Relaxed)
+    }
+
+    /// Asks for a sign of life, unless a full outbox is about to cause one.
+    pub fn ping(&self) {
+        let _ = self.outbox.push(&Frame::Ping { id: 0 });
     }
 
     /// Sends a small frame; a peer that does not even take those loses the connection.
@@ -303,6 +326,7 @@ impl Link {
         let max = self.class.frame_bytes_max();
         let mut buffer = early;
         let mut silences = 0;
+        let mut progress_reported = Instant::now();
         loop {
             loop {
                 match Frame::decode(&mut buffer, max) {
@@ -318,6 +342,14 @@ impl Link {
                     Err(problem) => {
                         return format!("node {} broke the protocol: {problem}", self.caller.node);
                     }
+                }
+            }
+            if !buffer.is_empty() && silences == 0 {
+                // Part of a long frame has arrived. Pings and pongs queue behind it, so it stands in for both.
+                self.answers.fetch_add(1, Ordering::Relaxed);
+                if progress_reported.elapsed() >= self.pace.probe_interval {
+                    progress_reported = Instant::now();
+                    let _ = self.outbox.push(&Frame::Pong { id: 0 });
                 }
             }
             // Memory grows with what arrives, not with what a frame announces.
@@ -343,6 +375,9 @@ impl Link {
     }
 
     fn take(self: &Arc<Link>, frame: Frame) -> Result<(), &'static str> {
+        if !matches!(frame, Frame::Ping { .. }) {
+            self.answers.fetch_add(1, Ordering::Relaxed);
+        }
         match frame {
             Frame::Request { .. } | Frame::Notice { .. } | Frame::Open { .. } if self.is_dialer => {
                 return Err("only the dialer asks");

@@ -1,19 +1,22 @@
 //! [`Transport`] over TCP: dialers that keep one connection per peer and class, and a listener.
 
+mod peer;
+mod relay;
+
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use rand::Rng;
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, Semaphore, watch};
-use tokio::task::JoinHandle;
+use tokio::sync::{Semaphore, watch};
 
+use self::peer::{Path, Peer};
+use self::relay::{RELAY_SERVICE, RelayService};
 use crate::config::{
     CONNECTIONS_MAX, CONNECTIONS_PER_PEER_MAX, Class, HANDSHAKES_MAX, Security, TransportConfig,
 };
@@ -25,30 +28,10 @@ use crate::service::{Caller, Route, STRANGERS, Services, Transport};
 use crate::sockets::Sockets;
 use crate::stream::Stream;
 
-/// A connection that is replaced is kept so long for what is still under way on it.
-const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 /// A stranger's connection is for one question.
 const STRANGER_LIMIT: Duration = Duration::from_secs(60);
-const DRAIN_STEP: Duration = Duration::from_millis(20);
 /// A pause after accept failed, for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-#[derive(Clone)]
-enum PeerState {
-    /// The first attempt since it was last up, or ever, is under way.
-    Connecting,
-    Up(Arc<Link>),
-    Down(String),
-}
-
-struct Peer {
-    node: u64,
-    class: Class,
-    state: watch::Sender<PeerState>,
-    /// Try now.
-    hurry: Notify,
-    round_trip: Mutex<Option<Duration>>,
-}
 
 /// Where connections come from.
 enum Listener {
@@ -80,6 +63,7 @@ struct Inner {
     accepted: Mutex<HashMap<(u64, Class), Vec<Arc<Link>>>>,
     connections: Arc<Semaphore>,
     closing: watch::Sender<bool>,
+    may_relay: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
 /// Why nobody heard a stranger.
@@ -103,7 +87,7 @@ pub async fn knock(
         .map_err(|failure| Unheard { reason: failure.to_string(), is_final: failure.is_final() })?;
     let node = introduced.node;
     let caller = Caller { node, version: introduced.version };
-    let pace = Pace { keep_alive: config.keep_alive, write_timeout: config.write_timeout };
+    let pace = Pace::of(config);
     let link = Link::new(introduced.class, true, caller, Services::default(), pace);
     tokio::spawn(link.clone().run(introduced.io, BytesMut::new()));
     let asked = async {
@@ -152,7 +136,7 @@ impl Network {
         Ok(Network::over(config, Listener::Tcp(listener), None, services, address))
     }
 
-    /// The same over other connections than TCP's, which are taken as they are, without TLS.
+    /// The same over other connections than TCP's, which carry no TLS: the configuration must be insecure.
     pub fn start_over(
         config: TransportConfig,
         sockets: Arc<dyn Sockets>,
@@ -178,7 +162,9 @@ impl Network {
             accepted: Mutex::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             closing: watch::Sender::new(false),
+            may_relay: OnceLock::new(),
         });
+        inner.services.register(RELAY_SERVICE, Arc::new(RelayService(Arc::downgrade(&inner))));
         tokio::spawn(inner.clone().accept_all(listener));
         Network { inner, address }
     }
@@ -199,25 +185,34 @@ impl Network {
     /// The round trip to a node as its last connection's hello saw it.
     pub fn round_trip(&self, node: u64) -> Option<Duration> {
         let peers = self.inner.peers.lock();
-        let of_node = peers.values().filter(|peer| peer.node == node);
-        of_node.filter_map(|peer| *peer.round_trip.lock()).min()
+        let of_node = peers.values().filter(|peer| peer.node() == node);
+        of_node.filter_map(|peer| peer.round_trip()).min()
     }
 
     /// Why there is no connection to a node; `None` if there is one or none was wanted.
     pub fn problem(&self, node: u64, class: Class) -> Option<String> {
         let peer = self.inner.peers.lock().get(&(node, class)).cloned()?;
-        match &*peer.state.borrow() {
-            PeerState::Down(reason) => Some(reason.clone()),
-            _ => None,
+        peer.problem()
+    }
+
+    /// Bypasses cut links through other nodes while `allowed` returns true. Only the first call counts.
+    pub fn relay_when(&self, allowed: impl Fn() -> bool + Send + Sync + 'static) {
+        let _ = self.inner.may_relay.set(Box::new(allowed));
+    }
+
+    /// The node that relays the connection to `node`; `None` if it is direct or there is none.
+    pub fn relay_to(&self, node: u64, class: Class) -> Option<u64> {
+        let peer = self.inner.peers.lock().get(&(node, class)).cloned()?;
+        match peer.path()? {
+            Path::Direct => None,
+            Path::Relayed { through } => Some(through),
         }
     }
 
     /// Cuts all connections with a node, as a broken network would; they come back by themselves.
     pub fn cut(&self, node: u64) {
-        for peer in self.inner.peers.lock().values().filter(|peer| peer.node == node) {
-            if let PeerState::Up(link) = &*peer.state.borrow() {
-                link.close("cut");
-            }
+        for peer in self.inner.peers.lock().values().filter(|peer| peer.node() == node) {
+            peer.close("cut");
         }
         for ((from, _), links) in self.inner.accepted.lock().iter() {
             if *from == node {
@@ -250,9 +245,7 @@ impl Network {
     pub fn close(&self) {
         self.inner.closing.send_replace(true);
         for peer in self.inner.peers.lock().values() {
-            if let PeerState::Up(link) = &*peer.state.borrow() {
-                link.close("the node is closing");
-            }
+            peer.close("the node is closing");
         }
         for links in self.inner.accepted.lock().values() {
             links.iter().for_each(|link| link.close("the node is closing"));
@@ -262,12 +255,12 @@ impl Network {
 
 impl Inner {
     fn pace(&self) -> Pace {
-        Pace { keep_alive: self.config.keep_alive, write_timeout: self.config.write_timeout }
+        Pace::of(&self.config)
     }
 
     fn hurry(&self, node: u64) {
-        for peer in self.peers.lock().values().filter(|peer| peer.node == node) {
-            peer.hurry.notify_one();
+        for peer in self.peers.lock().values().filter(|peer| peer.node() == node) {
+            peer.retry_now();
         }
     }
 
@@ -338,166 +331,20 @@ impl Inner {
         }
     }
 
-    /// The connection's keeper, started when it is first wanted.
+    /// The outgoing connection, dialed when it is first wanted.
     fn peer(self: &Arc<Inner>, node: u64, class: Class) -> Arc<Peer> {
         let mut peers = self.peers.lock();
-        let peer = peers.entry((node, class)).or_insert_with(|| {
-            let peer = Arc::new(Peer {
-                node,
-                class,
-                state: watch::Sender::new(PeerState::Connecting),
-                hurry: Notify::new(),
-                round_trip: Mutex::new(None),
-            });
-            tokio::spawn(self.clone().keep(peer.clone()));
-            peer
-        });
-        peer.clone()
+        peers.entry((node, class)).or_insert_with(|| Peer::start(self.clone(), node, class)).clone()
     }
 
-    async fn dial(&self, peer: &Peer) -> Result<Arc<Link>, String> {
-        let address = self.addresses.read().get(&peer.node).cloned();
-        let address =
-            address.ok_or_else(|| format!("no address is known for node {}", peer.node))?;
-        let sockets = self.sockets.as_ref();
-        let introduced = handshake::dial(&self.config, sockets, &address, peer.node, peer.class)
-            .await
-            .map_err(|failure| failure.to_string())?;
-        *peer.round_trip.lock() = Some(introduced.round_trip);
-        let caller = Caller { node: introduced.node, version: introduced.version };
-        let link = Link::new(introduced.class, true, caller, self.services.clone(), self.pace());
-        tokio::spawn(link.clone().run(introduced.io, BytesMut::new()));
-        Ok(link)
+    fn may_relay(&self) -> bool {
+        self.may_relay.get().is_some_and(|allowed| allowed())
     }
 
-    async fn keep(self: Arc<Inner>, peer: Arc<Peer>) {
-        let mut closing = self.closing.subscribe();
-        tokio::select! {
-            () = self.keep_connected(&peer) => {}
-            _ = closing.wait_for(|closing| *closing) => {}
-        }
-        peer.state.send_replace(PeerState::Down("the node is closing".to_owned()));
+    fn address_of(&self, node: u64) -> Result<String, Refusal> {
+        self.addresses.read().get(&node).cloned().ok_or(Refusal::UnknownPeer { node })
     }
 
-    async fn keep_connected(&self, peer: &Peer) {
-        let mut generation = match &self.config.security {
-            Security::Tls(store) => Some(store.generation()),
-            Security::Insecure => None,
-        };
-        let mut failures = 0_u32;
-        let mut previous: Option<Arc<Link>> = None;
-        let mut draining: Option<JoinHandle<()>> = None;
-        loop {
-            match self.dial(peer).await {
-                Ok(link) => {
-                    let stable = tokio::time::sleep(self.config.backoff_max);
-                    let mut stable = std::pin::pin!(stable);
-                    let mut is_stable = false;
-                    peer.state.send_replace(PeerState::Up(link.clone()));
-                    if let Some(previous) = previous.take() {
-                        draining = Some(tokio::spawn(drain(previous)));
-                    }
-                    let replaced = loop {
-                        tokio::select! {
-                            () = link.wait_closed() => break false,
-                            () = changed(&mut generation) => break true,
-                            () = &mut stable, if !is_stable => {
-                                is_stable = true;
-                                failures = 0;
-                            }
-                        }
-                    };
-                    if replaced {
-                        // One after the other: of more connections than one old and one new, the peer would close the
-                        // oldest with what is under way on it.
-                        if let Some(draining) = draining.take() {
-                            let _ = draining.await;
-                        }
-                        previous = Some(link);
-                        continue;
-                    }
-                    tracing::debug!(
-                        node = peer.node,
-                        class = peer.class.name(),
-                        reason = link.closed_reason(),
-                        "a connection ended"
-                    );
-                    peer.state.send_replace(PeerState::Connecting);
-                    if failures == 0 {
-                        failures = 1;
-                        continue;
-                    }
-                }
-                Err(reason) => {
-                    // A connection that is to be replaced serves on while it can.
-                    if previous.as_ref().is_none_or(|link| link.is_closed()) {
-                        previous = None;
-                        peer.state.send_replace(PeerState::Down(reason));
-                    }
-                }
-            }
-            failures += 1;
-            tokio::select! {
-                () = tokio::time::sleep(self.backoff(failures)) => {}
-                () = peer.hurry.notified() => {}
-            }
-        }
-    }
-
-    fn backoff(&self, failures: u32) -> Duration {
-        let doubled = self.config.backoff_first * 2_u32.pow(failures.saturating_sub(1).min(16));
-        let longest = doubled.min(self.config.backoff_max);
-        // Between half of it and all of it: nodes that lost a peer together do not come back together.
-        longest.mul_f64(rand::rng().random_range(0.5..=1.0))
-    }
-}
-
-async fn changed(generation: &mut Option<watch::Receiver<u64>>) {
-    let changed = match generation {
-        Some(generation) => generation.changed().await.is_ok(),
-        None => false,
-    };
-    if !changed {
-        std::future::pending::<()>().await;
-    }
-}
-
-/// Lets what is under way end, then closes.
-async fn drain(link: Arc<Link>) {
-    let done = async {
-        while !link.is_idle() && !link.is_closed() {
-            tokio::time::sleep(DRAIN_STEP).await;
-        }
-    };
-    let _ = tokio::time::timeout(DRAIN_LIMIT, done).await;
-    link.close("replaced");
-}
-
-impl Peer {
-    fn now(&self) -> Option<Result<Arc<Link>, Refusal>> {
-        match &*self.state.borrow() {
-            PeerState::Up(link) if !link.is_closed() => Some(Ok(link.clone())),
-            PeerState::Down(reason) => Some(Err(Refusal::NotConnected { reason: reason.clone() })),
-            _ => None,
-        }
-    }
-
-    /// The connection, if there is one or the attempt that is under way succeeds.
-    async fn link(&self) -> Result<Arc<Link>, Refusal> {
-        let mut state = self.state.subscribe();
-        loop {
-            state.borrow_and_update();
-            if let Some(now) = self.now() {
-                return now;
-            }
-            if state.changed().await.is_err() {
-                return Err(Refusal::Closed);
-            }
-        }
-    }
-}
-
-impl Inner {
     fn check(&self, node: u64) -> Result<(), Refusal> {
         if *self.closing.borrow() {
             return Err(Refusal::Closed);
@@ -525,13 +372,16 @@ impl Transport for Network {
         }
         let peer = self.inner.peer(route.node, route.class);
         // Sent at the moment of the call where that is possible, so that the order is that of the calls.
-        let begun = peer.now().map(|link| link?.begin(route.service, body.clone(), timeout));
+        let begun = peer.try_send(|link, _| link.begin(route.service, body.clone(), timeout));
         Box::pin(async move {
             let sent = std::sync::atomic::AtomicBool::new(false);
             let all = async {
                 let waiting = match begun {
                     Some(waiting) => waiting?,
-                    None => peer.link().await?.begin(route.service, body, timeout)?,
+                    None => {
+                        peer.send(|link, _| link.begin(route.service, body.clone(), timeout))
+                            .await?
+                    }
                 };
                 sent.store(true, std::sync::atomic::Ordering::Relaxed);
                 waiting.answer().await
@@ -548,8 +398,9 @@ impl Transport for Network {
 
     fn notify(&self, route: Route, body: Bytes) -> Result<(), CallError> {
         self.inner.check(route.node)?;
-        match self.inner.peer(route.node, route.class).now() {
-            Some(link) => Ok(link?.notify(route.service, body)?),
+        let peer = self.inner.peer(route.node, route.class);
+        match peer.try_send(|link, _| link.notify(route.service, body)) {
+            Some(sent) => Ok(sent?),
             None => Err(Refusal::NotConnected { reason: "connecting".to_owned() }.into()),
         }
     }
@@ -565,9 +416,8 @@ impl Transport for Network {
         }
         let peer = self.inner.peer(route.node, route.class);
         Box::pin(async move {
-            let link = tokio::time::timeout(timeout, peer.link()).await;
-            let link = link.map_err(|_| Refusal::Deadline)??;
-            Ok(link.open(route.service, body)?)
+            let opening = peer.send(|link, _| link.open(route.service, body.clone()));
+            Ok(tokio::time::timeout(timeout, opening).await.map_err(|_| Refusal::Deadline)??)
         })
     }
 }

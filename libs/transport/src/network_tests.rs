@@ -1,5 +1,7 @@
 //! Nodes over loopback sockets: calls, streams, broken connections, hostile peers, certificates.
 
+mod relay;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -391,6 +393,22 @@ async fn certificates_change_without_a_lost_request() {
     std::fs::write(one_files.path().join("node.key"), "nonsense").expect("written");
     assert!(store_one.reload().is_err());
     ask(&one, to(2, Class::Bulk), b"x").await.expect("the old ones serve on");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
+async fn no_request_is_lost_while_connections_are_replaced_over_and_over() {
+    let authority = authority();
+    let ((store_one, _a), (store_two, _b)) = (authority.store(1), authority.store(2));
+    let patient = |node, store| TransportConfig::new(CLUSTER, node, Security::Tls(store));
+    let (one, _) = start(patient(1, store_one.clone())).await;
+    let (two, _) = start(patient(2, store_two)).await;
+    introduce(&[(1, &one), (2, &two)]);
+    for request in 0..5_000 {
+        if request % 20 == 0 {
+            store_one.reload().expect("readable");
+        }
+        ask(&one, to(2, Class::Control), b"x").await.expect("never lost");
+    }
 }
 
 #[tokio::test]

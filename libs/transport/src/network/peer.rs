@@ -1,0 +1,348 @@
+//! The outgoing connection to one node for one traffic class, and the task that keeps it up.
+//!
+//! A connection is replaced only after its successor has finished the handshake:
+//!
+//! | event | successor | old connection |
+//! | --- | --- | --- |
+//! | closed, or first use | direct; relayed if that takes longer than a probe interval | |
+//! | silent although pinged | relayed, else direct | closed: its requests end as unknown |
+//! | relayed for [`RELAYED_PROBES_MIN`] probe intervals | direct, as soon as that works | drained |
+//! | certificates changed | as for first use | drained |
+//!
+//! A paused or overloaded peer completes no handshake either, so its connection is left alone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use parking_lot::Mutex;
+use rand::Rng;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Inner, relay};
+use crate::config::{Class, Security};
+use crate::error::Refusal;
+use crate::handshake::{self, Introduced};
+use crate::link::Link;
+use crate::service::Caller;
+
+/// How long a replaced connection is kept for its requests and streams.
+const DRAIN_LIMIT: Duration = Duration::from_secs(30);
+/// The same for a relayed journal connection. Its streams never end, and commits are slower until they are reopened.
+const RELAYED_JOURNAL_DRAIN_LIMIT: Duration = Duration::from_secs(2);
+const DRAIN_STEP: Duration = Duration::from_millis(20);
+/// Probe intervals without an answer after which another path is tried.
+const SILENT_PROBES: u32 = 3;
+/// Probe intervals before a relayed connection returns to the direct path, which may be flapping.
+const RELAYED_PROBES_MIN: u32 = 10;
+
+/// How a connection reaches its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Path {
+    Direct,
+    Relayed { through: u64 },
+}
+
+enum State {
+    /// The first attempt since it was last up, or ever, is under way.
+    Connecting,
+    Up(Arc<Link>, Path),
+    Down(String),
+}
+
+/// What callers see of the connection.
+pub(super) struct Peer {
+    node: u64,
+    class: Class,
+    state: watch::Sender<State>,
+    retry_now: Notify,
+    round_trip: Mutex<Option<Duration>>,
+}
+
+impl Peer {
+    /// Starts connecting. The task ends when the network closes.
+    pub fn start(network: Arc<Inner>, node: u64, class: Class) -> Arc<Peer> {
+        let peer = Arc::new(Peer {
+            node,
+            class,
+            state: watch::Sender::new(State::Connecting),
+            retry_now: Notify::new(),
+            round_trip: Mutex::new(None),
+        });
+        tokio::spawn(Dialer { network, peer: peer.clone() }.run());
+        peer
+    }
+
+    pub fn node(&self) -> u64 {
+        self.node
+    }
+
+    /// Skips the back-off before the next direct attempt.
+    pub fn retry_now(&self) {
+        self.retry_now.notify_one();
+    }
+
+    pub fn round_trip(&self) -> Option<Duration> {
+        *self.round_trip.lock()
+    }
+
+    /// Why there is no connection, once an attempt has failed.
+    pub fn problem(&self) -> Option<String> {
+        match &*self.state.borrow() {
+            State::Down(reason) => Some(reason.clone()),
+            State::Connecting | State::Up(..) => None,
+        }
+    }
+
+    pub fn path(&self) -> Option<Path> {
+        self.try_send(|_, path| Ok(path))?.ok()
+    }
+
+    pub fn close(&self, reason: &str) {
+        if let State::Up(link, _) = &*self.state.borrow() {
+            link.close(reason);
+        }
+    }
+
+    /// Calls `send` on the current connection; `None` while connecting.
+    ///
+    /// The state stays locked during the call. Otherwise the connection could be replaced, found idle and closed between
+    /// choosing it and sending on it.
+    pub fn try_send<T>(
+        &self,
+        send: impl FnOnce(&Arc<Link>, Path) -> Result<T, Refusal>,
+    ) -> Option<Result<T, Refusal>> {
+        match &*self.state.borrow() {
+            State::Up(link, path) if !link.is_closed() => Some(send(link, *path)),
+            State::Down(reason) => Some(Err(Refusal::NotConnected { reason: reason.clone() })),
+            State::Connecting | State::Up(..) => None,
+        }
+    }
+
+    /// As [`Peer::try_send`], but waits for an attempt that is under way. Calls `send` at most once.
+    pub async fn send<T>(
+        &self,
+        send: impl Fn(&Arc<Link>, Path) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let mut changes = self.state.subscribe();
+        loop {
+            if let Some(sent) = self.try_send(&send) {
+                return sent;
+            }
+            changes.changed().await.map_err(|_| Refusal::Closed)?;
+        }
+    }
+}
+
+struct Dialer {
+    network: Arc<Inner>,
+    peer: Arc<Peer>,
+}
+
+type Dialed = (Introduced, Path);
+
+impl Dialer {
+    async fn run(self) {
+        let mut closing = self.network.closing.subscribe();
+        tokio::select! {
+            () = self.stay_connected() => {}
+            _ = closing.wait_for(|closing| *closing) => {}
+        }
+        self.peer.close("the node is closing");
+        self.peer.state.send_replace(State::Down("the node is closing".to_owned()));
+    }
+
+    async fn stay_connected(&self) {
+        let mut certificates = match &self.network.config.security {
+            Security::Tls(store) => Some(store.generation()),
+            Security::Insecure => None,
+        };
+        let mut recent_ends = 0_u32;
+        loop {
+            let dialed = self.prefer_direct().await;
+            let connected = Instant::now();
+            let reason = self.serve(dialed, &mut certificates).await;
+            let (node, class) = (self.peer.node, self.peer.class.name());
+            tracing::debug!(node, class, reason, "a connection ended");
+            self.peer.state.send_replace(State::Connecting);
+            let was_stable = connected.elapsed() >= self.network.config.backoff_max;
+            recent_ends = if was_stable { 1 } else { recent_ends.saturating_add(1) };
+            if recent_ends > 1 {
+                self.back_off(recent_ends).await;
+            }
+        }
+    }
+
+    /// Uses a connection and its successors until one closes; returns the reason.
+    async fn serve(
+        &self,
+        dialed: Dialed,
+        certificates: &mut Option<watch::Receiver<u64>>,
+    ) -> String {
+        let mut link = self.publish(dialed);
+        let mut draining: Option<JoinHandle<()>> = None;
+        loop {
+            let is_relayed = matches!(self.peer.path(), Some(Path::Relayed { .. }));
+            let drain_limit = match self.peer.class {
+                Class::Journal if is_relayed => RELAYED_JOURNAL_DRAIN_LIMIT,
+                _ => DRAIN_LIMIT,
+            };
+            let rotated = async {
+                changed(certificates).await;
+                // One at a time: the peer closes the oldest of too many connections.
+                if let Some(draining) = draining.take() {
+                    let _ = draining.await;
+                }
+                self.prefer_direct().await
+            };
+            let (next, drain_limit) = tokio::select! {
+                biased;
+                () = link.wait_closed() => return link.closed_reason(),
+                next = rotated => (next, Some(drain_limit)),
+                next = self.direct_after(RELAYED_PROBES_MIN), if is_relayed => (next, Some(drain_limit)),
+                next = self.replace_if_silent(&link) => (next, None),
+            };
+            let old = std::mem::replace(&mut link, self.publish(next));
+            match drain_limit {
+                Some(limit) => draining = Some(tokio::spawn(drain(old, limit))),
+                None => old.close("the link is silent"),
+            }
+        }
+    }
+
+    /// Makes a new connection the one that callers use.
+    fn publish(&self, (introduced, path): Dialed) -> Arc<Link> {
+        let Introduced { io, node, class, version, round_trip, .. } = introduced;
+        *self.peer.round_trip.lock() = Some(round_trip);
+        let (services, pace) = (self.network.services.clone(), self.network.pace());
+        let link = Link::new(class, true, Caller { node, version }, services, pace);
+        tokio::spawn(link.clone().run(io, BytesMut::new()));
+        self.peer.state.send_replace(State::Up(link.clone(), path));
+        if let (Class::Control, Path::Relayed { through }) = (class, path) {
+            tracing::warn!(node, through, "no direct link to a node; relaying");
+        }
+        link
+    }
+
+    /// Resolves when `link` does not answer although a new connection to the same node does.
+    async fn replace_if_silent(&self, link: &Link) -> Dialed {
+        loop {
+            let answers = self.until_silent(link).await;
+            let recovered = async {
+                while link.answers() == answers {
+                    self.pause(1).await;
+                }
+            };
+            let next = tokio::select! {
+                biased;
+                () = recovered => continue,
+                next = self.relayed_after(0) => next,
+                next = self.direct_after(2) => next,
+            };
+            // A peer that wakes up answers on both connections at about the same time.
+            self.pause(1).await;
+            if link.answers() == answers {
+                return next;
+            }
+        }
+    }
+
+    /// Pings an idle link until it fails to answer; returns [`Link::answers`] as of then.
+    async fn until_silent(&self, link: &Link) -> u64 {
+        let (mut answers, mut silent) = (link.answers(), 0);
+        while silent < SILENT_PROBES {
+            self.pause(1).await;
+            if link.answers() == answers && self.network.may_relay() {
+                silent += 1;
+                link.ping();
+            } else {
+                (answers, silent) = (link.answers(), 0);
+            }
+        }
+        answers
+    }
+
+    async fn prefer_direct(&self) -> Dialed {
+        tokio::select! {
+            biased;
+            dialed = self.direct_after(0) => dialed,
+            dialed = self.relayed_after(1) => dialed,
+        }
+    }
+
+    /// Waits so many probe intervals, then dials the node's address until that succeeds.
+    async fn direct_after(&self, probes: u32) -> Dialed {
+        self.pause(probes).await;
+        let mut failures = 0_u32;
+        loop {
+            match self.dial().await {
+                Ok(introduced) => return (introduced, Path::Direct),
+                // A connection that is to be replaced serves on while it can.
+                Err(_) if self.peer.path().is_some() => {}
+                Err(reason) => drop(self.peer.state.send_replace(State::Down(reason))),
+            }
+            failures = failures.saturating_add(1);
+            self.back_off(failures).await;
+        }
+    }
+
+    /// Waits so many probe intervals, then looks for a relay until one connects.
+    async fn relayed_after(&self, probes: u32) -> Dialed {
+        self.pause(probes).await;
+        loop {
+            match relay::dial(&self.network, self.peer.node, self.peer.class).await {
+                Some((introduced, through)) => return (introduced, Path::Relayed { through }),
+                None => self.pause(2).await,
+            }
+        }
+    }
+
+    async fn dial(&self) -> Result<Introduced, String> {
+        let Inner { config, sockets, .. } = &*self.network;
+        let Peer { node, class, .. } = *self.peer;
+        let address = self.network.address_of(node).map_err(|refusal| refusal.to_string())?;
+        let dialed = handshake::dial(config, sockets.as_ref(), &address, node, class).await;
+        dialed.map_err(|failure| failure.to_string())
+    }
+
+    async fn pause(&self, probes: u32) {
+        if probes > 0 {
+            sleep(self.network.config.probe_interval * probes).await;
+        }
+    }
+
+    async fn back_off(&self, failures: u32) {
+        let config = &self.network.config;
+        let doubled = config.backoff_first * 2_u32.pow(failures.saturating_sub(1).min(16));
+        // Jitter: nodes that lost a peer together do not come back together.
+        let pause = doubled.min(config.backoff_max).mul_f64(rand::rng().random_range(0.5..=1.0));
+        let _ = timeout(pause, self.peer.retry_now.notified()).await;
+    }
+}
+
+async fn changed(generation: &mut Option<watch::Receiver<u64>>) {
+    let changed = match generation {
+        Some(generation) => generation.changed().await.is_ok(),
+        None => false,
+    };
+    if !changed {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Lets requests and streams finish, then closes.
+async fn drain(link: Arc<Link>, limit: Duration) {
+    let idle = async {
+        loop {
+            // Also before the first look: queued notices are written meanwhile.
+            sleep(DRAIN_STEP).await;
+            if link.is_idle() || link.is_closed() {
+                return;
+            }
+        }
+    };
+    let _ = timeout(limit, idle).await;
+    link.close("replaced");
+}

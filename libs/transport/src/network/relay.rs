@@ -1,0 +1,152 @@
+//! Reaches a node through a third one when the direct link is cut.
+//!
+//! ```text
+//!  dialer ── request(target) ──▶ every other node ── request() ──▶ target     the first to answer becomes the relay
+//!  dialer ══ stream(target) ═══▶ relay ═══════════ TCP ══════════▶ target     TLS, hello and frames, end to end
+//! ```
+//!
+//! The relay copies bytes to the address it knows for the target, which sees an ordinary connection. Both ends check each
+//! other's certificate, so a relay can neither read nor forge traffic. Both legs are direct: paths have no loops.
+
+use std::sync::{Arc, Weak};
+
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::Inner;
+use super::peer::Path;
+use crate::config::Class;
+use crate::error::Refusal;
+use crate::handshake::{self, Introduced};
+use crate::link::Link;
+use crate::service::{Caller, Service};
+use crate::sockets::Io;
+use crate::stream::Stream;
+
+/// The service number, reserved by the transport.
+pub(super) const RELAY_SERVICE: u16 = u16::MAX;
+/// The most that is copied at once.
+const CHUNK_BYTES: usize = 64 << 10;
+/// How long a search for a relay may take, in probe intervals.
+const SEARCH_PROBES: u32 = 4;
+
+/// Connects to `target` through the node with the fastest path to it; also returns that node.
+pub(super) async fn dial(
+    network: &Arc<Inner>,
+    target: u64,
+    class: Class,
+) -> Option<(Introduced, u64)> {
+    if !network.may_relay() || network.check(target).is_err() {
+        return None;
+    }
+    let relay = find(network, target).await?;
+    let connecting = async {
+        let peer = network.peer(relay, class);
+        let stream =
+            peer.send(|link, path| direct(link, path)?.open(RELAY_SERVICE, encode(target)));
+        let stream = stream.await.ok()?;
+        let (near, far) = tokio::io::duplex(CHUNK_BYTES);
+        tokio::spawn(splice(stream, Box::new(far)));
+        handshake::introduce(&network.config, Box::new(near), target, class).await.ok()
+    };
+    Some((timeout(network.config.handshake_timeout, connecting).await.ok()??, relay))
+}
+
+async fn find(network: &Arc<Inner>, target: u64) -> Option<u64> {
+    let mut candidates: Vec<u64> = network.addresses.read().keys().copied().collect();
+    candidates.retain(|node| ![target, network.config.identity.node].contains(node));
+    candidates.sort_unstable();
+    let ask = |node| async move { probe(network, node, encode(target)).await.map(|()| node) };
+    let mut answers: FuturesUnordered<_> = candidates.into_iter().map(ask).collect();
+    loop {
+        if let Some(node) = answers.next().await? {
+            return Some(node);
+        }
+    }
+}
+
+/// One round trip to a node's relay service over the direct link.
+async fn probe(network: &Arc<Inner>, node: u64, body: Bytes) -> Option<()> {
+    network.check(node).ok()?;
+    let limit = network.config.probe_interval * SEARCH_PROBES;
+    let peer = network.peer(node, Class::Control);
+    let sent =
+        peer.send(|link, path| direct(link, path)?.begin(RELAY_SERVICE, body.clone(), limit));
+    timeout(limit, async { sent.await.ok()?.answer().await.ok() }).await.ok()?.map(drop)
+}
+
+fn direct(link: &Arc<Link>, path: Path) -> Result<&Arc<Link>, Refusal> {
+    match path {
+        Path::Direct => Ok(link),
+        Path::Relayed { .. } => Err(Refusal::NotConnected { reason: "no direct link".to_owned() }),
+    }
+}
+
+fn encode(node: u64) -> Bytes {
+    Bytes::copy_from_slice(&node.to_le_bytes())
+}
+
+fn decode(body: &[u8]) -> Option<u64> {
+    body.first_chunk().copied().map(u64::from_le_bytes)
+}
+
+/// Copies both ways until either side ends. The stream's window bounds what is buffered.
+async fn splice(stream: Stream, io: Box<dyn Io>) {
+    let Stream { mut sender, mut receiver } = stream;
+    let (mut reader, mut writer) = tokio::io::split(io);
+    let outgoing = async {
+        let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
+        while matches!(reader.read_buf(&mut buffer).await, Ok(1..))
+            && sender.send(buffer.split().freeze()).await.is_ok()
+        {
+            buffer.reserve(CHUNK_BYTES);
+        }
+    };
+    let incoming = async {
+        while let Ok(Some(chunk)) = receiver.next().await {
+            if writer.write_all(&chunk).await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = outgoing => {}
+        () = incoming => {}
+    }
+}
+
+/// The relay's side.
+pub(super) struct RelayService(pub Weak<Inner>);
+
+impl Service for RelayService {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let network = self.0.upgrade();
+        Box::pin(async move {
+            if let Some(target) = decode(&body) {
+                let network = network.ok_or("the node is closing")?;
+                probe(&network, target, Bytes::new()).await.ok_or("no direct link")?;
+            }
+            Ok(Bytes::new())
+        })
+    }
+
+    fn stream(&self, _caller: Caller, body: Bytes, stream: Stream) -> BoxFuture<'static, ()> {
+        let network = self.0.upgrade();
+        let connecting = async move {
+            let network = network?;
+            let address = network.address_of(decode(&body)?).ok()?;
+            let io = handshake::connect(&network.config, network.sockets.as_ref(), &address);
+            timeout(network.config.handshake_timeout, io).await.ok()?.ok()
+        };
+        Box::pin(async move {
+            if let Some(io) = connecting.await {
+                splice(stream, io).await;
+            }
+        })
+    }
+}
