@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::thread::Thread;
 
@@ -18,12 +18,10 @@ use protocol::delivery::{DeliverySink, Reach, ReachError};
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
 use protocol::{JournalId, Timestamp};
 
+use crate::backlog::Backlog;
 use crate::driver::Driver;
 use crate::merge::{Merge, size_of_entry};
 use crate::waiters::{WaiterId, Waiters};
-
-/// Bytes that may be delivered and not handed on before [`Crossbar::room`] makes journals wait.
-pub const MAX_BACKLOG_BYTES: usize = 64 << 20;
 
 /// Something for the driver.
 pub(crate) enum Input {
@@ -37,15 +35,13 @@ pub(crate) enum Input {
 pub(crate) struct Inbox {
     pub inputs: Vec<Input>,
     pub waiters: Waiters,
-    /// Those who wait for room in the backlog.
-    pub room: Vec<Waker>,
+    pub backlog: Backlog,
     pub stopped: Option<String>,
 }
 
 pub(crate) struct Shared {
     pub inbox: Mutex<Inbox>,
     pub watermark: AtomicU64,
-    pub backlog_bytes: AtomicUsize,
     pub stop: AtomicBool,
     /// Set by whoever has something for the driver, cleared by the driver before it looks.
     pub signalled: AtomicBool,
@@ -102,9 +98,11 @@ impl Crossbar {
         subscribers: Vec<Arc<dyn DeliverySink>>,
     ) -> (Arc<Crossbar>, Driver) {
         let shared = Arc::new(Shared {
-            inbox: Mutex::new(Inbox::default()),
+            inbox: Mutex::new(Inbox {
+                backlog: Backlog::new(journals.keys().copied()),
+                ..Inbox::default()
+            }),
             watermark: AtomicU64::new(watermark.0),
-            backlog_bytes: AtomicUsize::new(0),
             stop: AtomicBool::new(false),
             signalled: AtomicBool::new(true),
             is_wanted: AtomicBool::new(false),
@@ -134,22 +132,7 @@ impl Crossbar {
 
     /// Bytes delivered and not yet handed on.
     pub fn backlog_bytes(&self) -> usize {
-        self.shared.backlog_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Resolves when the backlog is below [`MAX_BACKLOG_BYTES`]. Who delivers much at once (a replay after a restart)
-    /// waits for this in between; commits need not, their number in flight is bounded by the adjudicators.
-    pub fn room(&self) -> BoxFuture<()> {
-        let shared = self.shared.clone();
-        Box::pin(poll_fn(move |context| {
-            let mut inbox = shared.inbox.lock();
-            let backlog = shared.backlog_bytes.load(Ordering::Acquire);
-            if backlog < MAX_BACKLOG_BYTES || inbox.stopped.is_some() {
-                return Poll::Ready(());
-            }
-            inbox.room.push(context.waker().clone());
-            Poll::Pending
-        }))
+        self.shared.inbox.lock().backlog.total_bytes()
     }
 
     /// Ends the driver after what it is doing; waiters are told.
@@ -167,8 +150,26 @@ impl Crossbar {
 impl JournalSink for Crossbar {
     fn deliver(&self, journal: JournalId, entries: Vec<(Position, Arc<JournalEntry>)>) {
         let bytes: usize = entries.iter().map(|(_, entry)| size_of_entry(entry)).sum();
-        self.shared.backlog_bytes.fetch_add(bytes, Ordering::AcqRel);
-        self.put(Input::Entries(journal, entries));
+        let mut inbox = self.shared.inbox.lock();
+        inbox.backlog.add(journal, bytes);
+        inbox.inputs.push(Input::Entries(journal, entries));
+        drop(inbox);
+        self.shared.signal();
+    }
+
+    fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
+        if !self.shared.inbox.lock().backlog.is_full(journal) {
+            return None;
+        }
+        let shared = self.shared.clone();
+        Some(Box::pin(poll_fn(move |context| {
+            let backlog = &mut shared.inbox.lock().backlog;
+            if !backlog.is_full(journal) {
+                return Poll::Ready(());
+            }
+            backlog.wait(context.waker().clone());
+            Poll::Pending
+        })))
     }
 }
 

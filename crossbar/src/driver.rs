@@ -17,7 +17,7 @@ use protocol::journal::BoxFuture;
 use protocol::{JournalId, Timestamp};
 use runtime::mischief::{Mark, Site, fires, reached};
 
-use crate::crossbar::{Input, MAX_BACKLOG_BYTES, Shared};
+use crate::crossbar::{Input, Shared};
 use crate::measure::Measure;
 use crate::merge::{Merge, MergeError};
 
@@ -122,7 +122,7 @@ impl Driver {
     /// Whether somebody waits, or has since this was asked last.
     fn is_read(&self) -> bool {
         let inbox = self.shared.inbox.lock();
-        let waits = inbox.waiters.highest().is_some() || !inbox.room.is_empty();
+        let waits = inbox.waiters.highest().is_some() || inbox.backlog.has_waiters();
         self.shared.is_wanted.swap(false, Ordering::SeqCst) || waits
     }
 
@@ -197,8 +197,7 @@ impl Driver {
         let reason = result.clone().err().unwrap_or_else(|| "the node is stopping".to_owned());
         let mut inbox = self.shared.inbox.lock();
         inbox.stopped = Some(reason);
-        let mut wakers = inbox.waiters.take_all();
-        wakers.append(&mut inbox.room);
+        let wakers = inbox.waiters.take_all();
         drop(inbox);
         wakers.into_iter().for_each(Waker::wake);
         result
@@ -333,6 +332,8 @@ impl Driver {
     /// Offers the delivery to all subscribers, publishes the watermark, wakes those who waited for it.
     fn hand_on(&mut self) -> Result<bool, String> {
         let Some((delivery, taken)) = &mut self.undelivered else {
+            // Entries that were applied before a restart leave the merge without a delivery.
+            self.free_backlog();
             return Ok(false);
         };
         if fires(Site::DeliveryLate) {
@@ -358,22 +359,24 @@ impl Driver {
         self.measure.deliveries.increment(1);
         self.measure.transactions.increment(delivery.transactions.len() as u64);
         self.measure.watermark_seconds.set(delivery.watermark.0 as f64 / 1e9);
+        self.free_backlog();
         self.shared.watermark.store(delivery.watermark.0, Ordering::Release);
-        self.weigh();
-        let mut inbox = self.shared.inbox.lock();
-        let mut wakers = inbox.waiters.take_up_to(delivery.watermark);
-        if self.shared.backlog_bytes.load(Ordering::Acquire) < MAX_BACKLOG_BYTES {
-            wakers.append(&mut inbox.room);
-        }
-        drop(inbox);
+        let wakers = self.shared.inbox.lock().waiters.take_up_to(delivery.watermark);
         wakers.into_iter().for_each(Waker::wake);
         Ok(true)
     }
 
-    fn weigh(&mut self) {
-        let freed = self.merge.take_freed_bytes();
-        let before = self.shared.backlog_bytes.fetch_sub(freed, Ordering::AcqRel);
-        self.measure.backlog_bytes.set((before - freed) as f64);
+    fn free_backlog(&mut self) {
+        let mut freed = self.merge.take_freed_bytes().peekable();
+        if freed.peek().is_none() {
+            return;
+        }
+        let mut inbox = self.shared.inbox.lock();
+        freed.for_each(|(journal, bytes)| inbox.backlog.remove(journal, bytes));
+        self.measure.backlog_bytes.set(inbox.backlog.total_bytes() as f64);
+        let wakers = inbox.backlog.take_waiters();
+        drop(inbox);
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 

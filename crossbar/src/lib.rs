@@ -33,13 +33,15 @@
 //!
 //! Upholds: I2 (a reader at τ sees all of every journal up to τ), L1 together with the wait for the watermark.
 
+mod backlog;
 mod crossbar;
 mod driver;
 mod measure;
 mod merge;
 mod waiters;
 
-pub use crate::crossbar::{Crossbar, MAX_BACKLOG_BYTES};
+pub use crate::backlog::MAX_BACKLOG_BYTES;
+pub use crate::crossbar::Crossbar;
 pub use crate::driver::Driver;
 pub use crate::merge::{Merge, MergeError};
 pub use crate::waiters::MAX_WAITERS;

@@ -194,8 +194,9 @@ impl Merge {
     }
 
     /// Bytes (by [`size_of_entry`]) of the entries that are completely released since the last call.
-    pub fn take_freed_bytes(&mut self) -> usize {
-        self.lanes.values_mut().map(|lane| std::mem::take(&mut lane.freed_bytes)).sum()
+    pub fn take_freed_bytes(&mut self) -> impl Iterator<Item = (JournalId, usize)> + '_ {
+        let freed = self.lanes.iter_mut().filter(|(_, lane)| lane.freed_bytes > 0);
+        freed.map(|(journal, lane)| (*journal, std::mem::take(&mut lane.freed_bytes)))
     }
 
     /// The highest timestamp that is delivered.

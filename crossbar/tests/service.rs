@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use protocol::adjudication::{BumpError, Promise, Promises};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, Reach, ReachError};
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
-use protocol::transaction::DecidedTransaction;
+use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, Timestamp, TransactionId};
 use uuid::Uuid;
 
@@ -241,4 +241,31 @@ fn concurrent_committers_all_see_their_own_commits() {
     assert_eq!(taus.len() as u64, EACH);
     assert!(taus.is_sorted());
     world.stop().expect("ends well");
+}
+
+#[test]
+fn a_full_journal_waits_alone_until_its_entries_are_applied_or_skipped() {
+    // Storage is at 100, so the first transaction is a replay and causes no delivery.
+    for tau in [50, 150] {
+        let positions = [0, 1].map(|journal| (JournalId(journal), Position(0))).into();
+        let promises = Arc::new(Adjudicators::default());
+        let (crossbar, mut driver) =
+            Crossbar::new(&positions, Timestamp(100), promises, Vec::new());
+        let value = Some(vec![0; crossbar::MAX_BACKLOG_BYTES / 2].into());
+        let entry = JournalEntry::Transactions(vec![DecidedTransaction {
+            id: TransactionId(Uuid::from_u128(1)),
+            tau_start: Timestamp(tau - 1),
+            tau_commit: Timestamp(tau),
+            writes: vec![DecidedWrite { key: vec![1].into(), value }],
+            additions: Vec::new(),
+        }]);
+        crossbar.deliver(JournalId(0), vec![(Position(1), Arc::new(entry))]);
+        let mut room = crossbar.back_pressure(JournalId(0)).expect("full");
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(room.as_mut().poll(&mut context).is_pending());
+        assert!(crossbar.back_pressure(JournalId(1)).is_none());
+        while driver.step().expect("no failure") {}
+        assert!(room.as_mut().poll(&mut context).is_ready(), "a commit at {tau}");
+        assert_eq!(crossbar.backlog_bytes(), 0);
+    }
 }

@@ -1,11 +1,12 @@
 //! One journal as a Raft group: openraft over the node's shared log.
 //!
 //! [`types`] says what openraft works with, [`storage`] gives it the log, [`machine`] turns committed entries into
-//! deliveries, [`network`] carries its messages, [`wire`] over the transport between machines. [`early`] delivers entries to readers far away
+//! deliveries, which `feed` paces, [`network`] carries its messages, [`wire`] over the transport between machines. [`early`] delivers entries to readers far away
 //! before the leader can say that they are decided. `succession` shortens the wait for a leader that has died, `loss` brings a
 //! group back that has lost half of its voters.
 
 pub mod early;
+mod feed;
 mod heartbeats;
 pub(crate) mod loss;
 pub(crate) mod machine;

@@ -33,6 +33,7 @@
 pub(crate) mod format;
 mod housekeeper;
 mod recovery;
+mod retention;
 mod segment;
 pub mod space;
 mod state;

@@ -1,6 +1,6 @@
 //! A node's journals: one log, one Raft group per journal.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,12 +151,14 @@ impl Node {
     ) -> Result<(), OpenError> {
         let consensus = |reason: String| OpenError::Consensus { journal: journal.0, reason };
         let storage = GroupLog { log: self.log.clone(), group: journal.0 };
-        let machine = Machine::open(journal, storage.clone(), sink, persisted, config.trim_stride)
-            .map_err(|error| consensus(error.to_string()))?;
+        let mut machine =
+            Machine::open(journal, storage.clone(), sink, persisted, config.trim_stride)
+                .map_err(|error| consensus(error.to_string()))?;
         if persisted < machine.trimmed() {
             let (asked, trimmed) = (persisted.0, machine.trimmed().0);
             return Err(OpenError::Trimmed { journal: journal.0, asked, trimmed });
         }
+        machine.replay().await.map_err(|error| consensus(error.to_string()))?;
         let shared = machine.shared.clone();
         let is_new =
             self.log.bounds(journal.0) == (None, None) && self.log.vote(journal.0).is_none();
@@ -220,6 +222,16 @@ impl Node {
             // The log is cut at the snapshot by openraft itself. If the group has stopped there is nothing to cut.
             let _ = raft.trigger().snapshot().await;
         });
+    }
+
+    /// Where to trim each journal so that the log keeps `bytes` and at most a few segments more. Empty if it is not longer.
+    pub fn positions_to_keep(&self, bytes: u64) -> BTreeMap<JournalId, Position> {
+        let Some(segment) = self.log.oldest_segment_within(bytes) else { return BTreeMap::new() };
+        let positions = self.running.iter().filter_map(|(journal, running)| {
+            let index = self.log.first_index_from(journal.0, segment)?;
+            Some((*journal, running.machine.mark_at(index)?))
+        });
+        positions.collect()
     }
 
     /// Who leads the journal as far as this node knows.

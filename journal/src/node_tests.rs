@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::journal::{Journal, JournalEntry, JournalError, JournalSink, Position};
+use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, JournalSink, Position};
 use protocol::{JournalId, Timestamp};
 use runtime::files::{Files, SimulatedFiles};
 
@@ -20,12 +20,19 @@ type Delivered = Vec<(JournalId, Position, Arc<JournalEntry>)>;
 #[derive(Default)]
 struct Sink {
     delivered: Mutex<Delivered>,
+    is_full: tokio::sync::watch::Sender<bool>,
 }
 
 impl JournalSink for Sink {
     fn deliver(&self, journal: JournalId, entries: Vec<(Position, Arc<JournalEntry>)>) {
         let mut delivered = self.delivered.lock();
         delivered.extend(entries.into_iter().map(|(position, entry)| (journal, position, entry)));
+    }
+
+    fn back_pressure(&self, _journal: JournalId) -> Option<BoxFuture<()>> {
+        let mut is_full = self.is_full.subscribe();
+        let room = async move { drop(is_full.wait_for(|is_full| !is_full).await) };
+        self.is_full.borrow().then(|| Box::pin(room) as _)
     }
 }
 
@@ -146,6 +153,54 @@ async fn trimming_gives_segments_back_and_keeps_what_storage_has_not_persisted()
     let expected: Vec<_> = (3991..=4000).map(|number| (number, number)).collect();
     assert_eq!(sink.of(FIRST), expected);
     assert_eq!(within(journal(&node, FIRST).append(ceiling(1))).await, Ok(Position(4001)));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_sink_delays_delivery_but_not_replay_elections_or_appends() {
+    let files = SimulatedFiles::new();
+    for life in 0..3 {
+        let sink = Arc::new(Sink::default());
+        sink.is_full.send_replace(true);
+        let journals = vec![(FIRST, Position(life * 10))];
+        let opening = Node::open(config(1), Arc::new(files.clone()), journals, sink.clone(), None);
+        let node = within(opening).await.expect("opens");
+        let first = journal(&node, FIRST);
+        within(first.lead()).await.expect("leads");
+        let last = life * 100 + 100;
+        for number in last - 99..=last {
+            within(first.append(ceiling(number))).await.expect("appended");
+            if number == last - 50 {
+                assert_eq!(sink.of(FIRST), []);
+                sink.is_full.send_replace(false);
+            }
+        }
+        let all: Vec<_> = (life * 10 + 1..=last).map(|number| (number, number)).collect();
+        until("the sink has caught up", || sink.of(FIRST).len() >= all.len()).await;
+        assert_eq!(sink.of(FIRST), all);
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_shrinks_to_a_size_limit_even_with_a_quiet_journal() {
+    let files = SimulatedFiles::new();
+    let config = JournalConfig { trim_stride: 1_000_000, ..config(1) };
+    let limit = 2 * config.segment_bytes;
+    let (node, _) = open(&files, config, &[(0, 0), (1, 0)]).await.expect("opens");
+    let (busy, quiet) = (journal(&node, FIRST), journal(&node, JournalId(1)));
+    within(busy.lead()).await.expect("leads");
+    within(quiet.lead()).await.expect("leads");
+    assert!(node.positions_to_keep(limit).is_empty());
+    while node.log.segment_count() < 8 {
+        let appends = (0..200).map(|_| busy.append(ceiling(1))).chain([quiet.append(ceiling(1))]);
+        within(futures::future::try_join_all(appends)).await.expect("appended");
+    }
+    for (journal, position) in node.positions_to_keep(limit) {
+        node.trim(journal, position);
+    }
+    until("old segments go", || node.log.segment_count() <= 4).await;
+    assert!(node.log.segment_count() >= 3, "the limit itself is kept");
     node.shutdown().await;
 }
 

@@ -7,20 +7,22 @@
 //! The durable snapshot is not of the newest state but of the state at the trim position, because after a restart
 //! everything behind the trim position must be delivered again. To know that older state without reading the log
 //! twice, the machine keeps a mark of its state every so many entries and takes the newest one that may be trimmed.
+//! It also marks each new log segment: all journals share the log, and a quiet one must not pin old segments.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use futures::{Stream, TryStreamExt};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use protocol::journal::{JournalEntry, JournalSink, Leadership, Position};
 use protocol::{JournalId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::feed::{Committed, Feed};
 use super::storage::GroupLog;
 use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMembership};
 
@@ -28,6 +30,8 @@ use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMem
 const MARKS_MAX: usize = 4096;
 /// At most this many entries are delivered at once.
 const DELIVERY_MAX: usize = 1024;
+/// A delivery ends with the entry that takes it beyond this.
+const DELIVERY_BYTES_MAX: usize = 1 << 20;
 const SNAPSHOT_VERSION: u8 = 1;
 
 /// All that a group remembers of its entries.
@@ -75,6 +79,8 @@ struct Marks {
     states: VecDeque<MachineState>,
     /// A mark is made every so many positions.
     stride: u64,
+    /// The newest log segment that has a mark.
+    segment: Option<u64>,
     /// What storage has persisted.
     trim: Position,
 }
@@ -88,6 +94,13 @@ impl MachineShared {
         let state = marks.trimmable()?;
         state.applied.map(|id| id.index)
     }
+
+    /// The newest position at or before a log index that the journal can be trimmed to.
+    pub fn mark_at(&self, index: u64) -> Option<Position> {
+        let marks = self.marks.lock();
+        let is_before = |state: &&MachineState| state.applied.is_some_and(|id| id.index <= index);
+        marks.states.iter().rfind(is_before).map(|state| state.position)
+    }
 }
 
 impl Marks {
@@ -99,7 +112,10 @@ impl Marks {
         self.states.front().filter(|state| state.position <= self.trim)
     }
 
-    fn add(&mut self, state: &MachineState) {
+    /// `segment` holds the state's last entry, if that is known.
+    fn add(&mut self, state: &MachineState, segment: Option<u64>) {
+        let is_new_segment = segment > self.segment;
+        self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
         match self.states.back_mut() {
             // Raft's own entries: nobody needs them again.
@@ -107,7 +123,7 @@ impl Marks {
                 mark.clone_from(state);
                 return;
             }
-            Some(_) if state.position.0 < last + self.stride => return,
+            Some(_) if !is_new_segment && state.position.0 < last + self.stride => return,
             _ => {}
         }
         self.states.push_back(state.clone());
@@ -123,11 +139,8 @@ impl Marks {
 }
 
 pub(crate) struct Machine {
-    journal: JournalId,
     log: GroupLog,
-    sink: Arc<dyn JournalSink>,
-    /// Entries up to here are with the sink already.
-    delivered: Position,
+    feed: Arc<Feed>,
     /// A term whose first entry was taken in, and that is not announced yet.
     begun: Option<Leadership>,
     state: MachineState,
@@ -150,12 +163,25 @@ impl Machine {
         let mut marks = Marks { stride: mark_stride.max(1), ..Marks::default() };
         marks.trim = state.position;
         if state.applied.is_some() {
-            marks.add(&state);
+            marks.add(&state, None);
         }
         let shared =
             MachineShared { marks: Mutex::new(marks), leadership: watch::Sender::new(None) };
-        let delivered = persisted;
-        Ok(Machine { journal, log, sink, delivered, begun: None, state, shared: Arc::new(shared) })
+        let feed = Feed::new(journal, log.clone(), sink, persisted);
+        Ok(Machine { log, feed, begun: None, state, shared: Arc::new(shared) })
+    }
+
+    /// Applies what was committed before a restart. openraft would too, but it reads 64 entries at a time, whatever their size.
+    pub async fn replay(&mut self) -> Result<(), io::Error> {
+        let mut log = self.log.clone();
+        let Some(committed) = log.log.committed(log.group) else { return Ok(()) };
+        let first = self.state.applied.map_or(0, |id| id.index + 1);
+        if log.log.segment_of(log.group, first).is_none() {
+            // Nothing follows the snapshot, or there is a hole, which openraft reports.
+            return Ok(());
+        }
+        let entries = log.entries_stream(first..=committed.index).await;
+        self.apply(Box::pin(entries.map_ok(|entry| (entry, None)))).await
     }
 
     /// Takes one entry in; returns it with its position if it is a journal entry.
@@ -163,7 +189,7 @@ impl Machine {
         &mut self,
         id: LogId,
         payload: &EntryPayload<super::types::Proposal, u64, ()>,
-    ) -> Option<(Position, Arc<JournalEntry>)> {
+    ) -> Option<Committed> {
         let term = id.leader_id.term;
         let previous = self.state.applied.replace(id);
         if previous.is_none_or(|previous| previous.leader_id.term < term) {
@@ -191,7 +217,8 @@ impl Machine {
                         self.state.last_commit = self.state.last_commit.max(last);
                     }
                 }
-                Some((self.state.position, proposal.entry.clone()))
+                let (position, entry) = (self.state.position, proposal.entry.clone());
+                Some(Committed { index: id.index, position, entry })
             }
         }
     }
@@ -199,13 +226,6 @@ impl Machine {
     /// Entries up to here cannot be delivered any more.
     pub fn trimmed(&self) -> Position {
         self.state.position
-    }
-
-    fn deliver(&mut self, entries: Vec<(Position, Arc<JournalEntry>)>) {
-        if let Some((last, _)) = entries.last() {
-            self.delivered = *last;
-            self.sink.deliver(self.journal, entries);
-        }
     }
 }
 
@@ -221,34 +241,39 @@ impl RaftStateMachine<JournalTypes> for Machine {
     where
         Strm: Stream<Item = Result<EntryResponder<JournalTypes>, io::Error>> + Unpin + OptionalSend,
     {
-        // What is ready is taken together: one delivery, then the answers.
-        let mut pieces = futures::TryStreamExt::try_ready_chunks(entries, DELIVERY_MAX);
-        loop {
-            let (piece, error) = match pieces.try_next().await {
-                Ok(None) => return Ok(()),
-                Ok(Some(piece)) => (piece, None),
-                Err(futures::stream::TryReadyChunksError(piece, error)) => (piece, Some(error)),
-            };
-            let mut deliveries = Vec::new();
-            let mut answers = Vec::new();
-            for (entry, responder) in piece {
-                let delivery = self.fold(entry.log_id, &entry.payload);
-                deliveries.extend(delivery.filter(|(position, _)| *position > self.delivered));
-                self.shared.marks.lock().add(&self.state);
+        let mut entries = entries.fuse();
+        while let Some(first) = entries.next().await {
+            // What is ready is taken together: one delivery, then the answers.
+            let (mut deliveries, mut answers, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut next = Some(first);
+            let mut is_full = false;
+            while let Some(ready) = next.take() {
+                let (entry, responder) = ready?;
+                if let EntryPayload::Normal(proposal) = &entry.payload {
+                    bytes += proposal.encoded.len();
+                }
+                deliveries.extend(self.fold(entry.log_id, &entry.payload));
+                let segment = self.log.log.segment_of(self.log.group, entry.log_id.index);
+                self.shared.marks.lock().add(&self.state, segment);
                 answers.extend(responder.map(|responder| (responder, self.state.position)));
+                is_full = deliveries.len() >= DELIVERY_MAX || bytes >= DELIVERY_BYTES_MAX;
+                if !is_full {
+                    next = entries.next().now_or_never().flatten();
+                }
             }
-            self.deliver(deliveries);
-            // Only now: whoever is told that a term has begun may rely on everything before it being delivered.
+            self.feed.push(deliveries);
+            // Only now: whoever is told that a term has begun may rely on the feed having everything before it.
             if let Some(begun) = self.begun.take() {
                 self.shared.leadership.send_replace(Some(begun));
             }
             for (responder, position) in answers {
                 responder.send(position);
             }
-            if let Some(error) = error {
-                return Err(error);
+            if is_full {
+                tokio::task::yield_now().await;
             }
         }
+        Ok(())
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
@@ -271,11 +296,7 @@ impl RaftStateMachine<JournalTypes> for Machine {
         state.applied = meta.last_log_id;
         state.membership = meta.last_membership.clone();
         self.log.save_snapshot(state.encode()?.into()).await?;
-        // Nothing of what the snapshot stands for will be delivered: it holds no rows.
-        if state.position > self.delivered {
-            self.sink.skipped(self.journal, self.delivered, state.position);
-        }
-        self.delivered = self.delivered.max(state.position);
+        self.feed.skip_to(state.position);
         {
             let marks = &mut *self.shared.marks.lock();
             marks.states.clear();

@@ -1,0 +1,52 @@
+//! Bytes that journals have delivered and subscribers have not applied, and the journals that wait for room.
+//!
+//! Each journal has its own limit. With a shared one, a journal that is ahead could fill it while the merge waits for a
+//! journal that is behind. The journal furthest behind has nothing buffered, so it can always deliver.
+
+use std::collections::BTreeMap;
+use std::task::Waker;
+
+use protocol::JournalId;
+
+/// The backlog of all journals together; each may exceed its part by one delivery.
+pub const MAX_BACKLOG_BYTES: usize = 64 << 20;
+
+#[derive(Default)]
+pub(crate) struct Backlog {
+    bytes: BTreeMap<JournalId, usize>,
+    waiting: Vec<Waker>,
+}
+
+impl Backlog {
+    pub fn new(journals: impl Iterator<Item = JournalId>) -> Backlog {
+        Backlog { bytes: journals.map(|journal| (journal, 0)).collect(), waiting: Vec::new() }
+    }
+
+    pub fn add(&mut self, journal: JournalId, bytes: usize) {
+        *self.bytes.entry(journal).or_default() += bytes;
+    }
+
+    pub fn remove(&mut self, journal: JournalId, bytes: usize) {
+        *self.bytes.entry(journal).or_default() -= bytes;
+    }
+
+    pub fn total_bytes(&self) -> usize {
+        self.bytes.values().sum()
+    }
+
+    pub fn is_full(&self, journal: JournalId) -> bool {
+        self.bytes.get(&journal).is_some_and(|bytes| *bytes >= MAX_BACKLOG_BYTES / self.bytes.len())
+    }
+
+    pub fn wait(&mut self, waker: Waker) {
+        self.waiting.push(waker);
+    }
+
+    pub fn has_waiters(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub fn take_waiters(&mut self) -> Vec<Waker> {
+        std::mem::take(&mut self.waiting)
+    }
+}

@@ -1,0 +1,124 @@
+//! Hands one journal's committed entries to the sink, no faster than the sink takes them.
+//!
+//! Normally the state machine passes entries straight through. When the sink applies back-pressure, the feed remembers
+//! only a log index, and a task reads on from there whenever there is room. So replay, catch-up and join need bounded
+//! memory however long the log is.
+//!
+//! The state machine itself must not wait: the sink drains only when every journal has a leader that can append.
+
+use std::io;
+use std::sync::Arc;
+
+use openraft::{EntryPayload, RaftLogReader};
+use parking_lot::Mutex;
+use protocol::JournalId;
+use protocol::journal::{JournalEntry, JournalSink, Position};
+
+use super::storage::GroupLog;
+use super::types::Entry;
+use crate::error::LogFailure;
+
+/// A committed journal entry.
+pub(super) struct Committed {
+    pub index: u64,
+    pub position: Position,
+    pub entry: Arc<JournalEntry>,
+}
+
+/// Log indexes that are committed and not delivered.
+#[derive(Clone, Copy)]
+struct Held {
+    first: u64,
+    last: u64,
+}
+
+struct State {
+    delivered: Position,
+    held: Option<Held>,
+}
+
+pub(super) struct Feed {
+    journal: JournalId,
+    log: GroupLog,
+    sink: Arc<dyn JournalSink>,
+    /// Locked during calls to the sink, which keeps them in order.
+    state: Mutex<State>,
+}
+
+impl Feed {
+    /// The sink already has everything up to `delivered`.
+    pub fn new(
+        journal: JournalId,
+        log: GroupLog,
+        sink: Arc<dyn JournalSink>,
+        delivered: Position,
+    ) -> Arc<Feed> {
+        Arc::new(Feed { journal, log, sink, state: Mutex::new(State { delivered, held: None }) })
+    }
+
+    /// Delivers the next entries, now or later.
+    pub fn push(self: &Arc<Feed>, mut entries: Vec<Committed>) {
+        let mut state = self.state.lock();
+        entries.retain(|one| one.position > state.delivered);
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
+        if let Some(held) = &mut state.held {
+            held.last = last.index;
+        } else if self.sink.back_pressure(self.journal).is_some() {
+            state.held = Some(Held { first: first.index, last: last.index });
+            tokio::spawn(self.clone().catch_up());
+        } else {
+            state.delivered = last.position;
+            let entries = entries.into_iter().map(|one| (one.position, one.entry));
+            self.sink.deliver(self.journal, entries.collect());
+        }
+    }
+
+    /// A snapshot replaces the log up to `position`. It holds no rows, so what the sink lacks of it never comes.
+    pub fn skip_to(&self, position: Position) {
+        let mut state = self.state.lock();
+        if position > state.delivered {
+            self.sink.skipped(self.journal, state.delivered, position);
+            *state = State { delivered: position, held: None };
+        }
+    }
+
+    async fn catch_up(self: Arc<Feed>) {
+        let mut log = self.log.clone();
+        loop {
+            match self.sink.back_pressure(self.journal) {
+                Some(room) => room.await,
+                None => tokio::task::yield_now().await,
+            }
+            let Some(held) = self.state.lock().held else { return };
+            let read = log.limited_get_log_entries(held.first, held.last + 1).await;
+            if let Err(error) = self.deliver_held(held.first, read) {
+                let (journal, reason) = (self.journal.0, error.to_string());
+                return log.log.stop(LogFailure::Consensus { journal, reason });
+            }
+            if self.state.lock().held.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Delivers what was read from index `first` on, unless a snapshot has overtaken it.
+    fn deliver_held(&self, first: u64, read: io::Result<Vec<Entry>>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let Some(held) = state.held.filter(|held| held.first == first) else { return Ok(()) };
+        let read = read?;
+        if read.first().map(|entry| entry.log_id.index) != Some(first) {
+            return Err(io::Error::other(format!("entry {first} was trimmed before its delivery")));
+        }
+        let next = first + read.len() as u64;
+        state.held = (next <= held.last).then_some(Held { first: next, ..held });
+        let mut entries = Vec::with_capacity(read.len());
+        for entry in read {
+            if let EntryPayload::Normal(proposal) = entry.payload {
+                state.delivered.0 += 1;
+                entries.push((state.delivered, proposal.entry));
+            }
+        }
+        self.sink.deliver(self.journal, entries);
+        Ok(())
+    }
+}

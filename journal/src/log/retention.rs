@@ -1,0 +1,36 @@
+//! Which segments hold which entries, for deciding how far to trim.
+
+use super::Log;
+
+impl Log {
+    /// The segment that holds an entry; `None` if it is not written yet, or purged.
+    pub(crate) fn segment_of(&self, group: u32, index: u64) -> Option<u64> {
+        let mut state = self.shared.state.lock();
+        let segment = state.groups.get_mut(&group)?.slot_mut(index)?.segment;
+        (segment != 0).then_some(segment)
+    }
+
+    /// The oldest of the newest segments that together hold `bytes`; `None` if no segment is older than that.
+    pub(crate) fn oldest_segment_within(&self, bytes: u64) -> Option<u64> {
+        let newest_first: Vec<_> = {
+            let state = self.shared.state.lock();
+            state.segments.iter().rev().map(|(number, live)| (*number, live.file.clone())).collect()
+        };
+        let (_oldest, newer) = newest_first.split_last()?;
+        let mut total = 0;
+        // The newest segment is preallocated and may be nearly empty.
+        let enough = newer.iter().skip(1).find(|(_, file)| {
+            total += file.size().unwrap_or(self.shared.config.segment_bytes);
+            total >= bytes
+        });
+        enough.map(|(number, _)| *number)
+    }
+
+    /// The index of a group's first entry that is not in a segment before `segment`.
+    pub(crate) fn first_index_from(&self, group: u32, segment: u64) -> Option<u64> {
+        let state = self.shared.state.lock();
+        let group = state.groups.get(&group)?;
+        let older = group.slots.partition_point(|slot| (1..segment).contains(&slot.segment));
+        Some(group.first + older as u64)
+    }
+}
