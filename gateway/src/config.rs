@@ -1,14 +1,19 @@
 //! What a gateway can be told.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use types::SqlError;
 
 use crate::rules::Rules;
 
 /// Checks a setting of the startup message: its canonical name and value, or why it is refused.
 pub type Validate = Arc<dyn Fn(&str, &str) -> Result<(String, String), SqlError> + Send + Sync>;
+
+/// Delivers a CancelRequest (process id and key) for a session of another node. Resolves within a bounded time.
+pub type ForwardCancel = Arc<dyn Fn(i32, Vec<u8>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// What the listener presents.
 #[derive(Clone)]
@@ -46,6 +51,9 @@ pub struct GatewayConfig {
     pub mock_secret: Option<[u8; 32]>,
     /// Threads that serve connections; 0: they run where the gateway is started.
     pub connection_threads: usize,
+    /// The process ids that this node assigns.
+    pub process_ids: Range<i32>,
+    pub forward_cancel: Option<ForwardCancel>,
 }
 
 /// The longest startup packet, PostgreSQL's constant.
@@ -80,6 +88,8 @@ impl Default for GatewayConfig {
             }),
             mock_secret: None,
             connection_threads: 0,
+            process_ids: session::process_ids(1),
+            forward_cancel: None,
         }
     }
 }

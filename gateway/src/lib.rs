@@ -28,6 +28,7 @@ pub mod rules;
 pub mod service;
 mod startup;
 mod threads;
+mod unconfirmed_login;
 
 pub use config::{GatewayConfig, TlsIdentity, Validate};
 pub use error::GatewayError;

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use futures::FutureExt;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use rand::TryRngCore;
-use runtime::{Clock, SystemClock};
+use runtime::clock::machine_time;
 use session::{
     CancelKey, CancelRegistry, ClientConnection, DatabaseTerms, Directory, Greet, RoleCredentials,
     Route, Served, SessionHandle, SessionState, StopReason,
@@ -32,6 +32,7 @@ use crate::negotiation::{Peer, TlsOffer, Wanted};
 use crate::rules::{Proof, Rules, Visitor};
 use crate::startup::Startup;
 use crate::threads::ConnectionThreads;
+use crate::unconfirmed_login::{self, Login};
 
 /// The setting by which drivers know a session that can only read.
 const STANDBY: &str = "in_hot_standby";
@@ -77,7 +78,6 @@ struct Shared {
     mock_secret: [u8; 32],
     next_process_id: AtomicI32,
     phase: watch::Sender<Phase>,
-    clock: SystemClock,
     threads: ConnectionThreads,
 }
 
@@ -125,7 +125,6 @@ impl Gateway {
             mock_secret: config.mock_secret.unwrap_or_else(rand::random),
             next_process_id: AtomicI32::new(rand::random_range(1..1_000_000)),
             phase: watch::Sender::new(Phase::Open),
-            clock: SystemClock::new(0),
             config,
             route,
             directory,
@@ -237,12 +236,21 @@ async fn connection(shared: Arc<Shared>, stream: TcpStream, visit: Visit, candid
     };
     drop(candidate);
     match admitted {
-        Ok(Some(admitted)) => {
+        Ok(Some(mut admitted)) => {
             // After the candidate's place was given up and the session's slot taken, a drain may have begun unseen.
             if *phase.borrow_and_update() != Phase::Open {
                 admitted.session.handle.stop(StopReason::Drain);
             }
+            let (login, handle) =
+                (admitted.session.unconfirmed.take(), admitted.session.handle.clone());
+            let confirm = async {
+                if let Some(login) = login {
+                    login.confirm(&*shared.directory, &handle).await;
+                }
+                std::future::pending::<()>().await;
+            };
             tokio::select! {
+                () = confirm => {}
                 () = serve(&shared, admitted) => {}
                 _ = phase.wait_for(|phase| *phase == Phase::Over) => {}
             }
@@ -260,6 +268,7 @@ async fn connection(shared: Arc<Shared>, stream: TcpStream, visit: Visit, candid
 struct Registered {
     handle: SessionHandle,
     registry: Arc<CancelRegistry>,
+    unconfirmed: Option<Box<Login>>,
     _slot: Slot,
 }
 
@@ -342,7 +351,12 @@ async fn prepare(
         Wanted::Session(startup) => startup,
         Wanted::Cancel { process_id, key } => {
             // Whether it fitted is not told.
-            shared.registry.cancel(process_id, &key);
+            match &shared.config.forward_cancel {
+                Some(forward) if !shared.registry.contains(process_id) => {
+                    forward(process_id, key).await
+                }
+                _ => shared.registry.cancel(process_id, &key),
+            }
             return Ok(None);
         }
     };
@@ -350,9 +364,32 @@ async fn prepare(
     if startup.newer || !startup.unknown_options.is_empty() {
         messages::negotiate_protocol_version(output, startup.minor, &startup.unknown_options);
     }
-    let now = now_micros(shared);
+    let is_current = shared.directory.catch_up().await;
+    match log_in(shared, &access, peer, visit, &startup, output).await {
+        Ok((state, mut session, role)) => {
+            if !is_current {
+                let (user, database) = (state.session_user.clone(), state.database.clone());
+                session.unconfirmed = Some(Box::new(Login { user, database, role }));
+            }
+            Ok(Some((state, session)))
+        }
+        Err(ended) if is_current => Err(ended),
+        Err(ended) => Err(unconfirmed_login::retryable(ended)),
+    }
+}
+
+/// Authenticates the role, checks its access to the database, and registers the session.
+async fn log_in(
+    shared: &Shared,
+    access: &Access,
+    peer: &mut Peer,
+    visit: Visit,
+    startup: &Startup,
+    output: &mut BytesMut,
+) -> Result<(Box<SessionState>, Registered, RoleCredentials), Ended> {
+    let now = now_micros();
     let role = shared.directory.role(&startup.user).await?;
-    let database = database_name(shared, &startup, role.as_ref()).await?;
+    let database = database_name(shared, startup, role.as_ref()).await?;
     if !shared.config.insecure {
         let Some(encryption) = &peer.tls else {
             return Err(Ended::Silent("authentication without TLS"));
@@ -381,7 +418,7 @@ async fn prepare(
         .into());
     };
     messages::authentication_ok(output);
-    let mut slot = check_role(shared, &role, &startup)?;
+    let mut slot = check_role(shared, &role, startup)?;
     let Some(terms) = shared.directory.database(&database, role.oid).await? else {
         let message = format!("database \"{database}\" does not exist");
         return Err(fatal(sqlstate::INVALID_CATALOG_NAME, message).into());
@@ -390,6 +427,7 @@ async fn prepare(
     let session = register(shared, slot, startup.minor)?;
     let process_id = session.handle.process_id;
     let mut state = SessionState::new(process_id, database, startup.user.clone(), role.oid);
+    state.database_oid = terms.oid;
     state.protocol_minor = startup.minor;
     state.client = Some(visit.address);
     state.tls = peer.tls.take().map(|encryption| encryption.name);
@@ -403,11 +441,12 @@ async fn prepare(
         state.settings.insert(STANDBY.to_owned(), "on".to_owned());
     }
     state.reset_settings = state.settings.clone();
-    Ok(Some((Box::new(state), session)))
+    shared.registry.logged_in(process_id, terms.oid);
+    Ok((Box::new(state), session, role))
 }
 
-fn now_micros(shared: &Shared) -> i64 {
-    let unix = i64::try_from(shared.clock.now().latest.0 / 1_000).unwrap_or(i64::MAX);
+fn now_micros() -> i64 {
+    let unix = i64::try_from(machine_time().0 / 1_000).unwrap_or(i64::MAX);
     unix.saturating_sub(EPOCH_2000_MICROS)
 }
 
@@ -474,13 +513,12 @@ fn register(shared: &Shared, slot: Slot, minor: u16) -> Result<Registered, SqlEr
         .map_err(|_| fatal(sqlstate::INTERNAL_ERROR, "could not generate random cancel key"))?;
     // More attempts than there can be sessions: one of these ids is free.
     for _ in 0..=shared.config.maximum_connections.saturating_mul(2) {
-        let process_id = shared.next_process_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
-        if process_id == 0 {
-            continue;
-        }
+        let (ids, next) =
+            (&shared.config.process_ids, shared.next_process_id.fetch_add(1, Ordering::Relaxed));
+        let process_id = ids.start + next.rem_euclid(ids.end - ids.start);
         if let Some(handle) = shared.registry.register(process_id, CancelKey(key.clone())) {
             let registry = Arc::clone(&shared.registry);
-            return Ok(Registered { handle, registry, _slot: slot });
+            return Ok(Registered { handle, registry, unconfirmed: None, _slot: slot });
         }
     }
     Err(fatal(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))

@@ -1,6 +1,8 @@
 //! The node's query processors: in its own process or in processes of their own, and their replacement by those of another
 //! program (`quorate upgrade`).
 
+pub mod peers;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::fd::AsRawFd;

@@ -102,7 +102,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     let security = security(&options)?;
     let access = Arc::new(Access::open(&options, &security)?);
     tokio::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
-    let services = transport::Services::default();
+    let rpc = transport::Services::default();
     let cluster_id = *directory.identity.cluster_id.as_bytes();
     let node_id = u64::from(directory.identity.node_id);
     let transport = TransportConfig {
@@ -113,7 +113,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     let (fellow_config, own_addr) = (transport.clone(), application.node_addr.clone());
     let foreign = join::find_foreign(&fellow_config, &fellows, &own_addr);
     let mut foreign = std::pin::pin!(foreign);
-    let network = Network::start(transport, nodes, services.clone())
+    let network = Network::start(transport, nodes, rpc.clone())
         .map_err(|error| Exit::failure(error.to_string()))?;
     let disk = DiskOptions {
         cache_bytes: options.cache,
@@ -138,7 +138,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
             ..RowCacheOptions::default()
         },
         network,
-        services,
+        services: rpc.clone(),
         clock: node_clock.clock.clone(),
         node_addr: application.node_addr.clone(),
     })
@@ -223,6 +223,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
                 password = bootstrap::ensure(&services, &directory).await?;
             }
             let processors = Processors::start(&options, &services).await?;
+            processors::peers::connect(&cluster, &rpc, &services);
             processors::take_orders(&directory.path, processors.clone())?;
             let route = processors.fleet.clone();
             // Set once, here.
@@ -501,6 +502,8 @@ fn open_gateway(
             maximum_connections,
             connection_threads: std::thread::available_parallelism().map_or(1, usize::from),
             validate: Arc::new(|name, value| Settings::check(name, value, false)),
+            process_ids: session::process_ids(services.node.number()),
+            forward_cancel: Some(processors::peers::forward_cancel(services.clone())),
             ..GatewayConfig::default()
         };
         let directory = Arc::new(CatalogDirectory::new(services.clone()));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use catalog::SessionActivity;
 use parking_lot::Mutex;
+use session::LastStatement;
 
 /// Bytes of a statement's text that are shown (`track_activity_query_size`).
 const SHOWN_QUERY_BYTES: usize = 1_024;
@@ -21,6 +22,13 @@ struct Changing {
     transaction_started_at: Option<i64>,
     query_started_at: Option<i64>,
     state_changed_at: i64,
+    transaction_number: Option<i64>,
+}
+
+impl Changing {
+    fn shown_query(&self) -> String {
+        self.query[..self.query.floor_char_boundary(SHOWN_QUERY_BYTES)].to_owned()
+    }
 }
 
 impl LiveSession {
@@ -34,6 +42,7 @@ impl LiveSession {
                 transaction_started_at: None,
                 query_started_at: None,
                 state_changed_at: now,
+                transaction_number: None,
             }),
             fixed,
         }
@@ -72,15 +81,34 @@ impl LiveSession {
         }
     }
 
+    pub fn set_transaction_number(&self, number: Option<i64>) {
+        self.changing.lock().transaction_number = number;
+    }
+
+    /// For the next query processor. The session is idle, or about to be.
+    pub fn last_statement(&self, now: i64) -> Option<LastStatement> {
+        let changing = self.changing.lock();
+        let ended_at = if changing.state == "idle" { changing.state_changed_at } else { now };
+        Some(LastStatement {
+            started_at: changing.query_started_at?,
+            text: changing.shown_query(),
+            ended_at,
+        })
+    }
+
+    pub fn restore(&self, last: LastStatement) {
+        let mut changing = self.changing.lock();
+        changing.query = last.text.into();
+        changing.query_started_at = Some(last.started_at);
+        changing.state_changed_at = last.ended_at;
+    }
+
     pub fn shown(&self) -> SessionActivity {
         let changing = self.changing.lock();
-        let mut end = SHOWN_QUERY_BYTES.min(changing.query.len());
-        while !changing.query.is_char_boundary(end) {
-            end -= 1;
-        }
         SessionActivity {
             state: changing.state.to_owned(),
-            query: changing.query[..end].to_owned(),
+            query: changing.shown_query(),
+            transaction_number: changing.transaction_number,
             application_name: changing.application_name.clone(),
             transaction_started_at: changing.transaction_started_at,
             query_started_at: changing.query_started_at,

@@ -117,11 +117,7 @@ impl Session {
         superuser: bool,
         teller: Option<Teller>,
     ) -> Session {
-        let database = services
-            .catalog_at(services.storage.watermark())
-            .ok()
-            .and_then(|catalog| catalog.database_by_name(&state.database).map(|found| found.oid));
-        let mailbox = services.notifications.mailbox(state.process_id, database.unwrap_or(0));
+        let mailbox = services.notifications.mailbox(state.process_id, state.database_oid);
         let cell = Arc::new(SessionCell::new(&state, superuser, mailbox));
         let (requester, requests) = crate::inner::channel();
         cell.set_requester(requester);
@@ -132,6 +128,7 @@ impl Session {
             process_id: state.process_id,
             database: state.database.clone(),
             user: state.session_user.clone(),
+            user_oid: state.session_user_oid,
             application_name: application,
             client_address: state.client.map(|address| address.ip().to_string()),
             client_port: state.client.map_or(-1, |address| i32::from(address.port())),
@@ -180,20 +177,6 @@ impl Session {
             Some(block) if block.kind == BlockKind::Explicit => TransactionStatus::Transaction,
             _ => TransactionStatus::Idle,
         }
-    }
-
-    /// Whether the session could move to another query processor now.
-    pub fn at_boundary(&self) -> bool {
-        // A cursor WITH HOLD lives here.
-        self.block.is_none() && self.portals.iter().all(|(_, portal)| portal.kept.is_none())
-    }
-
-    /// Everything the next query processor needs. Call at a boundary only.
-    pub fn take_state(&mut self) -> Box<SessionState> {
-        self.cell.save(&mut self.state);
-        self.state.prepared =
-            self.prepared.iter().map(|(name, prepared)| (name.clone(), prepared.kept())).collect();
-        self.state.clone()
     }
 
     /// Opens an implicit block if none is open.
@@ -424,7 +407,9 @@ impl Session {
         let formats = wire::expand_formats(formats, columns.len(), "result")?;
         if let Some(told) = &prepared.columns {
             let same = told.len() == columns.len()
-                && told.iter().zip(&*columns).all(|(a, b)| a.ty == b.ty && a.name == b.name);
+                && told.iter().zip(&*columns).all(|(a, b)| {
+                    (a.ty.oid, a.ty.modifier, &a.name) == (b.ty.oid, b.ty.modifier, &b.name)
+                });
             if !same {
                 return Err(SqlError::new(
                     sqlstate::FEATURE_NOT_SUPPORTED,
@@ -606,27 +591,6 @@ impl Session {
         ))
     }
 
-    /// Makes the prepared statements that came with the session's state. One that no longer analyzes stays as text and
-    /// fails when it is used.
-    pub async fn restore_prepared(&mut self) {
-        for (name, kept) in std::mem::take(&mut self.state.prepared) {
-            let text: Arc<str> = kept.text.into();
-            let statement = match syntax::parse(&text) {
-                Ok(parsed) => statement_of(parsed, &name, kept.from_sql),
-                Err(_) => continue,
-            };
-            let given = kept.given_types.clone();
-            let made =
-                self.prepare(Arc::clone(&text), statement.clone(), given, kept.from_sql).await;
-            let prepared = made.unwrap_or_else(|_| {
-                Prepared::new(text, statement, kept.given_types, kept.from_sql, kept.prepared_at)
-            });
-            self.prepared.insert(name, Arc::new(prepared));
-        }
-        self.prepared.told();
-        self.roll_back();
-    }
-
     /// Puts what `pg_prepared_statements` and `pg_cursors` show where statements can read it.
     pub fn publish_names(&self) {
         let prepared = self.prepared.iter().filter(|(name, _)| !name.is_empty());
@@ -689,29 +653,12 @@ impl Drop for Session {
         // Garbage of a transaction that nobody will finish.
         self.roll_back();
         if !self.detached {
-            let rows = self.cell.temporary.prefixes();
-            if !rows.is_empty() {
-                self.services.node.rows_dropped(rows);
+            if !self.node_tracks_temporary_tables() {
+                self.cell.temporary.discard_rows(&self.services);
             }
             self.services.session_ended(self.state.process_id);
         }
     }
-}
-
-/// The prepared statement in its text; what PREPARE prepared is inside of it, and others may stand around it.
-fn statement_of(
-    parsed: Vec<syntax::ParsedStatement>,
-    name: &str,
-    from_sql: bool,
-) -> Option<Arc<Statement>> {
-    let mut statements = parsed.into_iter().map(|one| one.statement);
-    if !from_sql {
-        return statements.next().map(Arc::new);
-    }
-    statements.find_map(|statement| match statement {
-        Statement::Prepare(prepare) if prepare.name == name => Some(Arc::new(prepare.statement)),
-        _ => None,
-    })
 }
 
 /// What a read-only transaction may not run, whether or not it would find a row.

@@ -172,7 +172,6 @@ impl Session {
     fn detach(mut self) -> (Box<session::ClientConnection>, Box<session::SessionState>) {
         self.detached = true;
         self.services.activity.remove(&self.state.process_id);
-        self.portals.clear();
         let empty =
             Box::new(session::ClientConnection::new(Box::new(tokio::io::empty()), BytesMut::new()));
         let connection = std::mem::replace(&mut self.connection, empty);

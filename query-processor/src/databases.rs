@@ -18,6 +18,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::client_session::Session;
 use crate::environment::StatementEnvironment;
+use crate::peers::{Request, SessionFilter, Signal};
 use crate::{errors, sequences};
 
 /// How long a database's other sessions have to end before it is called in use, as in PostgreSQL.
@@ -46,14 +47,16 @@ impl Session {
 }
 
 impl StatementEnvironment {
-    /// How many other sessions of this node are connected to a database when they have had time to end; `ends_them`:
+    /// How many other sessions of reachable nodes are connected to a database when they have had time to end; `ends_them`:
     /// after they were told to.
     pub fn sessions_in(&self, database: &str, ends_them: bool) -> SqlResult<usize> {
         let begun = Instant::now();
         loop {
-            let sessions = self.services.sessions().into_iter();
-            let others: Vec<i32> = sessions
-                .filter(|session| session.database == database)
+            let request = Request::Sessions(SessionFilter::Database(database.to_owned()));
+            let others: Vec<i32> = self
+                .ask_cluster(request)?
+                .into_sessions()
+                .into_iter()
                 .map(|session| session.process_id)
                 .filter(|process_id| *process_id != self.handle.process_id)
                 .collect();
@@ -62,7 +65,7 @@ impl StatementEnvironment {
             }
             if ends_them {
                 for process_id in others {
-                    catalog::SystemContext::terminate_session(self, process_id)?;
+                    self.signal_session(process_id, Signal::Terminate)?;
                 }
             }
             self.check_interrupts_now()?;
@@ -155,7 +158,7 @@ pub fn empty(environment: &StatementEnvironment, database: Oid) -> SqlResult<()>
     let (services, tau) = (&environment.services, environment.transaction.tau_start());
     let dropped = services.catalog_of(database, tau)?;
     for relation in dropped.relations().filter(|relation| relation.sequence.is_some()) {
-        environment.write(sequences::counter_removal(relation.oid))?;
+        environment.delete_sequence(relation.oid)?;
     }
     for start in own_rows(database) {
         for row in services.rows_below(start, tau)? {

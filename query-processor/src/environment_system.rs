@@ -1,11 +1,10 @@
 //! What functions and views of the catalog ask about sessions, sequences, locks and jobs.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use catalog::{
-    AdvisoryKey, AdvisoryLock, AdvisoryRequest, CursorRow, PreparedRow, Relation, SessionActivity,
+    AdvisoryKey, AdvisoryLock, AdvisoryRequest, CursorRow, PreparedRow, SessionActivity,
     SettingRow, SystemContext,
 };
 use protocol::TableId;
@@ -14,27 +13,10 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::advisory::{Mode, Waiter, Wanted};
 use crate::environment::StatementEnvironment;
-use crate::process::messages::Question;
-use crate::sequences::Counter;
-use crate::{history, jobs, notifications, transaction, usage};
+use crate::peers::{SessionFilter, Signal};
+use crate::{history, jobs, notifications, usage};
 
 impl StatementEnvironment {
-    fn sequence(&self, oid: Oid) -> SqlResult<(Arc<Relation>, catalog::Sequence)> {
-        let relation = self.catalog.relation(oid).ok_or_else(|| {
-            SqlError::new(
-                sqlstate::UNDEFINED_TABLE,
-                format!("could not open relation with OID {oid}"),
-            )
-        })?;
-        match &relation.sequence {
-            Some(sequence) => Ok((Arc::clone(relation), sequence.clone())),
-            None => Err(SqlError::new(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is not a sequence", relation.name),
-            )),
-        }
-    }
-
     fn advisory(&self, key: AdvisoryKey, is_shared: bool) -> Wanted {
         self.wanted(key, if is_shared { Mode::Shared } else { Mode::Exclusive })
     }
@@ -76,6 +58,10 @@ impl SystemContext for StatementEnvironment {
         sessions
     }
 
+    fn cluster_sessions(&self, process_id: Option<i32>) -> SqlResult<Vec<SessionActivity>> {
+        self.list_sessions(process_id.map_or(SessionFilter::All, SessionFilter::Process))
+    }
+
     fn settings(&self) -> Vec<SettingRow> {
         self.session.with_settings(crate::settings::rows)
     }
@@ -105,16 +91,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn next_value(&self, sequence: Oid) -> SqlResult<i64> {
-        let (relation, definition) = self.sequence(sequence)?;
-        let name = &relation.name;
-        let value = if relation.is_temporary() {
-            self.session.temporary.next_value(sequence, name, &definition)?
-        } else if self.read_only {
-            return Err(transaction::read_only_error("nextval()"));
-        } else {
-            let services = &self.services;
-            services.sequences.next_value(services, sequence, name, &definition)?
-        };
+        let value = self.next_sequence_value(sequence)?;
         self.session.sequence_used(sequence, value);
         Ok(value)
     }
@@ -135,24 +112,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn set_value(&self, sequence: Oid, value: i64, is_called: bool) -> SqlResult<()> {
-        let (relation, definition) = self.sequence(sequence)?;
-        let name = &relation.name;
-        if relation.is_temporary() {
-            let counter = Counter::set(&definition, name, value, is_called)?;
-            self.session.temporary.set_counter(sequence, &definition, counter);
-        } else if self.read_only {
-            return Err(transaction::read_only_error("setval()"));
-        } else {
-            let services = &self.services;
-            services.sequences.set_value(
-                services,
-                sequence,
-                name,
-                &definition,
-                value,
-                is_called,
-            )?;
-        }
+        self.set_sequence_value(sequence, value, is_called)?;
         if is_called {
             self.session.sequence_used(sequence, value);
         }
@@ -160,30 +120,19 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn sequence_state(&self, sequence: Oid) -> SqlResult<(i64, bool)> {
-        let (relation, definition) = self.sequence(sequence)?;
-        if relation.is_temporary() {
-            return Ok(self.session.temporary.sequence_state(sequence, &definition));
-        }
-        self.services.sequences.state(
-            &self.services,
-            sequence,
-            &definition,
-            self.services.storage.watermark(),
-        )
+        Ok(self.read_sequences(&[sequence])?[0])
+    }
+
+    fn sequence_states(&self, sequences: &[Oid]) -> SqlResult<Vec<(i64, bool)>> {
+        self.read_sequences(sequences)
     }
 
     fn cancel_session(&self, process_id: i32) -> SqlResult<bool> {
-        match &self.services.lines {
-            Some(lines) => Ok(lines.ask(&Question::CancelSession { process_id })?),
-            None => Ok(self.services.registry.cancel_by_process(process_id)),
-        }
+        self.signal_session(process_id, Signal::Cancel)
     }
 
     fn terminate_session(&self, process_id: i32) -> SqlResult<bool> {
-        match &self.services.lines {
-            Some(lines) => Ok(lines.ask(&Question::TerminateSession { process_id })?),
-            None => Ok(self.services.registry.terminate_by_process(process_id)),
-        }
+        self.signal_session(process_id, Signal::Terminate)
     }
 
     fn advisory_lock(&self, request: AdvisoryRequest) -> SqlResult<bool> {

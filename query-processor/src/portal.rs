@@ -69,6 +69,13 @@ impl Portals {
         unnamed.chain(self.named.iter().map(|(name, portal)| (name.as_str(), &**portal)))
     }
 
+    /// The `WITH HOLD` cursors with their rows.
+    pub fn held(&self) -> impl Iterator<Item = (&str, &Portal, &Kept)> {
+        self.iter().filter_map(|(name, portal)| {
+            Some((name, portal, portal.kept.as_ref().filter(|kept| kept.hold)?))
+        })
+    }
+
     pub fn retain(&mut self, mut keep: impl FnMut(&str, &mut Portal) -> bool) {
         if self.unnamed.as_mut().is_some_and(|portal| !keep("", portal)) {
             self.unnamed = None;

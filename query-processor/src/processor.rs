@@ -162,7 +162,7 @@ pub async fn serve(
         }
         Greet::Resumed => {
             session.cell.assume_reported();
-            session.restore_prepared().await;
+            session.restore_state();
         }
     }
     session.run(&draining).await

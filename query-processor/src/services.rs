@@ -30,6 +30,7 @@ use crate::history::{Asked, History};
 use crate::identifiers::ObjectIdentifiers;
 use crate::jobs::Jobs;
 use crate::notifications::Notifications;
+use crate::peers::Peers;
 use crate::process::lines::Lines;
 use crate::process::messages::Question;
 use crate::sequences::Sequences;
@@ -138,6 +139,7 @@ pub struct Services {
     pub node: Arc<dyn NodeView>,
     pub config: ProcessorConfig,
     pub sequences: Sequences,
+    pub peers: Peers,
     pub identifiers: ObjectIdentifiers,
     pub temporary_tables: TemporaryTables,
     pub activity: DashMap<i32, Arc<LiveSession>>,
@@ -211,7 +213,8 @@ impl Services {
             registry,
             node,
             config,
-            sequences: Sequences::default(),
+            sequences: Sequences::new(lines.clone()),
+            peers: Peers::default(),
             identifiers: ObjectIdentifiers::default(),
             temporary_tables: TemporaryTables::default(),
             activity: DashMap::new(),

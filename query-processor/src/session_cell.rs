@@ -92,7 +92,7 @@ impl SessionCell {
                 sequence_values: state.sequence_values.clone(),
                 last_sequence: state.last_sequence,
                 sequence_changes: 0,
-                random: rand::random::<u64>() | 1,
+                random: state.random.unwrap_or_else(|| rand::random::<u64>() | 1),
                 prepared: Vec::new(),
                 cursors: Vec::new(),
                 standings: BTreeMap::new(),
@@ -116,6 +116,7 @@ impl SessionCell {
             (inner.current_user.0, inner.current_user.1.to_string());
         state.sequence_values = inner.sequence_values.clone();
         state.last_sequence = inner.last_sequence;
+        state.random = Some(inner.random);
         self.temporary.save(state);
     }
 
@@ -334,6 +335,10 @@ impl SessionCell {
         x ^= x >> 27;
         inner.random = x;
         x.wrapping_mul(0x2545_F491_4F6C_DD1D)
+    }
+
+    pub fn random_state(&self) -> u64 {
+        self.inner.lock().random
     }
 
     pub fn set_seed(&self, seed: f64) {

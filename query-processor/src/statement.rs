@@ -94,16 +94,6 @@ impl Prepared {
         }
     }
 
-    /// As it is handed over.
-    pub fn kept(&self) -> session::PreparedStatement {
-        session::PreparedStatement {
-            text: self.text.to_string(),
-            given_types: self.given_types.clone(),
-            from_sql: self.from_sql,
-            prepared_at: self.prepared_at,
-        }
-    }
-
     /// For a statement of a simple query, which has no parameters.
     pub fn without_parameters(mut self) -> Prepared {
         self.without_parameters = true;

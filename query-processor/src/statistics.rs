@@ -274,7 +274,7 @@ fn read(services: &Services, relation: Oid) -> SqlResult<Option<Analyzed>> {
     Ok(stored.and_then(|bytes| decode(&bytes)))
 }
 
-fn encode(analyzed: &Analyzed) -> Vec<u8> {
+pub fn encode(analyzed: &Analyzed) -> Vec<u8> {
     let Analyzed { statistics, times, stamp } = analyzed;
     let mut bytes = vec![FORMAT];
     bytes.put_u64(*stamp);
@@ -377,7 +377,7 @@ fn small(value: &Datum) -> Option<Vec<u8>> {
 }
 
 /// `None` for what another version of this program wrote, and for what is damaged.
-fn decode(mut bytes: &[u8]) -> Option<Analyzed> {
+pub fn decode(mut bytes: &[u8]) -> Option<Analyzed> {
     let format = bytes.try_get_u8().ok()?;
     if !(1..=FORMAT).contains(&format) {
         return None;

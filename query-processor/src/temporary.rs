@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use catalog::{Catalog, Descriptor, DescriptorChange, OnCommit, Relation, Sequence};
 use definition::{Definition, Work};
 use parking_lot::Mutex;
@@ -21,7 +22,8 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::client_session::Session;
 use crate::sequences::{self, Counter};
-use crate::statistics::Analyzed;
+use crate::services::Services;
+use crate::statistics::{self, Analyzed};
 use crate::transaction::Transaction;
 
 /// What a session has of its own.
@@ -38,8 +40,9 @@ struct Inner {
     /// By sequence and generation of its definition, with the increment: one that is rolled back finds the counter that it
     /// had.
     counters: BTreeMap<(Oid, u64), (Counter, i64)>,
-    statistics: HashMap<Oid, Arc<Analyzed>>,
-    /// How often descriptors or counters changed.
+    /// With their encoded form, which is part of the state after every change.
+    statistics: HashMap<Oid, (Arc<Analyzed>, Bytes)>,
+    /// How often descriptors, counters or statistics changed.
     changes: u64,
 }
 
@@ -51,7 +54,12 @@ impl Inner {
             (*key, bytes)
         });
         let encoded = self.descriptors.iter().map(|descriptor| descriptor.encode().to_vec());
-        TemporaryState { descriptors: encoded.collect(), counters: counters.collect() }
+        let statistics = self.statistics.iter().map(|(oid, (_, bytes))| (*oid, bytes.clone()));
+        TemporaryState {
+            descriptors: encoded.collect(),
+            counters: counters.collect(),
+            statistics: statistics.collect(),
+        }
     }
 
     fn counter(&self, oid: Oid, definition: &Sequence) -> Counter {
@@ -68,15 +76,23 @@ impl Inner {
 impl TemporaryObjects {
     /// What another query processor has left in the session's state.
     pub fn of(state: &SessionState) -> TemporaryObjects {
-        let TemporaryState { descriptors, counters } = &state.temporary;
+        let TemporaryState { descriptors, counters, statistics } = &state.temporary;
         let descriptors = descriptors.iter().filter_map(|bytes| Descriptor::decode(bytes));
         let counters = counters.iter().filter_map(|(key, bytes)| {
             let (counter, increment) = bytes.split_last_chunk::<8>()?;
             let counter = sequences::decode(counter).ok()?;
             Some((*key, (counter, i64::from_be_bytes(*increment))))
         });
-        let (descriptors, counters) = (descriptors.collect(), counters.collect());
-        TemporaryObjects { inner: Mutex::new(Inner { descriptors, counters, ..Inner::default() }) }
+        let statistics = statistics.iter().filter_map(|(oid, bytes)| {
+            Some((*oid, (Arc::new(statistics::decode(bytes)?), bytes.clone())))
+        });
+        let inner = Inner {
+            descriptors: descriptors.collect(),
+            counters: counters.collect(),
+            statistics: statistics.collect(),
+            ..Inner::default()
+        };
+        TemporaryObjects { inner: Mutex::new(inner) }
     }
 
     pub fn save(&self, state: &mut SessionState) {
@@ -133,14 +149,25 @@ impl TemporaryObjects {
         self.tables().into_iter().map(prefix_of).collect()
     }
 
+    /// Has the rows of a session that has ended collected.
+    pub fn discard_rows(&self, services: &Services) {
+        let rows = self.prefixes();
+        if !rows.is_empty() {
+            services.node.rows_dropped(rows);
+            metrics::counter!("quorate_temporary_table_cleanups_total").increment(1);
+        }
+    }
+
     pub fn statistics(&self, relation: Oid) -> Option<Arc<Analyzed>> {
-        self.inner.lock().statistics.get(&relation).cloned()
+        self.inner.lock().statistics.get(&relation).map(|(analyzed, _)| Arc::clone(analyzed))
     }
 
     /// Plans are made again with what ANALYZE has found.
     pub fn set_statistics(&self, relation: Oid, analyzed: Analyzed) {
         let mut inner = self.inner.lock();
-        inner.statistics.insert(relation, Arc::new(analyzed));
+        let encoded = statistics::encode(&analyzed).into();
+        inner.statistics.insert(relation, (Arc::new(analyzed), encoded));
+        inner.changes += 1;
         inner.complete = None;
     }
 

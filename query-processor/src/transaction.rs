@@ -252,6 +252,12 @@ impl Transaction {
         keys.iter().filter_map(|key| inner.earlier.remove(key)?.value).collect()
     }
 
+    /// Changes in place the value that a finished statement wrote to `key`; `None` if there is none. The change is undone
+    /// only together with that write.
+    pub fn update_written<T>(&self, key: &[u8], update: impl FnOnce(&mut Bytes) -> T) -> Option<T> {
+        self.inner.lock().earlier.get_mut(key)?.value.as_mut().map(update)
+    }
+
     /// Whether finished statements write `key`.
     pub fn has_written(&self, key: &[u8]) -> bool {
         self.inner.lock().earlier.contains_key(key)

@@ -86,7 +86,7 @@ impl Session {
         self.keep_temporary_objects();
         let Some(block) = &mut self.block else { return };
         for sequence in block.sequences_changed.drain(..) {
-            self.services.sequences.forget(&self.services, sequence);
+            self.services.sequences.allocator().forget(sequence);
         }
         let drops = std::mem::take(&mut block.drops);
         if !drops.is_empty() {

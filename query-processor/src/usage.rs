@@ -280,10 +280,7 @@ fn row(statement: &Statement, times: &Times) -> Row {
 /// The rows for whoever reads them: others' statements have no text without the right to see it.
 pub fn shown(environment: &StatementEnvironment, mut rows: Vec<Row>) -> Vec<Row> {
     let (catalog, role) = (&environment.catalog, environment.current_role);
-    let sees_all = catalog::privileges::is_superuser(catalog, role)
-        || catalog
-            .role_by_name("pg_read_all_stats")
-            .is_some_and(|reader| catalog.is_member(role, reader.oid));
+    let sees_all = catalog::privileges::reads_all_statistics(catalog, role);
     for row in rows.iter_mut().filter(|_| !sees_all) {
         if !matches!(row[0], Datum::Oid(user) if user == role) {
             (row[3], row[4]) = (Datum::Null, Datum::text("<insufficient privilege>"));

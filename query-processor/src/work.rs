@@ -23,7 +23,6 @@ use crate::block::dropped_prefixes;
 use crate::client_session::Session;
 use crate::conversion::Conversion;
 use crate::environment::StatementEnvironment;
-use crate::sequences::{self, Counter};
 use crate::vector_indexes;
 use crate::{databases, ddl_conflicts, errors, index_ids};
 
@@ -76,12 +75,8 @@ pub async fn apply(
     let mut tag = made.tag.clone();
     for item in made.work {
         let context = Arc::clone(&environment);
-        match item {
-            Work::SetSequence { sequence, .. } => {
-                session.services.sequences.forget(&session.services, sequence);
-            }
-            Work::FreshTable { table } => transaction.add_fresh_table(table),
-            _ => {}
+        if let Work::FreshTable { table } = item {
+            transaction.add_fresh_table(table);
         }
         let inserted = session.run_blocking(move || perform(&item, &context)).await?;
         // A relation made from a query is answered as the query would be.
@@ -144,7 +139,7 @@ fn write_descriptors_as(
             && let Some(Descriptor::Relation(relation)) = &before
             && relation.sequence.is_some()
         {
-            environment.transaction.write(sequences::counter_removal(oid))?;
+            environment.delete_sequence(oid)?;
         }
     }
     Ok(())
@@ -174,15 +169,7 @@ pub fn perform(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResul
         Work::ValidateForeignKey { table, constraint } => {
             validate_foreign_key(environment, *table, *constraint)
         }
-        Work::SetSequence { sequence, next } => {
-            let relation = relation(environment, *sequence)?;
-            if let (true, Some(definition)) = (relation.is_temporary(), &relation.sequence) {
-                let counter = Counter::restarted(*next);
-                environment.session.temporary.set_counter(*sequence, definition, counter);
-                return Ok(None);
-            }
-            environment.transaction.write(sequences::counter_write(*sequence, *next, false))
-        }
+        Work::SetSequence { sequence, next } => environment.restart_sequence(*sequence, *next),
         Work::ValidateExclusion { table, constraint } => {
             validate_exclusion(environment, *table, *constraint)
         }

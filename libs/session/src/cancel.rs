@@ -1,12 +1,24 @@
 //! How a session is reached from outside: cancelled, terminated, or asked to move.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use dashmap::DashMap;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
+use types::Oid;
+
+const PROCESS_IDS_PER_NODE: i32 = 1_000_000;
+/// As many ranges as fit into a positive `i32`, with room above them for background workers.
+const PROCESS_ID_RANGES: u32 = 2_146;
+
+/// The process ids of a node's clients: 3,000,000 to 3,999,999 on node 3.
+pub fn process_ids(node: u32) -> Range<i32> {
+    let range = (node.saturating_sub(1) % PROCESS_ID_RANGES + 1).cast_signed();
+    range * PROCESS_IDS_PER_NODE..(range + 1) * PROCESS_IDS_PER_NODE
+}
 
 /// The secret that a CancelRequest must carry: 4 bytes in protocol 3.0, 32 in 3.2.
 #[derive(Clone, PartialEq, Eq)]
@@ -91,6 +103,8 @@ impl SessionHandle {
 #[derive(Default)]
 pub struct CancelRegistry {
     sessions: DashMap<i32, SessionHandle>,
+    /// The database of each session that has a client.
+    databases: DashMap<i32, Oid>,
 }
 
 impl CancelRegistry {
@@ -114,7 +128,22 @@ impl CancelRegistry {
         }
     }
 
+    /// Records that a client has logged in to a database with this session.
+    pub fn logged_in(&self, process_id: i32, database: Oid) {
+        self.databases.insert(process_id, database);
+    }
+
+    pub fn database_of(&self, process_id: i32) -> Option<Oid> {
+        self.databases.get(&process_id).map(|database| *database)
+    }
+
+    /// The sessions that have a client.
+    pub fn clients(&self) -> HashSet<i32> {
+        self.databases.iter().map(|entry| *entry.key()).collect()
+    }
+
     pub fn remove(&self, process_id: i32) {
+        self.databases.remove(&process_id);
         self.sessions.remove(&process_id);
     }
 
@@ -190,6 +219,15 @@ mod tests {
             tokio::time::timeout(std::time::Duration::from_secs(30), signalled)
                 .await
                 .expect("the signal came after the session began to listen");
+        }
+    }
+
+    #[test]
+    fn process_ids_name_their_node_and_never_overflow() {
+        assert_eq!(process_ids(3), 3_000_000..4_000_000);
+        for node in [0, PROCESS_ID_RANGES, PROCESS_ID_RANGES + 1, u32::MAX] {
+            let ids = process_ids(node);
+            assert!(ids.start > 0 && ids.end < i32::MAX - 100_000, "{node}");
         }
     }
 

@@ -10,10 +10,12 @@ pub mod route;
 pub mod state;
 pub mod verifier;
 
-pub use cancel::{CancelKey, CancelRegistry, SessionHandle, StopReason};
+pub use cancel::{CancelKey, CancelRegistry, SessionHandle, StopReason, process_ids};
 pub use connection::{ByteStream, ClientConnection};
 pub use route::{ManagedProcessor, ProcessorView, Route, Trouble};
-pub use state::{PreparedStatement, SessionState, TemporaryState};
+pub use state::{
+    HeldCursor, LastStatement, PreparedStatement, ResultColumn, SessionState, TemporaryState,
+};
 pub use verifier::ScramVerifier;
 
 use protocol::journal::BoxFuture;
@@ -77,6 +79,12 @@ pub struct DatabaseTerms {
 
 /// Looks up roles and databases for authentication.
 pub trait Directory: Send + Sync {
+    /// Waits a bounded time until look-ups reflect every change acknowledged so far, on any node. `false` if that could
+    /// not be confirmed; look-ups then answer from what this node knows.
+    fn catch_up(&self) -> BoxFuture<bool> {
+        Box::pin(std::future::ready(true))
+    }
+
     fn role(&self, name: &str) -> BoxFuture<Result<Option<RoleCredentials>, types::SqlError>>;
 
     fn database(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 use types::Oid;
@@ -10,11 +11,13 @@ use types::Oid;
 /// Everything a session owns while no transaction is open.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionState {
-    /// What `pg_backend_pid()` answers and CancelRequest names; unique on the node while the session lives.
+    /// What `pg_backend_pid()` answers and CancelRequest names; unique in the cluster while the session lives.
     pub process_id: i32,
     /// 3.0 or 3.2: the minor version.
     pub protocol_minor: u16,
     pub database: String,
+    /// Fixed at login: a database created later under the same name is another one.
+    pub database_oid: Oid,
     /// Who logged in.
     pub session_user: String,
     pub session_user_oid: Oid,
@@ -37,6 +40,48 @@ pub struct SessionState {
     pub sequence_values: BTreeMap<Oid, i64>,
     pub last_sequence: Option<Oid>,
     pub temporary: TemporaryState,
+    /// `WITH HOLD` cursors by name.
+    pub cursors: BTreeMap<String, HeldCursor>,
+    /// How many names were generated for cursors of functions.
+    pub unnamed_cursors: u64,
+    /// The state of `random()`; `None` in a new session.
+    pub random: Option<u64>,
+    pub last_statement: Option<LastStatement>,
+}
+
+/// What `pg_stat_activity` shows of an idle session. Times are microseconds since 2000-01-01 UTC.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastStatement {
+    pub text: String,
+    pub started_at: i64,
+    pub ended_at: i64,
+}
+
+/// A `WITH HOLD` cursor whose transaction has committed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldCursor {
+    pub statement: PreparedStatement,
+    pub formats: Vec<i16>,
+    /// The tables whose row keys follow the visible columns.
+    pub tables: Vec<Oid>,
+    pub scrolls: bool,
+    /// Microseconds since 2000-01-01 UTC.
+    pub created_at: i64,
+    pub position: u64,
+    pub row_count: usize,
+    pub row_width: usize,
+    /// All values, row by row, in the encoding of spill files.
+    pub values: Bytes,
+}
+
+/// A column as RowDescription reported it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResultColumn {
+    pub name: String,
+    pub type_oid: Oid,
+    pub modifier: i32,
+    pub table: Oid,
+    pub attribute: i16,
 }
 
 /// A session's temporary objects.
@@ -46,10 +91,12 @@ pub struct TemporaryState {
     pub descriptors: Vec<Vec<u8>>,
     /// Of sequences, by sequence and generation of its definition.
     pub counters: BTreeMap<(Oid, u64), Vec<u8>>,
+    /// Encoded results of ANALYZE, by table.
+    pub statistics: BTreeMap<Oid, Bytes>,
 }
 
 /// A prepared statement, whichever way it was made; its plan is made again where it is needed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedStatement {
     pub text: String,
     /// As given by the client; 0 is "to be inferred".
@@ -58,6 +105,10 @@ pub struct PreparedStatement {
     pub from_sql: bool,
     /// Microseconds since 2000-01-01 UTC.
     pub prepared_at: i64,
+    /// Type and modifier of each parameter, given or inferred.
+    pub parameters: Vec<(Oid, i32)>,
+    /// `None` if the statement returns no rows.
+    pub columns: Option<Vec<ResultColumn>>,
 }
 
 impl SessionState {
@@ -66,6 +117,7 @@ impl SessionState {
             process_id,
             protocol_minor: 0,
             database,
+            database_oid: 0,
             session_user: user.clone(),
             session_user_oid: user_oid,
             current_user: user,
@@ -80,6 +132,10 @@ impl SessionState {
             sequence_values: BTreeMap::new(),
             last_sequence: None,
             temporary: TemporaryState::default(),
+            cursors: BTreeMap::new(),
+            unnamed_cursors: 0,
+            random: None,
+            last_statement: None,
         }
     }
 }

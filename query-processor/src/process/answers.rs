@@ -20,6 +20,7 @@ use crate::process::host::{Attempt, Child};
 use crate::process::lines::{Line, encode, receive};
 use crate::process::messages::{FarLock, FarSqlError, Question, ShownLock, Stamps, Wish};
 use crate::process::tally;
+use crate::sequences::SequenceAllocator;
 use crate::services::{CommitFailure, Services};
 
 /// Answers one line until it ends.
@@ -87,12 +88,6 @@ fn answer(child: &Arc<Child>, line: &Line, question: Question) -> io::Result<Vec
         Question::ForgetUse { statements } => tell(services, &services.forget_use(statements)),
         Question::RowsDropped { prefixes } => tell(services, &services.node.rows_dropped(prefixes)),
         Question::Sessions => tell(services, &child.family.sessions()),
-        Question::CancelSession { process_id } => {
-            tell(services, &services.registry.cancel_by_process(process_id))
-        }
-        Question::TerminateSession { process_id } => {
-            tell(services, &services.registry.terminate_by_process(process_id))
-        }
         Question::ChangedRows { table } => tell(services, &services.kept_statistics.changes(table)),
         Question::ForgetChanges { table, rows } => {
             tell(services, &services.kept_statistics.forget_changes(table, rows))
@@ -103,7 +98,7 @@ fn answer(child: &Arc<Child>, line: &Line, question: Question) -> io::Result<Vec
 
 /// Questions about locks, sequences and notifications.
 fn answer_shared(services: &Arc<Services>, line: &Line, question: Question) -> io::Result<Vec<u8>> {
-    let (locks, sequences) = (&services.advisory, &services.sequences);
+    let (locks, sequences) = (&services.advisory, services.sequences.blocks());
     let notifications = &services.notifications;
     match question {
         Question::Lock { lock, waits, timeout_millis, now } => {
@@ -142,27 +137,24 @@ fn answer_shared(services: &Arc<Services>, line: &Line, question: Question) -> i
         }
         Question::Blockers { process_id } => tell(services, &locks.blockers_of(process_id)),
         Question::NextValues { sequence, name, definition, left_over, wanted } => {
-            if let Some((first, count)) = left_over {
-                sequences.give_back(sequence, definition.generation, first, count);
+            if let Some(values) = left_over {
+                sequences.give_back(sequence, values);
             }
             let (name, wanted) = (&name, wanted.max(1));
             let values = sequences.next_values(services, sequence, name, &definition, wanted);
             tell(services, &far_sql(values))
         }
-        Question::ReturnValues { sequence, generation, first, count } => {
-            tell(services, &sequences.give_back(sequence, generation, first, count))
+        Question::ReturnValues { sequence, values } => {
+            tell(services, &sequences.give_back(sequence, values))
         }
         Question::SetValue { sequence, name, definition, value, is_called } => {
             let set = sequences.set_value(services, sequence, &name, &definition, value, is_called);
             tell(services, &far_sql(set))
         }
-        Question::SequenceState { sequence, definition } => {
-            let tau = services.storage.watermark();
-            tell(services, &far_sql(sequences.state(services, sequence, &definition, tau)))
+        Question::SequenceStates { sequences: wanted } => {
+            tell(services, &far_sql(sequences.states(services, wanted)))
         }
-        Question::ForgetSequence { sequence } => {
-            tell(services, &sequences.forget(services, sequence))
-        }
+        Question::ForgetSequence { sequence } => tell(services, &sequences.forget(sequence)),
         Question::Listen { process_id, database, changes } => {
             let mailbox = notifications.mailbox(process_id, database);
             tell(services, &notifications.change(services, &mailbox, &changes))
@@ -257,6 +249,9 @@ async fn grant(child: &Child, wish: Wish) -> io::Result<Vec<u8>> {
             tell(services, &outcome)
         }
         Wish::Status { id } => tell(services, &services.commit.status(id).await),
+        Wish::AskCluster { request } => {
+            tell(services, &services.ask_cluster(request).await.map_err(io::Error::other)?)
+        }
         Wish::Count { entries } => tell(services, &tally::add(entries)),
         Wish::Used { counted } => tell(services, &services.usage.add_counted(counted)),
         Wish::Reach { tau } => {

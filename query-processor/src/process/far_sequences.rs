@@ -1,8 +1,7 @@
-//! Sequences of a query processor in a process of its own: the node has the blocks.
+//! Sequences in a query processor process: the node holds the blocks.
 //!
-//! One value is one question, and the order is that of the node. A statement that takes many in a row gets more at a time,
-//! and what it leaves over goes back as soon as somebody looks: values are in order and without gaps as long as the process
-//! lives.
+//! Each value is one request, so values follow the node's order. A statement that draws many in a row gets several at a
+//! time. Unused ones go back to the node, so there are no gaps while the process lives.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,85 +9,109 @@ use std::time::{Duration, Instant};
 use catalog::Sequence;
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use protocol::Timestamp;
 use types::{Oid, SqlResult};
 
 use crate::process::lines::Lines;
 use crate::process::messages::{FarSqlError, Question};
+use crate::sequences::{SequenceAllocator, ValueRange};
+use crate::services::Services;
 
 /// Most values at a time.
 const MAXIMUM_RUN: i64 = 256;
-/// What is left over after this goes back before the next value.
+/// Values left over after this time go back before the next one is drawn.
 const FRESH: Duration = Duration::from_millis(5);
 
-/// Consecutive values that were not used yet.
+/// Values fetched ahead.
 struct Run {
-    next: i64,
-    left: i64,
+    unused: ValueRange,
     size: i64,
     generation: u64,
     taken_at: Instant,
+    /// The last commit known before the request. Any later one may be a `setval`.
+    changed_at: Timestamp,
 }
 
-#[derive(Default)]
 pub struct FarSequences {
+    lines: Arc<Lines>,
     runs: DashMap<Oid, Arc<Mutex<Option<Run>>>>,
 }
 
 impl FarSequences {
-    pub fn next_value(
+    pub fn new(lines: Arc<Lines>) -> FarSequences {
+        FarSequences { lines, runs: DashMap::new() }
+    }
+
+    fn return_unused(&self, sequence: Oid) -> SqlResult<()> {
+        let slot = self.runs.get(&sequence).map(|slot| Arc::clone(&slot));
+        match slot.and_then(|slot| slot.lock().take()).filter(|run| !run.unused.is_empty()) {
+            Some(run) => {
+                Ok(self.lines.ask(&Question::ReturnValues { sequence, values: run.unused })?)
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl SequenceAllocator for FarSequences {
+    fn next_value(
         &self,
-        lines: &Lines,
+        _: &Services,
         sequence: Oid,
         name: &str,
         definition: &Sequence,
     ) -> SqlResult<i64> {
         let slot = Arc::clone(&self.runs.entry(sequence).or_default());
         let mut held = slot.lock();
+        let (generation, changed_at) = (definition.generation, self.lines.known.changed_at());
         let mut size = 1;
-        let mut left_over = None;
         if let Some(run) = &mut *held
-            && run.generation == definition.generation
+            && (run.generation, run.changed_at) == (generation, changed_at)
+            && run.taken_at.elapsed() < FRESH
         {
-            let is_fresh = run.taken_at.elapsed() < FRESH;
-            if run.left > 0 && is_fresh {
-                let value = run.next;
-                run.next = value.wrapping_add(definition.increment);
-                run.left -= 1;
-                return Ok(value);
+            if !run.unused.is_empty() {
+                return Ok(run.unused.take_one());
             }
-            match run.left {
-                0 if is_fresh => size = (run.size * 2).min(MAXIMUM_RUN),
-                0 => {}
-                left => left_over = Some((run.next, left)),
-            }
+            size = (run.size * 2).min(MAXIMUM_RUN);
         }
         let question = Question::NextValues {
             sequence,
             name: name.to_owned(),
             definition: definition.clone(),
-            left_over,
+            left_over: held.take().map(|run| run.unused),
             wanted: size,
         };
-        *held = None;
-        let (first, count) = lines.ask::<Result<(i64, i64), FarSqlError>>(&question)??;
-        *held = Some(Run {
-            next: first.wrapping_add(definition.increment),
-            left: count - 1,
-            size,
-            generation: definition.generation,
-            taken_at: Instant::now(),
-        });
-        Ok(first)
+        let unused = self.lines.ask::<Result<ValueRange, FarSqlError>>(&question)??;
+        let run = Run { unused, size, generation, taken_at: Instant::now(), changed_at };
+        Ok(held.insert(run).unused.take_one())
     }
 
-    /// Gives back what is left over, before somebody looks at the sequence or changes it.
-    pub fn settle(&self, lines: &Lines, sequence: Oid) {
-        let Some(slot) = self.runs.get(&sequence).map(|slot| Arc::clone(&slot)) else { return };
-        if let Some(Run { next, left: left @ 1.., generation, .. }) = slot.lock().take() {
-            let question =
-                Question::ReturnValues { sequence, generation, first: next, count: left };
-            // Without the node there is nobody to give them to.
-            let _ = lines.ask::<()>(&question);
-        }
+    fn set_value(
+        &self,
+        _: &Services,
+        sequence: Oid,
+        name: &str,
+        definition: &Sequence,
+        value: i64,
+        is_called: bool,
+    ) -> SqlResult<()> {
+        let (name, definition) = (name.to_owned(), definition.clone());
+        let question = Question::SetValue { sequence, name, definition, value, is_called };
+        Ok(self.lines.ask::<Result<(), FarSqlError>>(&question)??)
+    }
+
+    fn states(
+        &self,
+        _: &Arc<Services>,
+        sequences: Vec<(Oid, Sequence)>,
+    ) -> SqlResult<Vec<(i64, bool)>> {
+        sequences.iter().try_for_each(|(oid, _)| self.return_unused(*oid))?;
+        Ok(self.lines.ask::<Result<_, FarSqlError>>(&Question::SequenceStates { sequences })??)
+    }
+
+    fn forget(&self, sequence: Oid) {
+        self.runs.remove(&sequence);
+        // Without the node there is no block either.
+        let _ = self.lines.ask::<()>(&Question::ForgetSequence { sequence });
     }
 }

@@ -231,7 +231,12 @@ impl Host {
             tracing::warn!(%error, "sessions may run out of file descriptors");
         }
         let launch = Mutex::new(launch);
-        Host { family: Arc::default(), services, launch, started: AtomicU64::new(0) }
+        Host {
+            family: services.peers.use_processes(),
+            services,
+            launch,
+            started: AtomicU64::new(0),
+        }
     }
 
     /// Starts a query processor from the program that is in force.

@@ -13,10 +13,13 @@ use protocol::transaction::{
 };
 use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
-use session::{PreparedStatement, SessionState, TemporaryState};
+use session::{
+    HeldCursor, LastStatement, PreparedStatement, ResultColumn, SessionState, TemporaryState,
+};
 use types::{Oid, SqlError, sqlstate};
 
 use crate::notifications::Listening;
+use crate::sequences::ValueRange;
 use crate::services::{ProcessorConfig, Services};
 use crate::usage::Counted;
 
@@ -31,12 +34,15 @@ pub const HELLO: &str = "quorate query processor";
 /// may get new fields without a thought of this.
 pub fn protocol() -> String {
     let mut state = SessionState::new(1, "d".to_owned(), "u".to_owned(), 10);
-    let (text, given_types) = ("t".to_owned(), vec![23]);
-    let prepared = PreparedStatement { text, given_types, from_sql: true, prepared_at: 1 };
+    let columns = Some(vec![ResultColumn::default()]);
+    let prepared = PreparedStatement { columns, ..PreparedStatement::default() };
+    state.cursors.insert("c".to_owned(), HeldCursor::default());
+    state.last_statement = Some(LastStatement::default());
     state.prepared.insert("p".to_owned(), prepared);
     state.temporary = TemporaryState {
         descriptors: vec![vec![1]],
         counters: BTreeMap::from([((1, 1), vec![1])]),
+        statistics: BTreeMap::new(),
     };
     let key = Bytes::from_static(b"k");
     let delta = Delta { column: 1, amount: 1 };
@@ -187,6 +193,18 @@ pub struct Rest {
     pub prepared: Vec<(String, Option<PreparedStatement>)>,
     pub sequences: Option<(BTreeMap<Oid, i64>, Option<Oid>)>,
     pub temporary: Option<TemporaryState>,
+    /// All held cursors; those not named are closed.
+    pub cursors: Vec<(String, CursorUpdate)>,
+    pub unnamed_cursors: u64,
+    pub random: u64,
+    pub last_statement: Option<LastStatement>,
+}
+
+/// The rows of a held cursor are sent once.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CursorUpdate {
+    Declared(Box<HeldCursor>),
+    Position(u64),
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -219,6 +237,19 @@ impl Rest {
         if let Some(temporary) = self.temporary {
             state.temporary = temporary;
         }
+        let mut before = std::mem::take(&mut state.cursors);
+        for (name, update) in self.cursors {
+            let cursor = match update {
+                CursorUpdate::Declared(cursor) => Some(*cursor),
+                CursorUpdate::Position(position) => {
+                    before.remove(&name).map(|cursor| HeldCursor { position, ..cursor })
+                }
+            };
+            state.cursors.extend(cursor.map(|cursor| (name, cursor)));
+        }
+        state.unnamed_cursors = self.unnamed_cursors;
+        state.random = Some(self.random);
+        state.last_statement = self.last_statement;
     }
 }
 
@@ -255,10 +286,6 @@ pub enum Question {
     RowsDropped { prefixes: Vec<Vec<u8>> },
     /// `Vec<SessionActivity>`
     Sessions,
-    /// `bool`
-    CancelSession { process_id: i32 },
-    /// `bool`
-    TerminateSession { process_id: i32 },
     /// `Result<bool, FarSqlError>`. With `waits` the asker may send one more byte, which ends the wait.
     Lock { lock: FarLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
     /// `bool`
@@ -269,21 +296,20 @@ pub enum Question {
     Locks,
     /// `Vec<i32>`
     Blockers { process_id: i32 },
-    /// `Result<(i64, i64), FarSqlError>`: the first of up to `wanted` consecutive values, and how many. `left_over` is the
-    /// first of those that were not used, and how many.
+    /// `Result<ValueRange, FarSqlError>`: one to `wanted` values. `left_over` is returned first.
     NextValues {
         sequence: Oid,
         name: String,
         definition: Sequence,
-        left_over: Option<(i64, i64)>,
+        left_over: Option<ValueRange>,
         wanted: i64,
     },
     /// `()`
-    ReturnValues { sequence: Oid, generation: u64, first: i64, count: i64 },
+    ReturnValues { sequence: Oid, values: ValueRange },
     /// `Result<(), FarSqlError>`
     SetValue { sequence: Oid, name: String, definition: Sequence, value: i64, is_called: bool },
-    /// `Result<(i64, bool), FarSqlError>`
-    SequenceState { sequence: Oid, definition: Sequence },
+    /// `Result<Vec<(i64, bool)>, FarSqlError>`
+    SequenceStates { sequences: Vec<(Oid, Sequence)> },
     /// `()`
     ForgetSequence { sequence: Oid },
     /// `u64`
@@ -311,7 +337,7 @@ impl Question {
     pub fn only_reads(&self) -> bool {
         use Question::{
             Blockers, ChangedRows, Channels, Cut, Get, Locks, MultiGet, NotificationUsage, Scan,
-            SequenceState, Sessions, StoredBytes, SystemRows,
+            SequenceStates, Sessions, StoredBytes, SystemRows,
         };
         matches!(
             self,
@@ -324,7 +350,7 @@ impl Question {
                 | Sessions
                 | Locks
                 | Blockers { .. }
-                | SequenceState { .. }
+                | SequenceStates { .. }
                 | ChangedRows { .. }
                 | Channels { .. }
                 | NotificationUsage
@@ -346,6 +372,8 @@ pub enum Wish {
     Count { entries: Vec<crate::process::tally::Entry> },
     /// `()`
     Used { counted: Counted },
+    /// [`crate::peers::Replies`]
+    AskCluster { request: crate::peers::Request },
 }
 
 impl Wish {

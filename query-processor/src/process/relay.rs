@@ -24,6 +24,7 @@ use crate::process::channel::{Frame, Frames, put_input};
 use crate::process::host::{Attempt, Child};
 use crate::process::lines::encode;
 use crate::process::messages::{Call, Opening, Rest, Stamps};
+use crate::temporary::TemporaryObjects;
 use crate::wire;
 
 /// Bytes that are kept for another processor; a longer message goes to one only.
@@ -372,6 +373,7 @@ impl Relay {
                 wire::error(&mut self.connection.output, &error, "");
             }
         }
+        TemporaryObjects::of(&self.state).discard_rows(&self.child.services);
         self.child.services.session_ended(self.handle.process_id);
         self.connection.close().await;
         Served::Closed

@@ -52,7 +52,7 @@ pub fn virtual_rows(
 ) -> SqlResult<Vec<Row>> {
     let scope = scope::Scope { catalog, context, relation, equals };
     match relation.schema {
-        PG_CATALOG => Ok(pg_catalog::rows(&scope)),
+        PG_CATALOG => pg_catalog::rows(&scope),
         INFORMATION_SCHEMA => Ok(information_schema::rows(&scope)),
         SYS => Ok(sys_rows(&scope)),
         _ => Err(SqlError::new(

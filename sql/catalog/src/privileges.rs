@@ -17,6 +17,8 @@ pub const DATABASE_PRIVILEGES: &str = "CTc";
 /// Roles that may read, or write, every table.
 const READ_ALL_DATA: Oid = 6_181;
 const WRITE_ALL_DATA: Oid = 6_182;
+/// `pg_read_all_stats` and `pg_monitor`.
+const STATISTICS_READERS: [Oid; 2] = [3_375, 3_373];
 
 /// Relations of `pg_catalog` that only superusers read: they show verifiers, samples of data and files.
 const SECRET: &[&str] = &[
@@ -68,6 +70,11 @@ pub fn has_privileges_of(catalog: &Catalog, role: Oid, of: Oid) -> bool {
         }
     }
     false
+}
+
+/// Whether the role may see the activity of all roles in all databases.
+pub fn reads_all_statistics(catalog: &Catalog, role: Oid) -> bool {
+    STATISTICS_READERS.iter().any(|reader| has_privileges_of(catalog, role, *reader))
 }
 
 /// Whether some grant gives `privilege` to the role, to PUBLIC or to a role it inherits from.
@@ -217,7 +224,10 @@ pub fn has_schema_privilege(
             |database: &Arc<Database>| has_database_privilege(catalog, role, database, 'T', false);
         return privilege == 'U' || catalog.own_database().is_some_and(may_create);
     }
+    let uses_all_schemas =
+        || [READ_ALL_DATA, WRITE_ALL_DATA].iter().any(|all| has_privileges_of(catalog, role, *all));
     holds(catalog, role, schema.owner, &schema_grants(schema), privilege, grant_option)
+        || (privilege == 'U' && !grant_option && uses_all_schemas())
 }
 
 pub fn has_database_privilege(

@@ -5,7 +5,7 @@ use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, SqlResult};
 
-/// A session as `pg_stat_activity` shows it. Times are microseconds since 2000-01-01 UTC.
+/// A session as `pg_stat_activity` shows it; sent between nodes. Times are microseconds since 2000-01-01 UTC.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SessionActivity {
     pub process_id: i32,
@@ -24,6 +24,10 @@ pub struct SessionActivity {
     pub uses_tls: bool,
     pub tls_version: Option<String>,
     pub tls_cipher: Option<String>,
+    /// The role that logged in, which may have been renamed since.
+    pub user_oid: Oid,
+    /// `pg_current_xact_id()` of the open transaction, once it has one.
+    pub transaction_number: Option<i64>,
 }
 
 /// A setting as `pg_settings` shows it.
@@ -136,7 +140,15 @@ pub struct ColumnSummary {
 pub trait SystemContext: EvalContext {
     fn current_role(&self) -> Oid;
 
+    /// The sessions of this node.
     fn sessions(&self) -> Vec<SessionActivity>;
+
+    /// The sessions of all reachable nodes, or only the one with this process id.
+    fn cluster_sessions(&self, process_id: Option<i32>) -> SqlResult<Vec<SessionActivity>> {
+        let mut sessions = self.sessions();
+        sessions.retain(|session| process_id.is_none_or(|wanted| wanted == session.process_id));
+        Ok(sessions)
+    }
 
     fn settings(&self) -> Vec<SettingRow>;
 
@@ -170,6 +182,11 @@ pub trait SystemContext: EvalContext {
 
     /// A sequence's `last_value` and `is_called`, as `SELECT * FROM sequence` shows.
     fn sequence_state(&self, sequence: Oid) -> SqlResult<(i64, bool)>;
+
+    /// As [`SystemContext::sequence_state`] for many sequences, in their order.
+    fn sequence_states(&self, sequences: &[Oid]) -> SqlResult<Vec<(i64, bool)>> {
+        sequences.iter().map(|sequence| self.sequence_state(*sequence)).collect()
+    }
 
     fn cancel_session(&self, process_id: i32) -> SqlResult<bool>;
 

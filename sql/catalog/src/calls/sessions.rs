@@ -4,6 +4,7 @@ use types::{Datum, Severity, SqlError, SqlResult, oid, sqlstate};
 
 use super::Arguments;
 use crate::facts::text;
+use crate::privileges::has_privileges_of;
 use crate::scope::{Scope, array};
 use crate::system::{AdvisoryKey, AdvisoryRequest, SystemContext};
 
@@ -124,9 +125,7 @@ const TERMINATE: Words = Words {
 
 /// Whether there is such a session; an error if the role may not signal it.
 fn signalled(scope: &Scope<'_>, process_id: i32, words: &Words) -> SqlResult<bool> {
-    let sessions = scope.context.sessions();
-    let Some(session) = sessions.into_iter().find(|session| session.process_id == process_id)
-    else {
+    let Some(session) = scope.context.cluster_sessions(Some(process_id))?.pop() else {
         let message = format!("PID {process_id} is not a PostgreSQL backend process");
         let warning = SqlError::new(sqlstate::WARNING, message);
         scope.context.notice(warning.severity(Severity::Warning));
@@ -141,13 +140,13 @@ fn signalled(scope: &Scope<'_>, process_id: i32, words: &Words) -> SqlResult<boo
     let denied = |detail: &str| {
         Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, words.denied).detail(detail))
     };
-    let owner = catalog.role_by_name(&session.user).map(|role| role.oid);
+    let owner = catalog.role(session.user_oid).map(|role| role.oid);
     // Of a role that is no more, nobody but superusers can tell what it was.
     if owner.is_none_or(is_superuser) {
         return denied(words.superuser);
     }
     let signals = catalog.role_by_name("pg_signal_backend").map(|role| role.oid);
-    match [owner, signals].into_iter().flatten().any(|role| catalog.is_member(own, role)) {
+    match [owner, signals].into_iter().flatten().any(|role| has_privileges_of(catalog, own, role)) {
         true => Ok(true),
         false => denied(words.others),
     }

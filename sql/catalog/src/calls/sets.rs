@@ -37,7 +37,7 @@ pub fn call_set(
     if let Some((_, view)) = VIEWS.iter().find(|(function, _)| *function == name)
         && let Some(relation) = relation_named(view)
     {
-        return Ok(pg_catalog::rows(&Scope { catalog, context, relation, equals: &[] }));
+        return pg_catalog::rows(&Scope { catalog, context, relation, equals: &[] });
     }
     let relation = relation_named("pg_class").expect("pg_class is a system relation");
     let scope = Scope { catalog, context, relation, equals: &[] };

@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 
-use types::{Datum, Oid, Row, oid};
+use types::{Datum, Oid, Row, SqlResult, oid};
 
 use crate::facts::text;
+use crate::privileges::{has_privileges_of, reads_all_statistics};
 use crate::scope::{Scope, array, is_system_schema, opt_text, text_array};
+use crate::system::SessionActivity;
 
 fn time(value: Option<i64>) -> Datum {
     value.map_or(Datum::Null, Datum::TimestampTz)
@@ -16,41 +18,54 @@ fn scanned(at: i64) -> Datum {
     time(Some(at).filter(|at| *at > 0))
 }
 
-pub fn pg_stat_activity(scope: &Scope<'_>) -> Vec<Row> {
-    scope
-        .context
-        .sessions()
-        .into_iter()
-        .map(|session| {
-            let database = scope.catalog.database_by_name(&session.database);
-            let user = scope.catalog.role_by_name(&session.user);
-            let waits = session.state != "active";
-            vec![
-                database.map_or(Datum::Null, |database| Datum::Oid(database.oid)),
-                text(&session.database),
-                Datum::Int4(session.process_id),
-                Datum::Null,
-                user.map_or(Datum::Null, |user| Datum::Oid(user.oid)),
-                text(&session.user),
-                text(&session.application_name),
-                opt_text(session.client_address.as_deref()),
-                Datum::Null,
-                Datum::Int4(session.client_port),
-                Datum::TimestampTz(session.started_at),
-                time(session.transaction_started_at),
-                time(session.query_started_at),
-                Datum::TimestampTz(session.state_changed_at),
-                if waits { text("Client") } else { Datum::Null },
-                if waits { text("ClientRead") } else { Datum::Null },
-                text(&session.state),
-                Datum::Null,
-                Datum::Null,
-                Datum::Null,
-                text(&session.query),
-                text("client backend"),
-            ]
-        })
-        .collect()
+/// Whether the current role may see what a session does and where it comes from.
+fn may_inspect(scope: &Scope<'_>, session: &SessionActivity) -> bool {
+    let role = scope.context.current_role();
+    has_privileges_of(scope.catalog, role, session.user_oid)
+        || reads_all_statistics(scope.catalog, role)
+}
+
+/// The sessions of the cluster. A condition on `pid` saves asking other nodes.
+fn sessions(scope: &Scope<'_>) -> SqlResult<Vec<SessionActivity>> {
+    scope.context.cluster_sessions(match scope.equal("pid") {
+        Some(Datum::Int4(process_id)) => Some(*process_id),
+        _ => None,
+    })
+}
+
+pub fn pg_stat_activity(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
+    let row = |session: SessionActivity| {
+        let database = scope.catalog.database_by_name(&session.database);
+        let user = scope.catalog.role(session.user_oid);
+        let waits = session.state != "active";
+        let is_visible = may_inspect(scope, &session);
+        let private = |value: Datum| if is_visible { value } else { Datum::Null };
+        vec![
+            database.map_or(Datum::Null, |database| Datum::Oid(database.oid)),
+            text(&session.database),
+            Datum::Int4(session.process_id),
+            Datum::Null,
+            Datum::Oid(session.user_oid),
+            text(user.map_or(&session.user, |user| &user.name)),
+            text(&session.application_name),
+            private(opt_text(session.client_address.as_deref())),
+            Datum::Null,
+            private(Datum::Int4(session.client_port)),
+            private(Datum::TimestampTz(session.started_at)),
+            private(time(session.transaction_started_at)),
+            private(time(session.query_started_at)),
+            private(Datum::TimestampTz(session.state_changed_at)),
+            private(opt_text(waits.then_some("Client"))),
+            private(opt_text(waits.then_some("ClientRead"))),
+            private(text(&session.state)),
+            Datum::Null,
+            Datum::Null,
+            Datum::Null,
+            text(if is_visible { &session.query } else { "<insufficient privilege>" }),
+            private(text("client backend")),
+        ]
+    };
+    Ok(sessions(scope)?.into_iter().map(row).collect())
 }
 
 /// Advisory locks, and those of LOCK TABLE; nothing else is locked here.
@@ -81,11 +96,10 @@ pub fn pg_locks(scope: &Scope<'_>) -> Vec<Row> {
     locks.into_iter().map(row).collect()
 }
 
-pub fn pg_stat_ssl(scope: &Scope<'_>) -> Vec<Row> {
-    scope
-        .context
-        .sessions()
+pub fn pg_stat_ssl(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
+    Ok(sessions(scope)?
         .into_iter()
+        .filter(|session| may_inspect(scope, session))
         .map(|session| {
             let bits = match &session.tls_cipher {
                 Some(cipher) if cipher.contains("128") => Datum::Int4(128),
@@ -103,23 +117,22 @@ pub fn pg_stat_ssl(scope: &Scope<'_>) -> Vec<Row> {
                 Datum::Null,
             ]
         })
-        .collect()
+        .collect())
 }
 
-pub fn pg_stat_gssapi(scope: &Scope<'_>) -> Vec<Row> {
+pub fn pg_stat_gssapi(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     let no = || Datum::Bool(false);
-    scope
-        .context
-        .sessions()
+    Ok(sessions(scope)?
         .into_iter()
+        .filter(|session| may_inspect(scope, session))
         .map(|session| vec![Datum::Int4(session.process_id), no(), Datum::Null, no(), no()])
-        .collect()
+        .collect())
 }
 
 /// One row for the database with the sessions it has; nothing else is counted.
-pub fn pg_stat_database(scope: &Scope<'_>) -> Vec<Row> {
-    let sessions = scope.context.sessions();
-    scope
+pub fn pg_stat_database(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
+    let sessions = scope.context.cluster_sessions(None)?;
+    Ok(scope
         .catalog
         .databases()
         .map(|database| {
@@ -138,7 +151,7 @@ pub fn pg_stat_database(scope: &Scope<'_>) -> Vec<Row> {
             }
             row
         })
-        .collect()
+        .collect())
 }
 
 pub fn pg_settings(scope: &Scope<'_>) -> Vec<Row> {

@@ -11,7 +11,7 @@ pub mod routines;
 mod user_types;
 mod views;
 
-use types::{Oid, Row};
+use types::{Oid, Row, SqlResult};
 
 use crate::facts;
 use crate::scope::Scope;
@@ -22,8 +22,8 @@ const HNSW: Oid = 9_961;
 
 /// All rows, or those that the query's equalities leave. Relations not listed have only fixed rows, or none: there is
 /// nothing of their kind (rules, publications …).
-pub fn rows(scope: &Scope<'_>) -> Vec<Row> {
-    match scope.relation.name.as_str() {
+pub fn rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
+    Ok(match scope.relation.name.as_str() {
         "pg_class" => {
             let mut rows = classes::pg_class(scope);
             rows.extend(user_types::composite_classes(scope));
@@ -70,12 +70,12 @@ pub fn rows(scope: &Scope<'_>) -> Vec<Row> {
         "pg_views" => views::pg_views(scope),
         "pg_matviews" => views::pg_matviews(scope),
         "pg_indexes" => views::pg_indexes(scope),
-        "pg_sequences" => views::pg_sequences(scope),
+        "pg_sequences" => views::pg_sequences(scope)?,
         "pg_stats" => views::pg_stats(scope),
-        "pg_stat_activity" => activity::pg_stat_activity(scope),
-        "pg_stat_ssl" => activity::pg_stat_ssl(scope),
-        "pg_stat_gssapi" => activity::pg_stat_gssapi(scope),
-        "pg_stat_database" => activity::pg_stat_database(scope),
+        "pg_stat_activity" => activity::pg_stat_activity(scope)?,
+        "pg_stat_ssl" => activity::pg_stat_ssl(scope)?,
+        "pg_stat_gssapi" => activity::pg_stat_gssapi(scope)?,
+        "pg_stat_database" => activity::pg_stat_database(scope)?,
         "pg_settings" => activity::pg_settings(scope),
         "pg_prepared_statements" => activity::pg_prepared_statements(scope),
         "pg_cursors" => activity::pg_cursors(scope),
@@ -101,7 +101,7 @@ pub fn rows(scope: &Scope<'_>) -> Vec<Row> {
             facts::rows("pg_am").iter().filter(is_shown).cloned().collect()
         }
         fixed => facts::rows(fixed).to_vec(),
-    }
+    })
 }
 
 /// Access methods of an extension are there once it was created.

@@ -1,12 +1,14 @@
 //! `pg_tables`, `pg_views`, `pg_matviews`, `pg_indexes`, `pg_sequences`, `pg_stats`.
 
-use types::{Datum, Row, oid};
+use std::collections::HashMap;
+
+use types::{Datum, Oid, Row, SqlResult, oid};
 
 use crate::definitions;
 use crate::descriptor::RelationKind;
 use crate::facts::text;
 use crate::pg_catalog::classes::has_foreign_keys;
-use crate::privileges::has_column_privilege;
+use crate::privileges::{has_column_privilege, has_relation_privilege};
 use crate::row_security::enforced;
 use crate::scope::{Scope, array};
 
@@ -136,13 +138,25 @@ pub fn pg_stats(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-pub fn pg_sequences(scope: &Scope<'_>) -> Vec<Row> {
-    scope
+/// `last_value` is null without SELECT or USAGE on the sequence.
+pub fn pg_sequences(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
+    let (catalog, role) = (scope.catalog, scope.context.current_role());
+    let readable: Vec<Oid> = scope
+        .user_relations()
+        .filter(|relation| {
+            let has = |privilege| has_relation_privilege(catalog, role, relation, privilege, false);
+            relation.sequence.is_some() && (has('r') || has('U'))
+        })
+        .map(|relation| relation.oid)
+        .collect();
+    let states = scope.context.sequence_states(&readable)?;
+    let states: HashMap<Oid, (i64, bool)> = readable.into_iter().zip(states).collect();
+    Ok(scope
         .user_relations()
         .filter_map(|relation| {
             let sequence = relation.sequence.as_ref()?;
-            let last = match scope.context.sequence_state(relation.oid) {
-                Ok((value, true)) => Datum::Int8(value),
+            let last = match states.get(&relation.oid) {
+                Some((value, true)) => Datum::Int8(*value),
                 _ => Datum::Null,
             };
             Some(vec![
@@ -159,5 +173,5 @@ pub fn pg_sequences(scope: &Scope<'_>) -> Vec<Row> {
                 last,
             ])
         })
-        .collect()
+        .collect())
 }
