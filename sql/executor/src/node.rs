@@ -63,7 +63,7 @@ pub(crate) enum State {
     Recursive(Box<RecursiveState>),
     BufferScan(BufferScanState),
     Materialize(Box<MaterializeState>),
-    LockRows(Box<Node>),
+    LockRows(Box<Input>),
     Modify(Box<crate::modify::ModifyState>),
 }
 
@@ -111,7 +111,7 @@ impl Node {
             Operator::Materialize { input } => {
                 State::Materialize(Box::new(MaterializeState::new(input)))
             }
-            Operator::LockRows { input, .. } => State::LockRows(Box::new(Node::new(input))),
+            Operator::LockRows { input, .. } => State::LockRows(Box::new(Input::new(input))),
             Operator::Insert(_)
             | Operator::Update(_)
             | Operator::Delete(_)

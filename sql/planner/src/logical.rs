@@ -152,8 +152,6 @@ pub struct Table {
     pub filter: Vec<Expr>,
     /// The filter hides rows from the reader: other conditions join it only if they cannot tell of them.
     pub guarded: bool,
-    /// The role whose privileges count; `None` is the current user.
-    pub check_as: Option<Oid>,
 }
 
 impl Table {

@@ -85,6 +85,7 @@ pub(super) fn call(
             let running = arguments.integer(0) == transaction_number(scope);
             Ok(if running { text("in progress") } else { Datum::Null })
         }
+        "transaction_id" | "sys.transaction_id" => Ok(Datum::Uuid(context.transaction_id().into())),
         "transaction_status" | "sys.transaction_status" => match arguments.0.first() {
             Some(Datum::Uuid(transaction)) => {
                 context.transaction_status(**transaction).map(|status| text(&status))

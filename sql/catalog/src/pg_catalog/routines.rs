@@ -18,7 +18,7 @@ pub const PLPGSQL_EXTENSION: Oid = 12_756;
 
 pub fn function_schema(function: &FunctionDef) -> Oid {
     match function.name {
-        "transaction_status" | "wait_for_job" | "current_row" => SYS,
+        "transaction_id" | "transaction_status" | "wait_for_job" | "current_row" => SYS,
         _ => PG_CATALOG,
     }
 }

@@ -12,7 +12,7 @@ use types::{Datum, Row, SqlResult};
 
 use crate::context::{Context, internal};
 use crate::evaluate::{evaluate, holds, is_true};
-use crate::node::{BATCH_ROWS, Batch, Node};
+use crate::node::{BATCH_ROWS, Batch, Input, Node};
 
 #[derive(Default)]
 pub struct ValuesState {
@@ -147,27 +147,24 @@ impl AppendState {
     }
 }
 
-/// Marks the rows that pass through; a row whose key is NULL comes from no table.
+/// Locks the rows that pass through. They pass one at a time, so that rows beyond a LIMIT stay unlocked.
 pub fn lock_rows(
-    node: &mut Node,
+    rows: &mut Input,
     input: &Plan,
     tables: &[LockTarget],
     context: &Context,
 ) -> SqlResult<Option<Batch>> {
-    let Some(batch) = node.next(input, context)? else {
-        return Ok(None);
-    };
-    for row in &batch {
-        for table in tables {
-            let value = row
-                .get(table.key_column)
-                .ok_or_else(|| internal("a locked table has no key column"))?;
-            if let Some(key) = Context::row_key(value)? {
-                context.env().check(Check { key, class: table.class })?;
-            }
+    let Some(row) = rows.next_row(input, context)? else { return Ok(None) };
+    for table in tables {
+        let value = row
+            .get(table.key_column)
+            .ok_or_else(|| internal("a locked table has no key column"))?;
+        // A row whose key is NULL comes from no table.
+        if let Some(key) = Context::row_key(value)? {
+            context.env().check(Check { key, class: table.class })?;
         }
     }
-    Ok(Some(batch))
+    Ok(Some(vec![row]))
 }
 
 #[derive(Default)]

@@ -275,6 +275,7 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(4195, "to_regcollation", &[TEXT], REGCOLLATION, STRICT, S, Catalog),
     FunctionDef { columns: &[("last_value", INT8), ("is_called", BOOL)], ..row(6427, "pg_get_sequence_data", &[REGCLASS], RECORD, STRICT, V, Catalog) },
     row(9010, "transaction_status", &[UUID], TEXT, STRICT, V, Catalog),
+    row(9015, "transaction_id", &[], UUID, STRICT, V, Catalog),
     row(9011, "wait_for_job", &[INT8], BOOL, STRICT, V, Catalog),
     row(9013, "pg_stat_statements_reset", &[], VOID, STRICT, V, Catalog),
     row(9014, "pg_stat_statements_reset", &[OID, OID, INT8], VOID, STRICT, V, Catalog),

@@ -27,7 +27,9 @@ pub struct ReadyCall {
 fn lives_in(schema: &str, name: &str) -> bool {
     match schema {
         "information_schema" => name.starts_with("_pg_"),
-        "sys" => matches!(name, "transaction_status" | "wait_for_job" | "current_row"),
+        "sys" => {
+            matches!(name, "transaction_id" | "transaction_status" | "wait_for_job" | "current_row")
+        }
         _ => false,
     }
 }

@@ -137,15 +137,18 @@ impl Binder<'_> {
             && let Some(source) = self.cte_reference(name.name(), table)?
         {
             not_sampled(table)?;
+            let shown = table.alias.as_ref().map_or(name.name(), |alias| alias.name.as_str());
+            self.row_locks.check_not_named(shown, "a WITH query")?;
             return Ok(source);
         }
         let relation = self.relation(name)?;
         let alias = table.alias.as_ref();
+        let lock = self.relation_lock(&relation, alias)?;
         if let Some(view) = &relation.view
             && relation.kind == RelationKind::View
         {
             not_sampled(table)?;
-            let query = self.view_query(&relation, view)?;
+            let query = self.view_query(&relation, view, lock)?;
             let mut source = self.named_query(query, alias, relation.name.as_str())?;
             if view.security_barrier {
                 source.input = Logical::Barrier { input: Box::new(source.input) };
@@ -168,6 +171,9 @@ impl Binder<'_> {
         }
         if let Some((first, _)) = item.stored {
             input = self.visible(input, &relation, first)?;
+            if let Some(lock) = lock {
+                self.mark_locked(&mut input, (&relation, first), lock)?;
+            }
         }
         if let Some(sample) = &table.sample {
             let kept = self.sampled(sample, &item.columns)?;
@@ -214,9 +220,7 @@ impl Binder<'_> {
         if relation.is_partitioned() {
             return Ok((self.read_partitions(&relation, &name, first)?, item));
         }
-        let check_as = self.check_as;
-        let table =
-            Table { relation, alias: name, first, filter: Vec::new(), guarded: false, check_as };
+        let table = Table { relation, alias: name, first, filter: Vec::new(), guarded: false };
         Ok((Logical::Table(Box::new(table)), item))
     }
 
@@ -251,12 +255,13 @@ impl Binder<'_> {
     }
 
     fn derived_table(&mut self, subquery: &ast::FromSubquery) -> SqlResult<Source> {
+        let lock = self.row_lock(subquery.alias.as_ref().map(|alias| alias.name.as_str()))?;
         if !self.levels.is_empty() && !subquery.lateral {
             self.level().hidden = true;
         }
         let outer = self.levels.len();
         self.levels.push(Level::new(Boundary::Open));
-        let bound = self.nested(|binder| binder.query(&subquery.query, false));
+        let bound = self.nested(|binder| binder.item_query(&subquery.query, lock));
         self.levels.truncate(outer);
         if outer > 0 {
             self.level().hidden = false;
@@ -351,6 +356,7 @@ impl Binder<'_> {
             })
             .collect();
         let name = alias_name.or(first_name).unwrap_or_else(|| "function".to_owned());
+        self.row_locks.check_not_named(&name, "a function")?;
         rename(&mut columns, function.alias.as_ref(), &name)?;
         let item = Item {
             name,
@@ -552,6 +558,7 @@ impl Binder<'_> {
         let rest = left.columns.into_iter().chain(right.columns);
         columns.extend(rest.filter(|column| !using.contains(&column.name)));
         if let Some(alias) = &join.alias {
+            self.row_locks.check_not_named(&alias.name, "a join")?;
             rename(&mut columns, Some(alias), &alias.name)?;
             let hidden: Vec<String> = items.iter().map(|item| item.name.clone()).collect();
             self.level().unreachable.extend(hidden);

@@ -17,6 +17,7 @@ pub mod merge;
 pub mod operators;
 mod partitions;
 mod record_names;
+mod row_locks;
 pub mod row_security;
 mod sample;
 pub mod scope;
@@ -106,6 +107,7 @@ pub struct Binder<'a> {
     /// Columns of the row that the innermost of these policies is about.
     pub policy_row: Option<std::ops::Range<usize>>,
     pub written_row: WrittenRow,
+    row_locks: row_locks::RowLocks,
 }
 
 /// The row that a statement writes, old and new.
@@ -180,6 +182,7 @@ impl<'a> Binder<'a> {
             expanding: Vec::new(),
             policy_row: None,
             written_row: WrittenRow::default(),
+            row_locks: row_locks::RowLocks::default(),
         }
     }
 

@@ -161,7 +161,6 @@ impl Binder<'_> {
             first,
             filter: Vec::new(),
             guarded: false,
-            check_as: self.check_as,
         };
         Ok((Logical::Table(Box::new(table)).projected(missing), columns))
     }

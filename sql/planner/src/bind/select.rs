@@ -1,17 +1,15 @@
 //! SELECT and the clauses around any query.
 
-use catalog::row_security::PolicyCommand;
-use protocol::transaction::ConflictClass;
 use syntax::ast;
 use types::{SqlResult, oid, sqlstate};
 
 use super::expressions::location_of;
+use super::row_locks::{RowLock, RowLocks};
 use super::scope::{Boundary, Clause, Level, ScopeColumn};
 use super::window::stack_windows;
 use super::{Binder, error, unsupported};
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Limit, Logical, Output};
-use crate::plan::Access;
 use crate::walk::{self, type_of};
 
 /// A query with the columns it gives.
@@ -33,10 +31,30 @@ const MAXIMUM_TARGETS: usize = 1_664;
 impl Binder<'_> {
     /// Binds a query. With `keep_unknown`, literals in the select list may stay without type: the caller gives them one.
     pub fn query(&mut self, query: &ast::Query, keep_unknown: bool) -> SqlResult<BoundQuery> {
+        self.query_with(query, keep_unknown, RowLocks::new(query.locking.clone(), None))
+    }
+
+    /// Binds a view or a subquery in FROM, which the outer query may lock.
+    pub(super) fn item_query(
+        &mut self,
+        query: &ast::Query,
+        lock: Option<RowLock>,
+    ) -> SqlResult<BoundQuery> {
+        self.query_with(query, false, RowLocks::new(query.locking.clone(), lock))
+    }
+
+    fn query_with(
+        &mut self,
+        query: &ast::Query,
+        keep_unknown: bool,
+        locks: RowLocks,
+    ) -> SqlResult<BoundQuery> {
         self.with_ctes(query.with.as_ref(), |binder| {
             let outer = binder.levels.len();
             binder.levels.push(Level::new(Boundary::Open));
-            let bound = binder.nested(|binder| binder.query_inner(query, keep_unknown));
+            let bound = binder.with_row_locks(locks, |binder| {
+                binder.nested(|binder| binder.query_inner(query, keep_unknown))
+            });
             binder.levels.truncate(outer);
             bound
         })
@@ -45,21 +63,18 @@ impl Binder<'_> {
     fn query_inner(&mut self, query: &ast::Query, keep_unknown: bool) -> SqlResult<BoundQuery> {
         let mut bound = match &query.body {
             ast::QueryBody::Select(select) => return self.select(select, query, keep_unknown),
-            ast::QueryBody::Values { rows, location } => self.values(rows, *location)?,
-            ast::QueryBody::Nested(inner) => self.query(inner, keep_unknown)?,
+            ast::QueryBody::Values { rows, location } => {
+                self.row_locks.check_values()?;
+                self.values(rows, *location)?
+            }
+            ast::QueryBody::Nested(inner) => {
+                self.query_with(inner, keep_unknown, self.row_locks.for_parenthesized(inner))?
+            }
             ast::QueryBody::SetOperation(operation) => {
+                self.row_locks.check_set_operation()?;
                 self.set_operation(operation, keep_unknown)?
             }
         };
-        if let Some(locking) = query.locking.first() {
-            return Err(unsupported(
-                format!(
-                    "{} is not allowed with UNION/INTERSECT/EXCEPT",
-                    strength_name(locking.strength)
-                ),
-                locking.location,
-            ));
-        }
         let is_set = matches!(query.body, ast::QueryBody::SetOperation(_));
         let columns: Vec<ScopeColumn> = bound
             .outputs
@@ -98,7 +113,7 @@ impl Binder<'_> {
         Ok(bound)
     }
 
-    /// ORDER BY, LIMIT and OFFSET on top.
+    /// ORDER BY, row locks, LIMIT and OFFSET on top.
     fn limited(
         &mut self,
         input: Logical,
@@ -110,6 +125,7 @@ impl Binder<'_> {
         if !keys.is_empty() {
             input = Logical::Sort { input: Box::new(input), keys: keys.clone() };
         }
+        let input = self.row_locks.apply(input, query);
         let (count, with_ties) = match &query.limit {
             Some(limit) => (limit.count.as_ref(), limit.with_ties),
             None => (None, false),
@@ -186,7 +202,7 @@ impl Binder<'_> {
             || !level.groupings.is_empty();
         let windowed = !level.windows.is_empty();
         let has_sets = !level.sets.is_empty();
-        self.check_locking(query, select, grouped, windowed, has_sets)?;
+        self.check_locking(select, grouped, windowed, has_sets)?;
         if grouped {
             // Sets that rows are grouped by are made before.
             let (grouping, others): (Vec<_>, Vec<_>) =
@@ -300,14 +316,6 @@ impl Binder<'_> {
             ast::Distinct::On(list) => {
                 input = self.distinct_on(input, distinct_on, &mut order, list)?;
             }
-        }
-        if !query.locking.is_empty() {
-            // The rows that are locked are those after ORDER BY and before LIMIT.
-            if !order.is_empty() {
-                let keys = self.ordered_keys(std::mem::take(&mut order))?;
-                input = Logical::Sort { input: Box::new(input), keys };
-            }
-            input = self.locked(input, query)?;
         }
         let input = self.limited(input, order, query)?;
         Ok(BoundQuery { input, outputs })
@@ -491,15 +499,11 @@ impl Binder<'_> {
 
     fn check_locking(
         &self,
-        query: &ast::Query,
         select: &ast::Select,
         grouped: bool,
         windowed: bool,
         has_sets: bool,
     ) -> SqlResult<()> {
-        let Some(locking) = query.locking.first() else {
-            return Ok(());
-        };
         let what = if select.distinct != ast::Distinct::All {
             "DISTINCT clause"
         } else if !select.group_by.is_empty() {
@@ -513,136 +517,9 @@ impl Binder<'_> {
         } else if has_sets {
             "set-returning functions in the target list"
         } else {
-            return Ok(());
+            return self.row_locks.check_names();
         };
-        Err(unsupported(
-            format!("{} is not allowed with {what}", strength_name(locking.strength)),
-            0,
-        ))
-    }
-
-    fn locked(&mut self, mut input: Logical, query: &ast::Query) -> SqlResult<Logical> {
-        let mut found = Vec::new();
-        stored_tables(&input, false, &mut found);
-        let mut tables: Vec<(std::sync::Arc<catalog::Relation>, ColumnId, ConflictClass)> =
-            Vec::new();
-        for clause in &query.locking {
-            let class = match clause.strength {
-                ast::LockStrength::Update => ConflictClass::Exclusive,
-                ast::LockStrength::NoKeyUpdate => ConflictClass::NonKeyUpdate,
-                // A share lock must keep non-key updates out too: the class that conflicts with them.
-                ast::LockStrength::Share => ConflictClass::NonKeyUpdate,
-                ast::LockStrength::KeyShare => ConflictClass::KeyShare,
-            };
-            for name in &clause.of {
-                let known = found.iter().any(|table| table.alias == name.name());
-                if !known {
-                    return Err(error(
-                        sqlstate::UNDEFINED_TABLE,
-                        format!(
-                            "relation \"{}\" in {} clause not found in FROM clause",
-                            name.name(),
-                            strength_name(clause.strength)
-                        ),
-                        name.location,
-                    ));
-                }
-            }
-            for StoredTable { alias, relation, key, nullable, .. } in &found {
-                let named = clause.of.iter().any(|name| name.name() == alias);
-                if !(named || clause.of.is_empty()) {
-                    continue;
-                }
-                if *nullable {
-                    return Err(unsupported(
-                        format!(
-                            "{} cannot be applied to the nullable side of an outer join",
-                            strength_name(clause.strength)
-                        ),
-                        clause.location,
-                    ));
-                }
-                match tables.iter_mut().find(|known| known.1 == *key) {
-                    Some(known) => {
-                        if strength(class) > strength(known.2) {
-                            known.2 = class;
-                        }
-                    }
-                    None => tables.push((relation.clone(), *key, class)),
-                }
-            }
-        }
-        for (relation, key, _) in &tables {
-            let locked = found.iter().find(|known| known.key == *key);
-            let before = self.check_as;
-            self.check_as = locked.and_then(|known| known.check_as);
-            self.uses(relation, Access::Lock);
-            let first = *key - relation.columns.len();
-            let update = Some(PolicyCommand::Update);
-            let guarded = self.touchable(&mut input, (relation, first), false, update);
-            self.check_as = before;
-            guarded?;
-        }
-        Ok(Logical::Lock { input: Box::new(input), tables })
-    }
-}
-
-fn strength(class: ConflictClass) -> u8 {
-    match class {
-        ConflictClass::Exclusive => 3,
-        ConflictClass::NonKeyUpdate => 2,
-        ConflictClass::Delta | ConflictClass::KeyShare => 1,
-        ConflictClass::Read => 0,
-    }
-}
-
-fn strength_name(strength: ast::LockStrength) -> &'static str {
-    match strength {
-        ast::LockStrength::KeyShare => "FOR KEY SHARE",
-        ast::LockStrength::Share => "FOR SHARE",
-        ast::LockStrength::NoKeyUpdate => "FOR NO KEY UPDATE",
-        ast::LockStrength::Update => "FOR UPDATE",
-    }
-}
-
-/// A table whose rows are rows of the query.
-struct StoredTable {
-    alias: String,
-    relation: std::sync::Arc<catalog::Relation>,
-    /// The column that has the row's key.
-    key: ColumnId,
-    /// A join may have made it NULL.
-    nullable: bool,
-    check_as: Option<types::Oid>,
-}
-
-fn stored_tables(node: &Logical, nullable: bool, found: &mut Vec<StoredTable>) {
-    use crate::plan::JoinKind;
-    match node {
-        Logical::Table(table) if !table.relation.is_virtual() => {
-            found.push(StoredTable {
-                alias: table.alias.clone(),
-                relation: table.relation.clone(),
-                key: table.row_key(),
-                nullable,
-                check_as: table.check_as,
-            });
-        }
-        Logical::Join(join) => {
-            let (left, right) = match join.kind {
-                JoinKind::Left => (nullable, true),
-                JoinKind::Right => (true, nullable),
-                JoinKind::Full => (true, true),
-                _ => (nullable, nullable),
-            };
-            stored_tables(&join.left, left, found);
-            stored_tables(&join.right, right, found);
-        }
-        Logical::Filter { input, .. }
-        | Logical::Barrier { input }
-        | Logical::Project { input, .. }
-        | Logical::Sort { input, .. } => stored_tables(input, nullable, found),
-        _ => {}
+        self.row_locks.forbid(what)
     }
 }
 

@@ -163,7 +163,7 @@ impl Binder<'_> {
         let Some(definition) = &view.view else {
             return Err(error(sqlstate::INTERNAL_ERROR, "a view without query", 0));
         };
-        let query = self.view_query(view, definition)?;
+        let query = self.view_query(view, definition, None)?;
         let first = self.columns.add_table(view);
         let mut rows: Vec<(ColumnId, Expr)> = query
             .outputs

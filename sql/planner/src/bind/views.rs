@@ -7,19 +7,25 @@ use syntax::ast;
 use types::{Oid, SqlResult, sqlstate};
 
 use super::coerce::parse_one;
+use super::row_locks::RowLock;
 use super::select::BoundQuery;
 use super::{Binder, error};
 use crate::logical::Bound;
 
 impl Binder<'_> {
-    pub fn view_query(&mut self, relation: &Arc<Relation>, view: &View) -> SqlResult<BoundQuery> {
+    pub(super) fn view_query(
+        &mut self,
+        relation: &Arc<Relation>,
+        view: &View,
+        lock: Option<RowLock>,
+    ) -> SqlResult<BoundQuery> {
         self.reads_rows(relation);
         let statement = parse_one(&view.query)?;
         let ast::Statement::Query(query) = statement else {
             return Err(error(sqlstate::INTERNAL_ERROR, "a view's text is no query", 0));
         };
         let owner = if view.security_invoker { self.check_as } else { Some(relation.owner) };
-        let mut bound = self.apart(&query, owner)?;
+        let mut bound = self.apart(&query, owner, lock)?;
         for (output, column) in bound.outputs.iter_mut().zip(relation.live_columns()) {
             output.name.clone_from(&column.name);
         }
@@ -37,16 +43,21 @@ impl Binder<'_> {
         let ast::Statement::Query(query) = parse_one(&text)? else {
             return Err(error(sqlstate::INTERNAL_ERROR, "a sequence's text is no query", 0));
         };
-        self.apart(&query, self.check_as)
+        self.apart(&query, self.check_as, None)
     }
 
     /// Binds the text behind a name of FROM, which sees nothing of the statement around it.
-    fn apart(&mut self, query: &ast::Query, owner: Option<Oid>) -> SqlResult<BoundQuery> {
+    fn apart(
+        &mut self,
+        query: &ast::Query,
+        owner: Option<Oid>,
+        lock: Option<RowLock>,
+    ) -> SqlResult<BoundQuery> {
         let levels = std::mem::take(&mut self.levels);
         let ctes = std::mem::take(&mut self.ctes);
         let aggregate_levels = std::mem::take(&mut self.aggregate_levels);
         let check_as = std::mem::replace(&mut self.check_as, owner);
-        let bound = self.nested(|binder| binder.query(query, false));
+        let bound = self.nested(|binder| binder.item_query(query, lock));
         self.levels = levels;
         self.ctes = ctes;
         self.aggregate_levels = aggregate_levels;

@@ -277,11 +277,15 @@ impl<'a> Planner<'a> {
                 let input = self.plan(*input, &inner)?;
                 let targets = tables
                     .into_iter()
-                    .filter_map(|(relation, key, class)| {
+                    .map(|(relation, key, class)| {
                         let key_column = input.layout.iter().position(|id| *id == key)?;
                         Some(LockTarget { relation, key_column, class })
                     })
-                    .collect();
+                    .collect::<Option<_>>()
+                    .ok_or_else(|| {
+                        let message = "the row key of a locked table is not available";
+                        types::SqlError::new(types::sqlstate::INTERNAL_ERROR, message)
+                    })?;
                 let mut estimate = input.plan.estimate;
                 estimate.total_cost += estimate.rows * self.settings.cpu_row;
                 let (layout, order) = (input.layout, input.order);

@@ -1,0 +1,203 @@
+//! Locking clauses: which tables FOR UPDATE and FOR SHARE apply to.
+//!
+//! The rules are those of PostgreSQL's `transformLockingClause`. A clause applies to the FROM items that it names, or to
+//! all of them. Through a view or a subquery it applies to every table in that query's FROM, but never to a WITH query or
+//! to a subquery of an expression. Tables are marked while FROM is bound, so no shape of plan can hide one.
+
+use std::sync::Arc;
+
+use catalog::row_security::PolicyCommand;
+use catalog::{Relation, RelationKind};
+use protocol::transaction::ConflictClass;
+use syntax::ast::{self, LockStrength};
+use types::{SqlResult, sqlstate};
+
+use super::{Binder, error, unsupported};
+use crate::logical::{ColumnId, Logical};
+use crate::plan::Access;
+
+/// A lock that a query applies to one of its FROM items.
+#[derive(Clone, Copy)]
+pub struct RowLock {
+    strength: LockStrength,
+    /// The lock has passed through a view on its way here.
+    in_view: bool,
+}
+
+/// The locking state of the query being bound.
+#[derive(Default)]
+pub struct RowLocks {
+    clauses: Vec<ast::LockingClause>,
+    /// Set if this query is a locked FROM item of another.
+    inherited: Option<RowLock>,
+    /// [`Binder::nullable_joins`] at the start of the query.
+    nullable_joins: usize,
+    /// Names of the lockable FROM items bound so far.
+    names: Vec<String>,
+    /// Tables that still need a lock node, each with the column of its row key.
+    tables: Vec<(Arc<Relation>, ColumnId, ConflictClass)>,
+}
+
+impl RowLocks {
+    /// Fails if the query is locked, because `what` makes rows that belong to no table.
+    pub fn forbid(&self, what: &str) -> SqlResult<()> {
+        let own = self.clauses.first().map(|clause| clause.strength);
+        match own.or(self.inherited.map(|lock| lock.strength)) {
+            Some(strength) => {
+                Err(unsupported(format!("{} is not allowed with {what}", keywords(strength)), 0))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// A set operation cannot be locked. In a view PostgreSQL accepts it and locks nothing.
+    pub fn check_set_operation(&self) -> SqlResult<()> {
+        if self.clauses.is_empty() && self.inherited.is_some_and(|lock| lock.in_view) {
+            return Ok(());
+        }
+        self.forbid("UNION/INTERSECT/EXCEPT")
+    }
+
+    /// VALUES has no rows to lock, which is an error only for a clause of its own.
+    pub fn check_values(&self) -> SqlResult<()> {
+        let Some(clause) = self.clauses.first() else { return Ok(()) };
+        Err(unsupported(format!("{} cannot be applied to VALUES", keywords(clause.strength)), 0))
+    }
+
+    /// Fails if OF names this FROM item, which is `what` and cannot be locked.
+    pub fn check_not_named(&self, item: &str, what: &str) -> SqlResult<()> {
+        match self.named().find(|(_, name)| name.name() == item) {
+            Some((keywords, name)) => {
+                Err(unsupported(format!("{keywords} cannot be applied to {what}"), name.location))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if OF names something that is not in FROM.
+    pub fn check_names(&self) -> SqlResult<()> {
+        for (keywords, name) in self.named() {
+            if name.schema().is_some() {
+                let message = format!("{keywords} must specify unqualified relation names");
+                return Err(error(sqlstate::SYNTAX_ERROR, message, name.location));
+            }
+            let item = name.name();
+            if !self.names.iter().any(|known| known == item) {
+                let message =
+                    format!("relation \"{item}\" in {keywords} clause not found in FROM clause");
+                return Err(error(sqlstate::UNDEFINED_TABLE, message, name.location));
+            }
+        }
+        Ok(())
+    }
+
+    fn named(&self) -> impl Iterator<Item = (&'static str, &ast::ObjectName)> {
+        let clauses = self.clauses.iter();
+        clauses.flat_map(|clause| clause.of.iter().map(|name| (keywords(clause.strength), name)))
+    }
+
+    /// Adds the lock node, which belongs after ORDER BY and before LIMIT. A subquery without LIMIT or a clause of its own
+    /// leaves that to the outer query, so that rows which the outer query filters out stay unlocked.
+    pub fn apply(&mut self, input: Logical, query: &ast::Query) -> Logical {
+        let is_limited = query.limit.is_some() || query.offset.is_some();
+        if self.tables.is_empty() || (self.clauses.is_empty() && !is_limited) {
+            return input;
+        }
+        Logical::Lock { input: Box::new(input), tables: std::mem::take(&mut self.tables) }
+    }
+
+    /// The state for a query in parentheses that is this query's whole body: it takes over the clauses.
+    pub fn for_parenthesized(&self, inner: &ast::Query) -> RowLocks {
+        RowLocks::new([&self.clauses[..], &inner.locking].concat(), self.inherited)
+    }
+
+    pub fn new(clauses: Vec<ast::LockingClause>, inherited: Option<RowLock>) -> RowLocks {
+        RowLocks { clauses, inherited, ..RowLocks::default() }
+    }
+}
+
+impl Binder<'_> {
+    /// Binds a query with its own locking state. Tables that it marks but does not lock pass to the outer query.
+    pub fn with_row_locks<T>(&mut self, locks: RowLocks, bind: impl FnOnce(&mut Self) -> T) -> T {
+        let locks = RowLocks { nullable_joins: self.nullable_joins, ..locks };
+        let outer = std::mem::replace(&mut self.row_locks, locks);
+        let bound = bind(self);
+        let inner = std::mem::replace(&mut self.row_locks, outer);
+        self.row_locks.tables.extend(inner.tables);
+        bound
+    }
+
+    /// The strongest lock on the table, view or subquery that has this name in FROM.
+    pub fn row_lock(&mut self, item: Option<&str>) -> SqlResult<Option<RowLock>> {
+        let locks = &mut self.row_locks;
+        let applies = |clause: &&ast::LockingClause| {
+            clause.of.is_empty() || clause.of.iter().any(|name| Some(name.name()) == item)
+        };
+        let own = locks.clauses.iter().filter(applies);
+        let own = own.map(|clause| RowLock { strength: clause.strength, in_view: false });
+        let strongest = own.chain(locks.inherited).min_by_key(|lock| conflict_class(lock.strength));
+        let Some(lock) = strongest else { return Ok(None) };
+        if self.nullable_joins > locks.nullable_joins {
+            let keywords = keywords(lock.strength);
+            let message =
+                format!("{keywords} cannot be applied to the nullable side of an outer join");
+            return Err(unsupported(message, 0));
+        }
+        locks.names.extend(item.map(str::to_owned));
+        Ok(Some(lock))
+    }
+
+    /// As [`Binder::row_lock`] for a relation, which then requires the UPDATE privilege.
+    pub fn relation_lock(
+        &mut self,
+        relation: &Arc<Relation>,
+        alias: Option<&ast::Alias>,
+    ) -> SqlResult<Option<RowLock>> {
+        let name = alias.map_or(relation.name.as_str(), |alias| alias.name.as_str());
+        let Some(mut lock) = self.row_lock(Some(name))? else { return Ok(None) };
+        let refuse = |kind: &str| {
+            let message = format!("cannot lock rows in {kind} \"{}\"", relation.name);
+            Err(error(sqlstate::WRONG_OBJECT_TYPE, message, 0))
+        };
+        match relation.kind {
+            RelationKind::Table => {}
+            RelationKind::View => lock.in_view = true,
+            RelationKind::Virtual | RelationKind::VirtualView => return Ok(None),
+            RelationKind::MaterializedView => return refuse("materialized view"),
+            RelationKind::Sequence => return refuse("sequence"),
+        }
+        self.uses(relation, Access::Lock);
+        Ok(Some(lock))
+    }
+
+    /// Marks the table, plain or partitioned, whose columns begin at `first`. Its UPDATE policies apply as well.
+    pub fn mark_locked(
+        &mut self,
+        input: &mut Logical,
+        (relation, first): (&Arc<Relation>, ColumnId),
+        lock: RowLock,
+    ) -> SqlResult<()> {
+        let key = first + relation.columns.len();
+        self.row_locks.tables.push((Arc::clone(relation), key, conflict_class(lock.strength)));
+        self.touchable(input, (relation, first), false, Some(PolicyCommand::Update))
+    }
+}
+
+/// Classes sort from the strongest to the weakest.
+fn conflict_class(strength: LockStrength) -> ConflictClass {
+    match strength {
+        LockStrength::Update => ConflictClass::Exclusive,
+        // A share lock must keep non-key updates out too.
+        LockStrength::NoKeyUpdate | LockStrength::Share => ConflictClass::NonKeyUpdate,
+        LockStrength::KeyShare => ConflictClass::KeyShare,
+    }
+}
+
+fn keywords(strength: LockStrength) -> &'static str {
+    match strength {
+        LockStrength::KeyShare => "FOR KEY SHARE",
+        LockStrength::Share => "FOR SHARE",
+        LockStrength::NoKeyUpdate => "FOR NO KEY UPDATE",
+        LockStrength::Update => "FOR UPDATE",
+    }
+}
