@@ -68,6 +68,8 @@ impl Measure {
             Outcome::Refused(Refusal::Fenced { .. }) => &self.fenced,
             Outcome::Refused(Refusal::Expired) => &self.expired,
             Outcome::Refused(Refusal::Unavailable { .. }) => &self.unavailable,
+            // Refused before it reaches an adjudicator.
+            Outcome::Refused(Refusal::KeyTooLong { .. }) => return,
         };
         counter.increment(1);
     }

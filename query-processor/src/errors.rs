@@ -59,6 +59,10 @@ pub fn from_refusal(
             conflict().detail("The transaction began before the adjudicator's memory.")
         }
         Refusal::Expired => conflict().detail("The transaction could not be decided in time."),
+        Refusal::KeyTooLong { key_bytes } => {
+            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "key size too large")
+                .detail(format!("Not every node can store this key of {key_bytes} bytes."))
+        }
         Refusal::Schema { table } => {
             let error = SqlError::new(
                 sqlstate::SERIALIZATION_FAILURE,

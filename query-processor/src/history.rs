@@ -76,7 +76,10 @@ fn conflict(refusal: &Refusal) -> Option<(&'static str, u32, Bytes, Option<Trans
         Refusal::Schema { table } => {
             ("schema", crate::table_locks::relation_of(*table), Bytes::new(), None)
         }
-        Refusal::TooOld { .. } | Refusal::Expired | Refusal::Unavailable { .. } => return None,
+        Refusal::TooOld { .. }
+        | Refusal::Expired
+        | Refusal::KeyTooLong { .. }
+        | Refusal::Unavailable { .. } => return None,
     })
 }
 

@@ -160,7 +160,7 @@ const GARBAGE_TOMBSTONE: u8 = 1;
 pub fn encode_garbage(is_tombstone: bool, key: &[u8], tau: Timestamp, record: &mut Vec<u8>) {
     record.push(if is_tombstone { GARBAGE_TOMBSTONE } else { GARBAGE_VERSION });
     record.extend_from_slice(&tau.0.to_be_bytes());
-    let length = u32::try_from(key.len()).expect("keys are at most a KiB");
+    let length = u32::try_from(key.len()).expect("a key is smaller than a transaction");
     record.extend_from_slice(&length.to_be_bytes());
     record.extend_from_slice(key);
 }

@@ -221,6 +221,7 @@ pub(crate) fn take_escaped(bytes: &mut &[u8]) -> Result<Vec<u8>, EncodingError> 
 }
 
 fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), EncodingError> {
+    limits::check();
     let own = Kind::of(value);
     match Kind::of_type(type_oid) {
         Some(kind) => {

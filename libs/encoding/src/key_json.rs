@@ -27,6 +27,7 @@ pub(crate) fn encode_json(value: &Json, out: &mut Vec<u8>) {
 }
 
 fn encode_inside(value: &Json, out: &mut Vec<u8>) {
+    limits::check();
     match value {
         Json::Null => out.push(NULL),
         Json::String(value) => {

@@ -42,6 +42,11 @@ fn fixed_length(kind: Kind) -> Option<usize> {
     }
 }
 
+/// Whether the decoders accept the datum's nesting depth. A value for which this is false must not be stored.
+pub fn is_decodable(datum: &Datum) -> bool {
+    datum.nests_within(MAX_NESTING)
+}
+
 /// Appends the datum.
 pub fn write_datum(datum: &Datum, out: &mut Vec<u8>) {
     let kind = Kind::of(datum);
@@ -70,6 +75,7 @@ pub fn read_datum(bytes: &mut &[u8]) -> Result<Datum, EncodingError> {
 }
 
 pub(crate) fn read_nested(bytes: &mut &[u8], depth: usize) -> Result<Datum, EncodingError> {
+    limits::check();
     if depth > MAX_NESTING {
         return Err(EncodingError::Corrupt("nested too deep"));
     }

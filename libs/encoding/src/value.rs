@@ -20,6 +20,7 @@ const SMALL_NUMBER: u8 = 0;
 const LARGE_NUMBER: u8 = 1;
 
 pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
+    limits::check();
     match datum {
         Datum::Null => {}
         Datum::Bool(value) => out.push((*value).into()),
@@ -137,6 +138,7 @@ fn read_numeric(mut bytes: &[u8]) -> Result<Numeric, EncodingError> {
 }
 
 pub(crate) fn write_json(value: &Json, out: &mut Vec<u8>) {
+    limits::check();
     match value {
         Json::Null => out.push(0),
         Json::Bool(value) => out.push(1 + u8::from(*value)),
@@ -178,6 +180,7 @@ fn read_text(bytes: &mut &[u8]) -> Result<String, EncodingError> {
 }
 
 fn read_json(bytes: &mut &[u8], depth: usize) -> Result<Json, EncodingError> {
+    limits::check();
     if depth > json::MAX_DEPTH {
         return Err(EncodingError::Corrupt("nested too deep"));
     }

@@ -7,6 +7,8 @@ use crate::identity::{ShardId, TableId};
 
 /// Length of the table and index prefix.
 pub const PREFIX_BYTES: usize = 6;
+/// The longest key that a transaction may store, with its prefix.
+pub const MAXIMUM_ENCODED_KEY_BYTES: usize = 65_534;
 /// The index number of the rows themselves.
 pub const PRIMARY_INDEX: u16 = 1;
 /// Tables below this number hold the system's own rows (catalog descriptors, outcomes, sequences).

@@ -160,6 +160,8 @@ pub enum Refusal {
     Expired,
     /// The adjudicator does not lead its journal now, or is overloaded: nothing happened, try again.
     Unavailable { reason: String },
+    /// A key is too long for storage: 54000. Raised by the submitting node, and never sent to another.
+    KeyTooLong { key_bytes: u64 },
 }
 
 /// How a commit ended.

@@ -36,6 +36,7 @@ impl BitString {
         if length > MAX_BITS {
             return Err(too_large());
         }
+        limits::reserve(length / 8);
         Ok(BitString { length, bytes: vec![0; length.div_ceil(8)] })
     }
 
@@ -86,6 +87,7 @@ impl BitString {
         let mut made = BitString::zeros(body.len().saturating_mul(width))?;
         let mut position = 0;
         for character in body.chars() {
+            limits::check();
             let value = match width {
                 1 => character.to_digit(2).ok_or_else(|| wrong(character, "binary"))?,
                 _ => character.to_digit(16).ok_or_else(|| wrong(character, "hexadecimal"))?,
@@ -102,6 +104,7 @@ impl BitString {
     pub fn from_integer(value: i64, length: usize) -> SqlResult<BitString> {
         let mut made = BitString::zeros(length)?;
         for position in 0..length {
+            limits::check();
             let shift = (length - 1 - position).min(63);
             made.set(position, value >> shift & 1 == 1);
         }
@@ -148,6 +151,7 @@ impl BitString {
         }
         let mut made = BitString { length, bytes: vec![0; length.div_ceil(8)] };
         for position in 0..length {
+            limits::check();
             made.set(position, self.get(start + position));
         }
         made
@@ -186,6 +190,7 @@ impl BitString {
         bytes.resize(length.div_ceil(8), 0);
         let mut made = BitString { length, bytes };
         for position in 0..other.length {
+            limits::check();
             made.set(self.length + position, other.get(position));
         }
         Ok(made)
@@ -245,6 +250,7 @@ impl BitString {
     pub fn shift_left(&self, count: i64) -> BitString {
         let mut made = BitString { length: self.length, bytes: vec![0; self.bytes.len()] };
         for position in 0..self.length {
+            limits::check();
             let from = (position as i64).saturating_add(count);
             if (0..self.length as i64).contains(&from) {
                 made.set(position, self.get(from as usize));

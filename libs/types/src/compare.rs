@@ -11,6 +11,7 @@ use crate::{Array, Datum};
 /// everything; callers that need NULLS FIRST look at nulls themselves. Values of different kinds have an arbitrary but
 /// total order.
 pub fn compare(left: &Datum, right: &Datum) -> Ordering {
+    limits::check();
     match (left, right) {
         (Datum::Int4(left), Datum::Int4(right)) => left.cmp(right),
         (Datum::Int8(left), Datum::Int8(right)) => left.cmp(right),
@@ -152,6 +153,7 @@ pub fn compare_float8(left: f64, right: f64) -> Ordering {
 
 /// Hashes so that values equal by [`compare`] hash alike.
 pub fn hash<H: Hasher>(datum: &Datum, state: &mut H) {
+    limits::check();
     if let Some(value) = as_integer(datum) {
         return value.hash(state);
     }

@@ -106,7 +106,9 @@ impl Datum {
         matches!(self, Datum::Null)
     }
 
-    pub fn text(text: impl Into<Arc<str>>) -> Datum {
+    /// Copies the text. Fails the statement with 53200 if the copy does not fit its memory budget.
+    pub fn text(text: impl Into<Arc<str>> + AsRef<str>) -> Datum {
+        limits::reserve(text.as_ref().len());
         Datum::Text(text.into())
     }
 }

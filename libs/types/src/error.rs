@@ -3,6 +3,10 @@
 use std::error::Error;
 use std::fmt;
 
+use limits::Exceeded;
+
+use crate::sqlstate;
+
 pub type SqlResult<T> = Result<T, SqlError>;
 
 /// How loud a message is.
@@ -150,3 +154,29 @@ impl fmt::Debug for SqlError {
 }
 
 impl Error for SqlError {}
+
+impl From<Exceeded> for SqlError {
+    fn from(exceeded: Exceeded) -> SqlError {
+        let out_of_memory = |subject: &str, limit_bytes: usize, flag: &str| {
+            let limit_mib = limit_bytes >> 20;
+            SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory")
+                .detail(format!("The {subject} would exceed its memory limit of {limit_mib} MiB."))
+                .hint(format!("The limit is set with {flag}."))
+        };
+        match exceeded {
+            Exceeded::Depth => {
+                SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+            }
+            Exceeded::StatementMemory { limit_bytes } => {
+                out_of_memory("statement", limit_bytes, "--max-statement-memory")
+            }
+            Exceeded::NodeMemory { limit_bytes } => {
+                out_of_memory("node", limit_bytes, "--max-memory")
+            }
+            Exceeded::Interrupted(cause) => match cause.downcast::<SqlError>() {
+                Ok(error) => *error,
+                Err(other) => SqlError::new(sqlstate::QUERY_CANCELED, other.to_string()),
+            },
+        }
+    }
+}

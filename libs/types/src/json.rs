@@ -16,9 +16,12 @@ pub use write::write_string;
 use crate::error::SqlResult;
 use crate::numeric::Numeric;
 
+/// How deeply a document that functions build may nest. Only [`MAX_DEPTH`] levels can be parsed or stored.
+pub const MAX_BUILT_DEPTH: usize = 5_000;
+
 /// A `jsonb` value. Objects are sorted by key length, then key bytes, without duplicates: build them with
 /// [`Json::object`].
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub enum Json {
     Null,
     Bool(bool),
@@ -30,6 +33,7 @@ pub enum Json {
 
 /// The order of keys in an object: by length, then by bytes.
 fn compare_keys(left: &str, right: &str) -> std::cmp::Ordering {
+    limits::check();
     left.len().cmp(&right.len()).then_with(|| left.as_bytes().cmp(right.as_bytes()))
 }
 
@@ -92,6 +96,7 @@ impl Json {
     }
 
     fn contains_inside(&self, other: &Json) -> bool {
+        limits::check();
         match (self, other) {
             (Json::Object(_), Json::Object(pairs)) => pairs
                 .iter()

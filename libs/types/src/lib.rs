@@ -16,6 +16,7 @@ pub mod io;
 pub mod json;
 pub mod jsonpath;
 pub mod money;
+mod nesting;
 pub mod network;
 pub mod numeric;
 pub mod oid;

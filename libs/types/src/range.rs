@@ -153,6 +153,7 @@ impl Range {
 
     /// Order of the btree class: the empty range first, then by lower and by upper bound.
     pub fn order(&self, other: &Range) -> Ordering {
+        limits::check();
         match (self.is_empty, other.is_empty) {
             (true, true) => Ordering::Equal,
             (true, false) => Ordering::Less,
@@ -184,6 +185,7 @@ impl Range {
     }
 
     pub fn overlaps(&self, other: &Range) -> bool {
+        limits::check();
         !self.is_empty
             && !other.is_empty
             && self.lower_to_upper(other).is_le()
@@ -286,6 +288,7 @@ impl Multirange {
         ranges.sort_by(Range::order);
         let mut joined: Vec<Range> = Vec::with_capacity(ranges.len());
         for range in ranges {
+            limits::check();
             match joined.last_mut() {
                 Some(last) if last.overlaps(&range) || last.is_adjacent(&range) => {
                     *last = last.merge(&range);
@@ -297,6 +300,7 @@ impl Multirange {
     }
 
     pub fn order(&self, other: &Multirange) -> Ordering {
+        limits::check();
         self.ranges
             .iter()
             .zip(&other.ranges)
@@ -326,6 +330,7 @@ impl Multirange {
     }
 
     pub fn overlaps(&self, other: &Multirange) -> bool {
+        limits::check();
         self.ranges.iter().any(|left| other.ranges.iter().any(|right| left.overlaps(right)))
     }
 
@@ -352,6 +357,7 @@ impl Multirange {
     pub fn intersection(&self, other: &Multirange) -> Multirange {
         let mut ranges = Vec::new();
         for left in &self.ranges {
+            limits::check();
             ranges.extend(other.ranges.iter().map(|right| left.intersection(right)));
         }
         Multirange::new(self.element, ranges)
@@ -360,6 +366,7 @@ impl Multirange {
     pub fn difference(&self, other: &Multirange) -> Multirange {
         let mut kept = self.ranges.clone();
         for cut in &other.ranges {
+            limits::check();
             kept = kept.iter().flat_map(|range| range.remainders(cut)).collect();
             kept.retain(|range| !range.is_empty);
         }

@@ -79,6 +79,7 @@ pub fn parse(text: &str) -> SqlResult<Vec<f32>> {
     }
     let mut values = Vec::new();
     for word in inner.split(',') {
+        limits::check();
         if values.len() == MAXIMUM_DIMENSIONS {
             check_dimensions(MAXIMUM_DIMENSIONS + 1)?;
         }

@@ -296,6 +296,7 @@ impl Client {
                 Refusal::Data { .. } => "refused: conflict",
                 Refusal::Fenced { .. } => "refused: fenced",
                 Refusal::TooOld { .. } => "refused: too old",
+                Refusal::KeyTooLong { .. } => "refused: key too long",
                 Refusal::Expired => "refused: votes expired",
                 Refusal::Unavailable { .. } => "refused: unavailable",
                 Refusal::Schema { .. } => "refused: definition",

@@ -326,6 +326,7 @@ impl World {
                     Refusal::Data { .. } => "refused: conflict",
                     Refusal::Fenced { .. } => "refused: fenced",
                     Refusal::TooOld { .. } => "refused: too old",
+                    Refusal::KeyTooLong { .. } => "refused: key too long",
                     Refusal::Expired => "refused: votes expired",
                     Refusal::Unavailable { .. } => "refused: unavailable",
                     Refusal::Schema { .. } => "refused: definition",

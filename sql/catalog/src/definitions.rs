@@ -106,6 +106,7 @@ fn shown(mut deparser: Deparser<'_>, sql: &str) -> String {
 }
 
 fn parenthesized(expr: &Expr) -> String {
+    limits::check();
     let joined = |terms: &[Expr], word: &str| {
         let terms: Vec<String> = terms.iter().map(parenthesized).collect();
         format!("({})", terms.join(word))

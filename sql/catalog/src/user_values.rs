@@ -16,6 +16,7 @@ pub type CompositeField = (String, Oid, i32);
 
 /// The fields of a composite type or of a relation's row type.
 pub fn composite_fields(catalog: &Catalog, type_oid: Oid) -> Option<Vec<CompositeField>> {
+    limits::check();
     if let Some(user_type) = catalog.user_type(type_oid) {
         return match &user_type.kind {
             UserTypeKind::Composite(fields) => Some(fields.clone()),

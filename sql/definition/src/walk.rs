@@ -13,6 +13,7 @@ pub(crate) type Visit<'v> = &'v mut dyn FnMut(Place<'_>);
 
 /// Visits the expression and all below it, subqueries too.
 pub(crate) fn expression(expr: &mut Expr, visit: Visit<'_>) {
+    limits::check();
     visit(Place::Expr(expr));
     match expr {
         Expr::ColumnRef(_)
@@ -197,6 +198,7 @@ pub(crate) fn query(whole: &mut Query, visit: Visit<'_>) {
 }
 
 fn body(part: &mut QueryBody, visit: Visit<'_>) {
+    limits::check();
     match part {
         QueryBody::Select(select) => {
             if let Distinct::On(exprs) = &mut select.distinct {
@@ -237,6 +239,7 @@ fn group(items: &mut [GroupItem], visit: Visit<'_>) {
 }
 
 fn from_item(item: &mut FromItem, visit: Visit<'_>) {
+    limits::check();
     match item {
         FromItem::Table(table) => {
             visit(Place::Table(table));

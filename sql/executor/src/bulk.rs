@@ -149,6 +149,7 @@ pub fn build_index_entries(
             continue;
         };
         for entry in codec.index_entries(position, &values, row, key, &lists)? {
+            crate::rows::check_encoded_key(&entry.key)?;
             if entry.exclusive && !seen.insert(entry.key.clone()) {
                 let relation = codec.relation();
                 return Err(errors::duplicate(

@@ -121,6 +121,7 @@ impl Context {
     }
 
     pub fn check_interrupts(&self) -> SqlResult<()> {
+        limits::check();
         self.env.check_interrupts()
     }
 

@@ -155,6 +155,7 @@ pub fn evaluate_borrowed<'a>(
 }
 
 pub fn evaluate(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
+    limits::check();
     match expression {
         Expr::Constant { .. } | Expr::Column { .. } | Expr::Parameter { .. } => {
             evaluate_borrowed(expression, row, scope).map(Cow::into_owned)
@@ -238,7 +239,7 @@ pub fn evaluate(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
                 let field_type = functions::record_shapes::identifier(expression_type(field));
                 values.push((field_type, evaluate(field, row, scope)?));
             }
-            Ok(Datum::Record(values.into()))
+            Ok(Datum::record(values))
         }
         Expr::Field { operand, index, .. } => match &*evaluate_borrowed(operand, row, scope)? {
             Datum::Record(fields) => {

@@ -40,7 +40,7 @@ impl Execution {
         parameters: Vec<Datum>,
         env: Arc<dyn Environment>,
     ) -> SqlResult<Execution> {
-        Execution::new(statement, parameters, env, false)
+        limits::catch(|| Execution::new(statement, parameters, env, false))
     }
 
     /// As [`Execution::start`], counting rows and time per plan node.
@@ -49,7 +49,7 @@ impl Execution {
         parameters: Vec<Datum>,
         env: Arc<dyn Environment>,
     ) -> SqlResult<Execution> {
-        Execution::new(statement, parameters, env, true)
+        limits::catch(|| Execution::new(statement, parameters, env, true))
     }
 
     fn new(
@@ -78,7 +78,7 @@ impl Execution {
     pub fn next_batch(&mut self, max_rows: usize) -> SqlResult<Option<Vec<Row>>> {
         let max_rows = max_rows.max(1);
         if self.pending.len() == 0 {
-            match self.pull()? {
+            match limits::catch(|| self.pull())? {
                 Some(batch) if batch.len() <= max_rows => return Ok(Some(batch)),
                 Some(batch) => self.pending = batch.into_iter(),
                 None => return Ok(None),
@@ -127,10 +127,10 @@ impl Execution {
     /// Runs what must run even if no more rows are wanted. Without it, a modification that was
     /// never pulled has not happened.
     pub fn finish(&mut self) -> SqlResult<()> {
-        match self.source {
+        limits::catch(|| match self.source {
             Source::Unrun => self.run_modification(),
             _ => self.complete(),
-        }
+        })
     }
 
     /// Rows inserted, updated, deleted or merged by the statement itself.

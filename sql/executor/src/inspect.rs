@@ -6,6 +6,7 @@ use types::{SqlType, builtin, oid};
 
 /// The type of an expression's value.
 pub fn expression_type(expression: &Expr) -> SqlType {
+    limits::check();
     match expression {
         Expr::Constant { ty, .. }
         | Expr::Column { ty, .. }
@@ -44,6 +45,7 @@ pub fn expression_type(expression: &Expr) -> SqlType {
 
 /// Calls `visit` for the expression and all below it, not entering subqueries' plans.
 pub fn walk<'a>(expression: &'a Expr, visit: &mut dyn FnMut(&'a Expr)) {
+    limits::check();
     visit(expression);
     match expression {
         Expr::Constant { .. }

@@ -303,6 +303,7 @@ impl SortOrder {
 }
 
 fn compare_item(left: &Datum, right: &Datum, item: &OrderItem) -> Ordering {
+    limits::check();
     match (left.is_null(), right.is_null()) {
         (true, true) => Ordering::Equal,
         (true, false) if item.nulls_first => Ordering::Less,

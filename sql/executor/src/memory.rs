@@ -2,7 +2,8 @@
 //!
 //! One [`MemoryAccount`] is shared by all operators of a statement. Operators that can spill ask
 //! [`MemoryAccount::is_exhausted`] and give memory back; the others ask [`Reservation::require`],
-//! which fails with 53200.
+//! which fails with 53200. These are estimates that decide when to spill; the hard limits on all
+//! allocations are in [`limits`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,6 +13,9 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 /// An operator may hold this much before it spills even if others used the budget up, so that it
 /// makes progress.
 pub const MINIMUM_OPERATOR_BYTES: usize = 16 * 1024;
+
+/// What an operator may hold while the node is short of memory.
+const EARLY_SPILL_BYTES: usize = 4 << 20;
 
 /// The bytes held by one statement.
 #[derive(Debug)]
@@ -59,15 +63,20 @@ impl Reservation {
     /// Holds more; fails with 53200 if the statement then holds more than it may.
     pub fn require(&mut self, bytes: usize) -> SqlResult<()> {
         self.grow(bytes);
-        if self.should_spill() { Err(out_of_memory(self.account.budget)) } else { Ok(()) }
+        if self.is_over_budget() { Err(out_of_memory(self.account.budget)) } else { Ok(()) }
     }
 
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether the statement is above its budget and this operator holds enough to matter.
+    /// Whether the statement is above its budget, or the node is short of memory.
     pub fn should_spill(&self) -> bool {
+        self.is_over_budget() || (self.bytes > EARLY_SPILL_BYTES && limits::memory_is_short())
+    }
+
+    /// Whether the statement is above its budget and this operator holds enough to matter.
+    fn is_over_budget(&self) -> bool {
         self.account.is_exhausted() && self.bytes > MINIMUM_OPERATOR_BYTES
     }
 
@@ -105,6 +114,7 @@ pub fn row_bytes(row: &Row) -> usize {
 }
 
 pub fn datum_bytes(datum: &Datum) -> usize {
+    limits::check();
     let outside = match datum {
         Datum::Text(text) | Datum::Citext(text) => 16 + text.len(),
         Datum::Bytea(bytes) => 16 + bytes.len(),
@@ -133,6 +143,7 @@ fn range_bytes(range: &types::range::Range) -> usize {
 }
 
 fn json_bytes(json: &types::json::Json) -> usize {
+    limits::check();
     use types::json::Json;
     match json {
         Json::Null | Json::Bool(_) => 32,

@@ -24,7 +24,7 @@ use catalog::{Index, IndexKey, Relation};
 use encoding::{KeyColumn, RowView, encode_row, key};
 use functions::inverted::InvertedClass;
 use functions::vector_index::VectorClass;
-use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, prefix};
+use protocol::key::{MAXIMUM_ENCODED_KEY_BYTES, PREFIX_BYTES, PRIMARY_INDEX, prefix};
 use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::context::internal;
@@ -162,6 +162,7 @@ impl RowCodec {
                     key::encode_column(value, column, &mut bytes)?;
                 }
                 check_key_size(size)?;
+                check_encoded_key(&bytes)?;
             }
         }
         Ok(bytes.into())
@@ -189,6 +190,7 @@ impl RowCodec {
     /// The stored form of a row, its size checked.
     pub fn row_value(&self, row: &[Datum]) -> SqlResult<Bytes> {
         for value in row {
+            check_nesting(value)?;
             if value_bytes(value) > MAXIMUM_COLUMN_BYTES {
                 return Err(SqlError::new(
                     sqlstate::PROGRAM_LIMIT_EXCEEDED,
@@ -438,6 +440,27 @@ pub fn split_entry(value: &[u8]) -> SqlResult<(&[u8], &[u8])> {
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length))).ok_or_else(corrupt)
 }
 
+/// Refuses to store a key that is too long. Deletions and look-ups take keys of any length.
+pub(crate) fn check_encoded_key(key: &[u8]) -> SqlResult<()> {
+    if key.len() <= MAXIMUM_ENCODED_KEY_BYTES {
+        return Ok(());
+    }
+    Err(key_too_large()
+        .detail(format!(
+            "The key has {} bytes; the maximum is {MAXIMUM_ENCODED_KEY_BYTES}.",
+            key.len()
+        ))
+        .hint("Index a hash of the value, or use a GIN index."))
+}
+
+/// Refuses to write a value that could not be read back.
+pub(crate) fn check_nesting(value: &Datum) -> SqlResult<()> {
+    if encoding::is_decodable(value) {
+        return Ok(());
+    }
+    Err(SqlError::from(limits::Exceeded::Depth).detail("The value is nested too deeply to store."))
+}
+
 fn check_key_size(size: usize) -> SqlResult<()> {
     if size > MAXIMUM_KEY_BYTES { Err(key_too_large()) } else { Ok(()) }
 }
@@ -453,6 +476,7 @@ fn range_value_bytes(range: &types::range::Range) -> usize {
 
 /// The size of a value as users count it.
 fn value_bytes(value: &Datum) -> usize {
+    limits::check();
     match value {
         Datum::Text(text) | Datum::Citext(text) => text.len(),
         Datum::Bytea(bytes) => bytes.len(),

@@ -62,6 +62,7 @@ pub fn find_cast(
     target: Oid,
     context: CastContext,
 ) -> Option<CastPath> {
+    limits::check();
     let source = base_type(types, source);
     let target = base_type(types, target);
     if source == target {
@@ -116,6 +117,7 @@ pub fn apply_cast(
     modifier: i32,
     explicit: bool,
 ) -> SqlResult<Datum> {
+    limits::check();
     if let CastPath::Domain { base, domain } = path {
         let converted = apply_cast(context, base, value, modifier, explicit)?;
         context.check_domain(*domain, &converted)?;
@@ -177,6 +179,7 @@ pub fn apply_modifier(
     if let Datum::Array(array) = &value {
         let mut elements = Vec::with_capacity(array.elements.len());
         for item in &array.elements {
+            limits::check();
             elements.push(apply_modifier(
                 context,
                 array.element,

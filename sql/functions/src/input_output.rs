@@ -38,6 +38,7 @@ fn mapped(
 
 /// The text form of a value of this type; the empty string for NULL.
 pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlResult<String> {
+    limits::check();
     match value {
         Datum::Oid(object)
             if matches!(type_oid, oid::REGCONFIG | oid::REGDICTIONARY)
@@ -90,6 +91,7 @@ fn with_labels(
     value: &Datum,
     with_objects: bool,
 ) -> SqlResult<Option<Datum>> {
+    limits::check();
     let named = |type_oid: Oid, item: &Datum| -> SqlResult<Option<Datum>> {
         match item {
             Datum::Enum(_) => output(context, type_oid, item).map(Datum::text).map(Some),
@@ -179,6 +181,7 @@ fn range_contains_enums(range: &Range) -> bool {
 }
 
 fn contains_enums(value: &Datum) -> bool {
+    limits::check();
     match value {
         Datum::Enum(_) => true,
         Datum::Array(array) => array.elements.iter().any(contains_enums),
@@ -196,6 +199,7 @@ pub fn input(
     text: &str,
     modifier: i32,
 ) -> SqlResult<Datum> {
+    limits::check();
     if names_an_object(type_oid) {
         if text == "-" {
             return Ok(Datum::Oid(0));

@@ -206,6 +206,7 @@ fn array_query(operator: &str, array: &Array) -> SqlResult<EntryQuery> {
     let has_null = array.elements.iter().any(Datum::is_null);
     let mut present = Vec::new();
     for element in array.elements.iter().filter(|element| !element.is_null()) {
+        limits::check();
         present.push(EntryQuery::entry(element_entry(element, array.element)?));
     }
     Ok(match operator {
@@ -224,6 +225,7 @@ fn array_query(operator: &str, array: &Array) -> SqlResult<EntryQuery> {
 }
 
 fn words_query(query: &Query) -> EntryQuery {
+    limits::check();
     match query {
         Query::Empty => EntryQuery::Nothing,
         Query::Stop | Query::Not(_) => EntryQuery::All,
@@ -269,6 +271,7 @@ fn pattern_trigrams(pattern: &str) -> Vec<[char; 3]> {
     let mut pieces: Vec<Option<char>> = Vec::new();
     let mut letters = pattern.chars();
     while let Some(letter) = letters.next() {
+        limits::check();
         match letter {
             '%' | '_' => pieces.push(None),
             '\\' => pieces.extend(letters.next().map(Some)),
@@ -278,6 +281,7 @@ fn pattern_trigrams(pattern: &str) -> Vec<[char; 3]> {
     let mut found = Vec::new();
     let mut at = 0;
     while at < pieces.len() {
+        limits::check();
         let is_letter = |place: usize| {
             pieces.get(place).is_some_and(|piece| piece.is_some_and(char::is_alphanumeric))
         };

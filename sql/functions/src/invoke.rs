@@ -13,6 +13,7 @@ pub fn invoke(
     result: Oid,
     session: &dyn EvalContext,
 ) -> SqlResult<Datum> {
+    limits::check();
     if function.strict && arguments.iter().any(Datum::is_null) {
         return Ok(Datum::Null);
     }
@@ -32,7 +33,8 @@ pub fn invoke(
             Ok(match row {
                 None => Datum::Null,
                 Some(row) if function.gives_row() => {
-                    Datum::Record(function.columns.iter().map(|column| column.1).zip(row).collect())
+                    let types = function.columns.iter().map(|column| column.1);
+                    Datum::record(types.zip(row).collect::<Vec<_>>())
                 }
                 Some(row) => row.into_iter().next().unwrap_or_default(),
             })

@@ -14,7 +14,6 @@ use crate::plan::Plan;
 pub type ExecParameter = usize;
 
 /// A typed expression.
-#[derive(Clone)]
 pub enum Expr {
     Constant {
         value: Datum,

@@ -9,6 +9,7 @@
 
 pub mod bind;
 pub mod catalog_view;
+mod cloning;
 pub mod explain;
 pub mod expression;
 pub mod logical;
@@ -48,18 +49,20 @@ pub fn plan_statement(
     catalog: &dyn CatalogView,
     options: &PlanOptions<'_>,
 ) -> SqlResult<plan::Statement> {
-    let mut binder = bind::Binder::new(catalog, options.parameter_types);
-    binder.fills = options.fills;
-    binder.ignores_policies = options.ignores_policies;
-    binder.variables = options.variables;
-    binder.without_parameters = options.without_parameters;
-    let bound = binder.statement(statement)?;
-    let mut planned = optimize::modify::plan_statement(binder, bound)?;
-    if matches!(statement, syntax::ast::Statement::Call(_)) {
-        planned.kind = plan::StatementKind::Call;
-        planned.is_trivial = false;
-    }
-    Ok(planned)
+    limits::catch(|| {
+        let mut binder = bind::Binder::new(catalog, options.parameter_types);
+        binder.fills = options.fills;
+        binder.ignores_policies = options.ignores_policies;
+        binder.variables = options.variables;
+        binder.without_parameters = options.without_parameters;
+        let bound = binder.statement(statement)?;
+        let mut planned = optimize::modify::plan_statement(binder, bound)?;
+        if matches!(statement, syntax::ast::Statement::Call(_)) {
+            planned.kind = plan::StatementKind::Call;
+            planned.is_trivial = false;
+        }
+        Ok(planned)
+    })
 }
 
 /// A table with everything that writes to it must check: for the executor's cascades.

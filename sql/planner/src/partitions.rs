@@ -173,6 +173,7 @@ impl Pruning {
         value: &dyn Fn(&Expr) -> SqlResult<Option<Datum>>,
         kept: &mut [bool],
     ) -> SqlResult<()> {
+        limits::check();
         let mut choices = Vec::new();
         for term in terms {
             match term {

@@ -12,7 +12,6 @@ use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
 use crate::partitions::Pruning;
 
 /// A node with what it yields and what it is expected to cost.
-#[derive(Clone)]
 pub struct Plan {
     pub operator: Operator,
     pub columns: Arc<[OutputColumn]>,

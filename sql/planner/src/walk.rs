@@ -34,6 +34,7 @@ fn bounds<'e>(bounds: &'e [SubscriptBounds], visit: &mut dyn FnMut(&'e Expr)) {
 
 /// Calls `visit` with each direct child; constants in long lists are left out.
 pub fn children_mut(expr: &mut Expr, visit: &mut dyn FnMut(&mut Expr)) {
+    limits::check();
     match expr {
         Expr::Constant { .. }
         | Expr::Column { .. }
@@ -115,6 +116,7 @@ pub fn children_mut(expr: &mut Expr, visit: &mut dyn FnMut(&mut Expr)) {
 
 /// Calls `visit` with each direct child.
 pub fn children<'e>(expr: &'e Expr, visit: &mut dyn FnMut(&'e Expr)) {
+    limits::check();
     match expr {
         Expr::Constant { .. }
         | Expr::Column { .. }
@@ -329,6 +331,7 @@ pub fn is_constant(expr: &Expr) -> bool {
 
 /// Whether two expressions are the same text of computation (not volatile ones: each of those is its own).
 pub fn same(left: &Expr, right: &Expr) -> bool {
+    limits::check();
     fn same_functions(left: &FunctionDef, right: &FunctionDef) -> bool {
         std::ptr::eq(left, right) && left.volatility != Volatility::Volatile
             || left.kind == FunctionKind::Aggregate && std::ptr::eq(left, right)
@@ -437,6 +440,7 @@ pub fn same_datum(left: &Datum, right: &Datum) -> bool {
 
 /// Splits a condition into its AND terms.
 pub fn conjuncts(condition: Expr, into: &mut Vec<Expr>) {
+    limits::check();
     match condition {
         Expr::And(terms) => terms.into_iter().for_each(|term| conjuncts(term, into)),
         Expr::Constant { value: Datum::Bool(true), .. } => {}
@@ -455,6 +459,7 @@ pub fn conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
 
 /// The type of an expression's value.
 pub fn type_of(expr: &Expr) -> types::SqlType {
+    limits::check();
     use types::{SqlType, oid};
     match expr {
         Expr::Constant { ty, .. }

@@ -37,6 +37,7 @@ fn with_element(
                 format!("array size exceeds the maximum allowed ({MAXIMUM_ELEMENTS})"),
             ));
         }
+        limits::reserve(usize::try_from(grown - length).unwrap_or(0) * size_of::<Datum>());
         if place < 0 {
             let missing = usize::try_from(-place).unwrap_or(0);
             changed.elements.splice(0..0, std::iter::repeat_n(Datum::Null, missing));

@@ -195,7 +195,7 @@ impl<'a> Interpreter<'a> {
         }
         let inside = self.variables.len();
         let mark = self.host.mark();
-        let failure = match self.statements(&block.body) {
+        let failure = match limits::catch(|| self.statements(&block.body)) {
             Ok(flow) => {
                 self.host.forget_mark();
                 return Ok(leave_block(flow, block.label.as_ref()));
@@ -290,6 +290,7 @@ impl<'a> Interpreter<'a> {
     }
 
     fn statement(&mut self, statement: &Statement) -> SqlResult<Flow> {
+        limits::check();
         if statement.kind == Kind::Null {
             return Ok(Flow::Next);
         }

@@ -364,6 +364,7 @@ impl Parser<'_> {
     }
 
     fn statement(&mut self) -> Parse<Statement> {
+        limits::check();
         let line = self.line();
         let label = self.label()?;
         self.label.clone_from(&label);

@@ -92,6 +92,7 @@ pub fn scan(body: &str) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let (mut at, mut line) = (0, 1u32);
     while at < bytes.len() {
+        limits::check();
         let blank = blank_end(bytes, at);
         let start = at;
         let (mut word, mut name) = (false, false);

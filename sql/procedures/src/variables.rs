@@ -228,7 +228,7 @@ impl Interpreter<'_> {
             _ => fields.iter().map(|(_, ty)| (ty.oid, Datum::Null)).collect(),
         };
         values[field].1 = value;
-        self.variables[index].value = Datum::Record(values.into());
+        self.variables[index].value = Datum::record(values);
         Ok(())
     }
 
@@ -257,7 +257,7 @@ impl Interpreter<'_> {
                 let given = columns.get(position).map_or(ty.oid, |column| column.1.oid);
                 values.push((ty.oid, self.host.coerce(value, given, *ty)?));
             }
-            self.variables[index].value = Datum::Record(values.into());
+            self.variables[index].value = Datum::record(values);
             return Ok(());
         }
         for (position, target) in targets.iter().enumerate() {

@@ -40,7 +40,7 @@ pub fn parse(sql: &str) -> Result<Vec<ParsedStatement>, SyntaxError> {
             return Ok(statements);
         }
         let start = parser.location() as usize;
-        let statement = parser.statement()?;
+        let statement = parser.deeper(Parser::statement)?;
         if parser.kind() != TokenKind::End && !parser.at_symbol(";") {
             return Err(parser.unexpected());
         }

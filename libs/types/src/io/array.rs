@@ -173,6 +173,7 @@ impl Reader<'_> {
         let mut count = 0;
         let mut nested = None;
         loop {
+            limits::check();
             self.skip_space();
             match self.peek() {
                 None => return Err(malformed(text, "Unexpected end of input.")),
@@ -270,6 +271,7 @@ impl Reader<'_> {
         // Trailing blanks do not belong to the element unless they are escaped.
         let mut kept = 0;
         while let Some(&byte) = bytes.get(self.position) {
+            limits::check();
             match byte {
                 b'}' => break,
                 byte if byte == self.delimiter => break,
@@ -351,6 +353,7 @@ fn write_level(
     };
     out.push('{');
     for index in 0..first.length {
+        limits::check();
         if index > 0 {
             out.push(delimiter);
         }
@@ -374,6 +377,7 @@ fn write_quoted(text: &str, delimiter: char, out: &mut String) {
     }
     out.push('"');
     for character in text.chars() {
+        limits::check();
         if matches!(character, '"' | '\\') {
             out.push('\\');
         }

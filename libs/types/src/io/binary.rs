@@ -48,6 +48,7 @@ fn wrong_format() -> SqlError {
 
 /// Appends the binary form, without its length. Null is the caller's to write.
 pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut) -> SqlResult<()> {
+    limits::check();
     match datum {
         Datum::Null => {}
         Datum::Bool(value) => out.put_u8((*value).into()),
@@ -205,6 +206,7 @@ fn receive_multirange(
     }
     let mut ranges = Vec::with_capacity(count);
     for _ in 0..count {
+        limits::check();
         let length = usize::try_from(reader.i32()?).map_err(|_| too_short())?;
         let mut part = Reader(reader.take(length)?);
         ranges.push(receive_range(element, &mut part, value)?);
@@ -310,6 +312,7 @@ pub fn receive(type_oid: Oid, bytes: &[u8], modifier: i32) -> SqlResult<Datum> {
 }
 
 fn receive_nested(type_oid: Oid, bytes: &[u8], modifier: i32, depth: usize) -> SqlResult<Datum> {
+    limits::check();
     if depth > MAX_NESTING {
         return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
     }
@@ -430,6 +433,7 @@ fn receive_value(
             vector::check_dimensions(usize::from(count))?;
             let mut values = Vec::with_capacity(usize::from(count));
             for _ in 0..count {
+                limits::check();
                 values.push(f32::from_be_bytes(reader.array()?));
             }
             let values = vector::checked(values)?;
@@ -604,6 +608,7 @@ fn receive_array_with(
     }
     let mut elements = Vec::with_capacity(total);
     for _ in 0..total {
+        limits::check();
         elements.push(match take_member(reader)? {
             None => Datum::Null,
             Some(bytes) => member(bytes)?,

@@ -23,6 +23,7 @@ pub fn apply_modifier(
     modifier: i32,
     explicit: bool,
 ) -> SqlResult<Datum> {
+    limits::check();
     if modifier < 0 || datum.is_null() {
         return Ok(datum);
     }

@@ -31,6 +31,7 @@ pub fn parse_record(text: &str, count: usize) -> SqlResult<Vec<Option<String>>> 
         let mut value = String::new();
         let mut quoted = false;
         loop {
+            limits::check();
             let next = characters.peek().copied();
             let Some(character) = next else { return Err(wrong("Unexpected end of input.")) };
             if !quoted && matches!(character, ',' | ')') {

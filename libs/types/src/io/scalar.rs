@@ -188,6 +188,7 @@ pub fn parse_bytea(text: &str) -> SqlResult<Vec<u8>> {
     let mut bytes = Vec::with_capacity(digits.len() / 2);
     let mut high = None;
     for character in digits.chars() {
+        limits::check();
         if high.is_none() && matches!(character, ' ' | '\n' | '\t' | '\r') {
             continue;
         }
@@ -216,6 +217,7 @@ fn parse_escaped(text: &str) -> SqlResult<Vec<u8>> {
     let mut out = Vec::with_capacity(bytes.len());
     let mut index = 0;
     while let Some(&byte) = bytes.get(index) {
+        limits::check();
         if byte != b'\\' {
             out.push(byte);
             index += 1;
@@ -248,12 +250,14 @@ pub fn write_bytea(bytes: &[u8], format: ByteaFormat, out: &mut String) {
             out.reserve(2 + bytes.len() * 2);
             out.push_str("\\x");
             for byte in bytes {
+                limits::check();
                 out.push(DIGITS[usize::from(byte >> 4)].into());
                 out.push(DIGITS[usize::from(byte & 15)].into());
             }
         }
         ByteaFormat::Escape => {
             for &byte in bytes {
+                limits::check();
                 match byte {
                     b'\\' => out.push_str("\\\\"),
                     0x20..=0x7e => out.push(byte.into()),

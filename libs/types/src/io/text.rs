@@ -30,6 +30,7 @@ pub fn input(
     modifier: i32,
     context: &InputContext<'_>,
 ) -> SqlResult<Datum> {
+    limits::check();
     if text.contains('\0') {
         return Err(SqlError::new(
             sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
@@ -255,6 +256,7 @@ fn parse_registered(type_oid: Oid, text: &str) -> SqlResult<Oid> {
 fn parse_vector(type_oid: Oid, text: &str) -> SqlResult<Datum> {
     let mut elements = Vec::new();
     for word in text.split_ascii_whitespace() {
+        limits::check();
         elements.push(if type_oid == oid::INT2VECTOR {
             Datum::Int2(parse_integer(word, i16::MIN.into(), i16::MAX.into(), "smallint")? as i16)
         } else {
@@ -270,6 +272,7 @@ fn parse_vector(type_oid: Oid, text: &str) -> SqlResult<Datum> {
 /// Appends the text form. A type this crate does not know (an enum, a domain) is written as the datum looks. Null writes
 /// nothing.
 pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String) {
+    limits::check();
     // Writing to a string cannot fail: the results of `write!` are of no interest.
     match datum {
         Datum::Null => {}
@@ -391,6 +394,7 @@ fn write_record(fields: &[(Oid, Datum)], formats: &Formats, out: &mut String) {
         }
         out.push('"');
         for character in text.chars() {
+            limits::check();
             if matches!(character, '"' | '\\') {
                 out.push(character);
             }

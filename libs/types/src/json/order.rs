@@ -32,6 +32,7 @@ impl Ord for Json {
 
 impl Json {
     fn compare_inside(&self, other: &Json) -> Ordering {
+        limits::check();
         match (self, other) {
             (Json::String(left), Json::String(right)) => left.as_bytes().cmp(right.as_bytes()),
             (Json::Number(left), Json::Number(right)) => left.cmp(right),
@@ -80,6 +81,7 @@ impl Eq for Json {}
 
 impl Hash for Json {
     fn hash<H: Hasher>(&self, state: &mut H) {
+        limits::check();
         rank(self).hash(state);
         match self {
             Json::Null => {}

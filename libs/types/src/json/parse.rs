@@ -140,6 +140,7 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn value(&mut self, depth: usize, expected: &str) -> SqlResult<Json> {
+        limits::check();
         self.skip_space();
         match self.peek() {
             Some(b'{') => self.object(depth + 1),
@@ -329,6 +330,7 @@ impl<'a> Parser<'a> {
         let mut value = String::new();
         let mut copied = position;
         loop {
+            limits::check();
             let Some(&byte) = self.bytes().get(position) else {
                 let token = &self.text[start..];
                 let detail = format!("Token \"{token}\" is invalid.");

@@ -66,6 +66,7 @@ impl<'a> Parts<'a> {
 pub fn at_path<'a, S: AsRef<str>>(text: &'a str, path: &[S]) -> SqlResult<Option<&'a str>> {
     let mut value = text.trim_matches([' ', '\t', '\n', '\r']);
     for step in path {
+        limits::check();
         let step = step.as_ref();
         let taken = parts(value)?;
         let found = match &taken {
@@ -94,6 +95,7 @@ pub fn part_text(part: &str) -> SqlResult<Option<String>> {
 
 /// Appends the value without members that are null, and without blanks.
 pub fn write_without_nulls(text: &str, out: &mut String) -> SqlResult<()> {
+    limits::check();
     match parts(text)? {
         Parts::Object(members) => {
             out.push('{');

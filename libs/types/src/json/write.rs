@@ -9,6 +9,7 @@ use super::Json;
 pub fn write_string(text: &str, out: &mut String) {
     out.push('"');
     for character in text.chars() {
+        limits::check();
         match character {
             '"' => out.push_str("\\\""),
             '\\' => out.push_str("\\\\"),
@@ -30,6 +31,7 @@ pub fn write_string(text: &str, out: &mut String) {
 impl Json {
     /// As jsonb prints: `{"a": 1, "b": [1, 2]}`.
     pub fn write(&self, out: &mut String) {
+        limits::check();
         match self {
             Json::Array(elements) => {
                 out.push('[');
@@ -72,6 +74,7 @@ impl Json {
     }
 
     fn write_indented(&self, level: usize, out: &mut String) {
+        limits::check();
         let line = |level: usize, out: &mut String| {
             out.push('\n');
             out.extend(std::iter::repeat_n(' ', level * 4));

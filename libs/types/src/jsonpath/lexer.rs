@@ -53,6 +53,7 @@ pub(super) fn tokens(text: &str) -> SqlResult<Vec<Lexeme>> {
     let mut lexer = Lexer { text, position: 0 };
     let mut list = Vec::new();
     loop {
+        limits::check();
         let lexeme = lexer.next()?;
         let done = lexeme.token == Token::End;
         list.push(lexeme);
@@ -159,6 +160,7 @@ impl<'a> Lexer<'a> {
     fn quoted(&mut self, start: usize) -> SqlResult<String> {
         let mut word = String::new();
         loop {
+            limits::check();
             let Some(character) = self.peek() else {
                 return Err(self.fail(start, "unterminated quoted string"));
             };

@@ -8,13 +8,22 @@ use crate::sqlstate;
 
 /// Parentheses, filters and operators may contain each other this deep.
 const MAX_DEPTH: usize = 400;
+/// How many operands a path may have. A chain of operators is a tree of that height.
+const MAX_OPERANDS: usize = 10_000;
 
 pub(super) fn parse(text: &str) -> SqlResult<JsonPath> {
     if text.chars().all(|character| character.is_ascii_whitespace()) {
         return Err(crate::io::invalid_syntax("jsonpath", text));
     }
-    let mut parser =
-        Parser { text, tokens: tokens(text)?, next: 0, depth: 0, in_filter: 0, in_subscript: 0 };
+    let mut parser = Parser {
+        text,
+        tokens: tokens(text)?,
+        next: 0,
+        depth: 0,
+        operands: 0,
+        in_filter: 0,
+        in_subscript: 0,
+    };
     let lax = if parser.word_is("strict") {
         parser.next += 1;
         false
@@ -36,6 +45,7 @@ struct Parser<'a> {
     tokens: Vec<Lexeme>,
     next: usize,
     depth: usize,
+    operands: usize,
     in_filter: usize,
     in_subscript: usize,
 }
@@ -236,6 +246,10 @@ impl Parser<'_> {
     }
 
     fn unary(&mut self) -> SqlResult<Node> {
+        self.operands += 1;
+        if self.operands > MAX_OPERANDS {
+            return Err(limits::Exceeded::Depth.into());
+        }
         let at = self.next;
         if self.take_symbol("+") {
             self.deeper()?;
@@ -317,6 +331,7 @@ impl Parser<'_> {
     fn accessors(&mut self) -> SqlResult<Vec<Accessor>> {
         let mut list = Vec::new();
         loop {
+            limits::check();
             if self.take_symbol(".") {
                 list.push(self.member()?);
             } else if self.take_symbol("[") {

@@ -49,6 +49,7 @@ fn write_binary(whole: &Node, parts: [&Node; 2], operator: &str, brackets: bool,
 }
 
 fn write_node(node: &Node, brackets: bool, out: &mut String) {
+    limits::check();
     match node {
         Node::Null => out.push_str("null"),
         Node::Bool(value) => out.push_str(if *value { "true" } else { "false" }),

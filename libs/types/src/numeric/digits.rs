@@ -211,6 +211,7 @@ impl Digits {
         }
         let mut sums = vec![0u64; self.groups.len() + other.groups.len()];
         for (left_index, &left) in self.groups.iter().enumerate() {
+            limits::check();
             let left = u64::from(left);
             for (right_index, &right) in other.groups.iter().enumerate() {
                 // At most 2^31 products below 10^8 each: no overflow of 64 bits.
@@ -300,6 +301,7 @@ impl Digits {
             let mut carry = unit;
             let mut index = whole;
             loop {
+                limits::check();
                 let sum = u32::from(self.groups[index]) + carry;
                 self.groups[index] = (sum % GROUP_BASE) as u16;
                 carry = sum / GROUP_BASE;
@@ -353,6 +355,7 @@ fn divide_groups(dividend: &[u16], divisor: &[u16]) -> GroupVec {
     let length = divisor.len();
     let mut quotient = GroupVec::from_elem(0, dividend.len() - length + 1);
     for position in 0..quotient.len() {
+        limits::check();
         let top = rest[position] * base + rest[position + 1];
         let mut guess = top / divisor[0];
         let mut left = top % divisor[0];

@@ -92,6 +92,7 @@ impl Numeric {
         let (mut left, mut right) = (self.abs(), other.abs());
         // Euclid's algorithm shrinks by at least half in two steps: bounded by the digits.
         while !right.is_zero() {
+            limits::check();
             let rest = left.rem(&right)?;
             left = right;
             right = rest;
@@ -124,6 +125,7 @@ impl Numeric {
         }
         let mut product = Numeric::one();
         for factor in 2..=number {
+            limits::check();
             product = product.mul(&Numeric::from(factor))?;
         }
         Ok(product)

@@ -104,6 +104,7 @@ pub(super) fn natural_logarithm(value: &Digits, scale: i32) -> Digits {
     let mut factor = Digits::from_mantissa(2, 0);
     // A root halves the exponent: at most about 20 rounds for the largest number.
     while reduced.compare(&low).is_le() || reduced.compare(&high).is_ge() {
+        limits::check();
         let root_scale = (scale - reduced.weight * GROUP_DIGITS / 2 + 8).max(0);
         reduced = square_root(&reduced, root_scale);
         factor = factor.add(&factor);
@@ -116,6 +117,7 @@ pub(super) fn natural_logarithm(value: &Digits, scale: i32) -> Digits {
     let mut power = ratio;
     let mut divisor = 1;
     loop {
+        limits::check();
         divisor += 2;
         power = power.mul(&square, working);
         let term = power.div_round(&Digits::from_mantissa(divisor, 0), working);

@@ -121,6 +121,7 @@ fn exponential(value: &Digits, scale: i32) -> SqlResult<Digits> {
     let mut term = argument.clone();
     let mut divisor = 1;
     loop {
+        limits::check();
         divisor += 1;
         term =
             term.mul(&argument, working + 8).div_round(&Digits::from_mantissa(divisor, 0), working);

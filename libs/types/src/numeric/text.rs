@@ -65,6 +65,7 @@ fn special(word: &str, negative: bool, signed: bool) -> Option<Numeric> {
 /// Takes digits with single underscores between them.
 fn take_digits(bytes: &[u8], position: &mut usize, into: &mut Vec<u8>) -> Option<()> {
     while let Some(&byte) = bytes.get(*position) {
+        limits::check();
         if byte.is_ascii_digit() {
             into.push(byte - b'0');
         } else if byte == b'_' {
@@ -148,6 +149,7 @@ fn assemble(digits: &[u8], scale: i64, negative: bool) -> SqlResult<Numeric> {
     let mut column = 3 - leading.rem_euclid(4);
     let mut group = 0u16;
     for &digit in digits {
+        limits::check();
         group = group * 10 + u16::from(digit);
         column += 1;
         if column == 4 {

@@ -28,6 +28,7 @@ fn bound_text<'a>(rest: &'a str, whole: &str) -> SqlResult<(Option<String>, &'a 
     let mut quoted = false;
     let mut characters = rest.char_indices().peekable();
     loop {
+        limits::check();
         let (at, character) = characters.next().ok_or_else(unexpected)?;
         match character {
             ',' | ')' | ']' if !quoted => return Ok((Some(value), &rest[at..])),
@@ -112,6 +113,7 @@ pub fn parse_multirange(
         rest = after;
     } else {
         loop {
+            limits::check();
             rest = skip_space(rest);
             if let Some(after) = strip_empty(rest) {
                 rest = after;
@@ -154,6 +156,7 @@ fn write_bound(text: &str, out: &mut String) {
     }
     out.push('"');
     for character in text.chars() {
+        limits::check();
         if matches!(character, '"' | '\\') {
             out.push(character);
         }

@@ -5,6 +5,7 @@ use super::vector::{Position, Vector};
 
 /// `@@`
 pub fn matches(vector: &Vector, query: &Query) -> bool {
+    limits::check();
     match query {
         Query::Empty | Query::Stop => false,
         Query::Word(operand) => has(vector, operand),
@@ -19,6 +20,7 @@ pub fn matches(vector: &Vector, query: &Query) -> bool {
 }
 
 fn fits(position: &Position, operand: &Operand) -> bool {
+    limits::check();
     operand.weights == 0 || operand.weights & (1 << position.weight) != 0
 }
 
@@ -36,6 +38,7 @@ struct Places {
 }
 
 fn places(vector: &Vector, query: &Query) -> Places {
+    limits::check();
     match query {
         Query::Empty | Query::Stop => Places { at: Vec::new(), width: 0, negated: false },
         Query::Word(operand) => {
@@ -85,9 +88,10 @@ fn combined(
         places.at.iter().map(|at| at + offset).collect()
     };
     let (one, other) = (shifted(left, left_offset), shifted(right, right_offset));
-    let in_both = || one.iter().copied().filter(|at| other.contains(at)).collect::<Vec<i32>>();
+    let in_both =
+        || one.iter().copied().filter(|at| other.binary_search(at).is_ok()).collect::<Vec<i32>>();
     let only = |these: &[i32], not: &[i32]| -> Vec<i32> {
-        these.iter().copied().filter(|at| !not.contains(at)).collect()
+        these.iter().copied().filter(|at| not.binary_search(at).is_err()).collect()
     };
     let in_any = || {
         let mut all = one.clone();

@@ -20,7 +20,7 @@ pub struct Operand {
     pub prefix: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub enum Query {
     /// The query without words; matches nothing.
     Empty,
@@ -34,6 +34,9 @@ pub enum Query {
 }
 
 impl Query {
+    /// How many binary operators a query may have. A chain of them is a tree of that height.
+    pub const MAX_OPERATORS: usize = 20_000;
+
     /// The text form: words are taken as they are.
     pub fn parse(text: &str) -> SqlResult<Query> {
         parse_query(text, &mut |operand| Ok(Query::Word(operand)))
@@ -56,6 +59,7 @@ impl Query {
     }
 
     fn write(&self, parent: u8, right_of_phrase: bool, out: &mut String) {
+        limits::check();
         let own = self.priority();
         let brackets = own < parent || (right_of_phrase && matches!(self, Query::Phrase(..)));
         if brackets {
@@ -100,6 +104,7 @@ impl Query {
 
     /// Words and operators.
     pub fn nodes(&self) -> usize {
+        limits::check();
         match self {
             Query::Empty | Query::Stop => 0,
             Query::Word(_) => 1,
@@ -112,6 +117,7 @@ impl Query {
 
     /// All words, from left to right.
     pub fn operands<'a>(&'a self, list: &mut Vec<&'a Operand>) {
+        limits::check();
         match self {
             Query::Empty | Query::Stop => {}
             Query::Word(operand) => list.push(operand),
@@ -119,6 +125,23 @@ impl Query {
             Query::And(left, right) | Query::Or(left, right) | Query::Phrase(left, right, _) => {
                 left.operands(list);
                 right.operands(list);
+            }
+        }
+    }
+}
+
+impl Clone for Query {
+    fn clone(&self) -> Query {
+        limits::check();
+        match self {
+            Query::Empty => Query::Empty,
+            Query::Stop => Query::Stop,
+            Query::Word(inner) => Query::Word(inner.clone()),
+            Query::Not(inner) => Query::Not(inner.clone()),
+            Query::And(left, right) => Query::And(left.clone(), right.clone()),
+            Query::Or(left, right) => Query::Or(left.clone(), right.clone()),
+            Query::Phrase(left, right, distance) => {
+                Query::Phrase(left.clone(), right.clone(), *distance)
             }
         }
     }
@@ -134,6 +157,7 @@ impl fmt::Display for Query {
 
 /// What is left of a query, and by how much dropped words widen the phrases at its left and right.
 fn cleaned(query: Query) -> (Option<Query>, u16, u16) {
+    limits::check();
     let (left, right, distance) = match query {
         Query::Empty | Query::Stop => return (None, 0, 0),
         Query::Word(operand) => return (Some(Query::Word(operand)), 0, 0),
@@ -199,7 +223,7 @@ pub fn parse_query(
     if text.trim().is_empty() {
         return Ok(Query::Empty);
     }
-    let mut parser = Parser { text, rest: text, operand, depth: 0 };
+    let mut parser = Parser { text, rest: text, operand, depth: 0, operators: 0 };
     let query = parser.alternatives()?;
     parser.skip();
     if parser.rest.is_empty() { Ok(query) } else { Err(parser.fail()) }
@@ -210,11 +234,20 @@ struct Parser<'a, 'f> {
     rest: &'a str,
     operand: &'f mut dyn FnMut(Operand) -> SqlResult<Query>,
     depth: usize,
+    operators: usize,
 }
 
 impl Parser<'_, '_> {
     fn fail(&self) -> SqlError {
         SqlError::new(sqlstate::SYNTAX_ERROR, format!("syntax error in tsquery: \"{}\"", self.text))
+    }
+
+    fn count_operator(&mut self) -> SqlResult<()> {
+        self.operators += 1;
+        if self.operators > Query::MAX_OPERATORS {
+            return Err(limits::Exceeded::Depth.into());
+        }
+        Ok(())
     }
 
     fn skip(&mut self) {
@@ -235,6 +268,7 @@ impl Parser<'_, '_> {
     fn alternatives(&mut self) -> SqlResult<Query> {
         let mut left = self.conjunction()?;
         while self.take('|') {
+            self.count_operator()?;
             left = Query::Or(Box::new(left), Box::new(self.conjunction()?));
         }
         Ok(left)
@@ -243,6 +277,7 @@ impl Parser<'_, '_> {
     fn conjunction(&mut self) -> SqlResult<Query> {
         let mut left = self.phrase()?;
         while self.take('&') {
+            self.count_operator()?;
             left = Query::And(Box::new(left), Box::new(self.phrase()?));
         }
         Ok(left)
@@ -251,6 +286,7 @@ impl Parser<'_, '_> {
     fn phrase(&mut self) -> SqlResult<Query> {
         let mut left = self.unary()?;
         while self.take('<') {
+            self.count_operator()?;
             let (inside, rest) = self.rest.split_once('>').ok_or_else(|| self.fail())?;
             let distance = if inside == "-" {
                 1

@@ -48,6 +48,7 @@ impl Vector {
         lexemes.sort_by(|left, right| left.word.as_bytes().cmp(right.word.as_bytes()));
         let mut joined: Vec<Lexeme> = Vec::with_capacity(lexemes.len());
         for lexeme in lexemes {
+            limits::check();
             match joined.last_mut() {
                 Some(last) if last.word == lexeme.word => last.positions.extend(lexeme.positions),
                 _ => joined.push(lexeme),
@@ -67,6 +68,7 @@ impl Vector {
         let mut reader = Reader { text, rest: text };
         let mut lexemes = Vec::new();
         while let Some(word) = reader.word()? {
+            limits::check();
             if word.len() > MAX_LEXEME_BYTES {
                 return Err(SqlError::new(
                     sqlstate::PROGRAM_LIMIT_EXCEEDED,
@@ -105,6 +107,7 @@ impl fmt::Display for Vector {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut out = String::new();
         for (index, lexeme) in self.lexemes.iter().enumerate() {
+            limits::check();
             if index > 0 {
                 out.push(' ');
             }
@@ -181,6 +184,7 @@ impl Reader<'_> {
         };
         self.rest = rest;
         loop {
+            limits::check();
             let digits = self.rest.bytes().take_while(u8::is_ascii_digit).count();
             let number = self.rest.get(..digits).unwrap_or_default();
             if number.is_empty() {

@@ -44,6 +44,7 @@ impl Deparser<'_> {
     }
 
     pub fn analyze(&mut self, expr: &Expr) -> Option<Typed> {
+        limits::check();
         Some(match expr {
             Expr::ColumnRef(column) => self.column(column)?,
             Expr::Literal(literal) => self.literal(&literal.value),
@@ -514,6 +515,7 @@ pub(super) fn not(node: Node) -> Typed {
 }
 
 fn is_constant(expr: &Expr) -> bool {
+    limits::check();
     match expr {
         Expr::Literal(_) => true,
         Expr::TypeCast(cast) => is_constant(&cast.expr),

@@ -75,6 +75,7 @@ fn class(operator: &str) -> Option<u8> {
 
 impl Node {
     pub fn print(&self, pretty: bool) -> String {
+        limits::check();
         let wrap = |text: String| if pretty { text } else { format!("({text})") };
         let other = |node: &Node| node.operand(&Parent::Other, pretty);
         match self {

@@ -71,6 +71,7 @@ impl Deparser<'_> {
 
     /// The columns of a recursive table, which its own query reads.
     fn first_columns(&mut self, table: &CommonTable, query: &Query) -> Option<Columns> {
+        limits::check();
         let QueryBody::SetOperation(operation) = &query.body else { return None };
         let (_, columns) = self.set_operation(&operation.left, 0, None)?;
         Some(renamed(columns, &table.columns))
@@ -163,6 +164,7 @@ impl Deparser<'_> {
         names: Option<&[String]>,
         outer: &[RangeEntry],
     ) -> Option<(String, Columns)> {
+        limits::check();
         let (mut out, columns, items) = match &query.body {
             QueryBody::Select(select) => self.select(select, indent, names, outer)?,
             QueryBody::SetOperation(_) => {
@@ -241,6 +243,7 @@ impl Deparser<'_> {
         indent: usize,
         names: Option<&[String]>,
     ) -> Option<(String, Columns)> {
+        limits::check();
         let operation = match body {
             QueryBody::SetOperation(operation) => operation,
             QueryBody::Values { rows, .. } => return self.values(rows),
@@ -404,6 +407,7 @@ impl Deparser<'_> {
     }
 
     fn from_item(&mut self, item: &FromItem, indent: usize) -> Option<String> {
+        limits::check();
         match item {
             FromItem::Table(table) => {
                 if table.relation.only {

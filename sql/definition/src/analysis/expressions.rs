@@ -14,6 +14,7 @@ const BOOLEAN: SqlType = SqlType::new(oid::BOOL);
 
 /// Where an expression begins, as PostgreSQL reports it.
 pub(crate) fn location_of(expr: &Expr) -> u32 {
+    limits::check();
     match expr {
         Expr::ColumnRef(reference) => reference.location,
         Expr::Literal(literal) => literal.location,
@@ -49,6 +50,7 @@ pub(crate) fn location_of(expr: &Expr) -> u32 {
 impl Analysis<'_, '_> {
     /// The expression's type; 0 if it cannot be known here.
     pub fn expression(&mut self, expr: &mut Expr) -> SqlResult<SqlType> {
+        limits::check();
         self.nested(|analysis| analysis.expression_type(expr))
     }
 

@@ -52,6 +52,7 @@ impl Analysis<'_, '_> {
     }
 
     fn table_item(&mut self, item: &mut FromItem, left: &Scope) -> SqlResult<Scope> {
+        limits::check();
         let source = match item {
             FromItem::Table(table) => self.table(table)?,
             FromItem::Subquery(subquery) => {

@@ -94,6 +94,7 @@ impl Analysis<'_, '_> {
 
     /// Literals of a select list stay without type here: in a set operation the other side may give them one.
     fn body(&mut self, body: &mut QueryBody) -> SqlResult<(Vec<Output>, Option<Scope>)> {
+        limits::check();
         match body {
             QueryBody::Select(select) => {
                 let (outputs, scope) = self.select(select)?;

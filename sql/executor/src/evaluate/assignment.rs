@@ -29,7 +29,7 @@ pub(super) fn assign(
             if let Some(field) = fields.get_mut(*index) {
                 field.1 = value;
             }
-            Ok(Datum::Record(fields.into()))
+            Ok(Datum::record(fields))
         }
         AssignmentTarget::Subscripts { element, subscripts } => match &base {
             Datum::Jsonb(json) => set_json(json, subscripts, value, row, scope),
@@ -153,6 +153,7 @@ fn grown(array: &Array, ranges: &[(i64, i64)]) -> SqlResult<Array> {
                 lower: i32::try_from(*low).map_err(|_| too_large())?,
             });
         }
+        limits::reserve(usize::try_from(count).unwrap_or(0) * size_of::<Datum>());
         let elements = vec![Datum::Null; usize::try_from(count).unwrap_or(0)];
         return Ok(Array { element: array.element, dimensions, elements });
     }
@@ -176,6 +177,7 @@ fn grown(array: &Array, ranges: &[(i64, i64)]) -> SqlResult<Array> {
     if count > MAXIMUM_ELEMENTS {
         return Err(too_large());
     }
+    limits::reserve(usize::try_from(count).unwrap_or(0) * size_of::<Datum>());
     let mut elements = vec![Datum::Null; usize::try_from(first - new_first).unwrap_or(0)];
     elements.extend_from_slice(&array.elements);
     elements.resize(usize::try_from(count).unwrap_or(0), Datum::Null);
@@ -226,6 +228,7 @@ fn with_part(json: &Json, path: &[Datum], value: Datum) -> SqlResult<Datum> {
 }
 
 fn set_path(json: &Json, path: &[Datum], value: Json) -> SqlResult<Json> {
+    limits::check();
     let Some((step, rest)) = path.split_first() else {
         return Ok(value);
     };
@@ -250,6 +253,7 @@ fn set_path(json: &Json, path: &[Datum], value: Json) -> SqlResult<Json> {
             }
             let at = usize::try_from(at).unwrap_or(0);
             if at >= items.len() {
+                limits::reserve(at * size_of::<Json>());
                 items.resize(at + 1, Json::Null);
             }
             items[at] = set_path(&items[at], rest, value)?;

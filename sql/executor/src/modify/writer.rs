@@ -467,6 +467,9 @@ impl<'a> TableWriter<'a> {
         value: Option<Bytes>,
         class: Option<ConflictClass>,
     ) -> SqlResult<()> {
+        if value.is_some() {
+            crate::rows::check_encoded_key(&key)?;
+        }
         self.env.write(Write { key, value, class })
     }
 

@@ -30,6 +30,7 @@ fn call(
         FunctionBody::Set(body) => {
             let mut count = 0usize;
             body(context.env(), &arguments, &mut |row| {
+                limits::check();
                 count += 1;
                 if count.is_multiple_of(1024) {
                     context.check_interrupts()?;

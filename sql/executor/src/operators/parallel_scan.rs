@@ -205,10 +205,10 @@ impl ParallelScan {
         while shared.helpers.load(Ordering::Relaxed) < self.helpers {
             shared.helpers.fetch_add(1, Ordering::Relaxed);
             let helping = Arc::clone(shared);
-            let task = Box::new(move || {
+            let task = Box::new(limits::inherit(move || {
                 helping.help();
                 helping.helpers.fetch_sub(1, Ordering::Relaxed);
-            });
+            }));
             if !shared.env.help(task) {
                 shared.helpers.fetch_sub(1, Ordering::Relaxed);
                 return;
@@ -294,7 +294,7 @@ impl Shared {
 
     fn fill(&self, part: &Part, mut cursor: Box<dyn ScanCursor>) {
         loop {
-            let read = catch_unwind(AssertUnwindSafe(|| {
+            let read = || {
                 self.env.check_interrupts()?;
                 let Read { batch: rows, bytes, looked_at, more } =
                     self.reader.read(&mut *cursor)?;
@@ -309,7 +309,8 @@ impl Shared {
                     None => PartBatch::Rows(rows),
                 };
                 Ok((Some(batch), bytes, more))
-            }));
+            };
+            let read = catch_unwind(AssertUnwindSafe(|| limits::catch(read)));
             let read = read.unwrap_or_else(|_| Err(internal("reading rows panicked")));
             let mut state = part.lock();
             let more = match read {

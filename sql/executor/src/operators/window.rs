@@ -273,9 +273,7 @@ fn pick(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResul
     }
     let mut results = Vec::with_capacity(values.len());
     for (number, row) in partition.rows.iter().enumerate() {
-        if number % 256 == 255 {
-            context.check_interrupts()?;
-        }
+        context.check_interrupts()?;
         let whole = frames.whole(partition, number, context)?;
         let parts = frames.parts(partition, number, &whole);
         let wanted = |place: &usize| !call.ignore_nulls || !values[*place].is_null();
@@ -400,9 +398,7 @@ fn aggregate(
     let mut results: Vec<Datum> = Vec::with_capacity(partition.rows.len());
     let mut last: Option<Range<usize>> = None;
     for number in 0..partition.rows.len() {
-        if number % 256 == 255 {
-            context.check_interrupts()?;
-        }
+        context.check_interrupts()?;
         let whole = frames.whole(partition, number, context)?;
         if frames.excludes() {
             follower.restart(0);

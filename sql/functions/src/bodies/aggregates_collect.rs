@@ -10,6 +10,7 @@ use crate::definition::Accumulator;
 
 /// About how many bytes a datum holds outside of itself.
 pub(crate) fn datum_bytes(value: &Datum) -> usize {
+    limits::check();
     match value {
         Datum::Text(text) | Datum::Citext(text) => text.len() + 16,
         Datum::Bytea(bytes) => bytes.len() + 16,

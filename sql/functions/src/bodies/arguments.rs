@@ -119,6 +119,14 @@ pub(crate) fn check_length(context: &dyn EvalContext, bytes: usize) -> SqlResult
     if bytes > context.maximum_value_bytes() {
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
     }
+    limits::check();
+    Ok(())
+}
+
+/// As [`check_length`], before the value is allocated: it must also fit the memory budgets.
+pub(crate) fn reserve_length(context: &dyn EvalContext, bytes: usize) -> SqlResult<()> {
+    check_length(context, bytes)?;
+    limits::reserve(bytes);
     Ok(())
 }
 

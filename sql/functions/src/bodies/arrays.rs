@@ -4,7 +4,7 @@ use types::compare::equal;
 use types::{Array, ArrayDimension, Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{
-    array, boolean, check_every, check_length, int4, int4_result, text, wrong_kind,
+    array, boolean, check_every, check_length, int4, int4_result, reserve_length, text, wrong_kind,
 };
 use crate::context::EvalContext;
 use crate::input_output::output;
@@ -178,6 +178,7 @@ fn holds(list: &Array, wanted: &Datum) -> bool {
 
 fn contains(context: &dyn EvalContext, outer: &Array, inner: &Array) -> SqlResult<bool> {
     for (round, wanted) in inner.elements.iter().enumerate() {
+        limits::check();
         check_every(context, round.saturating_mul(64))?;
         if !holds(outer, wanted) {
             return Ok(false);
@@ -305,6 +306,7 @@ fn joined(
     let mut result = String::new();
     let mut first = true;
     for (round, item) in value.elements.iter().enumerate() {
+        limits::check();
         check_every(context, round)?;
         let written = match (item, null_text) {
             (Datum::Null, None) => continue,
@@ -404,7 +406,7 @@ fn filled(
             "array size exceeds the maximum allowed (134217727)",
         ));
     }
-    check_length(context, total.saturating_mul(std::mem::size_of::<Datum>()))?;
+    reserve_length(context, total.saturating_mul(std::mem::size_of::<Datum>()))?;
     if lengths.is_empty() || total == 0 {
         return Ok(built(element, Vec::new(), Vec::new()));
     }

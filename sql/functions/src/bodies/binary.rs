@@ -1,12 +1,13 @@
 //! `bytea` functions, hashes and encodings. Functions are named as `pg_proc.prosrc`.
 
 use base64::Engine;
+use limits::Checked;
 use md5::Md5;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::{
-    bytes, check_length, int4, int4_result, int8, invalid_parameter, text,
+    bytes, check_length, int4, int4_result, int8, invalid_parameter, reserve_length, text,
 };
 use crate::context::EvalContext;
 
@@ -18,6 +19,7 @@ fn hexadecimal(value: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut out = String::with_capacity(value.len() * 2);
     for byte in value {
+        limits::check();
         out.push(char::from(DIGITS[usize::from(byte >> 4)]));
         out.push(char::from(DIGITS[usize::from(byte & 15)]));
     }
@@ -52,7 +54,7 @@ pub(crate) fn md5_text(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
 
 pub(crate) fn byteacat(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (left, right) = (bytes(arguments, 0)?, bytes(arguments, 1)?);
-    check_length(context, left.len() + right.len())?;
+    reserve_length(context, left.len() + right.len())?;
     Ok(blob([left, right].concat()))
 }
 
@@ -125,9 +127,11 @@ pub(crate) fn byteapos(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
 fn trimmed(arguments: &[Datum], left: bool, right: bool) -> SqlResult<Datum> {
     let (mut value, set) = (bytes(arguments, 0)?, bytes(arguments, 1)?);
     while left && value.first().is_some_and(|byte| set.contains(byte)) {
+        limits::check();
         value = &value[1..];
     }
     while right && value.last().is_some_and(|byte| set.contains(byte)) {
+        limits::check();
         value = &value[..value.len() - 1];
     }
     Ok(blob(value))
@@ -189,7 +193,7 @@ fn unknown_encoding(name: &str) -> SqlError {
 
 pub(crate) fn binary_encode(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = bytes(arguments, 0)?;
-    check_length(context, value.len().saturating_mul(2))?;
+    reserve_length(context, value.len().saturating_mul(2))?;
     match text(arguments, 1)?.to_ascii_lowercase().as_str() {
         "hex" => Ok(Datum::text(hexadecimal(value))),
         "base64" => {
@@ -197,6 +201,7 @@ pub(crate) fn binary_encode(context: &dyn EvalContext, arguments: &[Datum]) -> S
             // Lines of 76 characters, as RFC 2045 has them.
             let mut lines = String::with_capacity(encoded.len() + encoded.len() / 76);
             for (position, character) in encoded.chars().enumerate() {
+                limits::check();
                 if position > 0 && position % 76 == 0 {
                     lines.push('\n');
                 }
@@ -207,6 +212,7 @@ pub(crate) fn binary_encode(context: &dyn EvalContext, arguments: &[Datum]) -> S
         "escape" => {
             let mut out = String::with_capacity(value.len());
             for &byte in value {
+                limits::check();
                 match byte {
                     0 | 128.. => out.push_str(&format!("\\{byte:03o}")),
                     b'\\' => out.push_str("\\\\"),
@@ -224,8 +230,11 @@ pub(crate) fn binary_decode(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResu
     match text(arguments, 1)?.to_ascii_lowercase().as_str() {
         "hex" => decode_hexadecimal(value).map(blob),
         "base64" => {
-            let compact: String =
-                value.chars().filter(|character| !character.is_ascii_whitespace()).collect();
+            let compact: String = value
+                .chars()
+                .checked()
+                .filter(|character| !character.is_ascii_whitespace())
+                .collect();
             base64::engine::general_purpose::STANDARD.decode(compact).map(blob).map_err(|error| {
                 match error {
                     base64::DecodeError::InvalidByte(_, byte) => invalid_parameter(format!(
@@ -246,6 +255,7 @@ pub(crate) fn binary_decode(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResu
 fn decode_hexadecimal(value: &str) -> SqlResult<Vec<u8>> {
     let mut digits = Vec::with_capacity(value.len());
     for character in value.chars() {
+        limits::check();
         // Space may stand between bytes, not within one.
         if matches!(character, ' ' | '\n' | '\t' | '\r') && digits.len() % 2 == 0 {
             continue;
@@ -266,6 +276,7 @@ fn decode_escape(value: &str) -> SqlResult<Vec<u8>> {
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;
     while at < bytes.len() {
+        limits::check();
         if bytes[at] != b'\\' {
             out.push(bytes[at]);
             at += 1;

@@ -154,6 +154,7 @@ pub(crate) fn regexp_replace(context: &dyn EvalContext, arguments: &[Datum]) -> 
 fn literal_pattern(text: &str) -> Datum {
     let mut pattern = String::with_capacity(text.len());
     for letter in text.chars() {
+        limits::check();
         if letter.is_ascii() && !letter.is_ascii_alphanumeric() && letter != '_' {
             pattern.push('\\');
         }

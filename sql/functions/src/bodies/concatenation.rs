@@ -2,7 +2,7 @@
 
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
-use crate::bodies::arguments::{check_length, invalid_parameter};
+use crate::bodies::arguments::{check_length, invalid_parameter, reserve_length};
 use crate::bodies::strings::{quoted_identifier, quoted_literal};
 use crate::context::EvalContext;
 use crate::input_output::output;
@@ -174,6 +174,7 @@ pub(crate) fn text_format(
     let mut scanner = Scanner { rest: pattern.chars().peekable() };
     let mut next = 0usize;
     while let Some(character) = scanner.rest.next() {
+        limits::check();
         if character != '%' {
             result.push(character);
             continue;
@@ -219,7 +220,7 @@ pub(crate) fn text_format(
         next += 1;
         let left_aligned = specifier.left_aligned || width < 0;
         let width = width.unsigned_abs() as usize;
-        check_length(context, result.len() + written.len() + width)?;
+        reserve_length(context, result.len() + written.len() + width)?;
         let filling = " ".repeat(width.saturating_sub(written.chars().count()));
         if left_aligned {
             result.push_str(&written);

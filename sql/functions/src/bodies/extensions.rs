@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use hmac::{Hmac, KeyInit, Mac};
+use limits::Checked;
 use md5::Md5;
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
@@ -109,15 +110,13 @@ pub(crate) fn pg_gen_salt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
 
 /// The most rounds, as a power of two, that one call may take; more would keep a thread for minutes.
 const MAXIMUM_ROUNDS: u32 = 16;
+const MINIMUM_ROUNDS: u32 = 4;
 
 pub(crate) fn pg_crypt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (password, salt) = (text(arguments, 0)?, text(arguments, 1)?);
     let invalid = || invalid_parameter("invalid salt");
     let version = match salt.get(..4) {
-        Some("$2a$") => bcrypt::Version::TwoA,
-        Some("$2x$") => bcrypt::Version::TwoX,
-        Some("$2y$") => bcrypt::Version::TwoY,
-        Some("$2b$") => bcrypt::Version::TwoB,
+        Some(version @ ("$2a$" | "$2x$" | "$2y$" | "$2b$")) => version,
         _ if salt.starts_with('$') || salt.len() < 2 => return Err(invalid()),
         _ => {
             return Err(SqlError::new(
@@ -137,8 +136,30 @@ pub(crate) fn pg_crypt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
             format!("more than {MAXIMUM_ROUNDS} rounds are not supported"),
         ));
     }
-    let hashed = bcrypt::hash_with_salt(password, rounds, bytes).map_err(|_| invalid())?;
-    Ok(Datum::text(hashed.format_for_version(version)))
+    if rounds < MINIMUM_ROUNDS {
+        return Err(invalid());
+    }
+    let hash = blowfish_letters().encode(bcrypt(password, rounds, &bytes));
+    Ok(Datum::text(format!("{version}{rounds:02}${}{hash}", blowfish_letters().encode(bytes))))
+}
+
+/// bcrypt (Provos and Mazières, 1999). The cost loop is here, not in a library, so that it can be cancelled.
+fn bcrypt(password: &str, cost: u32, salt: &[u8; 16]) -> Vec<u8> {
+    const KEY_BYTES: usize = 72;
+    const HASH_BYTES: usize = 23;
+    let key: Vec<u8> = password.bytes().chain([0]).take(KEY_BYTES).collect();
+    let mut cipher = blowfish::Blowfish::bc_init_state();
+    cipher.salted_expand_key(salt, &key);
+    for _ in 0..1_u32 << cost {
+        limits::check();
+        cipher.bc_expand_key(&key);
+        cipher.bc_expand_key(salt);
+    }
+    let blocks = [[*b"Orph", *b"eanB"], [*b"ehol", *b"derS"], [*b"cryD", *b"oubt"]];
+    let encrypt = |block: [[u8; 4]; 2]| {
+        (0..64).fold(block.map(u32::from_be_bytes), |block, _| cipher.bc_encrypt(block))
+    };
+    blocks.into_iter().flat_map(encrypt).flat_map(u32::to_be_bytes).take(HASH_BYTES).collect()
 }
 
 fn uuid(value: Uuid) -> Datum {
@@ -214,11 +235,12 @@ pub(crate) fn trigrams(value: &str) -> BTreeSet<[char; 3]> {
     let mut set = BTreeSet::new();
     let lower = value.to_lowercase();
     for word in lower.split(|character: char| !character.is_alphanumeric()) {
+        limits::check();
         if word.is_empty() {
             continue;
         }
-        let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).collect();
-        set.extend(padded.windows(3).map(|three| [three[0], three[1], three[2]]));
+        let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).checked().collect();
+        set.extend(padded.windows(3).checked().map(|three| [three[0], three[1], three[2]]));
     }
     set
 }
@@ -236,19 +258,22 @@ fn word_similarity_of(left: &str, right: &str) -> f32 {
     let lower = right.to_lowercase();
     let mut sequence: Vec<[char; 3]> = Vec::new();
     for word in lower.split(|character: char| !character.is_alphanumeric()) {
+        limits::check();
         if word.is_empty() {
             continue;
         }
-        let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).collect();
-        sequence.extend(padded.windows(3).map(|three| [three[0], three[1], three[2]]));
+        let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).checked().collect();
+        sequence.extend(padded.windows(3).checked().map(|three| [three[0], three[1], three[2]]));
     }
     let mut best = 0.0_f32;
     for start in 0..sequence.len() {
+        limits::check();
         if !wanted.contains(&sequence[start]) {
             continue;
         }
         let (mut seen, mut shared) = (BTreeSet::new(), 0_usize);
         for trigram in &sequence[start..] {
+            limits::check();
             if seen.insert(*trigram) && wanted.contains(trigram) {
                 shared += 1;
                 let all = wanted.len() + seen.len() - shared;

@@ -52,6 +52,7 @@ fn pieces(template: &str) -> Vec<Piece<'_>> {
     let mut rest = template;
     let mut fill = true;
     'next: while let Some(first) = rest.chars().next() {
+        limits::check();
         if let Some(quoted) = rest.strip_prefix('"') {
             let end = quoted.find('"').unwrap_or(quoted.len());
             list.push(Piece::Literal(&quoted[..end]));
@@ -308,6 +309,7 @@ fn write_word(
 fn write_fields(context: &dyn EvalContext, fields: &Fields, template: &str) -> SqlResult<Datum> {
     let mut out = String::new();
     for piece in pieces(template) {
+        limits::check();
         match piece {
             Piece::Literal(literal) => out.push_str(literal),
             Piece::Word { word, written, fill, ordinal } => {

@@ -23,6 +23,7 @@ pub(crate) fn to_json_value(
     type_oid: Oid,
     depth: usize,
 ) -> SqlResult<Json> {
+    limits::check();
     if depth > MAXIMUM_DEPTH {
         return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
     }
@@ -138,6 +139,7 @@ fn write_json(
     depth: usize,
     out: &mut String,
 ) -> SqlResult<()> {
+    limits::check();
     if depth > MAXIMUM_DEPTH {
         return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
     }

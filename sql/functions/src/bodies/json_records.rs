@@ -110,6 +110,7 @@ fn converted(
     field: &Field<'_>,
     depth: usize,
 ) -> SqlResult<Datum> {
+    limits::check();
     if depth > MAXIMUM_DEPTH {
         return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
     }
@@ -174,6 +175,7 @@ fn gather(
     lengths: &mut Vec<i32>,
     elements: &mut Vec<Datum>,
 ) -> SqlResult<()> {
+    limits::check();
     let malformed = || {
         SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, "malformed JSON array")
             .detail("Multidimensional arrays must have sub-arrays with matching dimensions.")

@@ -37,6 +37,7 @@ pub(crate) fn object(
     let mut seen = HashSet::new();
     let mut out = String::from("{");
     for at in (2..arguments.len().saturating_sub(1)).step_by(2) {
+        limits::check();
         let key = json_key(context, &arguments[at], types[at])?;
         if unique && !seen.insert(key.clone()) {
             return Err(duplicate(&key));
@@ -78,6 +79,7 @@ pub(crate) fn array(
 }
 
 fn has_unique_keys(document: &str, depth: usize) -> SqlResult<bool> {
+    limits::check();
     if depth > json::MAX_DEPTH {
         return Ok(true);
     }

@@ -62,6 +62,7 @@ fn element(value: &Json, index: i32) -> Option<&Json> {
 pub(super) fn steps(arguments: &[Datum], position: usize) -> SqlResult<Option<Vec<String>>> {
     let mut steps = Vec::new();
     for item in &array(arguments, position)?.elements {
+        limits::check();
         match item {
             Datum::Text(step) => steps.push(step.to_string()),
             Datum::Null => return Ok(None),
@@ -86,6 +87,7 @@ fn edited_path(value: &Json, arguments: &[Datum], scalar: &str) -> SqlResult<Opt
     }
     let mut steps = Vec::with_capacity(path.elements.len());
     for item in &path.elements {
+        limits::check();
         match item {
             Datum::Text(step) => steps.push(step.to_string()),
             Datum::Null => {
@@ -268,6 +270,7 @@ fn array_length(value: &Json) -> SqlResult<Datum> {
 }
 
 fn stripped(value: &Json) -> Json {
+    limits::check();
     match value {
         Json::Object(pairs) => Json::Object(
             pairs
@@ -341,6 +344,7 @@ enum Edit<'a> {
 }
 
 fn edited(value: &Json, steps: &[String], depth: usize, edit: &Edit<'_>) -> SqlResult<Json> {
+    limits::check();
     let Some((step, rest)) = steps.split_first() else {
         return Ok(value.clone());
     };
@@ -460,6 +464,7 @@ fn object_pairs(arguments: &[Datum]) -> SqlResult<Vec<(String, Json)>> {
 pub(crate) fn json_object(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let mut out = String::from("{");
     for (position, (name, value)) in object_pairs(arguments)?.into_iter().enumerate() {
+        limits::check();
         if position > 0 {
             out.push_str(", ");
         }

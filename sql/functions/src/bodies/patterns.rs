@@ -62,6 +62,7 @@ pub(crate) fn like(value: &[u8], pattern: &[u8], by_characters: bool) -> SqlResu
         if matched {
             return Ok(true);
         }
+        limits::check();
         match retry {
             Some((from, resume)) if from < value.len() => {
                 at = from + step(&value[from..], by_characters);
@@ -121,6 +122,7 @@ pub(crate) fn like_escape(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
     let mut result = String::with_capacity(pattern.len());
     let mut escaped = false;
     for character in pattern.chars() {
+        limits::check();
         if Some(character) == escape && !escaped {
             result.push('\\');
             escaped = true;

@@ -51,6 +51,7 @@ fn similar_pattern(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
     // Escape-quote pairs split the pattern into what precedes, is wanted from, and follows a SUBSTRING.
     let mut separators = 0;
     for character in pattern.chars() {
+        limits::check();
         if escaped {
             if character == '"' && !in_bracket {
                 separators += 1;
@@ -137,6 +138,7 @@ pub(crate) fn substring_similar(
 fn append_replacement(replacement: &str, found: &Found<'_>, out: &mut String) {
     let mut characters = replacement.chars();
     while let Some(character) = characters.next() {
+        limits::check();
         if character != '\\' {
             out.push(character);
             continue;

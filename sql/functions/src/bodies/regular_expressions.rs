@@ -4,6 +4,7 @@
 //! engine can do, run on `fancy-regex`, which backtracks and gives up after a bounded number of steps.
 
 mod engine;
+mod interruptible;
 #[cfg(test)]
 mod tests;
 
@@ -71,6 +72,15 @@ pub(crate) fn invalid(reason: &str) -> SqlError {
 const CACHED_PATTERNS: usize = 64;
 /// The largest program a pattern may compile to.
 const PROGRAM_BYTES: usize = 4 << 20;
+/// The longest pattern, and the most character classes and groups in it. Compilation cannot be interrupted, and it uses
+/// memory for each of these before the program's size is known.
+const PATTERN_BYTES: usize = 256 << 10;
+const MAXIMUM_CLASSES: usize = 10_000;
+const MAXIMUM_GROUPS: usize = 1_000;
+
+fn too_complex() -> SqlError {
+    invalid("regular expression is too complex")
+}
 
 thread_local! {
     static CACHE: RefCell<Vec<(String, Flags, Arc<Pattern>)>> = const { RefCell::new(Vec::new()) };
@@ -100,6 +110,9 @@ pub(crate) fn compile(pattern: &str, mut flags: Flags) -> SqlResult<Arc<Pattern>
 }
 
 fn build(pattern: &str, mut flags: Flags) -> SqlResult<Pattern> {
+    if pattern.len() > PATTERN_BYTES {
+        return Err(too_complex());
+    }
     let mut pattern = pattern;
     if let Some(rest) = pattern.strip_prefix("***=") {
         flags.literal = true;
@@ -119,14 +132,14 @@ fn build(pattern: &str, mut flags: Flags) -> SqlResult<Pattern> {
         pattern = after;
     }
     if flags.literal {
-        return Pattern::linear(&regex::escape(pattern), flags, None);
+        return Pattern::linear(&regex::escape(pattern), flags, None, pattern.len());
     }
     let translated = Translator::new(pattern, flags, false).translate()?;
     if translated.needs_backtracking {
         let again = Translator::new(pattern, flags, true).translate()?;
         return Pattern::backtracking(&again.text, flags);
     }
-    Pattern::linear(&translated.text, flags, translated.extent)
+    Pattern::linear(&translated.text, flags, translated.extent, translated.size)
 }
 
 /// A pattern in the engines' syntax.
@@ -136,6 +149,8 @@ struct Translated {
     /// Whether PostgreSQL wants the longest (`true`) or the shortest match from the leftmost start, if an engine that
     /// tries alternatives in order could find another one.
     extent: Option<bool>,
+    /// The number of atoms, with counted repetitions written out.
+    size: usize,
 }
 
 /// What is known of a parenthesized part, for the rules of greediness.
@@ -145,9 +160,17 @@ struct Level {
     greedy: Option<bool>,
     alternatives: bool,
     is_lookaround: bool,
+    /// [`Translated::size`] of the part so far, and of its last atom.
+    size: usize,
+    last_size: usize,
 }
 
 impl Level {
+    fn add_atom(&mut self, size: usize) {
+        self.size = self.size.saturating_add(size);
+        self.last_size = size;
+    }
+
     fn preference(&self) -> Option<bool> {
         if self.alternatives { Some(true) } else { self.greedy }
     }
@@ -188,16 +211,21 @@ impl<'a> Translator<'a> {
         self.levels.last_mut().expect("the outermost level is never closed")
     }
 
+    fn single_atom(&mut self) {
+        self.atom = Some(None);
+        self.level().add_atom(1);
+    }
+
     fn translate(mut self) -> SqlResult<Translated> {
         let mut quantifiers = 0;
         while let Some(character) = self.rest.next() {
             match character {
                 '\\' => {
-                    self.atom = Some(None);
+                    self.single_atom();
                     self.escape(false)?;
                 }
                 '[' => {
-                    self.atom = Some(None);
+                    self.single_atom();
                     self.bracket()?;
                 }
                 '(' => self.group()?,
@@ -221,7 +249,7 @@ impl<'a> Translator<'a> {
                     self.out.push(character);
                 }
                 '}' | ']' => {
-                    self.atom = Some(None);
+                    self.single_atom();
                     self.out.push('\\');
                     self.out.push(character);
                 }
@@ -230,7 +258,7 @@ impl<'a> Translator<'a> {
                 }
                 character if self.flags.expanded && character.is_whitespace() => {}
                 character => {
-                    self.atom = Some(None);
+                    self.single_atom();
                     self.out.push(character);
                 }
             }
@@ -240,7 +268,13 @@ impl<'a> Translator<'a> {
         }
         let preference = self.level().preference();
         let extent = preference.filter(|_| self.ambiguous || quantifiers > 1);
-        Ok(Translated { text: self.out, needs_backtracking: self.needs_backtracking, extent })
+        let classes =
+            ["\\w", "\\W", "\\d", "\\D", "\\p"].map(|class| self.out.matches(class).count());
+        if classes.iter().sum::<usize>() > MAXIMUM_CLASSES || self.groups > MAXIMUM_GROUPS {
+            return Err(too_complex());
+        }
+        let size = self.level().size;
+        Ok(Translated { text: self.out, needs_backtracking: self.needs_backtracking, extent, size })
     }
 
     /// Writes a quantifier with the mark of a lazy one, and notes what the part prefers.
@@ -271,7 +305,9 @@ impl<'a> Translator<'a> {
         if self.levels.len() == 1 {
             return Err(invalid("parentheses () not balanced"));
         }
-        let preference = self.levels.pop().and_then(|level| level.preference());
+        let closed = self.levels.pop().unwrap_or_default();
+        let preference = closed.preference();
+        self.level().add_atom(closed.size.saturating_add(1));
         self.out.push(')');
         self.atom = Some(preference);
         let quantified = self.rest.peek().is_some_and(|next| matches!(next, '*' | '+' | '?' | '{'));
@@ -321,7 +357,7 @@ impl<'a> Translator<'a> {
     /// `{m}`, `{m,}`, `{m,n}`; otherwise a brace is literal.
     fn bounds(&mut self) -> SqlResult<()> {
         if !self.rest.peek().is_some_and(char::is_ascii_digit) {
-            self.atom = Some(None);
+            self.single_atom();
             self.out.push_str("\\{");
             return Ok(());
         }
@@ -344,6 +380,9 @@ impl<'a> Translator<'a> {
             [Some(low), Some(high)] if low <= high => {}
             _ => return bad(),
         }
+        let copies = numbers.iter().flatten().max().map_or(0, |most| most.saturating_sub(1));
+        let level = self.level();
+        level.add_atom(level.last_size.saturating_mul(copies as usize));
         self.quantifier(&format!("{{{bounds}}}"), numbers.len() == 1)
     }
 

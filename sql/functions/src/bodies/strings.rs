@@ -1,9 +1,10 @@
 //! String functions. Functions are named as `pg_proc.prosrc`. Positions count characters and start at 1.
 
+use limits::Checked;
 use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{
-    check_length, int4, int4_result, integer, invalid_parameter, out_of_range, text,
+    check_length, int4, int4_result, integer, invalid_parameter, out_of_range, reserve_length, text,
 };
 use crate::context::EvalContext;
 
@@ -21,7 +22,7 @@ pub(crate) fn lower_case(value: &str) -> String {
     if value.is_ascii() {
         return value.to_ascii_lowercase();
     }
-    value.chars().map(lower_char).collect()
+    value.chars().checked().map(lower_char).collect()
 }
 
 fn lower_char(character: char) -> char {
@@ -44,13 +45,14 @@ fn upper_case(value: &str) -> String {
     if value.is_ascii() {
         return value.to_ascii_uppercase();
     }
-    value.chars().map(upper_char).collect()
+    value.chars().checked().map(upper_char).collect()
 }
 
 fn capitalized(value: &str) -> String {
     let mut result = String::with_capacity(value.len());
     let mut inside_word = false;
     for character in value.chars() {
+        limits::check();
         result.push(if inside_word { lower_char(character) } else { upper_char(character) });
         inside_word = character.is_alphanumeric();
     }
@@ -66,7 +68,7 @@ text_functions! {
     textoctetlen: value => int4_result(value.len());
     bpcharoctetlen: value => int4_result(value.len());
     text_bit_length: value => int4_result(value.len().saturating_mul(8));
-    text_reverse: value => Ok(Datum::text(value.chars().rev().collect::<String>()));
+    text_reverse: value => Ok(Datum::text(value.chars().rev().checked().collect::<String>()));
     ascii: value => Ok(Datum::Int4(value.chars().next().map_or(0, |first| first as i32)));
     btrim1: value => Ok(Datum::text(value.trim_matches(' ')));
     ltrim1: value => Ok(Datum::text(value.trim_start_matches(' ')));
@@ -310,7 +312,7 @@ pub(crate) fn quote_any_literal(
 
 pub(crate) fn textcat(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (left, right) = (text(arguments, 0)?, text(arguments, 1)?);
-    check_length(context, left.len() + right.len())?;
+    reserve_length(context, left.len() + right.len())?;
     let mut joined = String::with_capacity(left.len() + right.len());
     joined.push_str(left);
     joined.push_str(right);
@@ -410,19 +412,26 @@ pub(crate) fn text_starts_with(_: &dyn EvalContext, arguments: &[Datum]) -> SqlR
     Ok(Datum::Bool(text(arguments, 0)?.starts_with(text(arguments, 1)?)))
 }
 
+fn is_in(set: &str) -> impl Fn(char) -> bool {
+    move |character| {
+        limits::check();
+        set.contains(character)
+    }
+}
+
 pub(crate) fn btrim(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let set: Vec<char> = text(arguments, 1)?.chars().collect();
-    Ok(Datum::text(text(arguments, 0)?.trim_matches(&set[..])))
+    let set = text(arguments, 1)?;
+    Ok(Datum::text(text(arguments, 0)?.trim_matches(is_in(set))))
 }
 
 pub(crate) fn ltrim(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let set: Vec<char> = text(arguments, 1)?.chars().collect();
-    Ok(Datum::text(text(arguments, 0)?.trim_start_matches(&set[..])))
+    let set = text(arguments, 1)?;
+    Ok(Datum::text(text(arguments, 0)?.trim_start_matches(is_in(set))))
 }
 
 pub(crate) fn rtrim(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let set: Vec<char> = text(arguments, 1)?.chars().collect();
-    Ok(Datum::text(text(arguments, 0)?.trim_end_matches(&set[..])))
+    let set = text(arguments, 1)?;
+    Ok(Datum::text(text(arguments, 0)?.trim_end_matches(is_in(set))))
 }
 
 /// Fills or cuts to `length` characters; `on_left` says where the filling goes.
@@ -434,13 +443,13 @@ fn pad(
     on_left: bool,
 ) -> SqlResult<Datum> {
     let length = usize::try_from(length).unwrap_or(0);
-    check_length(context, length)?;
+    reserve_length(context, length)?;
     let present = value.chars().count();
     if present >= length || filling.is_empty() {
         return Ok(Datum::text(value.chars().take(length).collect::<String>()));
     }
     check_length(context, value.len() + (length - present).saturating_mul(4))?;
-    let added: String = filling.chars().cycle().take(length - present).collect();
+    let added: String = filling.chars().cycle().take(length - present).checked().collect();
     Ok(Datum::text(if on_left { added + value } else { value.to_owned() + &added }))
 }
 
@@ -484,7 +493,7 @@ pub(crate) fn text_right(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
 pub(crate) fn repeat(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
     let count = usize::try_from(int4(arguments, 1)?).unwrap_or(0);
-    check_length(context, value.len().saturating_mul(count))?;
+    reserve_length(context, value.len().saturating_mul(count))?;
     Ok(Datum::text(value.repeat(count)))
 }
 
@@ -496,16 +505,17 @@ pub(crate) fn replace_text(context: &dyn EvalContext, arguments: &[Datum]) -> Sq
     if to.len() > from.len() {
         let matches = value.matches(from).count();
         let growth = matches.saturating_mul(to.len() - from.len());
-        check_length(context, value.len().saturating_add(growth))?;
+        reserve_length(context, value.len().saturating_add(growth))?;
     }
     Ok(Datum::text(value.replace(from, to)))
 }
 
 pub(crate) fn translate(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let from: Vec<char> = text(arguments, 1)?.chars().collect();
-    let to: Vec<char> = text(arguments, 2)?.chars().collect();
+    let from: Vec<char> = text(arguments, 1)?.chars().checked().collect();
+    let to: Vec<char> = text(arguments, 2)?.chars().checked().collect();
     let translated: String = text(arguments, 0)?
         .chars()
+        .checked()
         .filter_map(|character| match from.iter().position(|&known| known == character) {
             Some(position) => to.get(position).copied(),
             None => Some(character),
@@ -596,18 +606,15 @@ fn parts_of(arguments: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
     if value.is_empty() {
         return Ok(Some(Vec::new()));
     }
-    let parts: Vec<String> = if arguments[1].is_null() {
-        value.chars().map(String::from).collect()
+    let datum = |part: &str| if null_text == Some(part) { Datum::Null } else { Datum::text(part) };
+    let parts = if arguments[1].is_null() {
+        value.split_inclusive(|_| true).checked().map(datum).collect()
     } else {
         match text(arguments, 1)? {
-            "" => vec![value.to_owned()],
-            delimiter => value.split(delimiter).map(str::to_owned).collect(),
+            "" => vec![datum(value)],
+            delimiter => value.split(delimiter).checked().map(datum).collect(),
         }
     };
-    let parts = parts
-        .into_iter()
-        .map(|part| if null_text == Some(&*part) { Datum::Null } else { Datum::text(part) })
-        .collect();
     Ok(Some(parts))
 }
 
@@ -655,6 +662,7 @@ pub(crate) fn parse_ident(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
     let mut parts = Vec::new();
     let mut rest = value.trim_start();
     loop {
+        limits::check();
         if let Some(quoted) = rest.strip_prefix('"') {
             let mut part = String::new();
             let mut characters = quoted.char_indices().peekable();

@@ -123,7 +123,8 @@ fn plain_query(configuration: Configuration, text: &str, join: Join) -> Query {
 /// The query that a word becomes by the dictionaries.
 fn morphed(configuration: Configuration, operand: &Operand, join: Join) -> Query {
     let mut whole: Option<Query> = None;
-    for (word, _) in configuration.words(&operand.word) {
+    for (count, (word, _)) in configuration.words(&operand.word).into_iter().enumerate() {
+        limits::check_depth(count, Query::MAX_OPERATORS);
         let part = match word {
             Some(word) => Query::Word(Operand { word, ..operand.clone() }),
             None => Query::Stop,
@@ -165,7 +166,8 @@ fn websearch(configuration: Configuration, value: &str) -> Query {
     let mut current: Option<Query> = None;
     let mut rest = value;
     let mut after_or = false;
-    loop {
+    for count in 0.. {
+        limits::check_depth(count, Query::MAX_OPERATORS);
         rest = rest.trim_start();
         let Some(first) = rest.chars().next() else { break };
         let word_end =
@@ -241,6 +243,7 @@ impl JsonParts {
         let hint =
             "Possible values are: \"string\", \"numeric\", \"boolean\", \"key\", and \"all\".";
         for flag in list {
+            limits::check();
             let Json::String(flag) = flag else {
                 return Err(invalid_parameter("flag array element is not a string").hint(hint));
             };
@@ -280,6 +283,7 @@ fn collect(
     position: &mut u16,
     lexemes: &mut Vec<types::text_search::Lexeme>,
 ) {
+    limits::check();
     // Between values there is a gap, so that no phrase reaches from one into the next.
     let mut add = |text: &str, position: &mut u16| {
         let before = lexemes.len();
@@ -297,6 +301,7 @@ fn collect(
         }
         Json::Object(pairs) => {
             for (key, value) in pairs {
+                limits::check();
                 if parts.keys {
                     let before = lexemes.len();
                     configuration.append(key, position, lexemes);
@@ -438,6 +443,7 @@ fn contains(whole: &Query, part: &Query) -> bool {
 
 /// What an index could be asked: the query without negations; `None` if nothing is left.
 fn indexable(query: Query) -> Option<Query> {
+    limits::check();
     match query {
         Query::Empty | Query::Stop | Query::Not(_) => None,
         Query::Word(operand) => Some(Query::Word(operand)),

@@ -37,6 +37,7 @@ pub(crate) fn unistr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datu
     let mut out = String::with_capacity(rest.len());
     let mut high: Option<u32> = None;
     while let Some(first) = rest.chars().next() {
+        limits::check();
         if first != '\\' || rest.starts_with("\\\\") {
             if high.is_some() {
                 return Err(bad_pair());

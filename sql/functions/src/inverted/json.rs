@@ -50,6 +50,7 @@ pub(super) fn entries(json: &Json) -> SqlResult<Vec<Vec<u8>>> {
 
 /// A scalar document is as an array of one: `is_element`.
 fn collect(json: &Json, is_element: bool, found: &mut Vec<Vec<u8>>) -> SqlResult<()> {
+    limits::check();
     match json {
         Json::String(text) if is_element => found.push(tagged(KEY, text.as_bytes())),
         Json::Array(items) => {
@@ -84,6 +85,7 @@ pub(super) fn path_entries(json: &Json) -> SqlResult<Vec<Vec<u8>>> {
 }
 
 fn collect_paths(json: &Json, path: u64, found: &mut Vec<Vec<u8>>) -> SqlResult<()> {
+    limits::check();
     match json {
         Json::Array(items) => {
             for item in items {
@@ -199,6 +201,7 @@ impl PathReader {
 
     /// What must be in a document for the predicate to be true.
     fn predicate(&self, node: &Node, current: &Place) -> SqlResult<EntryQuery> {
+        limits::check();
         match node {
             Node::And(left, right) => Ok(EntryQuery::and([
                 self.predicate(left, current)?,

@@ -19,6 +19,7 @@ impl Binder<'_> {
         context: CastContext,
         location: u32,
     ) -> SqlResult<Option<Expr>> {
+        limits::check();
         let source = type_of(&expr);
         if source.oid == target.oid {
             return Ok(Some(if target.modifier < 0 || target.modifier == source.modifier {

@@ -71,6 +71,7 @@ impl Binder<'_> {
         targets: &[Target],
         groups: &mut Groups,
     ) -> SqlResult<Vec<Vec<usize>>> {
+        limits::check();
         match item {
             ast::GroupItem::Expr(expr) => Ok(vec![self.group_keys(expr, targets, groups)?]),
             ast::GroupItem::Empty { .. } => Ok(vec![Vec::new()]),

@@ -429,10 +429,14 @@ fn default_frame() -> Frame {
     }
 }
 
+/// Distinct windows of one query. Each is a level of the plan.
+const MAXIMUM_WINDOWS: usize = 1_000;
+
 /// Puts a level's windows above `input`: calls with the same partition and order share a node.
 pub fn stack_windows(input: Logical, windows: Vec<BoundWindow>) -> Logical {
     let mut groups: Vec<(Vec<Expr>, Vec<SortKey>, Vec<(ColumnId, WindowCall)>)> = Vec::new();
     for window in windows {
+        limits::check_depth(groups.len(), MAXIMUM_WINDOWS);
         let fits = groups.iter_mut().find(|group| {
             group.0.len() == window.partition.len()
                 && group.0.iter().zip(&window.partition).all(|(a, b)| walk::same(a, b))

@@ -42,6 +42,7 @@ fn literal(value: &Datum, ty: Oid) -> String {
 
 /// Text of an expression whose input columns have these texts.
 pub fn expression(expr: &Expr, columns: &[String]) -> String {
+    limits::check();
     let show = |expr: &Expr| expression(expr, columns);
     let list = |exprs: &[Expr]| exprs.iter().map(show).collect::<Vec<_>>().join(", ");
     match expr {

@@ -65,6 +65,7 @@ fn text(
     actuals: Option<Actuals<'_>>,
     lines: &mut Vec<String>,
 ) {
+    limits::check();
     let mut line = " ".repeat(indent);
     if arrow {
         line.push_str("->  ");
@@ -139,6 +140,7 @@ fn structured(
     options: &ExplainOptions,
     actuals: Option<Actuals<'_>>,
 ) -> Value {
+    limits::check();
     let mut fields = vec![("Node Type".to_owned(), Value::Text(node.name.clone()))];
     if let Some(relationship) = relationship {
         fields.push(("Parent Relationship".to_owned(), Value::Text(relationship.to_owned())));
@@ -244,6 +246,7 @@ fn quoted(text: &str) -> String {
 }
 
 fn json(value: &Value, indent: usize, out: &mut String) {
+    limits::check();
     let pad = "  ".repeat(indent + 1);
     match value {
         Value::Text(text) => out.push_str(&quoted(text)),
@@ -280,6 +283,7 @@ fn json(value: &Value, indent: usize, out: &mut String) {
 }
 
 fn yaml(value: &Value, indent: usize, out: &mut String) {
+    limits::check();
     let pad = "  ".repeat(indent);
     match value {
         Value::Text(text) => {
@@ -316,6 +320,7 @@ fn escaped(text: &str) -> String {
 }
 
 fn xml(value: &Value, indent: usize, out: &mut String) {
+    limits::check();
     let pad = "  ".repeat(indent);
     match value {
         Value::Text(text) | Value::Number(text) => out.push_str(&escaped(text)),

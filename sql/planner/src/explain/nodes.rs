@@ -47,6 +47,7 @@ pub fn statement(statement: &Statement) -> Node<'_> {
 }
 
 fn count_tables(plan: &Plan) -> usize {
+    limits::check();
     match &plan.operator {
         Operator::Scan(_)
         | Operator::VirtualScan { .. }
@@ -135,7 +136,9 @@ impl Writer {
     }
 
     fn subplans<'p>(&mut self, exprs: &[&'p Expr], node: &mut Node<'p>) {
+        limits::check();
         fn collect<'e>(expr: &'e Expr, found: &mut Vec<&'e crate::expression::SubPlan>) {
+            limits::check();
             if let Expr::SubPlan(plan) = expr {
                 found.push(plan);
             }
@@ -155,6 +158,7 @@ impl Writer {
     }
 
     fn node<'p>(&mut self, plan: &'p Plan) -> Node<'p> {
+        limits::check();
         let mut node = self.bare(plan);
         node.plan = Some(plan);
         node.reader.get_or_insert(plan);
@@ -613,6 +617,7 @@ impl Writer {
 /// The partitions that an UPDATE or DELETE reads, with their names in the statement.
 fn written_partitions(target: &Target, input: &Plan) -> Vec<String> {
     fn scans<'p>(plan: &'p Plan, found: &mut Vec<&'p Scan>) {
+        limits::check();
         match &plan.operator {
             Operator::Scan(scan) => found.push(scan),
             Operator::Append { inputs, .. } => inputs.iter().for_each(|input| scans(input, found)),

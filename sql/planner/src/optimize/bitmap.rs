@@ -137,6 +137,7 @@ impl Planner<'_> {
         rows: f64,
         pages: f64,
     ) -> Option<BitmapSource> {
+        limits::check();
         match term {
             Expr::Or(sides) => {
                 let mut sources = Vec::with_capacity(sides.len());

@@ -83,6 +83,7 @@ fn equal(left: &Datum, right: &Datum) -> bool {
 
 /// Whether the condition holds where the columns have these values; `None` is unknown.
 fn holds<'v>(term: &Expr, value: &impl Fn(ColumnId) -> &'v Datum) -> Option<bool> {
+    limits::check();
     let one_of = |operand: &Expr, constants: &[&Datum]| {
         let own = value(as_column(operand)?);
         (!own.is_null()).then(|| constants.iter().any(|known| equal(known, own)))

@@ -64,6 +64,7 @@ impl Planner<'_> {
 
     /// Column ids become positions; what is not in the input comes from outside; subqueries are planned.
     pub fn finish(&mut self, expr: &mut Expr, layout: &[ColumnId]) -> SqlResult<()> {
+        limits::check();
         match expr {
             Expr::Column { index, ty } => {
                 match layout.iter().position(|id| id == index) {

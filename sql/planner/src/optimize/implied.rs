@@ -17,6 +17,7 @@ use crate::walk::{same, type_of};
 
 /// Whether `condition` is TRUE wherever all `terms` are.
 pub fn implied(types: &dyn TypeCatalog, condition: &Expr, terms: &[&Expr]) -> bool {
+    limits::check();
     match condition {
         Expr::Constant { value: Datum::Bool(true), .. } => return true,
         Expr::And(parts) => return parts.iter().all(|part| implied(types, part, terms)),
@@ -27,6 +28,7 @@ pub fn implied(types: &dyn TypeCatalog, condition: &Expr, terms: &[&Expr]) -> bo
 }
 
 fn implies(types: &dyn TypeCatalog, term: &Expr, condition: &Expr) -> bool {
+    limits::check();
     if same(term, condition) {
         return true;
     }
@@ -155,6 +157,7 @@ fn comparable(left: Oid, right: Oid) -> bool {
 
 /// A comparison that is TRUE makes the condition TRUE.
 fn fact_implies(fact: &Fact<'_>, condition: &Expr) -> bool {
+    limits::check();
     if fact.value.is_null() {
         // Never TRUE.
         return true;

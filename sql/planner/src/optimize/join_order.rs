@@ -415,6 +415,7 @@ fn lookups(
 
 /// Rows of an input and the cost to read it, before it is planned.
 pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
+    limits::check();
     match node {
         Logical::Table(table) if !table.relation.is_virtual() => {
             let best = planner

@@ -110,6 +110,7 @@ struct Cluster {
 
 impl Cluster {
     fn gather(&mut self, node: Logical) {
+        limits::check();
         match node {
             Logical::Join(join) if join.kind == JoinKind::Inner => {
                 self.gather(join.left);

@@ -9,6 +9,7 @@ use crate::plan::{Estimate, Operator, Plan, SetKind};
 
 impl Planner<'_> {
     pub(super) fn limit(&mut self, limit: Limit, need: &Need) -> SqlResult<Physical> {
+        limits::check();
         let constant = |expr: &Option<Expr>| match expr {
             Some(Expr::Constant { value: Datum::Int8(count), .. }) => u64::try_from(*count).ok(),
             None => Some(0),

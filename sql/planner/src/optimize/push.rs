@@ -10,6 +10,7 @@ use crate::walk::{self, all_columns, children};
 
 /// Moves conditions as far down as they mean the same. `conditions` hold above `node`.
 pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
+    limits::check();
     match node {
         Logical::Filter { input, conditions: own } => {
             let mut all = own;
@@ -250,6 +251,7 @@ fn push_join(join: crate::logical::Join, conditions: Vec<Expr>) -> Logical {
 
 /// Whether the condition is not true whenever all columns of the set are NULL.
 pub fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    limits::check();
     match term {
         Expr::And(terms) => terms.iter().any(|term| rejects_nulls(term, of)),
         Expr::Or(terms) => terms.iter().all(|term| rejects_nulls(term, of)),
@@ -261,6 +263,7 @@ pub fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
 
 /// Whether the value is NULL whenever all columns of the set are.
 fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    limits::check();
     match expr {
         Expr::Column { index, .. } => of(*index),
         Expr::Call(call) => {

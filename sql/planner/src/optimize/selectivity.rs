@@ -32,6 +32,7 @@ pub enum Comparison {
 
 impl Comparison {
     pub fn of(name: &str) -> Option<Comparison> {
+        limits::check();
         Some(match name {
             "=" => Comparison::Equal,
             "<>" => Comparison::NotEqual,
@@ -266,6 +267,7 @@ impl Estimator<'_> {
 
     /// The fraction of rows for which the condition holds.
     pub fn of(&self, condition: &Expr) -> f64 {
+        limits::check();
         let selectivity = match condition {
             Expr::Constant { value: Datum::Bool(true), .. } => 1.0,
             Expr::Constant { .. } => 0.0,

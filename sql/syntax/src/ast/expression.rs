@@ -162,6 +162,7 @@ impl OperatorExpr {
 impl Clone for OperatorExpr {
     // A loop over the left spine: a chain of thousands of terms must not use a frame for each.
     fn clone(&self) -> OperatorExpr {
+        limits::check();
         let mut spine = vec![self];
         let mut bottom = None;
         let mut left = self.left.as_ref();

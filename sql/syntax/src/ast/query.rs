@@ -39,6 +39,7 @@ pub struct SetOperation {
 impl Clone for SetOperation {
     // A loop over the left spine, as for operators: `UNION ALL` chains are long in practice.
     fn clone(&self) -> SetOperation {
+        limits::check();
         let mut spine = vec![self];
         let mut left = &self.left;
         while let QueryBody::SetOperation(operation) = left {
@@ -349,6 +350,7 @@ impl Join {
 impl Clone for Join {
     // A loop over the left spine, as for operators.
     fn clone(&self) -> Join {
+        limits::check();
         let mut spine = vec![self];
         let mut left = &self.left;
         while let FromItem::Join(join) = left {

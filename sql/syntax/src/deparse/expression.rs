@@ -87,6 +87,7 @@ impl Printer {
     }
 
     pub fn expression(&mut self, expr: &Expr) {
+        limits::check();
         match expr {
             Expr::ColumnRef(column) => {
                 self.dotted(&column.fields);

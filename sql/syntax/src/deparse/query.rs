@@ -95,6 +95,7 @@ impl Printer {
     }
 
     fn body(&mut self, body: &QueryBody) {
+        limits::check();
         match body {
             QueryBody::Select(select) => self.select(select),
             QueryBody::Values { rows, .. } => {
@@ -217,6 +218,7 @@ impl Printer {
     }
 
     fn group_item(&mut self, item: &GroupItem) {
+        limits::check();
         let (word, items) = match item {
             GroupItem::Expr(expr) => return self.expression(expr),
             GroupItem::Empty { .. } => return self.push("()"),
@@ -349,6 +351,7 @@ impl Printer {
     }
 
     pub fn from_item(&mut self, item: &FromItem) {
+        limits::check();
         match item {
             FromItem::Table(table) => {
                 self.relation(&table.relation);

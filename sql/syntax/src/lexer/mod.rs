@@ -123,12 +123,16 @@ impl OffsetWalk<'_> {
     }
 }
 
+/// Longer texts go to the scanner alone. The tokenizer cannot be interrupted, and needs up to 100 times the text's size.
+const TOKENIZER_BYTES: usize = 64 << 10;
+
 /// Splits a text into tokens.
 pub fn tokenize(source: &str) -> Tokens<'_> {
     let dialect = QuorateDialect {};
-    let mut raw: Vec<TokenWithSpan> = Vec::with_capacity(source.len() / 3 + 4);
+    let short = if source.len() <= TOKENIZER_BYTES { source } else { "" };
+    let mut raw: Vec<TokenWithSpan> = Vec::with_capacity(short.len() / 3 + 4);
     // The tokenizer stops where its rules differ from PostgreSQL's; the scanner goes on alone.
-    let _ = Tokenizer::new(&dialect, source)
+    let _ = Tokenizer::new(&dialect, short)
         .with_unescape(false)
         .tokenize_with_location_into_buf(&mut raw);
     let mut walk = OffsetWalk { bytes: source.as_bytes(), offset: 0, line: 1, column: 1 };
@@ -190,6 +194,7 @@ pub fn tokenize(source: &str) -> Tokens<'_> {
 }
 
 fn scan_one<'a>(scanner: &mut Scanner<'a>, tokens: &mut Vec<Token<'a>>) -> Option<SyntaxError> {
+    limits::check();
     match scanner.next() {
         Ok(Some(token)) => {
             tokens.push(token);

@@ -1,7 +1,7 @@
 //! The grammar: recursive descent for statements and clauses, precedence climbing for expressions.
 //!
 //! The parser never backtracks, so its time is linear in the number of tokens. Recursion is bounded
-//! by [`MAX_DEPTH`] and [`MAX_CHAIN`], which give 54001 as PostgreSQL's `max_stack_depth` does.
+//! by [`MAX_DEPTH`], [`MAX_CHAIN`] and [`MAX_HEIGHT`], which give 54001 as PostgreSQL's `max_stack_depth` does.
 
 mod alter;
 mod create;
@@ -29,7 +29,6 @@ use crate::lexer::{self, Token, TokenKind, Tokens};
 pub type Parse<T> = Result<T, SyntaxError>;
 
 /// How deep expressions, queries and joins may nest.
-/// The trees this allows can be cloned and dropped on the 2 MiB stack of a tokio worker.
 pub const MAX_DEPTH: u32 = 500;
 
 /// With less stack than this left, the parser goes on on a new segment.
@@ -41,12 +40,17 @@ const STACK_SEGMENT_BYTES: usize = 2 << 20;
 /// How many terms a left-deep chain (`1 + 1 + ...`, `a UNION b ...`, `x::int::int ...`) may have.
 pub const MAX_CHAIN: u32 = 2_000;
 
+/// How high a tree may grow when chains are nested in each other.
+const MAX_HEIGHT: u32 = 10_000;
+
 pub struct Parser<'a> {
     pub source: &'a str,
     pub tokens: Vec<Token<'a>>,
     lexer_error: Option<SyntaxError>,
     pub position: usize,
     depth: u32,
+    /// An upper bound on the height of what was parsed at the current depth.
+    height: u32,
     /// The end of the last run of `(` looked at, so that nested ones are scanned once.
     parenthesis_run: (usize, usize),
 }
@@ -60,6 +64,7 @@ impl<'a> Parser<'a> {
             lexer_error: error,
             position: 0,
             depth: 0,
+            height: 0,
             parenthesis_run: (0, 0),
         }
     }
@@ -114,6 +119,7 @@ impl<'a> Parser<'a> {
     // Taking.
 
     pub fn advance(&mut self) -> Token<'a> {
+        limits::check();
         let token = self.token().clone();
         if self.position + 1 < self.tokens.len() {
             self.position += 1;
@@ -122,6 +128,7 @@ impl<'a> Parser<'a> {
     }
 
     pub fn skip(&mut self, count: usize) {
+        limits::check();
         self.position = (self.position + count).min(self.tokens.len() - 1);
     }
 
@@ -257,6 +264,7 @@ impl<'a> Parser<'a> {
 
     /// Goes one level deeper. A failed parse ends the whole text, so only success must `leave`.
     pub fn enter(&mut self) -> Parse<()> {
+        limits::check();
         self.depth += 1;
         if self.depth > MAX_DEPTH { Err(self.too_deep()) } else { Ok(()) }
     }
@@ -264,7 +272,9 @@ impl<'a> Parser<'a> {
     /// Runs a rule one level deeper, with stack enough for it.
     pub fn deeper<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parse<T>) -> Parse<T> {
         self.enter()?;
+        let siblings = std::mem::take(&mut self.height);
         let value = stacker::maybe_grow(STACK_RESERVE_BYTES, STACK_SEGMENT_BYTES, || rule(self))?;
+        self.height = siblings.max(self.height + 1);
         self.leave();
         Ok(value)
     }
@@ -274,9 +284,10 @@ impl<'a> Parser<'a> {
     }
 
     /// Counts one more term of a left-deep chain.
-    pub fn lengthen(&self, chain: &mut u32) -> Parse<()> {
+    pub fn lengthen(&mut self, chain: &mut u32) -> Parse<()> {
         *chain += 1;
-        if *chain > MAX_CHAIN { Err(self.too_deep()) } else { Ok(()) }
+        self.height += 1;
+        if *chain > MAX_CHAIN || self.height > MAX_HEIGHT { Err(self.too_deep()) } else { Ok(()) }
     }
 
     /// Whether the run of `(` at the current token leads to a query.

@@ -5,7 +5,7 @@ use types::numeric::{Numeric, numeric_modifier};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use super::template::{Anchor, Node, NumberTemplate};
-use crate::bodies::arguments::{check_length, float, integer, numeric, text};
+use crate::bodies::arguments::{float, integer, numeric, reserve_length, text};
 use crate::context::EvalContext;
 
 /// Digits that a `double precision` and a `real` keep in decimal.
@@ -190,6 +190,7 @@ impl<'a> Writer<'a> {
         let count = (template.before + template.shift + template.after + usize::from(blank_sign))
             .saturating_sub(1);
         for &node in &template.nodes {
+            limits::check();
             match node {
                 Node::Nine | Node::Zero | Node::Point => self.digit(node, count),
                 Node::Group if self.in_number => self.out.push(','),
@@ -253,6 +254,7 @@ fn write_roman(template: &NumberTemplate, value: &Numeric) -> String {
     let letters = roman(value);
     let mut out = String::new();
     for node in &template.nodes {
+        limits::check();
         match node {
             Node::Roman { lower } => {
                 let cased = if *lower { letters.to_lowercase() } else { letters.clone() };
@@ -283,7 +285,7 @@ fn write_number(
     float: Option<Float>,
 ) -> SqlResult<Datum> {
     let precision = float.map(|float| float.precision);
-    check_length(context, template.len().saturating_mul(16))?;
+    reserve_length(context, template.len().saturating_mul(16))?;
     if template.is_empty() {
         return Ok(Datum::text(""));
     }
@@ -457,6 +459,7 @@ impl Reader<'_> {
 
     fn run(&mut self) {
         for &node in &self.template.nodes {
+            limits::check();
             if self.at >= self.input.len() {
                 break;
             }

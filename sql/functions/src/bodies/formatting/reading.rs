@@ -155,6 +155,7 @@ fn read_template(value: &str, template: &str) -> SqlResult<Read> {
     // Blanks that were skipped before a field, which stand for characters of the template.
     let mut skipped = 0_usize;
     for (position, piece) in list.iter().enumerate() {
+        limits::check();
         if rest.is_empty() {
             break;
         }

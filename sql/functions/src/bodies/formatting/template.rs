@@ -110,6 +110,7 @@ impl NumberTemplate {
         let mut parsed = NumberTemplate::default();
         let mut rest = template;
         while let Some(first) = rest.chars().next() {
+            limits::check();
             let word = WORDS.iter().find_map(|(word, meaning)| {
                 if rest.starts_with(word) {
                     return Some((word.len(), *meaning, false));

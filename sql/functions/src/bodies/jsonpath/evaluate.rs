@@ -112,6 +112,7 @@ impl<'a> Evaluation<'a> {
 
     /// The items of an expression; a predicate is one item: true, false or null.
     fn items(&self, node: &'a Node, scope: &Scope<'a>, emit: Emit<'_, 'a>) -> SqlResult<bool> {
+        limits::check();
         self.context.check_interrupts()?;
         let made = |value: Json| Item::Made(value);
         match node {
@@ -222,6 +223,7 @@ impl<'a> Evaluation<'a> {
         unwrap: bool,
         emit: Emit<'_, 'a>,
     ) -> SqlResult<bool> {
+        limits::check();
         let Some((step, rest)) = steps.split_first() else {
             return emit(item);
         };
@@ -403,6 +405,7 @@ impl<'a> Evaluation<'a> {
                 ));
             }
             for index in from.max(0)..=to.min(size - 1) {
+                limits::check();
                 let element = list[index as usize].clone();
                 if !self.apply(element, rest, scope, true, emit)? {
                     return Ok(false);
@@ -421,6 +424,7 @@ impl<'a> Evaluation<'a> {
         scope: &Scope<'a>,
         emit: Emit<'_, 'a>,
     ) -> SqlResult<bool> {
+        limits::check();
         let (first, last) = bounds;
         if level > last {
             return Ok(true);
@@ -509,6 +513,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn truth(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<Truth> {
+        limits::check();
         match node {
             Node::And(left, right) => match self.truth(left, scope)? {
                 Some(false) => Ok(Some(false)),
@@ -606,6 +611,7 @@ impl<'a> Evaluation<'a> {
         let (mut found, mut unknown) = (false, false);
         for left in &left {
             for right in &right {
+                limits::check();
                 match test(left, right)? {
                     None if !self.lax() => return Ok(None),
                     None => unknown = true,

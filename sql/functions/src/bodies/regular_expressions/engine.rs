@@ -6,20 +6,17 @@
 
 use std::ops::Range;
 
-use regex::{Regex, RegexBuilder};
-use regex_automata::hybrid::dfa::{DFA, OverlappingState};
-use regex_automata::util::syntax;
+use regex::RegexBuilder;
 use regex_automata::{Anchored, Input, MatchKind};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::EvalContext;
 
-use super::{Flags, PROGRAM_BYTES, invalid};
+use super::interruptible::{Automaton, CheckedText, Linear};
+use super::{Flags, PROGRAM_BYTES, invalid, too_complex};
 
 /// Steps after which the backtracking engine gives up.
 const BACKTRACKING_STEPS: usize = 2_000_000;
-/// Bytes an automaton may keep of states it has seen.
-const AUTOMATON_CACHE_BYTES: usize = 2 << 20;
 
 /// Some milliseconds.
 const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
@@ -31,16 +28,16 @@ pub(crate) struct Pattern {
 }
 
 enum Engine {
-    Linear(Regex),
+    Linear(Linear),
     Backtracking(Box<fancy_regex::Regex>),
 }
 
 /// Where a match that begins at a given place ends.
 struct Extent {
     longest: bool,
-    automaton: DFA,
+    automaton: Automaton,
     /// The pattern that must reach the end of the text.
-    whole: Regex,
+    whole: Linear,
 }
 
 /// A match and its groups, as ranges of bytes.
@@ -76,35 +73,26 @@ fn builder(text: &str, flags: Flags) -> RegexBuilder {
 
 fn refused(error: &regex::Error) -> SqlError {
     match error {
-        regex::Error::CompiledTooBig(_) => invalid("regular expression is too complex"),
+        regex::Error::CompiledTooBig(_) => too_complex(),
         _ => invalid("quantifier operand invalid"),
     }
 }
 
 impl Pattern {
-    pub(super) fn linear(text: &str, flags: Flags, longest: Option<bool>) -> SqlResult<Pattern> {
+    pub(super) fn linear(
+        text: &str,
+        flags: Flags,
+        longest: Option<bool>,
+        size: usize,
+    ) -> SqlResult<Pattern> {
         let regex = builder(text, flags).build().map_err(|error| refused(&error))?;
         let extent = longest.and_then(|longest| {
-            let automaton = DFA::builder()
-                .syntax(
-                    syntax::Config::new()
-                        .case_insensitive(flags.ignore_case)
-                        .dot_matches_new_line(!flags.newline_stops)
-                        .multi_line(flags.newline_anchors),
-                )
-                .configure(
-                    DFA::config()
-                        .match_kind(MatchKind::All)
-                        .unicode_word_boundary(true)
-                        .cache_capacity(AUTOMATON_CACHE_BYTES)
-                        .skip_cache_capacity_check(true),
-                )
-                .build(text)
-                .ok()?;
+            limits::check();
+            let automaton = Automaton::new(text, flags, MatchKind::All)?;
             let whole = builder(&format!("(?:{text})\\z"), flags).build().ok()?;
-            Some(Extent { longest, automaton, whole })
+            Some(Extent { longest, automaton, whole: Linear::new(whole, flags, size) })
         });
-        Ok(Pattern { engine: Engine::Linear(regex), extent })
+        Ok(Pattern { engine: Engine::Linear(Linear::new(regex, flags, size)), extent })
     }
 
     pub(super) fn backtracking(text: &str, flags: Flags) -> SqlResult<Pattern> {
@@ -136,18 +124,16 @@ impl Pattern {
     pub(crate) fn is_match(&self, text: &str) -> SqlResult<bool> {
         match &self.engine {
             Engine::Linear(regex) => Ok(regex.is_match(text)),
-            Engine::Backtracking(regex) => regex.is_match(text).map_err(|_| gave_up()),
+            Engine::Backtracking(regex) => {
+                regex.is_match(&CheckedText(text)).map_err(|_| gave_up())
+            }
         }
     }
 
     /// The first match at or after a byte offset; the text before it still counts for `^` and boundaries.
     pub(crate) fn captures_at<'t>(&self, text: &'t str, at: usize) -> SqlResult<Option<Found<'t>>> {
         match &self.engine {
-            Engine::Linear(regex) => Ok(regex.captures_at(text, at).map(|found| {
-                let ranges = |found: &regex::Captures<'_>| {
-                    found.iter().map(|part| part.map(|part| part.range())).collect()
-                };
-                let groups: Vec<Option<Range<usize>>> = ranges(&found);
+            Engine::Linear(regex) => Ok(regex.captures_at(text, at).map(|groups| {
                 let whole = groups.first().cloned().flatten().unwrap_or(0..0);
                 let Some(extent) = &self.extent else {
                     return Found { text, groups };
@@ -157,8 +143,10 @@ impl Pattern {
                     return Found { text, groups };
                 }
                 let mut groups = match extent.whole.captures_at(&text[..end], whole.start) {
-                    Some(again) if again.get(0).is_some_and(|part| part.start() == whole.start) => {
-                        ranges(&again)
+                    Some(again)
+                        if again[0].as_ref().is_some_and(|part| part.start == whole.start) =>
+                    {
+                        again
                     }
                     _ => groups,
                 };
@@ -168,12 +156,10 @@ impl Pattern {
                 Found { text, groups }
             })),
             Engine::Backtracking(regex) => {
-                let found = regex.captures_from_pos(text, at).map_err(|_| gave_up())?;
+                let checked = CheckedText(text);
+                let found = regex.captures_from_pos(&checked, at).map_err(|_| gave_up())?;
                 Ok(found.map(|found| {
-                    let groups = found
-                        .iter()
-                        .map(|part| part.map(|part| part.start()..part.end()))
-                        .collect();
+                    let groups = (0..found.len()).map(|group| found.get(group)).collect();
                     Found { text, groups }
                 }))
             }
@@ -192,21 +178,8 @@ fn gave_up() -> SqlError {
 impl Extent {
     /// `None` if the automaton cannot say (a word boundary next to a character outside ASCII).
     fn end(&self, text: &str, start: usize) -> Option<usize> {
-        let mut cache = self.automaton.create_cache();
         let input = Input::new(text).range(start..).anchored(Anchored::Yes).earliest(!self.longest);
-        if !self.longest {
-            let found = self.automaton.try_search_fwd(&mut cache, &input).ok()??;
-            return Some(found.offset());
-        }
-        let mut state = OverlappingState::start();
-        let mut end = None;
-        loop {
-            self.automaton.try_search_overlapping_fwd(&mut cache, &input, &mut state).ok()?;
-            match state.get_match() {
-                Some(found) => end = Some(found.offset()),
-                None => return end,
-            }
-        }
+        self.automaton.match_end(&input).ok()?
     }
 }
 

@@ -73,6 +73,7 @@ impl Configuration {
         let mut position: u16 = 0;
         let mut list = Vec::new();
         for (kind, token) in tokens(text) {
+            limits::check();
             if !kind.is_indexed() {
                 continue;
             }

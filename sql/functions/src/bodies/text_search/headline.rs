@@ -80,6 +80,7 @@ fn settings(text: &str) -> SqlResult<Vec<(String, String)>> {
     let mut list = Vec::new();
     let mut rest = text.trim_start_matches([' ', ',']);
     while !rest.is_empty() {
+        limits::check();
         let (key, after) = rest.split_once('=').ok_or_else(bad)?;
         let after = after.trim_start();
         let (value, after) = match after.chars().next() {
@@ -161,6 +162,7 @@ fn is_bad_end(word: &Word<'_>, options: &Options) -> bool {
 }
 
 fn satisfied(query: &Query, operands: &[&Operand], present: &[bool]) -> bool {
+    limits::check();
     match query {
         Query::Empty | Query::Stop => false,
         Query::Word(operand) => {
@@ -183,6 +185,7 @@ fn covers(words: &[Word<'_>], query: &Query, operands: &[&Operand]) -> Vec<(usiz
     let mut list = Vec::new();
     let mut start = 0;
     while start < marked.len() {
+        limits::check();
         let mut present = vec![false; operands.len()];
         let Some(last) = (start..marked.len()).find(|&index| {
             words[marked[index]].operands.iter().for_each(|&operand| present[operand] = true);
@@ -216,8 +219,10 @@ fn stretch(
 ) -> std::ops::Range<usize> {
     let mut best: Option<(usize, bool, std::ops::Range<usize>)> = None;
     for &(first, last) in covers {
+        limits::check();
         let mut range = first..last + 1;
         while words_in(words, range.clone()) > options.most_words {
+            limits::check();
             range.end -= 1;
         }
         let mut count = words_in(words, range.clone());
@@ -267,6 +272,7 @@ fn pieces(words: &[Word<'_>], (first, last): (usize, usize), most_words: usize) 
     let mut found = Vec::new();
     let mut from = first;
     while let Some(start) = (from..=last).find(is_marked) {
+        limits::check();
         let (mut end, mut count, mut marked) = (start, 0, 0);
         while end <= last && count < most_words {
             count += usize::from(counts(&words[end]));
@@ -295,6 +301,7 @@ fn fragments(words: &[Word<'_>], covers: &[(usize, usize)], options: &Options) -
         covers.iter().flat_map(|cover| pieces(words, *cover, options.most_words)).collect();
     let mut shown = vec![false; words.len()];
     for _ in 0..options.fragments {
+        limits::check();
         let best = (0..left.len())
             .min_by_key(|&at| (std::cmp::Reverse(left[at].marked), left[at].words, at));
         let Some(best) = best else { break };
@@ -306,6 +313,7 @@ fn fragments(words: &[Word<'_>], covers: &[(usize, usize)], options: &Options) -
     let mut parts: Vec<String> = Vec::new();
     let mut at = 0;
     while let Some(start) = (at..words.len()).find(|&at| shown[at]) {
+        limits::check();
         let end = (start..words.len()).find(|&at| !shown[at]).unwrap_or(words.len());
         parts.push(written(words, start..end, options));
         at = end;
@@ -349,6 +357,7 @@ fn grown(
 fn written(words: &[Word<'_>], range: std::ops::Range<usize>, options: &Options) -> String {
     let mut out = String::new();
     for word in &words[range] {
+        limits::check();
         if word.operands.is_empty() {
             // Markup of the document would mix with the headline's own.
             out.push_str(if word.kind == Kind::Tag { " " } else { word.text });
@@ -371,6 +380,7 @@ pub(super) fn of_jsonb(configuration: Configuration, arguments: &[Datum]) -> Sql
     let (query, options) = (Query::parse(text(arguments, 1)?)?, options_of(arguments)?);
     let shown = |value: &str| headline(configuration, value, &query, options);
     fn walk(value: &Json, shown: &dyn Fn(&str) -> SqlResult<String>) -> SqlResult<Json> {
+        limits::check();
         Ok(match value {
             Json::String(text) => Json::String(shown(text)?),
             Json::Array(list) => {

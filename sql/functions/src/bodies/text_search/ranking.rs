@@ -76,6 +76,7 @@ fn rank_or(weights: &Weights, vector: &Vector, query: &Query) -> f32 {
     let mut result: f32 = 0.0;
     for operand in &operands {
         for lexeme in vector.find_all(&operand.word, operand.prefix) {
+            limits::check();
             let (places, _) = positions(&lexeme.positions);
             let (mut sum, mut best, mut best_index) = (0.0_f32, -1.0_f32, 0_usize);
             for (index, place) in places.iter().enumerate() {
@@ -110,9 +111,12 @@ fn rank_and(weights: &Weights, vector: &Vector, query: &Query) -> f32 {
     let mut seen: Vec<Option<(Vec<Position>, bool)>> = vec![None; operands.len()];
     for (index, operand) in operands.iter().enumerate() {
         for lexeme in vector.find_all(&operand.word, operand.prefix) {
+            limits::check();
             let (own, real) = positions(&lexeme.positions);
             for (others, other_real) in seen[..index].iter().flatten() {
+                limits::check();
                 for one in &own {
+                    limits::check();
                     for other in others {
                         let mut distance = (i32::from(one.at) - i32::from(other.at)).abs();
                         if distance == 0 && real && *other_real {
@@ -178,6 +182,7 @@ struct Place {
 }
 
 fn satisfied(query: &Query, operands: &[&Operand], present: &[bool]) -> bool {
+    limits::check();
     match query {
         Query::Empty | Query::Stop => false,
         Query::Word(operand) => operands
@@ -204,6 +209,7 @@ pub(super) fn cover_density(weights: &Weights, vector: &Vector, query: &Query, m
     let mut places: Vec<Place> = Vec::new();
     for (index, operand) in operands.iter().enumerate() {
         for lexeme in vector.find_all(&operand.word, operand.prefix) {
+            limits::check();
             for position in &lexeme.positions {
                 if operand.weights == 0 || operand.weights & (1 << position.weight) != 0 {
                     places.push(Place {
@@ -227,6 +233,7 @@ pub(super) fn cover_density(weights: &Weights, vector: &Vector, query: &Query, m
     let (mut extents, mut distances, mut previous) = (0_u32, 0.0_f64, 0.0_f64);
     let mut start = 0;
     while let Some((first, last)) = cover(&places, query, &operands, start) {
+        limits::check();
         let inverse: f64 = places[first..=last]
             .iter()
             .map(|place| 1.0 / f64::from(weights[usize::from(place.weight & 3)]))
@@ -278,6 +285,7 @@ fn cover(
     let mut present = vec![false; operands.len()];
     let mut last = None;
     for (index, place) in places.iter().enumerate().skip(start) {
+        limits::check();
         place.operands.iter().for_each(|&operand| present[operand] = true);
         if satisfied(query, operands, &present) {
             last = Some(index);
@@ -287,6 +295,7 @@ fn cover(
     let last = last?;
     present.fill(false);
     for index in (start..=last).rev() {
+        limits::check();
         places[index].operands.iter().for_each(|&operand| present[operand] = true);
         if satisfied(query, operands, &present) {
             return Some((index, last));

@@ -45,6 +45,7 @@ fn checksum(word: &str) -> i32 {
 }
 
 fn compare(left: &Node, right: &Node) -> Ordering {
+    limits::check();
     match (left, right) {
         (Node::Word(left), Node::Word(right)) => checksum(&right.word)
             .cmp(&checksum(&left.word))
@@ -74,6 +75,7 @@ fn compare(left: &Node, right: &Node) -> Ordering {
 
 impl Node {
     fn of(query: Query) -> Option<Node> {
+        limits::check();
         let (operator, parts) = match query {
             Query::Empty | Query::Stop => return None,
             Query::Word(operand) => return Some(Node::Word(operand)),
@@ -93,6 +95,7 @@ impl Node {
             Node::Word(operand) => return Query::Word(operand),
             Node::Operator { operator, children, .. } => (operator, children),
         };
+        limits::check_depth(children.len(), Query::MAX_OPERATORS);
         let mut whole: Option<Query> = None;
         for child in children.into_iter().map(Node::into_query) {
             whole = Some(match (whole, operator) {
@@ -110,6 +113,7 @@ impl Node {
 
     /// Chains of AND and of OR become one list each, sorted.
     fn sorted(self) -> Node {
+        limits::check();
         let Node::Operator { operator, children, .. } = self else { return self };
         let mut flat = Vec::with_capacity(children.len());
         for child in children.into_iter().map(Node::sorted) {
@@ -130,6 +134,7 @@ impl Node {
 
     /// With every `target` replaced; `None` if nothing is left.
     fn replaced(self, target: &Node, substitute: Option<&Node>) -> Option<Node> {
+        limits::check();
         if compare(&self, target).is_eq() {
             return substitute.cloned().map(|mut node| {
                 if let Node::Operator { replaced, .. } = &mut node {

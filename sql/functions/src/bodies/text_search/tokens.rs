@@ -131,6 +131,7 @@ pub(crate) fn tokens(text: &str) -> Vec<(Kind, &str)> {
     let mut rest = text;
     let mut after_protocol = false;
     while let Some(first) = rest.chars().next() {
+        limits::check();
         let here = rest;
         let length = |pattern: &Regex| pattern.find(here).map_or(0, |found| found.end());
         let ends_word = |length: usize| {
@@ -210,6 +211,7 @@ pub(crate) fn tokens(text: &str) -> Vec<(Kind, &str)> {
             let kinds = [Kind::AsciiCompound, Kind::Compound, Kind::NumberCompound];
             take(word_kind(whole, kinds), compound);
             for (index, part) in whole.split('-').enumerate() {
+                limits::check();
                 if index > 0 {
                     list.push((Kind::Blank, "-"));
                 }

@@ -52,6 +52,7 @@ pub(crate) fn tsvector_setweight(_: &dyn EvalContext, arguments: &[Datum]) -> Sq
     let chosen = if arguments.len() > 2 { Some(texts(arguments, 2)?) } else { None };
     let mut vector = vector(arguments, 0)?;
     for lexeme in &mut vector.lexemes {
+        limits::check();
         if chosen.as_ref().is_none_or(|chosen| chosen.contains(&lexeme.word)) {
             lexeme.positions.iter_mut().for_each(|position| position.weight = wanted);
         }

@@ -1,0 +1,162 @@
+//! Ties the threads that work for a statement to its memory charge and its interrupts.
+//!
+//! The charge is what those threads allocated minus what they freed. Memory that outlives the statement on purpose
+//! (caches, committed writes) is taken off with [`release`] or [`uncharged`].
+
+use std::cell::{Cell, RefCell};
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::allocator::thread_bytes;
+use crate::{Exceeded, ticker};
+
+/// Work is long once it has seen this many ticks, that is, at least one whole period.
+const LONG_TICKS: u64 = 2;
+/// Work on this much memory is expected to become long.
+const LONG_BYTES: usize = 4 << 20;
+
+/// The session behind an [`Account`]. Its methods are called from any check, so they must not take a lock that a
+/// statement may hold.
+pub trait Supervisor: Send + Sync {
+    /// Fails if the statement was cancelled or has timed out.
+    fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>>;
+
+    /// The statement occupies a [`ThreadKind::Shared`] thread for long: moves the other connections elsewhere.
+    fn unblock_thread(&self);
+}
+
+/// Whether other connections wait for the current thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ThreadKind {
+    Shared,
+    Dedicated,
+}
+
+/// The memory charged to the current statement of one session.
+pub struct Account {
+    charged: AtomicUsize,
+    supervisor: Arc<dyn Supervisor>,
+}
+
+/// A thread's work for an account.
+struct Attachment {
+    account: Arc<Account>,
+    kind: Cell<ThreadKind>,
+    start_tick: u64,
+    start_bytes: isize,
+}
+
+thread_local! {
+    static ATTACHED: RefCell<Option<Attachment>> = const { RefCell::new(None) };
+    /// The value of [`thread_bytes`] up to which allocations are accounted for.
+    static SETTLED: Cell<isize> = const { Cell::new(0) };
+}
+
+impl Account {
+    pub fn new(supervisor: Arc<dyn Supervisor>) -> Arc<Account> {
+        ticker::start();
+        Arc::new(Account { charged: AtomicUsize::new(0), supervisor })
+    }
+
+    /// Runs `work` on behalf of this account.
+    pub fn enter<T>(self: &Arc<Self>, kind: ThreadKind, work: impl FnOnce() -> T) -> T {
+        let _entered = Entered::new(self, kind);
+        work()
+    }
+
+    /// Starts the next statement with no charge. Call it within [`Account::enter`].
+    pub fn reset(&self) {
+        SETTLED.set(thread_bytes());
+        self.charged.store(0, Ordering::Relaxed);
+    }
+
+    /// Adds this thread's recent allocations and returns the charge.
+    fn settle(&self) -> usize {
+        let now = thread_bytes();
+        let growth = now.wrapping_sub(SETTLED.replace(now));
+        let add = |charged: usize| Some(charged.saturating_add_signed(growth));
+        let (Ok(before) | Err(before)) =
+            self.charged.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        before.saturating_add_signed(growth)
+    }
+}
+
+/// Restores the previous attachment when dropped.
+struct Entered(Option<Attachment>);
+
+impl Entered {
+    fn new(account: &Arc<Account>, kind: ThreadKind) -> Entered {
+        Entered(switch(Some(Attachment {
+            account: Arc::clone(account),
+            kind: Cell::new(kind),
+            start_tick: ticker::now(),
+            start_bytes: thread_bytes(),
+        })))
+    }
+}
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        switch(self.0.take());
+    }
+}
+
+fn switch(next: Option<Attachment>) -> Option<Attachment> {
+    let previous = ATTACHED.replace(next);
+    if let Some(previous) = &previous {
+        previous.account.settle();
+    }
+    SETTLED.set(thread_bytes());
+    previous
+}
+
+/// Makes `work` count for the current statement when it runs on a dedicated thread.
+pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let account = ATTACHED.with_borrow(|attached| Some(Arc::clone(&attached.as_ref()?.account)));
+    move || match account {
+        Some(account) => account.enter(ThreadKind::Dedicated, work),
+        None => work(),
+    }
+}
+
+/// Stops charging the statement for bytes that it has handed to a longer-lived owner.
+pub fn release(bytes: usize) {
+    SETTLED.set(SETTLED.get().wrapping_add_unsigned(bytes));
+}
+
+/// Runs `work`, which must contain no check, without charging the statement for what it allocates or frees.
+#[inline]
+pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
+    let before = thread_bytes();
+    let result = work();
+    SETTLED.set(SETTLED.get().wrapping_add(thread_bytes().wrapping_sub(before)));
+    result
+}
+
+/// Work without a session, such as a step of a job, is charged from here on.
+pub(crate) fn start_unattached_work() {
+    if ATTACHED.with_borrow(Option::is_none) {
+        SETTLED.set(thread_bytes());
+    }
+}
+
+/// Consults the supervisor if the work is long, and returns the statement's charge.
+pub(crate) fn supervise(planned_bytes: usize) -> Result<usize, Exceeded> {
+    let since = |mark: isize| usize::try_from(thread_bytes().wrapping_sub(mark)).unwrap_or(0);
+    ATTACHED.with_borrow(|attached| {
+        let Some(attached) = attached else { return Ok(since(SETTLED.get())) };
+        let supervisor = &attached.account.supervisor;
+        let is_long = ticker::now() >= attached.start_tick + LONG_TICKS;
+        let is_large = since(attached.start_bytes).saturating_add(planned_bytes) >= LONG_BYTES;
+        if (is_long || is_large)
+            && attached.kind.replace(ThreadKind::Dedicated) == ThreadKind::Shared
+        {
+            supervisor.unblock_thread();
+        }
+        if is_long {
+            supervisor.poll().map_err(Exceeded::Interrupted)?;
+        }
+        Ok(attached.account.settle())
+    })
+}

@@ -1,0 +1,125 @@
+//! Counts live heap bytes, per thread and per process.
+//!
+//! An allocation updates a thread-local counter only. The shared total is updated when that counter has moved by
+//! [`BATCH_BYTES`], and when the thread exits.
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicIsize, Ordering};
+
+const BATCH_BYTES: usize = 64 << 10;
+
+static HEAP_BYTES: AtomicIsize = AtomicIsize::new(0);
+
+struct Counter {
+    published: Cell<isize>,
+    pending: Cell<isize>,
+    /// Zero until [`FlushOnExit`] is registered and again after it ran, so that no bytes are lost with the thread.
+    batch: Cell<usize>,
+}
+
+struct FlushOnExit;
+
+thread_local! {
+    static COUNTER: Counter = const {
+        Counter { published: Cell::new(0), pending: Cell::new(0), batch: Cell::new(0) }
+    };
+    static FLUSH_ON_EXIT: FlushOnExit = const { FlushOnExit };
+}
+
+impl Drop for FlushOnExit {
+    fn drop(&mut self) {
+        COUNTER.with(Counter::publish);
+    }
+}
+
+impl Counter {
+    #[cold]
+    fn publish(&self) {
+        let pending = self.pending.take();
+        self.published.set(self.published.get().wrapping_add(pending));
+        HEAP_BYTES.fetch_add(pending, Ordering::Relaxed);
+        self.batch.set(FLUSH_ON_EXIT.try_with(|_| BATCH_BYTES).unwrap_or(0));
+        if pending > 0 {
+            crate::checks::request_slow_path();
+        }
+    }
+}
+
+// A debug build calls this crate's optimized copy instead of inlining an unoptimized one.
+#[cfg_attr(debug_assertions, inline(never))]
+#[cfg_attr(not(debug_assertions), inline)]
+fn count(bytes: isize) {
+    COUNTER.with(|counter| {
+        let pending = counter.pending.get().wrapping_add(bytes);
+        counter.pending.set(pending);
+        if pending.unsigned_abs() > counter.batch.get() {
+            counter.publish();
+        }
+    });
+}
+
+/// Bytes allocated minus bytes freed by this thread. Only differences are meaningful.
+#[inline]
+pub(crate) fn thread_bytes() -> isize {
+    COUNTER.with(|counter| counter.published.get().wrapping_add(counter.pending.get()))
+}
+
+/// Live heap bytes of this process; zero unless [`CountingAllocator`] is the global allocator.
+pub fn heap_bytes() -> usize {
+    usize::try_from(HEAP_BYTES.load(Ordering::Relaxed)).unwrap_or(0)
+}
+
+/// Counts memory that does not come from the allocator, until dropped.
+pub(crate) struct Mapped(isize);
+
+impl Mapped {
+    pub(crate) fn new(bytes: usize) -> Mapped {
+        count(bytes as isize);
+        Mapped(bytes as isize)
+    }
+}
+
+impl Drop for Mapped {
+    fn drop(&mut self) {
+        count(-self.0);
+    }
+}
+
+/// Wraps an allocator and counts what it hands out. It never refuses a request.
+pub struct CountingAllocator<A>(pub A);
+
+// SAFETY: every method passes its arguments to the inner allocator and returns its result unchanged. Counting neither
+// unwinds nor uses the global allocator.
+#[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
+unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        counted(unsafe { self.0.alloc(layout) }, layout.size() as isize)
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        counted(unsafe { self.0.alloc_zeroed(layout) }, layout.size() as isize)
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        let growth = size as isize - layout.size() as isize;
+        counted(unsafe { self.0.realloc(block, layout, size) }, growth)
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        count(-(layout.size() as isize));
+        unsafe { self.0.dealloc(block, layout) }
+    }
+}
+
+#[inline]
+fn counted(block: *mut u8, bytes: isize) -> *mut u8 {
+    if !block.is_null() {
+        count(bytes);
+    }
+    block
+}

@@ -1,0 +1,85 @@
+//! The limits as a statement meets them, with the counting allocator installed.
+
+use std::alloc::System;
+use std::error::Error;
+use std::hint::black_box;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use limits::{Account, Budget, CountingAllocator, Exceeded, Supervisor, ThreadKind};
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator<System> = CountingAllocator(System);
+
+const MIB: usize = 1 << 20;
+
+#[derive(Default)]
+struct Session {
+    cancelled: bool,
+    unblocked: AtomicUsize,
+}
+
+impl Supervisor for Session {
+    fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
+        if self.cancelled { Err("cancelled".into()) } else { Ok(()) }
+    }
+
+    fn unblock_thread(&self) {
+        self.unblocked.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+fn run<T>(session: Arc<Session>, work: impl FnOnce() -> T) -> Result<T, Exceeded> {
+    Budget { statement_bytes: 8 * MIB, node_bytes: usize::MAX }.install();
+    Account::new(session).enter(ThreadKind::Shared, || limits::catch(|| Ok(work())))
+}
+
+fn allocate(mebibytes: usize) -> Vec<u8> {
+    black_box(vec![0; mebibytes * MIB])
+}
+
+#[test]
+fn endless_recursion_is_an_error() {
+    fn descend(depth: u64) -> u64 {
+        limits::check();
+        if depth == u64::MAX { 0 } else { black_box(descend(black_box(depth + 1))) }
+    }
+    assert!(matches!(run(Arc::default(), || descend(0)), Err(Exceeded::Depth)));
+}
+
+#[test]
+fn an_endless_loop_unblocks_its_thread_once_and_sees_the_cancel() {
+    let session = Arc::new(Session { cancelled: true, ..Session::default() });
+    let result = run(Arc::clone(&session), || (0..u64::MAX).for_each(|_| limits::check()));
+    assert!(matches!(result, Err(Exceeded::Interrupted(_))));
+    assert_eq!(session.unblocked.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn memory_held_by_several_threads_adds_up() {
+    let result = run(Arc::default(), || {
+        let _theirs = std::thread::spawn(limits::inherit(|| allocate(5))).join();
+        let _ours = allocate(5);
+        limits::check();
+    });
+    assert!(matches!(result, Err(Exceeded::StatementMemory { .. })));
+}
+
+#[test]
+fn freed_cached_and_released_memory_is_not_charged() {
+    let result = run(Arc::default(), || {
+        drop(allocate(9));
+        let _cached = limits::uncharged(|| allocate(9));
+        let _committed = allocate(9);
+        limits::release(9 * MIB);
+        limits::reserve(7 * MIB);
+    });
+    assert!(result.is_ok());
+    assert!(run(Arc::default(), || limits::reserve(9 * MIB)).is_err());
+}
+
+#[test]
+fn panics_pass_through_and_leave_the_checks_disarmed() {
+    assert!(std::panic::catch_unwind(|| run(Arc::default(), || panic!("a defect"))).is_err());
+    assert!(std::panic::catch_unwind(|| limits::check_depth(2, 1)).is_ok());
+}
