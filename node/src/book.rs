@@ -215,6 +215,11 @@ impl Book {
         classes.into_iter().find_map(|class| self.network.problem(node, class))
     }
 
+    /// The node that relays this one's messages to `node`, if the direct link is cut.
+    pub fn relay_to(&self, node: u32) -> Option<u64> {
+        self.network.relay_to(node.into(), Class::Control)
+    }
+
     /// `ready`: it is this one; `reachable` or `unreachable`: as far as this one has tried.
     pub fn state(&self, node: u32) -> &'static str {
         match self.problem(node) {

@@ -196,6 +196,9 @@ pub struct StartOptions {
     /// Commits are refused (53100) when the disk has less free than this; reads go on.
     #[arg(long, env = "QUORATE_DISK_RESERVE", default_value = "512MiB", value_parser = bytes, value_name = "SIZE", help_heading = "Tuning")]
     pub disk_reserve: u64,
+    /// Journal kept for a node that is down; beyond it, that node copies its rows again [default: 1GiB, or the size of storage if larger]
+    #[arg(long, env = "QUORATE_MAX_JOURNAL_RETENTION", value_parser = bytes, value_name = "SIZE", help_heading = "Tuning")]
+    pub max_journal_retention: Option<u64>,
     /// Client connections; more are refused with 53300.
     #[arg(
         long,

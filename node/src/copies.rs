@@ -16,7 +16,7 @@ use transport::{Caller, Class, Network, Route, Service, Stream, Transport};
 use crate::data_directory::{DataDirectory, Identity};
 use crate::exit::{Exit, from_io};
 use crate::join::{Application, Member};
-use crate::record::{NodeRecord, Role};
+use crate::record::{NodeRecord, Role, Standing};
 use crate::wire;
 
 /// The number of the service that gives copies.
@@ -41,14 +41,19 @@ impl Service for Copies {
     ) -> futures::future::BoxFuture<'static, ()> {
         let member = self.0.clone();
         Box::pin(async move {
-            if let Err(reason) = give_copy(&member, &body, stream).await {
+            if let Err(reason) = give_copy(&member, caller, &body, stream).await {
                 tracing::warn!(node = caller.node, reason, "a copy of storage was not completed");
             }
         })
     }
 }
 
-async fn give_copy(member: &Member, wanted: &[u8], mut stream: Stream) -> Result<(), String> {
+async fn give_copy(
+    member: &Member,
+    caller: Caller,
+    wanted: &[u8],
+    mut stream: Stream,
+) -> Result<(), String> {
     let (role, share) = match wanted {
         [] => (Role::Full, Share::ALL),
         ONLY_THE_BOOK => (Role::Witness, Share::NONE),
@@ -62,7 +67,11 @@ async fn give_copy(member: &Member, wanted: &[u8], mut stream: Stream) -> Result
     // Everything that was in a journal before the new node became its member is delivered here by then.
     let now = member.roster.clock.now().latest;
     let storage = member.roster.storage.clone();
-    storage.wait_for(now).await.map_err(|error| error.to_string())?;
+    // A member that resyncs checks the copy itself, and there may be no quorum until it is back.
+    let taker = u32::try_from(caller.node).ok().and_then(|node| book.get(node));
+    if taker.is_none_or(|taker| taker.standing == Standing::Joining) {
+        storage.wait_for(now).await.map_err(|error| error.to_string())?;
+    }
     let (sender, mut chunks) = tokio::sync::mpsc::channel::<Result<Vec<u8>, String>>(2);
     let reading = tokio::task::spawn_blocking(move || {
         let mut copy = match role {
@@ -107,7 +116,7 @@ fn begin_anew(directory: &DataDirectory) -> Result<(), Exit> {
 }
 
 /// Why there is no whole copy.
-enum Broken {
+pub enum Broken {
     /// Another try may get through.
     OnTheWay(String),
     Here(String),
@@ -153,7 +162,8 @@ pub async fn take_copy(
     }
 }
 
-async fn copy_once(
+/// Copies a member's storage into an empty folder, durably.
+pub async fn copy_once(
     network: &Network,
     member: u64,
     folder: &std::path::Path,

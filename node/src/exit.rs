@@ -14,6 +14,8 @@ pub enum Code {
     DiskFull = 7,
     Corrupt = 8,
     Clock = 9,
+    /// Never an exit code: the process starts again in place ([`crate::resync::restart`]).
+    Restart = 255,
 }
 
 /// One clear line, and a code.

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::TransactionId;
 use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, prefix_end};
 use protocol::storage::{Direction, ScanRequest};
 use protocol::transaction::{CommitRequest, Outcome, Write};
+use protocol::{Timestamp, TransactionId};
 use query_processor::{Services, temporary_tables};
 use tokio::sync::Notify;
 use uuid::Uuid;
@@ -60,7 +60,12 @@ impl Garbage {
                     tokio::time::sleep_until(due.into()).await;
                 }
                 Some((_, prefix)) => {
-                    if self.still_garbage(&services, &prefix) && !remove(&services, &prefix).await {
+                    // A commit whose outcome was unknown here may name the range, so the catalog must be current.
+                    let is_current = services.fresh_snapshot(Timestamp::ZERO).await.is_ok();
+                    if !is_current
+                        || self.still_garbage(&services, &prefix)
+                            && !remove(&services, &prefix).await
+                    {
                         tokio::time::sleep(Duration::from_secs(10)).await;
                         continue;
                     }

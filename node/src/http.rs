@@ -19,6 +19,7 @@ use crate::access::Access;
 use crate::book::Book;
 use crate::processors::{ProcessorEntry, Processors};
 use crate::pulse::Pulses;
+use crate::quorum::QuorumMonitor;
 use crate::record::{ClusterSettings, Role, Standing};
 use crate::tolerance::{FaultTolerance, fewest_copies};
 
@@ -50,6 +51,7 @@ pub struct NodeStatus {
     pub data_dir: String,
     pub book: Arc<Book>,
     pub pulses: Arc<Pulses>,
+    pub quorum: Arc<QuorumMonitor>,
     pub access: Arc<Access>,
     pub journals: Arc<Journals>,
     pub storage: Arc<Storage>,
@@ -110,6 +112,8 @@ pub struct NodeEntry {
     pub tags: Vec<String>,
     /// Why it cannot be reached.
     pub problem: Option<String>,
+    /// The node through which it is reached while the direct link is cut.
+    pub relayed_through: Option<u64>,
     /// The rows that it keeps: `all`, `none`, or `K/N`.
     #[serde(default)]
     pub share: String,
@@ -178,6 +182,7 @@ impl NodeStatus {
             Phase::Draining => Some("draining".to_owned()),
             Phase::Drained => Some("drained".to_owned()),
             Phase::Serving if self.storage.corruption().is_some() => Some(CORRUPT.to_owned()),
+            Phase::Serving if self.quorum.is_lost() => Some("without quorum".to_owned()),
             Phase::Serving => None,
         }
     }
@@ -228,6 +233,7 @@ impl NodeStatus {
                 leads,
                 tags: record.tags,
                 problem: self.book.problem(record.node),
+                relayed_through: self.book.relay_to(record.node),
             }
         });
         entries.collect()
@@ -252,6 +258,13 @@ impl NodeStatus {
             ));
         }
         let nodes = self.node_entries(&journals);
+        if self.quorum.is_lost() {
+            messages.push("This node reaches no quorum: statements fail until it does.".to_owned());
+        }
+        messages.extend(nodes.iter().filter_map(|one| {
+            let (node, relay) = (one.node_id, one.relayed_through?);
+            Some(format!("The link to node {node} is cut; node {relay} relays."))
+        }));
         let mut running = self.book.nodes();
         running.retain(|one| self.book.state(one.node) != "unreachable");
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
@@ -332,6 +345,9 @@ async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     let leaderless = document.journals.iter().filter(|one| one.leader.is_none());
     metrics::gauge!("quorate_cluster_nodes").set(document.nodes.len() as f64);
     metrics::gauge!("quorate_cluster_nodes_reachable").set(reachable as f64);
+    let relayed = document.nodes.iter().filter(|node| node.relayed_through.is_some());
+    metrics::gauge!("quorate_cluster_nodes_relayed").set(relayed.count() as f64);
+    metrics::gauge!("quorate_cluster_quorum").set(f64::from(!status.quorum.is_lost()));
     metrics::gauge!("quorate_journals_led").set(led.count() as f64);
     metrics::gauge!("quorate_journals_leaderless").set(leaderless.count() as f64);
     metrics::gauge!("quorate_storage_size_bytes").set(status.storage.approximate_bytes() as f64);

@@ -5,7 +5,7 @@
 //! adjudicators' floor, so that every snapshot it gives out can commit.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ use protocol::key::{NODE_TABLE, ShardMap, table_of};
 use protocol::share::Share;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{JournalId, ShardId, Timestamp};
+use protocol::{ClusterVersion, JournalId, ShardId, Timestamp};
 use runtime::files::Files;
 use runtime::{Clock, SystemClock};
 use storage::scattered::Scattered;
@@ -41,9 +41,11 @@ use crate::exit::{Code, Exit};
 use crate::join::{Door, Member};
 use crate::keeper;
 use crate::pulse::{PULSE_SERVICE, Pulses};
+use crate::quorum::QuorumMonitor;
 use crate::record::Role;
 use crate::recovery::{RECOVERY_SERVICE, Survivor};
 use crate::replicas::{OtherNodes, READ_SERVICE, Reads};
+use crate::resync::{self, Resync};
 use crate::rollback::{self, ROLLBACK_SERVICE, Reminder};
 use crate::roster::Roster;
 use crate::trimming::{Deliveries, Events, Failure, TRIMMING_SERVICE, Told, Trimming};
@@ -155,7 +157,12 @@ impl DeliverySink for OnlyTheBook {
         });
         let transactions = transactions.collect();
         let positions = delivery.positions.clone();
-        self.0.apply(&Delivery { transactions, watermark: delivery.watermark, positions })
+        self.0.apply(&Delivery { transactions, watermark: delivery.watermark, positions })?;
+        if delivery.transactions.is_empty() {
+            return Ok(());
+        }
+        // Journals are trimmed to the stored positions. If storage has failed for good, the retry says so.
+        self.0.store_positions().map_err(|error| ApplyError::Retry { reason: error.to_string() })
     }
 }
 
@@ -172,6 +179,14 @@ pub struct Opening<'a> {
     pub clock: Arc<SystemClock>,
     /// Where other nodes reach this one.
     pub node_addr: String,
+    pub max_journal_retention: Option<u64>,
+}
+
+/// What a data directory turns out to hold.
+pub enum Opened {
+    Running(Box<LocalCluster>),
+    /// Storage ends before the log begins.
+    Behind(Resync),
 }
 
 /// The running roles.
@@ -187,6 +202,7 @@ pub struct LocalCluster {
     pub ahead: Arc<Ahead>,
     pub roster: Arc<Roster>,
     pub pulses: Arc<Pulses>,
+    pub quorum: Arc<QuorumMonitor>,
     network: Network,
     failure: watch::Receiver<Option<Failure>>,
     driver: Option<std::thread::JoinHandle<()>>,
@@ -203,12 +219,11 @@ fn open_failed(error: &OpenError) -> Exit {
     Exit::new(code, error.to_string())
 }
 
-async fn open_storage(
-    directory: &Path,
+pub async fn open_storage(
+    folder: PathBuf,
     disk: DiskOptions,
     options: StorageOptions,
 ) -> Result<Arc<Storage>, Exit> {
-    let folder = directory.join("storage");
     let opening = tokio::task::spawn_blocking(move || {
         let engine = DiskEngine::open(&folder, &disk).map_err(|error| {
             Exit::new(
@@ -254,7 +269,7 @@ fn journal_config(
 
 impl LocalCluster {
     /// Opens everything below the directory. [`LocalCluster::become_ready`] waits until transactions can commit.
-    pub async fn open(opening: Opening<'_>) -> Result<LocalCluster, Exit> {
+    pub async fn open(opening: Opening<'_>) -> Result<Opened, Exit> {
         let Opening {
             directory,
             identity,
@@ -265,13 +280,15 @@ impl LocalCluster {
             services,
             clock,
             node_addr,
+            max_journal_retention,
         } = opening;
         let options = StorageOptions {
             row_cache,
             share: identity.role.rows(identity.share),
             ..StorageOptions::default()
         };
-        let storage = open_storage(directory, disk, options).await?;
+        resync::install_copy(directory)?;
+        let storage = open_storage(directory.join("storage"), disk.clone(), options).await?;
         let applied = storage.applied();
         let shards = identity.shards();
         let positions: BTreeMap<JournalId, Position> = shards
@@ -284,6 +301,8 @@ impl LocalCluster {
         let known = book::read(storage.as_ref(), applied.watermark)
             .map_err(|error| Exit::new(Code::Corrupt, format!("the address book: {error}")))?;
         let book = Book::open(identity.node_id, network.clone(), directory, known);
+        let version = book.version().clone();
+        network.relay_when(move || version.allows(ClusterVersion::V2));
         let pulses = Pulses::new(book.clone(), clock.clone(), storage.clone());
         services.register(PULSE_SERVICE, pulses.clone());
         let (compared, confirmed, distance) =
@@ -298,7 +317,8 @@ impl LocalCluster {
         let (crossbar, driver) =
             Crossbar::new(&positions, applied.watermark, later.clone(), subscribers);
         storage.connect(crossbar.clone());
-        let trimming = Trimming::new(book.clone(), network.clone());
+        let trimming =
+            Trimming::new(book.clone(), network.clone(), storage.clone(), max_journal_retention);
         let failure = trimming.failure.subscribe();
         let failed = trimming.failure.clone();
         let runtime = tokio::runtime::Handle::current();
@@ -317,13 +337,21 @@ impl LocalCluster {
             far_readers: Some(is_far),
             ..journal_config(directory, identity, distance)
         };
-        let sink = Arc::new(Deliveries { sink: crossbar.clone(), trimming: trimming.clone() });
+        let sink = Arc::new(Deliveries::new(crossbar.clone(), trimming.clone()));
         let opened = positions.clone().into_iter().collect();
         let wire: Arc<dyn transport::Transport> = Arc::new(network.clone());
         let transport = Arc::new(WireTransport::new(wire.clone()));
-        let journals = Journals::open(config, files, opened, sink, Some(transport))
-            .await
-            .map_err(|error| open_failed(&error))?;
+        let journals = match Journals::open(config, files, opened, sink, Some(transport)).await {
+            Err(OpenError::Trimmed { journal, trimmed, .. }) if !book.others().is_empty() => {
+                crossbar.stop();
+                // It does not vote, so others must not count it towards their quorum.
+                services.remove(PULSE_SERVICE);
+                let mut required = positions;
+                required.insert(JournalId(journal), Position(trimmed));
+                return Ok(Opened::Behind(Resync::new(book, network, disk, required)));
+            }
+            opened => opened.map_err(|error| open_failed(&error))?,
+        };
         if let Err(exit) = rollback::check(identity.node_id, &confirmed, &journals, &positions) {
             crossbar.stop();
             journals.shutdown().await;
@@ -383,7 +411,8 @@ impl LocalCluster {
         let _ = later.0.set(adjudicators.clone());
         let maintenance = Maintenance::start(storage.clone(), Events(trimming))
             .map_err(|error| Exit::failure(format!("no thread for storage: {error}")))?;
-        Ok(LocalCluster {
+        Ok(Opened::Running(Box::new(LocalCluster {
+            quorum: QuorumMonitor::new(roster.clone(), pulses.clone()),
             storage,
             adjudicators,
             journals,
@@ -398,7 +427,7 @@ impl LocalCluster {
             roster,
             pulses,
             network,
-        })
+        })))
     }
 
     /// All rows, wherever they are.

@@ -34,9 +34,12 @@ mod orders;
 mod placement;
 mod processors;
 mod pulse;
+mod quorum;
 mod record;
 mod recovery;
 mod replicas;
+mod resync;
+mod retention;
 mod rollback;
 mod roster;
 mod serving;
@@ -79,6 +82,7 @@ fn main() -> ExitCode {
     runtime.shutdown_background();
     match result {
         Ok(code) => code,
+        Err(exit) if exit.code == exit::Code::Restart => failed(&resync::restart(&exit)),
         Err(exit) => failed(&exit),
     }
 }

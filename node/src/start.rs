@@ -29,7 +29,7 @@ use crate::exit::{Code, Exit};
 use crate::garbage::Garbage;
 use crate::http::{self, NodeStatus, Phase};
 use crate::join::{self, Application, Welcome};
-use crate::local_cluster::{LocalCluster, Opening};
+use crate::local_cluster::{LocalCluster, Opened, Opening};
 use crate::logging;
 use crate::node_view::View;
 use crate::processors::{self, Processors};
@@ -128,7 +128,8 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         copies::take_copy(&network, &givers, &directory, &disk).await?;
         directory.note_joined(Joined::Wholly)?;
     }
-    let cluster = LocalCluster::open(Opening {
+    let opened = LocalCluster::open(Opening {
+        max_journal_retention: options.max_journal_retention,
         directory: &directory.path,
         identity: &directory.identity,
         files: Arc::new(SystemFiles),
@@ -143,6 +144,13 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         node_addr: application.node_addr.clone(),
     })
     .await?;
+    let cluster = match opened {
+        Opened::Running(cluster) => *cluster,
+        Opened::Behind(resync) => tokio::select! {
+            exit = resync.run(&directory, admin) => return Err(exit),
+            () = stops.wait() => return Ok(()),
+        },
+    };
     let registry = Arc::new(CancelRegistry::default());
     let space = Arc::new(SpaceGuard::new(directory.path.clone(), options.disk_reserve));
     let status = Arc::new(NodeStatus {
@@ -158,6 +166,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         data_dir: directory.path.display().to_string(),
         book: cluster.book.clone(),
         pulses: cluster.pulses.clone(),
+        quorum: cluster.quorum.clone(),
         access: access.clone(),
         journals: cluster.journals.clone(),
         storage: cluster.storage.clone(),
@@ -239,6 +248,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         }
     };
     correct_book(&cluster, application).await?;
+    tokio::spawn(cluster.quorum.clone().run());
     let mut told = false;
     let ready = || {
         if !std::mem::replace(&mut told, true) {

@@ -1,25 +1,26 @@
 //! How far journals may be trimmed: to what every node that has the journal holds durably.
 //!
-//! A journal's snapshot holds no rows, so an entry that one node still needs must not go anywhere. Each node tells the
-//! others when its storage has become durable further on, and trims to the least of what all members of the journal have
-//! told. A member that has told nothing yet holds everything: a node that is away keeps the logs of the others from
-//! shrinking until it is back.
+//! A journal's snapshot holds no rows, so a member that lacks trimmed entries needs a full copy. Each node reports its
+//! durable positions to the others; a member that has not reported needs everything. [`crate::retention`] limits how much
+//! is kept for it.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use journal::Node as Journals;
 use parking_lot::Mutex;
-use protocol::JournalId;
-use protocol::journal::{JournalSink, Position};
+use protocol::journal::{BoxFuture, JournalSink, Position};
+use protocol::{ClusterVersion, JournalId};
 use serde::{Deserialize, Serialize};
-use storage::{Applied, EngineError, MaintenanceEvents};
+use storage::{Applied, EngineError, MaintenanceEvents, Storage};
 use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::book::Book;
 use crate::exit::Code;
+use crate::retention::{self, Progress};
 use crate::wire;
 
 /// The number of this service among a node's.
@@ -40,6 +41,9 @@ pub struct Trimming {
     journals: OnceLock<Arc<Journals>>,
     book: Arc<Book>,
     network: Network,
+    storage: Arc<Storage>,
+    /// `--max-journal-retention`.
+    retention_bytes: Option<u64>,
     durable: Mutex<HashMap<u64, Positions>>,
     pub failure: watch::Sender<Option<Failure>>,
     /// Storage's own thread is outside of it.
@@ -47,11 +51,18 @@ pub struct Trimming {
 }
 
 impl Trimming {
-    pub fn new(book: Arc<Book>, network: Network) -> Arc<Trimming> {
+    pub fn new(
+        book: Arc<Book>,
+        network: Network,
+        storage: Arc<Storage>,
+        retention_bytes: Option<u64>,
+    ) -> Arc<Trimming> {
         Arc::new(Trimming {
             journals: OnceLock::new(),
             book,
             network,
+            storage,
+            retention_bytes,
             durable: Mutex::default(),
             failure: watch::Sender::new(None),
             runtime: tokio::runtime::Handle::current(),
@@ -70,21 +81,33 @@ impl Trimming {
         durable.get(&node).and_then(|told| told.get(&journal)).copied().unwrap_or_default()
     }
 
-    fn note(&self, node: u64, positions: Positions) {
-        self.durable.lock().insert(node, positions);
+    /// Where the size limit would cut each journal.
+    fn at_limit(&self) -> Positions {
+        // Older binaries cannot resync.
+        let may_limit = self.book.several() && self.book.version().allows(ClusterVersion::V2);
+        let Some(journals) = self.journals.get().filter(|_| may_limit) else {
+            return Positions::new();
+        };
+        let limit = retention::limit_bytes(self.retention_bytes, self.storage.approximate_bytes());
+        journals.positions_to_keep(limit)
+    }
+
+    fn note(&self, node: u64, positions: Positions, at_limit: &Positions) {
+        self.durable.lock().insert(node, positions.clone());
         let Some(journals) = self.journals.get() else { return };
         let own = u64::from(self.book.own());
-        let durable = self.durable.lock();
-        let Some(mine) = durable.get(&own) else { return };
-        for (journal, position) in mine {
-            let Ok(status) = journals.status(*journal) else { continue };
-            let others = status.members.iter().filter(|member| member.node != own).map(|member| {
-                let told = durable.get(&member.node).and_then(|told| told.get(journal));
-                told.copied().unwrap_or_default()
-            });
-            let least = others.fold(*position, Position::min);
-            if least > Position::default() {
-                journals.trim(*journal, least);
+        for journal in positions.into_keys() {
+            let Ok(status) = journals.status(journal) else { continue };
+            let progress = |node| Progress {
+                record: u32::try_from(node).ok().and_then(|node| self.book.get(node)),
+                durable: self.told_by(node, journal),
+            };
+            let others = status.members.iter().filter(|member| member.node != own);
+            let others: Vec<Progress> = others.map(|member| progress(member.node)).collect();
+            let at_limit = at_limit.get(&journal).copied().unwrap_or_default();
+            let position = retention::trim_position(&progress(own), &others, at_limit);
+            if position > Position::default() {
+                journals.trim(journal, position);
             }
         }
     }
@@ -109,7 +132,11 @@ impl MaintenanceEvents for Events {
                 }
             }
         }
-        trimming.note(u64::from(trimming.book.own()), applied.positions.clone());
+        trimming.note(
+            u64::from(trimming.book.own()),
+            applied.positions.clone(),
+            &trimming.at_limit(),
+        );
     }
 
     fn failed(&self, error: &EngineError) {
@@ -123,16 +150,25 @@ pub struct Told(pub Arc<Trimming>);
 impl Service for Told {
     fn notice(&self, caller: Caller, body: Bytes) {
         match wire::decode::<Durable>(&body).ok() {
-            Some(durable) => self.0.note(caller.node, durable.positions.into_iter().collect()),
+            Some(durable) => {
+                self.0.note(caller.node, durable.positions.into_iter().collect(), &Positions::new())
+            }
             None => tracing::warn!(node = caller.node, "a message about trimming is unreadable"),
         }
     }
 }
 
-/// The crossbar as the journals' sink, with an eye on gaps.
+/// The crossbar as the journals' sink. Nothing passes after a gap: storage would lack its transactions for good.
 pub struct Deliveries<S> {
-    pub sink: Arc<S>,
-    pub trimming: Arc<Trimming>,
+    sink: Arc<S>,
+    trimming: Arc<Trimming>,
+    has_gap: AtomicBool,
+}
+
+impl<S> Deliveries<S> {
+    pub fn new(sink: Arc<S>, trimming: Arc<Trimming>) -> Deliveries<S> {
+        Deliveries { sink, trimming, has_gap: AtomicBool::new(false) }
+    }
 }
 
 impl<S: JournalSink> JournalSink for Deliveries<S> {
@@ -141,16 +177,22 @@ impl<S: JournalSink> JournalSink for Deliveries<S> {
         journal: JournalId,
         entries: Vec<(Position, Arc<protocol::journal::JournalEntry>)>,
     ) {
-        self.sink.deliver(journal, entries);
+        if !self.has_gap.load(Ordering::Acquire) {
+            self.sink.deliver(journal, entries);
+        }
+    }
+
+    fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
+        self.sink.back_pressure(journal)
     }
 
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {
+        self.has_gap.store(true, Ordering::Release);
         let message = format!(
-            "this node lacks the entries {} to {} of journal {journal}, and no other node keeps them: \
-             remove the data directory and join the cluster again",
+            "this node lacks entries {} to {} of journal {journal}, which the leader has trimmed",
             from.0 + 1,
             to.0
         );
-        self.trimming.failure.send_replace(Some((Code::Corrupt, message)));
+        self.trimming.failure.send_replace(Some((Code::Restart, message)));
     }
 }

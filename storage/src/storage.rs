@@ -163,6 +163,20 @@ impl Storage {
         Ok(stored.map(|bytes| decode_timestamp(&bytes)).transpose()?)
     }
 
+    /// Stores the applied positions although no transaction was written, so that [`Storage::persist`] returns them. For a
+    /// replica whose deliveries are filtered.
+    pub fn store_positions(&self) -> Result<(), EngineError> {
+        let mut writer = self.writer.lock();
+        if writer.stored.positions != writer.applied.positions {
+            let mut applied = writer.applied.clone();
+            let batch = BatchBuilder::new(self.engine.as_ref()).finish(&mut applied);
+            self.engine.write(&batch).inspect_err(|error| self.note(error))?;
+            writer.stored = applied;
+            self.dirt.mark();
+        }
+        Ok(())
+    }
+
     /// Makes what is applied durable and returns what that is. Journals may forget up to these positions.
     pub fn persist(&self) -> Result<Applied, EngineError> {
         let applied = self.writer.lock().stored.clone();
