@@ -7,6 +7,7 @@
 pub mod conformance;
 pub mod corruption;
 pub mod disk;
+pub mod long_keys;
 pub mod memory;
 
 use std::fmt;

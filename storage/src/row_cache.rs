@@ -402,6 +402,7 @@ impl RowCache {
             self.count(&state);
             return false;
         }
+        limits::release(span.size_bytes());
         state.bytes += span.size_bytes();
         state.spans.insert(span.start.clone(), Arc::new(span));
         self.measure.loaded.increment(1);
@@ -449,7 +450,7 @@ impl State {
             };
             let (start, was_used) = (start.clone(), victim.used.swap(false, Ordering::Relaxed));
             if !was_used {
-                self.remove(&start);
+                limits::uncharged(|| self.remove(&start));
             }
             self.hand = start;
         }

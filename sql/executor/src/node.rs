@@ -69,6 +69,7 @@ pub(crate) enum State {
 
 impl Node {
     pub fn new(plan: &Plan) -> Node {
+        limits::check();
         let state = match &plan.operator {
             Operator::Values { .. } => State::Values(simple::ValuesState::default()),
             Operator::Scan(_) => State::Scan(Box::default()),
@@ -214,6 +215,7 @@ impl Node {
     /// Offers what a hash join above knows of keys, before the first row is asked for. Rows without such a key may be left
     /// out from then on.
     pub(crate) fn offer(&mut self, plan: &Plan, filter: KeyFilter) {
+        limits::check();
         match (&mut self.state, &plan.operator) {
             (State::Scan(state), Operator::Scan(_)) => state.take_key_filter(filter),
             (State::Filter(state), Operator::Filter { input, .. }) => {
@@ -261,6 +263,7 @@ impl Node {
     /// Starts again. `changed`: execution parameters may have changed, so nothing that was read
     /// before may be kept.
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {
+        limits::check();
         self.started = false;
         match (&mut self.state, &plan.operator) {
             (State::Scan(state), _) => state.rescan(),

@@ -2,6 +2,7 @@
 //! and nested rewrites that each copy their operand grow exponentially.
 
 use crate::expression::Expr;
+use crate::logical::Logical;
 use crate::plan::Plan;
 
 impl Clone for Expr {
@@ -67,6 +68,62 @@ impl Clone for Expr {
             }
             Expr::DomainCheck(inner) => Expr::DomainCheck(inner.clone()),
             Expr::Assign(inner) => Expr::Assign(inner.clone()),
+        }
+    }
+}
+
+impl Clone for Logical {
+    fn clone(&self) -> Logical {
+        limits::check();
+        match self {
+            Logical::Values { rows, columns } => {
+                Logical::Values { rows: rows.clone(), columns: columns.clone() }
+            }
+            Logical::Table(inner) => Logical::Table(inner.clone()),
+            Logical::Function { calls, ordinality, columns } => Logical::Function {
+                calls: calls.clone(),
+                ordinality: *ordinality,
+                columns: columns.clone(),
+            },
+            Logical::Cte { id, columns } => Logical::Cte { id: *id, columns: columns.clone() },
+            Logical::WorkingTable { id, columns } => {
+                Logical::WorkingTable { id: *id, columns: columns.clone() }
+            }
+            Logical::Join(inner) => Logical::Join(inner.clone()),
+            Logical::Filter { input, conditions } => {
+                Logical::Filter { input: input.clone(), conditions: conditions.clone() }
+            }
+            Logical::Barrier { input } => Logical::Barrier { input: input.clone() },
+            Logical::Project { input, items } => {
+                Logical::Project { input: input.clone(), items: items.clone() }
+            }
+            Logical::ProjectSet { input, calls } => {
+                Logical::ProjectSet { input: input.clone(), calls: calls.clone() }
+            }
+            Logical::Aggregate(inner) => Logical::Aggregate(inner.clone()),
+            Logical::Window { input, partition, order, calls } => Logical::Window {
+                input: input.clone(),
+                partition: partition.clone(),
+                order: order.clone(),
+                calls: calls.clone(),
+            },
+            Logical::Distinct { input, columns } => {
+                Logical::Distinct { input: input.clone(), columns: columns.clone() }
+            }
+            Logical::DistinctOn { input, keys, order } => Logical::DistinctOn {
+                input: input.clone(),
+                keys: keys.clone(),
+                order: order.clone(),
+            },
+            Logical::Sort { input, keys } => {
+                Logical::Sort { input: input.clone(), keys: keys.clone() }
+            }
+            Logical::Limit(inner) => Logical::Limit(inner.clone()),
+            Logical::SetOperation(inner) => Logical::SetOperation(inner.clone()),
+            Logical::Recursive(inner) => Logical::Recursive(inner.clone()),
+            Logical::Lock { input, tables } => {
+                Logical::Lock { input: input.clone(), tables: tables.clone() }
+            }
         }
     }
 }

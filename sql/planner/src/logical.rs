@@ -70,6 +70,7 @@ pub struct BoundCte {
 
 impl Columns {
     pub fn add(&mut self, name: &str, ty: SqlType) -> ColumnId {
+        limits::check();
         self.facts.push(ColumnFacts {
             name: name.to_owned(),
             ty: ty.collated(ty.collation.of_column()),
@@ -82,6 +83,7 @@ impl Columns {
 
     /// Columns for a whole stored row, then its key, then its table's oid: numbers without gaps.
     pub fn add_table(&mut self, relation: &Relation) -> ColumnId {
+        limits::check();
         let first = self.facts.len();
         self.facts.reserve(relation.columns.len() + 2);
         for column in &relation.columns {
@@ -174,7 +176,6 @@ impl Table {
 
 /// An operator before it is decided how it is done. `Project`, `ProjectSet` and `Window` *add* columns to their
 /// input's; what nobody needs is dropped when the plan is built.
-#[derive(Clone)]
 pub enum Logical {
     Values {
         rows: Vec<Vec<Expr>>,
@@ -323,6 +324,7 @@ impl Logical {
 
     /// Whether the node's output has the column.
     pub fn makes(&self, id: ColumnId) -> bool {
+        limits::check();
         match self {
             Logical::Values { columns, .. }
             | Logical::Function { columns, .. }
@@ -364,6 +366,7 @@ impl Logical {
 
     /// The inputs of the node.
     pub fn inputs_mut(&mut self) -> Vec<&mut Logical> {
+        limits::check();
         match self {
             Logical::Values { .. }
             | Logical::Table(_)
@@ -457,6 +460,7 @@ pub enum Bound {
 
 impl Bound {
     pub fn outputs(&self) -> &[Output] {
+        limits::check();
         match self {
             Bound::Query { outputs, .. } => outputs,
             Bound::Insert(insert) => insert.returning.as_ref().map_or(&[], |list| &list.outputs),

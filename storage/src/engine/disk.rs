@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use protocol::storage::Direction;
 
 use super::corruption::{CorruptionLatch, verify_files};
+use super::long_keys::{self, Merged};
 use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch};
 
 /// How often free space is asked for: after this many bytes written, and at every write while the disk is full.
@@ -60,6 +61,8 @@ pub struct DiskOptions {
     pub worker_threads: usize,
     /// Writes are refused when the device has less free than this. Room for flushing and compacting what is accepted.
     pub reserve_bytes: u64,
+    /// Data files that are kept open.
+    pub open_files: usize,
 }
 
 impl Default for DiskOptions {
@@ -70,6 +73,7 @@ impl Default for DiskOptions {
             // With two or more, fjall's first one spins while the others compact.
             worker_threads: 1,
             reserve_bytes: 128 << 20,
+            open_files: 900,
         }
     }
 }
@@ -86,6 +90,8 @@ pub struct DiskEngine {
     /// Journal files of fjall that have their room.
     roomy: Mutex<HashSet<PathBuf>>,
     memtables: Memtables,
+    /// Whether scans must look into the overflow areas. Set before the first long key is written.
+    has_long_keys: AtomicBool,
     corruption: Arc<CorruptionLatch>,
 }
 
@@ -95,6 +101,7 @@ impl DiskEngine {
         guarded(|| {
             let database = Database::builder(folder)
                 .cache_size(options.cache_bytes)
+                .max_cached_files(Some(options.open_files))
                 .worker_threads(options.worker_threads)
                 // Nothing is lost by keeping a batch in the process: until `persist` the journals hold it anyway.
                 .manual_journal_persist(true)
@@ -110,7 +117,9 @@ impl DiskEngine {
                         ))
                 })
                 .map_err(translate)?;
+            let has_long_keys = tree.range([long_keys::OVERFLOW_FLAG]..).next().is_some();
             let engine = DiskEngine {
+                has_long_keys: AtomicBool::new(has_long_keys),
                 corruption: Arc::new(CorruptionLatch::open(folder, &tree)?),
                 database,
                 tree,
@@ -231,9 +240,10 @@ impl Memtables {
     }
 }
 
-/// Runs something of fjall's; a panic in it leaves locks poisoned, so it is fatal.
+/// Runs something of fjall's; a panic in it leaves locks poisoned, so it is fatal. Blocks that it caches are not charged to
+/// the calling statement.
 fn guarded<T>(action: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
-    catch_unwind(AssertUnwindSafe(action)).unwrap_or_else(|panic| {
+    limits::uncharged(|| catch_unwind(AssertUnwindSafe(action))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown");
         Err(EngineError::Fatal(format!("panic: {text}")))
@@ -280,18 +290,31 @@ fn spaced(space: Space, key: &[u8]) -> Vec<u8> {
     spaced
 }
 
+fn look_up(
+    space: Space,
+    key: &[u8],
+    get: impl FnOnce(&[u8]) -> fjall::Result<Option<Slice>>,
+) -> Result<Option<Bytes>, EngineError> {
+    let get = |key: &[u8]| guarded(|| get(key).map_err(translate));
+    if !long_keys::is_long(key) {
+        return Ok(with_spaced_key(space, key, get)?.map(|value| Bytes::copy_from_slice(&value)));
+    }
+    let Some(stored) = get(&long_keys::stored_key(space, key))? else { return Ok(None) };
+    Ok(Some(Bytes::copy_from_slice(long_keys::split(&stored)?.1)))
+}
+
 impl KvEngine for DiskEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        guarded(|| {
-            let found = with_spaced_key(space, key, |key| self.tree.get(key)).map_err(translate)?;
-            Ok(found.map(|value| Bytes::copy_from_slice(&value)))
-        })
-        .inspect_err(|error| self.corruption.observe(error))
+        look_up(space, key, |key| self.tree.get(key))
+            .inspect_err(|error| self.corruption.observe(error))
     }
 
     fn view(&self) -> Box<dyn KvView> {
+        let snapshot = self.database.snapshot();
+        let has_long_keys = self.has_long_keys.load(Ordering::SeqCst);
         Box::new(DiskView {
-            snapshot: self.database.snapshot(),
+            snapshot,
+            has_long_keys,
             tree: self.tree.clone(),
             corruption: Arc::clone(&self.corruption),
         })
@@ -302,6 +325,15 @@ impl KvEngine for DiskEngine {
         guarded(|| {
             let mut writes = self.database.batch();
             for write in batch.writes() {
+                if long_keys::is_long(write.key) {
+                    self.has_long_keys.store(true, Ordering::SeqCst);
+                    let key = long_keys::stored_key(write.space, write.key);
+                    match write.value.map(|value| long_keys::stored_value(write.key, value)) {
+                        Some(value) => writes.insert(&self.tree, key, value),
+                        None => writes.remove(&self.tree, key),
+                    }
+                    continue;
+                }
                 match write.value {
                     Some(value) => writes.insert(&self.tree, write.spaced_key, value),
                     None => writes.remove(&self.tree, write.spaced_key),
@@ -349,17 +381,15 @@ impl KvEngine for DiskEngine {
 
 struct DiskView {
     snapshot: Snapshot,
+    has_long_keys: bool,
     corruption: Arc<CorruptionLatch>,
     tree: Keyspace,
 }
 
 impl KvView for DiskView {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        guarded(|| {
-            let found = with_spaced_key(space, key, |key| self.snapshot.get(&self.tree, key));
-            Ok(found.map_err(translate)?.map(|value| Bytes::copy_from_slice(&value)))
-        })
-        .inspect_err(|error| self.corruption.observe(error))
+        look_up(space, key, |key| self.snapshot.get(&self.tree, key))
+            .inspect_err(|error| self.corruption.observe(error))
     }
 
     fn range(
@@ -369,6 +399,8 @@ impl KvView for DiskView {
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Pairs {
+        let bounds = (start, end);
+        let (start, end) = long_keys::ordinary_bounds(bounds);
         let start = match start {
             Bound::Unbounded => Bound::Included(vec![space as u8]),
             bound => bound.map(|key| spaced(space, key)),
@@ -377,6 +409,17 @@ impl KvView for DiskView {
             Bound::Unbounded => Bound::Excluded(vec![space as u8 + 1]),
             bound => bound.map(|key| spaced(space, key)),
         };
+        let ordinary = self.pairs(start, end, direction);
+        if !self.has_long_keys {
+            return ordinary;
+        }
+        let (start, end) = long_keys::overflow_bounds(space, bounds);
+        Box::new(Merged::new(ordinary, self.pairs(start, end, direction), bounds, direction))
+    }
+}
+
+impl DiskView {
+    fn pairs(&self, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>, direction: Direction) -> Pairs {
         if is_empty_range(&start, &end) {
             return Box::new(Nothing);
         }
@@ -426,12 +469,13 @@ impl<I: Iterator<Item = Guard> + Send> PairStream for DiskPairs<I> {
         if self.failed {
             return Ok(None);
         }
-        let pair = guarded(|| match self.pairs.next() {
-            Some(guard) => guard.into_inner().map(Some).map_err(translate),
-            None => Ok(None),
+        let advanced = guarded(|| {
+            let pair = self.pairs.next().map(Guard::into_inner);
+            self.current = pair.transpose().map_err(translate)?;
+            Ok(())
         });
-        self.failed = pair.is_err();
-        self.current = pair.inspect_err(|error| self.corruption.observe(error))?;
+        self.failed = advanced.is_err();
+        advanced.inspect_err(|error| self.corruption.observe(error))?;
         Ok(self.current.as_ref().map(|(key, value)| (&key[1..], &value[..])))
     }
 }

@@ -117,6 +117,7 @@ impl<'a> Planner<'a> {
     }
 
     pub fn plan(&mut self, node: Logical, need: &Need) -> SqlResult<Physical> {
+        limits::check();
         match node {
             Logical::Values { rows, columns } => self.values(rows, columns),
             Logical::Table(table) => self.table(*table, need),
@@ -324,6 +325,7 @@ impl<'a> Planner<'a> {
         estimate: Estimate,
         order: Vec<SortKey>,
     ) -> Physical {
+        limits::check();
         let columns: Arc<[OutputColumn]> =
             layout.iter().map(|id| self.columns.output(*id)).collect();
         let mut estimate = estimate;
