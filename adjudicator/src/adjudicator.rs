@@ -545,8 +545,9 @@ impl Adjudicator {
                 ShardStatus::Committed { tau_commit: *tau_commit }
             }
             Some(Record::Refused(refusal)) => match **refusal {
-                Refusal::TooOld { .. } => ShardStatus::Unknown,
-                Refusal::Unavailable { .. } if !has_authority => ShardStatus::Unknown,
+                Refusal::TooOld { .. } | Refusal::Unavailable { .. } if !has_authority => {
+                    ShardStatus::Unknown
+                }
                 _ => ShardStatus::NotCommitted,
             },
             Some(Record::Running) => match self.fences.get(&id) {
@@ -556,6 +557,8 @@ impl Adjudicator {
                 _ => ShardStatus::InProgress,
             },
             Some(Record::Appending { .. }) => ShardStatus::InProgress,
+            // If the append survived, it is at or below the floor, so not after the snapshot that is asked about.
+            Some(Record::Unknown { .. }) if has_authority => ShardStatus::NotCommitted,
             Some(Record::Unknown { .. }) => ShardStatus::Unknown,
             Some(Record::Elsewhere { leader }) => ShardStatus::ElsewhereBy { leader: *leader },
             None => match question.tau_start {

@@ -344,7 +344,10 @@ impl Cluster {
             ShardStatus::Committed { tau_commit } => {
                 return Some(Outcome::Committed { tau_commit });
             }
-            ShardStatus::NotCommitted => return Some(refused(before.floor)),
+            // A caller that does not know the leader asks every shard about its own journal.
+            ShardStatus::NotCommitted | ShardStatus::ElsewhereBy { .. } => {
+                return Some(refused(before.floor));
+            }
             ShardStatus::Unknown if before.floor > request.tau_start => {}
             _ => return None,
         }

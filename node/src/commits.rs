@@ -1,6 +1,8 @@
 //! Commits as this node's query processors ask for them: the adjudicators, with storage's memory of outcomes behind
 //! theirs, and the disk's room before.
 
+mod status;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,6 +57,7 @@ async fn delivered(
     storage.outcome(id).ok()
 }
 
+/// Asks a shard how a commit ended until that is certain; `None` if it is not in time.
 async fn settle(
     adjudicators: &Cluster,
     storage: &Arc<Storage>,
@@ -124,34 +127,28 @@ impl Commit for Commits {
                 (outcome, _) => outcome,
             }
         };
+        let adjudicators = self.adjudicators.clone();
         Box::pin(async move {
-            tokio::select! {
+            let outcome = tokio::select! {
                 biased;
                 outcome = deciding => outcome,
                 () = cut_off => Outcome::Unknown { reason: "this node reaches no majority".to_owned() },
+            };
+            // A status query relies on the snapshot being in the past.
+            if let (Outcome::Unknown { .. }, Some(unsettled)) = (&outcome, unsettled) {
+                adjudicators.until_past(unsettled.tau_start).await;
             }
+            outcome
         })
     }
 
     fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus> {
-        let asked = self.adjudicators.status(id);
         let (adjudicators, storage) = (self.adjudicators.clone(), self.storage.clone());
+        let (shards, cutoff) = (self.shards, self.clock.now().latest.max(storage.watermark()));
         Box::pin(async move {
-            match tokio::time::timeout(STATUS_LIMIT, asked)
-                .await
-                .unwrap_or(TransactionStatus::Forgotten)
-            {
-                TransactionStatus::Forgotten | TransactionStatus::NotCommitted => {
-                    match storage.outcome(id) {
-                        Ok(Some(tau_commit)) => {
-                            adjudicators.until_past(tau_commit).await;
-                            TransactionStatus::Committed { tau_commit }
-                        }
-                        _ => TransactionStatus::Forgotten,
-                    }
-                }
-                known => known,
-            }
+            let status = status::resolve(&adjudicators, &storage, shards, id, cutoff);
+            let status = tokio::time::timeout(STATUS_LIMIT, status).await;
+            status.ok().flatten().unwrap_or(TransactionStatus::InProgress)
         })
     }
 }

@@ -11,8 +11,12 @@
 //! That table knows the sessions of one node only. Where several nodes commit, the locks are rows that all of them see:
 //! [`cluster`]. Callers notice no difference but the time it takes.
 
+pub mod checked_reads;
 mod cluster;
+mod holders;
+mod lease;
 mod table;
+pub mod visibility;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -21,6 +25,7 @@ use std::time::{Duration, Instant};
 use catalog::system::TABLE_PART;
 use catalog::{AdvisoryKey, AdvisoryLock};
 use parking_lot::{Condvar, Mutex};
+use protocol::transaction::{CommitRequest, Refusal};
 use session::CancelRegistry;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -28,6 +33,7 @@ use crate::process::lines::Lines;
 use crate::process::{far_locks, messages::Question};
 use crate::services::Services;
 
+pub use lease::{is_fence, lost};
 pub use table::Mode;
 use table::{Name, Party, Table};
 
@@ -287,6 +293,23 @@ impl AdvisoryLocks {
             locks.extend(cluster.shown());
         }
         locks
+    }
+
+    /// Makes the commit of a lock holder conditional on its lease. If that was needed, call
+    /// [`AdvisoryLocks::commit_decided`] once the commit can no longer take effect unnoticed.
+    pub fn fence(
+        &self,
+        services: &Services,
+        process_id: i32,
+        request: &mut CommitRequest,
+    ) -> Result<bool, Refusal> {
+        self.cluster.get().map_or(Ok(false), |cluster| cluster.fence(services, process_id, request))
+    }
+
+    pub fn commit_decided(&self, process_id: i32) {
+        if let Some(cluster) = self.cluster.get() {
+            cluster.commit_decided(process_id);
+        }
     }
 
     /// What the locks of a whole cluster need.

@@ -30,6 +30,7 @@ pub struct Savepoint {
     pub work_mark: usize,
     pub timing_mark: usize,
     pub listening_mark: usize,
+    read_only: bool,
 }
 
 /// An open transaction block. The snapshot is taken by the first statement that needs one.
@@ -47,6 +48,8 @@ pub struct Block {
     pub transaction: Option<Arc<Transaction>>,
     /// With this transaction's own definitions.
     pub catalog: Option<Arc<Catalog>>,
+    /// The catalog that an advisory lock moved the transaction to.
+    reloaded_catalog: Option<Arc<Catalog>>,
     pub savepoints: Vec<Savepoint>,
     /// Rows that become garbage if the transaction commits.
     pub drops: Vec<Vec<u8>>,
@@ -74,6 +77,7 @@ impl Block {
             begun: Instant::now(),
             transaction: None,
             catalog: None,
+            reloaded_catalog: None,
             savepoints: Vec::new(),
             drops: Vec::new(),
             constraint_timing: Vec::new(),
@@ -90,6 +94,20 @@ impl Block {
         (millis > 0).then(|| self.begun + Duration::from_millis(millis))
     }
 
+    /// The snapshot has moved past DDL of others, while the transaction had none of its own.
+    pub fn reload_catalog(&mut self, catalog: Arc<Catalog>) {
+        let saved = self.savepoints.iter_mut().filter_map(|saved| saved.catalog.as_mut());
+        saved.for_each(|saved| *saved = Arc::clone(&catalog));
+        self.reloaded_catalog = Some(Arc::clone(&catalog));
+        self.catalog = Some(catalog);
+    }
+
+    /// Undoes the transaction's own DDL since `saved`. The snapshot never moves back, so a reload is not undone.
+    pub fn restore_catalog(&mut self, saved: Arc<Catalog>) {
+        let reloaded = self.reloaded_catalog.clone().filter(|newer| newer.version > saved.version);
+        self.catalog = reloaded.or(Some(saved));
+    }
+
     pub fn set_savepoint(&mut self, name: &str, setting_mark: usize) {
         self.savepoints.push(Savepoint {
             name: name.to_owned(),
@@ -98,6 +116,7 @@ impl Block {
             setting_mark,
             work_mark: self.drops.len(),
             timing_mark: self.constraint_timing.len(),
+            read_only: self.read_only,
             listening_mark: self.listening.len(),
         });
     }
@@ -139,6 +158,7 @@ impl Block {
         self.drops.truncate(savepoint.work_mark);
         self.constraint_timing.truncate(savepoint.timing_mark);
         self.listening.truncate(savepoint.listening_mark);
+        self.read_only = savepoint.read_only || self.age != Age::Now;
         self.failed = false;
         Ok(savepoint.setting_mark)
     }

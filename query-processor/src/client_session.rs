@@ -9,11 +9,9 @@ use std::time::{Duration, Instant};
 
 use catalog::{Catalog, SessionActivity};
 use parking_lot::Mutex;
-use protocol::TransactionId;
 use session::{ClientConnection, SessionHandle, SessionState};
 use syntax::ast::Statement;
 use types::{Datum, Severity, SqlError, SqlResult, sqlstate};
-use uuid::Uuid;
 
 use crate::activity::LiveSession;
 use crate::block::{Block, BlockKind};
@@ -81,6 +79,8 @@ pub struct Session {
     pub since_sync: SinceSync,
     /// What functions ask of the session while it waits for them.
     requests: crate::inner::Requests,
+    /// A request of a function is being served.
+    pub in_function: bool,
     /// The role of the function whose statement is run.
     pub acting_role: Option<(types::Oid, Arc<str>)>,
     /// Another query processor goes on with the session: what it holds on this node stays.
@@ -164,6 +164,7 @@ impl Session {
             lock_retry: LockRetry::default(),
             since_sync: SinceSync::Nothing,
             requests,
+            in_function: false,
             acting_role: None,
             detached: false,
             teller,
@@ -202,6 +203,10 @@ impl Session {
 
     /// Takes the snapshot if the transaction has none yet, and makes the statement's environment.
     pub async fn environment(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
+        let open = self.block.as_ref().and_then(|block| block.transaction.as_ref());
+        if open.is_some_and(|open| open.lock_horizon.is_pending()) && !self.in_function {
+            Box::pin(self.catch_up_with_locks()).await?;
+        }
         let (services, cell) = (Arc::clone(&self.services), Arc::clone(&self.cell));
         let last_commit = self.state.last_commit;
         let age = services.config.transaction_age;
@@ -217,7 +222,8 @@ impl Session {
             let mut id = None;
             let turn = match lost {
                 Some((key, when)) if when.elapsed() < REPEATED_WITHIN => {
-                    let id = *id.insert(TransactionId(Uuid::now_v7()));
+                    let id =
+                        *id.insert(crate::deciding::new_commit_id(services.clock.now().latest));
                     let taking = services.turns.take(&key, id, &[]);
                     tokio::time::timeout(REPEATED_PATIENCE, taking).await.ok().flatten()
                 }
@@ -240,6 +246,7 @@ impl Session {
             ));
             if block.age != Age::Now {
                 services.still_kept(tau_start)?;
+                transaction.lock_horizon.set_age(block.age);
             }
             block.catalog =
                 Some(cell.temporary.over(services.catalog_of(cell.database_oid(), tau_start)?));
@@ -432,6 +439,13 @@ impl Session {
             self.publish_names();
         }
         environment.transaction.tables.note_plan(&plan);
+        // A trivial statement on its own takes no lock, so it need not pay for recording its reads.
+        if !plan.is_trivial || self.among_others {
+            environment.transaction.track_reads();
+        }
+        if plan.relations.is_empty() {
+            self.unpin_catalog(&environment);
+        }
         let ready = Ready { plan, parameters, columns, formats, environment };
         if ready.plan.kind != planner::plan::StatementKind::Select && self.services.turns.any() {
             return Box::pin(self.run_in_turn(ready)).await;
@@ -503,6 +517,9 @@ impl Session {
 
     /// The statement succeeded: its effects join the transaction's.
     pub fn statement_succeeded(&mut self) {
+        if let Some(block) = &mut self.block {
+            block.read_only |= self.cell.take_read_only_request();
+        }
         if let Some(transaction) = self.block.as_ref().and_then(|block| block.transaction.as_ref())
         {
             transaction.finish_statement();
@@ -527,6 +544,8 @@ impl Session {
         };
         if implicit {
             self.roll_back();
+        } else if self.block.as_ref().is_some_and(|block| block.savepoints.is_empty()) {
+            self.end_xid();
         }
     }
 

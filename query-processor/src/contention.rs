@@ -71,7 +71,7 @@ impl Session {
         let turns = Arc::clone(&self.services.turns);
         let held = transaction.turn_keys();
         let handle = self.handle.clone();
-        let taking = turns.take(key, transaction.id(), &held);
+        let taking = turns.take(key, transaction.id(self.services.clock.now().latest), &held);
         tokio::pin!(taking);
         loop {
             environment.check_interrupts_now()?;

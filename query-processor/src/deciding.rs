@@ -2,7 +2,7 @@
 //!
 //! Two refusals are nobody's conflict: votes ran out because the shards were too busy to answer in time, and an adjudicator that no
 //! longer leads its journal, for which another is being found. Such a transaction did not happen and never will, so the same is asked
-//! for as a new one, with the same snapshot.
+//! for as a new one, with the same snapshot. The ids of all attempts follow from any one of them: [`attempt_ids`].
 
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,21 @@ const WRITES_MAX: usize = 10_000;
 const PAUSE: Duration = Duration::from_millis(50);
 /// An answer that took longer has waited for a leader already.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The ids of a commit's attempts differ in these bits only.
+const ATTEMPT_MASK: u128 = 0b111;
+const _: () = assert!(TRIES as u128 <= ATTEMPT_MASK + 1);
+
+/// A new commit id. It is a UUIDv7 of cluster time, by which a status query knows whether its outcome is still retained.
+pub fn new_commit_id(time: Timestamp) -> TransactionId {
+    let builder = uuid::Builder::from_unix_timestamp_millis(time.0 / 1_000_000, &rand::random());
+    TransactionId(builder.into_uuid())
+}
+
+/// `id`, then all other ids under which the same commit may be attempted.
+pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
+    (0..=ATTEMPT_MASK).map(move |attempt| TransactionId(Uuid::from_u128(id.0.as_u128() ^ attempt)))
+}
 
 /// How long to wait before asking again; `None` if that is of no use.
 fn pause(refusal: &Refusal, took: Duration, tries_made: u32) -> Option<Duration> {
@@ -42,10 +57,11 @@ pub async fn decide(
 ) -> Result<Timestamp, CommitFailure> {
     let mut attempt = None;
     let mut tries_made = 0;
+    let mut retry_ids = attempt_ids(request.id).take(tries).skip(1);
     loop {
         let (id, begun) = (request.id, Instant::now());
-        let again = (tries_made + 1 < tries && request.writes.len() <= WRITES_MAX)
-            .then(|| CommitRequest { id: TransactionId(Uuid::now_v7()), ..request.clone() });
+        let retry_id = retry_ids.next().filter(|_| request.writes.len() <= WRITES_MAX);
+        let again = retry_id.map(|id| CommitRequest { id, ..request.clone() });
         let deciding = match session {
             Some(session) => commit.commit_for(session, request),
             None => commit.commit(request),
@@ -60,8 +76,7 @@ pub async fn decide(
             }
             Outcome::Refused(refusal) => refusal,
         };
-        let Some((again, pause)) = again.zip(pause(&refusal, begun.elapsed(), tries_made as u32))
-        else {
+        let Some((again, pause)) = again.zip(pause(&refusal, begun.elapsed(), tries_made)) else {
             return Err(CommitFailure::Refused(refusal));
         };
         if !pause.is_zero() {
@@ -140,6 +155,9 @@ mod tests {
             run(usize::MAX, Refusal::Expired, Outcome::Refused(Refusal::Expired)).await;
         assert!(matches!(result, Err(CommitFailure::Refused(Refusal::Expired))));
         assert_eq!(asked.len(), TRIES);
+        for known in &asked {
+            assert!(asked.iter().all(|other| attempt_ids(*known).any(|id| id == *other)));
+        }
         let refusal = Refusal::TooOld { floor: Timestamp(9) };
         let (_, asked) = run(0, Refusal::Expired, Outcome::Refused(refusal)).await;
         assert_eq!(asked.len(), 1);

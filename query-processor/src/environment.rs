@@ -26,6 +26,7 @@ use protocol::transaction::{Addition, Check, SchemaUse, Write};
 use session::SessionHandle;
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
+use crate::advisory::visibility::CatalogPin;
 use crate::services::{CommitFailure, Services};
 use crate::session_cell::SessionCell;
 use crate::transaction::{BULK_BYTES, Transaction};
@@ -70,6 +71,7 @@ pub struct StatementEnvironment {
     pub may_commit: bool,
     /// How often functions had changed the catalog when this was made.
     pub change_epoch: u64,
+    pub(crate) catalog_pin: CatalogPin,
     interrupt_checks: AtomicU64,
     targets: Mutex<HashMap<Oid, Arc<Target>>>,
     /// Centres of indexes on vectors that this statement has made or read.
@@ -141,6 +143,7 @@ impl StatementEnvironment {
             trigger_depth: 0,
             transitions: Vec::new(),
             may_commit: scope.may_commit,
+            catalog_pin: CatalogPin::default(),
             interrupt_checks: AtomicU64::new(0),
             targets: Mutex::default(),
             vector_lists: Mutex::default(),
@@ -292,7 +295,8 @@ impl EvalContext for StatementEnvironment {
         let superuser = self.session.is_superuser();
         let value = self.session.with_settings(|settings| settings.completed(name, value));
         let (name, value) = settings::Settings::check(name, &value, superuser)?;
-        self.session.set(&name, Some(value.clone()), is_local);
+        let is_mode = self.change_transaction_mode(&name, &value)?;
+        self.session.set(&name, Some(value.clone()), is_local || is_mode);
         Ok(value)
     }
 

@@ -8,11 +8,11 @@ use catalog::{
     SettingRow, SystemContext,
 };
 use protocol::TableId;
-use protocol::transaction::TransactionStatus;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::advisory::{Mode, Waiter, Wanted};
 use crate::environment::StatementEnvironment;
+use crate::outcome::Xid;
 use crate::peers::{SessionFilter, Signal};
 use crate::{history, jobs, notifications, usage};
 
@@ -150,7 +150,7 @@ impl SystemContext for StatementEnvironment {
             if !request.for_transaction {
                 self.session.may_repeat.store(false, Ordering::Relaxed);
             }
-            self.transaction.locked(held);
+            self.transaction.advisory_locked(held);
         }
         Ok(taken)
     }
@@ -184,15 +184,11 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn transaction_status(&self, transaction: uuid::Uuid) -> SqlResult<String> {
-        let id = protocol::TransactionId(transaction);
-        let status = self.services.block_on(self.services.commit.status(id));
-        Ok(match status {
-            TransactionStatus::Committed { .. } => "committed",
-            TransactionStatus::NotCommitted => "not committed",
-            TransactionStatus::InProgress => "in progress",
-            TransactionStatus::Forgotten => "forgotten",
-        }
-        .to_owned())
+        Ok(self.status_of_uuid(transaction)?.sys_name().to_owned())
+    }
+
+    fn status_by_number(&self, number: i64) -> SqlResult<Option<&'static str>> {
+        Ok(self.status_of_xid(Xid(number))?.postgres_name())
     }
 
     fn wait_for_job(&self, job: i64) -> SqlResult<()> {
@@ -204,8 +200,16 @@ impl SystemContext for StatementEnvironment {
         crate::current_rows::current_row(self, cursor, table)
     }
 
-    fn transaction_id(&self) -> uuid::Uuid {
-        self.transaction.id().0
+    fn transaction_number(&self) -> SqlResult<i64> {
+        Ok(self.xid()?.0)
+    }
+
+    fn has_transaction_number(&self) -> bool {
+        self.session.xid().is_some() || !self.transaction.has_only_read()
+    }
+
+    fn transaction_id(&self) -> SqlResult<uuid::Uuid> {
+        Ok(self.xid()?.to_uuid())
     }
 
     fn forget_use(&self, statements: Option<(Oid, Oid, i64)>) {

@@ -17,7 +17,7 @@ use crate::connection::{Body, protocol_violation};
 use crate::current_rows::shown;
 use crate::errors;
 use crate::portal::{BATCH_ROWS, Portal, PortalState, Running, Source};
-use crate::repetition::SinceSync;
+use crate::repetition::{RETRY_BUDGET, SinceSync};
 use crate::statement::{self, Prepared};
 use crate::utility::Answer;
 use crate::wire::{self, Format};
@@ -272,7 +272,23 @@ impl Session {
         self.begin_statement(&statement, &prepared.text).await?;
         let position = self.connection.position();
         let kept = self.cell.may_repeat.load(Ordering::Relaxed).then(|| portal.parameters.clone());
-        self.run_statement(portal, &prepared, &statement, limit).await?;
+        let mut left = RETRY_BUDGET;
+        while let Err(error) = self.run_statement(portal, &prepared, &statement, limit).await {
+            // The rollback would close other portals that the client has bound.
+            let may_retry = left > 0
+                && self.may_retry_stale_read(&error)
+                && self.portals.iter().next().is_none();
+            let Some(parameters) =
+                kept.clone().filter(|_| may_retry && self.connection.take_back(position))
+            else {
+                return Err(error);
+            };
+            left = left.saturating_sub(self.retry_cost());
+            self.statement_failed();
+            self.cell.take_notices();
+            (portal.state, portal.parameters, portal.position) =
+                (PortalState::Ready, parameters, 0);
+        }
         if let Some(parameters) = kept {
             self.answered(&prepared, parameters, &portal.formats, position);
         }

@@ -48,6 +48,8 @@ pub enum Wanted {
     Close {
         cursor: String,
     },
+    /// An advisory lock was taken after DDL of another transaction.
+    CatchUp,
     /// An exception handler takes back definitions.
     Restore {
         catalog: Arc<Catalog>,
@@ -134,7 +136,9 @@ impl Session {
     pub fn serve(&mut self, request: Request) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async move {
             let Request { wanted, reply } = request;
+            let was_in_function = std::mem::replace(&mut self.in_function, true);
             let answered = match wanted {
+                Wanted::CatchUp => self.catch_up_inner().await.map(|()| Rows::default()),
                 Wanted::Run { statement, role } => {
                     self.run_inner(&statement, role).await.map(|()| Rows::default())
                 }
@@ -149,6 +153,7 @@ impl Session {
                     self.close_cursor(Some(&cursor)).map(|_| Rows::default())
                 }
             };
+            self.in_function = was_in_function;
             // A function that no longer waits was cancelled.
             let _ = reply.send(answered);
         })
@@ -186,9 +191,14 @@ impl Session {
         Ok(())
     }
 
+    async fn catch_up_inner(&mut self) -> SqlResult<()> {
+        self.catch_up_with_locks().await?;
+        self.publish_change().await
+    }
+
     async fn restore(&mut self, catalog: Arc<Catalog>, drops: usize) -> SqlResult<()> {
         if let Some(block) = &mut self.block {
-            block.catalog = Some(catalog);
+            block.restore_catalog(catalog);
             block.drops.truncate(drops);
         }
         self.publish_change().await
@@ -196,6 +206,7 @@ impl Session {
 
     async fn publish_change(&mut self) -> SqlResult<()> {
         let environment = self.environment().await?;
+        environment.transaction.track_reads();
         let drops = self.block.as_ref().map_or(0, |block| block.drops.len());
         self.cell.set_changed(Changed {
             catalog: Arc::clone(&environment.catalog),

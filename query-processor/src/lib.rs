@@ -50,6 +50,7 @@ mod inner;
 pub mod jobs;
 mod lock_table;
 mod notifications;
+mod outcome;
 mod overlay;
 mod panic_sites;
 mod past_reads;
@@ -89,6 +90,7 @@ mod vector_indexes;
 mod wire;
 mod work;
 
+pub use deciding::attempt_ids;
 pub use directory::CatalogDirectory;
 pub use processor::Processor;
 pub use services::{NodeView, ProcessorConfig, Services, Start};

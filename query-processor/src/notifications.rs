@@ -219,7 +219,7 @@ pub fn fold(
         return Ok(None);
     }
     let mut row = BytesMut::new();
-    row.put_slice(transaction.id().0.as_bytes());
+    row.put_slice(transaction.id(services.clock.now().latest).0.as_bytes());
     row.put_i32(process_id);
     row.put_u32(database);
     let mut seen = HashSet::new();

@@ -20,6 +20,7 @@ use types::{Oid, SqlResult};
 pub use sessions::{SessionFilter, Signal};
 
 use crate::environment::StatementEnvironment;
+use crate::outcome::Xid;
 use crate::process::host::Family;
 use crate::process::messages::Wish;
 use crate::sequences::BlockPosition;
@@ -45,6 +46,7 @@ impl Request {
         match self {
             Request::Sessions(SessionFilter::Process(process_id))
             | Request::Signal { process_id, .. } => session::process_ids(node).contains(process_id),
+            Request::Sessions(SessionFilter::Transaction(xid)) => Xid(*xid).is_from(node),
             Request::Sessions(_) | Request::CatchUp(_) | Request::SequenceBlocks(_) => true,
         }
     }

@@ -30,20 +30,35 @@ pub struct ReadSet {
     finished: (usize, usize),
     /// Every read of a finished statement is here.
     complete: bool,
-    /// More than one statement is expected.
+    /// Reads are being recorded.
     tracks: bool,
+    /// Some read was not recorded.
+    has_missed: bool,
 }
 
 impl ReadSet {
     /// Without `tracks` nothing is remembered: the snapshot can move during the first statement only.
     pub fn new(tracks: bool) -> ReadSet {
-        ReadSet { keys: Vec::new(), ranges: Vec::new(), finished: (0, 0), complete: true, tracks }
+        ReadSet {
+            keys: Vec::new(),
+            ranges: Vec::new(),
+            finished: (0, 0),
+            complete: true,
+            tracks,
+            has_missed: false,
+        }
     }
 
     fn may_remember(&mut self) -> bool {
         let room = self.keys.len() + self.ranges.len() < MAXIMUM_READS;
         self.tracks &= room;
+        self.has_missed |= !self.tracks;
         self.tracks
+    }
+
+    /// Starts recording, which helps only if no read has been missed.
+    pub fn track(&mut self) {
+        self.tracks |= !self.has_missed;
     }
 
     pub fn add_key(&mut self, key: &[u8]) {
@@ -61,7 +76,7 @@ impl ReadSet {
     /// The running statement succeeded: the client knows its reads.
     pub fn finish_statement(&mut self) {
         self.finished = (self.keys.len(), self.ranges.len());
-        self.complete &= self.tracks;
+        self.complete &= !self.has_missed;
     }
 
     /// The running statement is undone: nobody has seen its reads.
@@ -72,7 +87,7 @@ impl ReadSet {
 
     /// All keys and ranges read so far, by the running statement too; `None` if any is missing.
     pub fn recorded(&self) -> Option<(&[Bytes], &[(Bytes, Bytes)])> {
-        (self.complete && self.tracks).then_some((&self.keys, &self.ranges))
+        (!self.has_missed).then_some((&self.keys, &self.ranges))
     }
 
     /// Compares all that finished statements have read at two timestamps; storage has reached both.
@@ -85,14 +100,35 @@ impl ReadSet {
         if !self.complete {
             return Ok(Comparison::Unknown);
         }
-        let keys = &self.keys[..self.finished.0];
+        self.compare_first(self.finished, storage, before, after)
+    }
+
+    /// As [`ReadSet::compare`], including the reads of the running statement.
+    pub fn compare_all(
+        &self,
+        storage: &dyn ReadStorage,
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Comparison, ReadError> {
+        let Some((keys, ranges)) = self.recorded() else { return Ok(Comparison::Unknown) };
+        self.compare_first((keys.len(), ranges.len()), storage, before, after)
+    }
+
+    fn compare_first(
+        &self,
+        (keys, ranges): (usize, usize),
+        storage: &dyn ReadStorage,
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Comparison, ReadError> {
+        let keys = &self.keys[..keys];
         let old = storage.multi_get(keys, before)?;
         let new = storage.multi_get(keys, after)?;
         if let Some(changed) = (0..keys.len()).find(|position| old[*position] != new[*position]) {
             return Ok(Comparison::Changed(keys[changed].clone()));
         }
         let mut left = MAXIMUM_ROWS;
-        for (start, end) in &self.ranges[..self.finished.1] {
+        for (start, end) in &self.ranges[..ranges] {
             let old = rows(storage, start, end, before, left)?;
             let new = rows(storage, start, end, after, left)?;
             match (old, new) {

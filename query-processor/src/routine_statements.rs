@@ -163,6 +163,7 @@ impl Call {
         let environment = self.environment();
         environment.transaction.finish_statement();
         let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
+        let _pinned = environment.catalog_pin.hold();
         let plan = || {
             let plan = self.plan_parsed(&explain.statement, variables)?;
             if options.analyze && environment.read_only {
@@ -197,7 +198,8 @@ impl Call {
         let columns: Vec<(String, SqlType)> = columns.collect();
         let kind = plan.kind;
         environment.transaction.tables.note_plan(&plan);
-        let context: Arc<dyn Environment> = environment as Arc<_>;
+        let _pinned = environment.catalog_pin.hold_for(&plan);
+        let context: Arc<dyn Environment> = Arc::clone(&environment) as Arc<_>;
         let mut execution = Execution::start(plan, parameters, context)?;
         let mut rows: Vec<Row> = Vec::new();
         let mut bytes = 0;
@@ -240,6 +242,9 @@ fn without_place(mut failure: SqlError) -> SqlError {
 
 impl Host for Call {
     fn query(&self, sql: &str, variables: &[Binding], limit: usize) -> SqlResult<Rows> {
+        if self.volatile {
+            self.environment().catch_up_with_locks()?;
+        }
         let plan = match self.plan(sql, variables)? {
             Planned::Rows(plan) => plan,
             Planned::Utility(statement) => return self.utility(*statement),

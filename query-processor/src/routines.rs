@@ -332,6 +332,7 @@ impl StatementEnvironment {
             scope,
         );
         inner.change_epoch = epoch;
+        inner.catalog_pin = self.catalog_pin.inherited();
         inner.deadline = self.deadline;
         inner.transaction_timeout = self.transaction_timeout;
         inner.statement_time = self.statement_time;

@@ -30,6 +30,7 @@ use crate::history::{Asked, History};
 use crate::identifiers::ObjectIdentifiers;
 use crate::jobs::Jobs;
 use crate::notifications::Notifications;
+use crate::outcome::Outcomes;
 use crate::peers::Peers;
 use crate::process::lines::Lines;
 use crate::process::messages::Question;
@@ -147,6 +148,7 @@ pub struct Services {
     pub vector_lists: KeptLists,
     pub turns: Arc<Turns>,
     pub advisory: Arc<AdvisoryLocks>,
+    pub(crate) outcomes: Outcomes,
     pub notifications: Notifications,
     pub jobs: Arc<Jobs>,
     pub history: Arc<History>,
@@ -222,6 +224,7 @@ impl Services {
             vector_lists: KeptLists::default(),
             turns: Arc::default(),
             advisory: Arc::new(AdvisoryLocks::new(lines.clone())),
+            outcomes: Outcomes::default(),
             notifications: Notifications::new(lines.clone()),
             jobs: Arc::default(),
             history: Arc::default(),
@@ -438,10 +441,19 @@ impl Services {
         &self,
         tries: usize,
         session: Option<i32>,
-        request: CommitRequest,
+        mut request: CommitRequest,
     ) -> Acknowledgement {
         self.kept_statistics.count(&request);
         let (decision, acknowledgement) = acknowledgement::channel();
+        let fenced =
+            session.map_or(Ok(false), |session| self.advisory.fence(self, session, &mut request));
+        let lock_holder = match fenced {
+            Ok(is_fenced) => session.zip(is_fenced.then(|| Arc::clone(&self.advisory))),
+            Err(refusal) => {
+                decision.tell(Err(CommitFailure::Refused(refusal)), &*self.storage, None);
+                return acknowledgement;
+            }
+        };
         let (commit, storage) = (Arc::clone(&self.commit), Arc::clone(&self.storage));
         // A process of its own has the node remember.
         let remembered = session.filter(|_| self.lines.is_none()).map(|process_id| {
@@ -462,6 +474,11 @@ impl Services {
         let patience = may_be_unseen.then_some(SNAPSHOT_PATIENCE);
         self.runtime.spawn(async move {
             let result = deciding::decide(&*commit, tries, session, request).await;
+            if let Some((process_id, locks)) = lock_holder
+                && !matches!(result, Err(CommitFailure::Unknown { .. }))
+            {
+                locks.commit_decided(process_id);
+            }
             if let Some((asked, history, clock)) = remembered {
                 history.decided(asked, micros_of(clock.now().latest), &result);
             }
@@ -482,7 +499,7 @@ impl Services {
             let tau_start = self.storage.watermark();
             let (writes, result) = make(tau_start)?;
             let request = CommitRequest {
-                id: TransactionId(Uuid::now_v7()),
+                id: deciding::new_commit_id(self.clock.now().latest),
                 tau_start,
                 writes,
                 additions: Vec::new(),

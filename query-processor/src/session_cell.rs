@@ -1,20 +1,22 @@
 //! The part of a session that its statements read and change while they run, possibly on another thread.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use catalog::{Catalog, CursorRow, PreparedRow};
 use parking_lot::Mutex;
 use planner::optimize::cost;
 use session::SessionState;
-use types::{Oid, SqlError};
+use types::{Oid, SqlError, SqlResult};
 
 use crate::current_rows::Standing;
 use crate::inner::{Changed, Requester};
 use crate::notifications::Mailbox;
+use crate::outcome::Xid;
 use crate::settings::{REPORTED, Settings};
 use crate::temporary::TemporaryObjects;
+use crate::transaction_statements::mode_defaulted_by;
 
 /// Notices kept for one statement; more are dropped.
 const MAXIMUM_NOTICES: usize = 1_000;
@@ -25,9 +27,8 @@ pub type SequenceValues = (BTreeMap<Oid, i64>, Option<Oid>);
 struct Inner {
     settings: Settings,
     /// What to restore if the transaction (or back to a savepoint) rolls back.
-    undo: Vec<SettingUndo>,
+    undo: Vec<Undo>,
     current_user: (Oid, Arc<str>),
-    current_user_before: Option<(Oid, Arc<str>)>,
     superuser: bool,
     notices: Vec<SqlError>,
     sequence_values: BTreeMap<Oid, i64>,
@@ -57,11 +58,39 @@ struct ResolvedPath {
     path: Arc<[Oid]>,
 }
 
-struct SettingUndo {
-    name: String,
-    before: Option<String>,
-    /// SET LOCAL: undone by COMMIT as well.
-    local: bool,
+/// A value of something that SET changes.
+#[derive(Clone)]
+enum Assignment {
+    Setting(String, Option<String>),
+    Role(Oid, Arc<str>),
+}
+
+struct Undo {
+    before: Assignment,
+    /// What COMMIT keeps; `None` after SET LOCAL.
+    lasting: Option<Assignment>,
+}
+
+impl Inner {
+    /// Returns the previous value.
+    fn assign(&mut self, assignment: Assignment) -> Assignment {
+        match assignment {
+            Assignment::Setting(name, value) => {
+                let before = self.settings.put(&name, value);
+                Assignment::Setting(name, before)
+            }
+            Assignment::Role(oid, name) => {
+                let (oid, name) = std::mem::replace(&mut self.current_user, (oid, name));
+                Assignment::Role(oid, name)
+            }
+        }
+    }
+
+    fn set(&mut self, assignment: Assignment, local: bool) {
+        let lasting = (!local).then(|| assignment.clone());
+        let before = self.assign(assignment);
+        self.undo.push(Undo { before, lasting });
+    }
 }
 
 /// Shared between the connection's task and the thread that runs a statement.
@@ -74,6 +103,10 @@ pub struct SessionCell {
     pub temporary: TemporaryObjects,
     /// What runs leaves nothing behind if its transaction does not happen, so that it may run again.
     pub may_repeat: AtomicBool,
+    /// The id of the open transaction, once it has asked for one.
+    xid: Mutex<Option<Xid>>,
+    /// `set_config` has made the transaction read-only.
+    read_only_requested: AtomicBool,
 }
 
 impl SessionCell {
@@ -86,7 +119,6 @@ impl SessionCell {
                 settings: Settings::new(state.settings.clone(), state.reset_settings.clone()),
                 undo: Vec::new(),
                 current_user: (state.current_user_oid, state.current_user.as_str().into()),
-                current_user_before: None,
                 superuser,
                 notices: Vec::new(),
                 sequence_values: state.sequence_values.clone(),
@@ -105,6 +137,8 @@ impl SessionCell {
             requester: Mutex::new(None),
             temporary: TemporaryObjects::of(state),
             may_repeat: AtomicBool::new(false),
+            xid: Mutex::new(None),
+            read_only_requested: AtomicBool::new(false),
         }
     }
 
@@ -144,10 +178,33 @@ impl SessionCell {
         self.inner.lock().current_user.clone()
     }
 
-    pub fn set_current_user(&self, oid: Oid, name: &str) {
-        let mut inner = self.inner.lock();
-        let before = std::mem::replace(&mut inner.current_user, (oid, name.into()));
-        inner.current_user_before.get_or_insert(before);
+    pub fn xid(&self) -> Option<Xid> {
+        *self.xid.lock()
+    }
+
+    pub fn xid_or_assign(&self, assign: impl FnOnce() -> SqlResult<Xid>) -> SqlResult<Xid> {
+        let mut xid = self.xid.lock();
+        let assigned = xid.map_or_else(assign, Ok)?;
+        Ok(*xid.insert(assigned))
+    }
+
+    pub fn take_xid(&self) -> Option<Xid> {
+        self.xid.lock().take()
+    }
+
+    pub fn request_read_only(&self) {
+        self.read_only_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether `set_config` has made the transaction read-only since the last call, and that was not undone.
+    pub fn take_read_only_request(&self) -> bool {
+        self.read_only_requested.swap(false, Ordering::Relaxed)
+            && self.with_settings(|settings| settings.is_on("transaction_read_only"))
+    }
+
+    /// As [`SessionCell::set`], for the current role.
+    pub fn set_current_user(&self, oid: Oid, name: &str, local: bool) {
+        self.inner.lock().set(Assignment::Role(oid, name.into()), local);
     }
 
     pub fn is_superuser(&self) -> bool {
@@ -201,8 +258,12 @@ impl SessionCell {
     /// Puts a checked setting in force until the transaction rolls back; `local`: until it ends at all.
     pub fn set(&self, name: &str, value: Option<String>, local: bool) {
         let mut inner = self.inner.lock();
-        let before = inner.settings.put(name, value);
-        inner.undo.push(SettingUndo { name: name.to_owned(), before, local });
+        // A new default does not change the open transaction, so SHOW must not follow it.
+        if let Some(mode) = mode_defaulted_by(name) {
+            let current = inner.settings.get(mode).map(str::to_owned);
+            inner.set(Assignment::Setting(mode.to_owned(), current), true);
+        }
+        inner.set(Assignment::Setting(name.to_owned(), value), local);
     }
 
     /// Puts a checked setting in force and answers with the value before; whoever calls this puts that back.
@@ -220,7 +281,7 @@ impl SessionCell {
         let mut inner = self.inner.lock();
         while inner.undo.len() > mark {
             let undo = inner.undo.pop().expect("longer than the mark");
-            inner.settings.put(&undo.name, undo.before);
+            inner.assign(undo.before);
         }
     }
 
@@ -254,29 +315,13 @@ impl SessionCell {
         inner.changed.1 = None;
         let undo = std::mem::take(&mut inner.undo);
         // A plain SET after a SET LOCAL of the same name stays; one before it is what comes back.
-        let mut kept: BTreeMap<String, Option<String>> = BTreeMap::new();
-        if committed {
-            for (position, entry) in undo.iter().enumerate() {
-                if !entry.local {
-                    let next = undo[position + 1..].iter().find(|later| later.name == entry.name);
-                    let value = match next {
-                        Some(later) => later.before.clone(),
-                        None => inner.settings.values().get(&entry.name).cloned(),
-                    };
-                    kept.insert(entry.name.clone(), value);
-                }
-            }
-        }
+        let mut kept = Vec::new();
         for entry in undo.into_iter().rev() {
-            inner.settings.put(&entry.name, entry.before);
+            inner.assign(entry.before);
+            kept.extend(entry.lasting.filter(|_| committed));
         }
-        for (name, value) in kept {
-            inner.settings.put(&name, value);
-        }
-        if let Some(before) = inner.current_user_before.take()
-            && !committed
-        {
-            inner.current_user = before;
+        for assignment in kept.into_iter().rev() {
+            inner.assign(assignment);
         }
     }
 

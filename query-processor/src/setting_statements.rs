@@ -11,7 +11,7 @@ use crate::block::BlockKind;
 use crate::client_session::Session;
 use crate::settings::{Settings, find};
 use crate::settings_table;
-use crate::transaction_statements::isolation_level;
+use crate::transaction_statements::{MODES, isolation_level};
 use crate::utility::{Answer, tag, text_column, warning};
 
 impl Session {
@@ -20,6 +20,7 @@ impl Session {
         let in_function = self.acting_role.is_some();
         if local
             && !in_function
+            && !self.among_others
             && !matches!(&self.block, Some(block) if block.kind == BlockKind::Explicit)
         {
             self.cell.notice(warning(
@@ -33,13 +34,13 @@ impl Session {
             SetValue::ResetAll => {
                 let names: Vec<String> =
                     self.cell.with_settings(|settings| settings.values().keys().cloned().collect());
-                for name in names {
+                for name in names.into_iter().filter(|name| !MODES.contains(&name.as_str())) {
                     self.cell.set(&name, None, false);
                 }
                 return tag("RESET");
             }
             SetValue::Reset | SetValue::Default => {
-                if self.set_identity(name, None)? {
+                if self.set_identity(name, None, local)? {
                     return tag(if set.value == SetValue::Reset { "RESET" } else { "SET" });
                 }
                 let canonical = Settings::canonical_name(name)?;
@@ -67,10 +68,10 @@ impl Session {
             SetValue::FromCurrent => return tag("SET"),
             SetValue::Values(items) => {
                 let value = set_text(name, items)?;
-                if self.set_identity(name, Some(&value))? {
+                if self.set_identity(name, Some(&value), local)? {
                     return tag("SET");
                 }
-                match name {
+                match find(name).map_or(name, |setting| setting.name) {
                     "transaction_isolation" => {
                         let (_, value) = Settings::check(name, &value, false)?;
                         let level = isolation_level(&value)?;
@@ -86,14 +87,23 @@ impl Session {
                 }
                 let value = self.cell.with_settings(|settings| settings.completed(name, &value));
                 let (canonical, value) = Settings::check(name, &value, self.cell.is_superuser())?;
-                self.cell.set(&canonical, Some(value), local);
+                self.cell.set(
+                    &canonical,
+                    Some(value),
+                    local || MODES.contains(&canonical.as_str()),
+                );
             }
         }
         tag("SET")
     }
 
     /// `role` and `session_authorization`; whether `name` was one of them.
-    pub fn set_identity(&mut self, name: &str, value: Option<&str>) -> SqlResult<bool> {
+    pub fn set_identity(
+        &mut self,
+        name: &str,
+        value: Option<&str>,
+        local: bool,
+    ) -> SqlResult<bool> {
         if !matches!(name, "role" | "session_authorization") {
             return Ok(false);
         }
@@ -106,7 +116,7 @@ impl Session {
         };
         let Some(wanted) = wanted else {
             let user = self.cell.session_user();
-            self.cell.set_current_user(session_oid, &user);
+            self.cell.set_current_user(session_oid, &user, local);
             return Ok(true);
         };
         let role = catalog.role_by_name(wanted).ok_or_else(|| {
@@ -126,7 +136,7 @@ impl Session {
             };
             return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, what));
         }
-        self.cell.set_current_user(role.oid, &role.name);
+        self.cell.set_current_user(role.oid, &role.name, local);
         Ok(true)
     }
 

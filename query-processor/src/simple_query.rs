@@ -29,8 +29,8 @@ impl Session {
             let ended = match self.run_repeated(&text).await {
                 None => self.query_string(&text).await,
                 Some(result) => match self.goes_on_after(result, &text).await {
-                    true => self.end_query_string().await,
-                    false => Ok(()),
+                    Ok(true) => self.end_query_string().await,
+                    stopped => stopped.map(drop),
                 },
             };
             self.holds_completion = false;
@@ -43,7 +43,7 @@ impl Session {
         }
     }
 
-    /// Fails if the transaction did at its end; all else has been told.
+    /// Fails if the transaction did at its end, or may run again; all else has been told.
     async fn query_string(&mut self, text: &Arc<str>) -> SqlResult<()> {
         let parsed = match guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text)))
         {
@@ -65,24 +65,28 @@ impl Session {
             self.holds_completion = position == last;
             let range = Some(one.text_range).filter(|_| last > 0);
             let result = self.simple_statement(one.statement, text, range).await;
-            if !self.goes_on_after(result, text).await {
+            if !self.goes_on_after(result, text).await? {
                 return Ok(());
             }
         }
         self.end_query_string().await
     }
 
-    /// Reports a statement's end. Whether the rest of the query string may follow.
-    async fn goes_on_after(&mut self, result: SqlResult<()>, text: &str) -> bool {
+    /// Reports a statement's end. Whether the rest of the query string may follow; fails if all of it may run again.
+    async fn goes_on_after(&mut self, result: SqlResult<()>, text: &str) -> SqlResult<bool> {
         self.send_asides();
         if let Err(error) = result {
             self.completion = None;
+            let may_retry = self.may_retry_stale_read(&error);
             self.statement_failed();
+            if may_retry {
+                return Err(error);
+            }
             self.send_error(&error, text);
-            return false;
+            return Ok(false);
         }
         self.client_gone |= self.connection.flush_if_large().await.is_err();
-        !self.client_gone
+        Ok(!self.client_gone)
     }
 
     /// Ends the transaction unless a client's own goes on; then the last statement is complete.

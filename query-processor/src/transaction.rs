@@ -26,10 +26,11 @@ use protocol::transaction::{
 use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use types::{SqlError, SqlResult, sqlstate};
-use uuid::Uuid;
 
-use crate::advisory::HeldLock;
+use crate::advisory::visibility::LockHorizon;
+use crate::advisory::{HeldLock, checked_reads};
 use crate::buffered_write::BufferedWrite;
+use crate::deciding::new_commit_id;
 use crate::errors;
 use crate::overlay::{Empty, Overlay};
 use crate::read_set::{Comparison, ReadSet};
@@ -115,6 +116,7 @@ pub struct Transaction {
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
     pub serializable: bool,
+    pub(crate) lock_horizon: LockHorizon,
     pub(crate) tables: TableAccess,
     storage: Arc<dyn ReadStorage>,
     limits: TransactionLimits,
@@ -138,6 +140,7 @@ impl Transaction {
             id: id.map(OnceLock::from).unwrap_or_default(),
             tau_start: AtomicU64::new(tau_start.0),
             serializable,
+            lock_horizon: LockHorizon::default(),
             tables: TableAccess::default(),
             storage,
             limits,
@@ -169,8 +172,9 @@ impl Transaction {
         }
     }
 
-    pub fn id(&self) -> TransactionId {
-        *self.id.get_or_init(|| TransactionId(Uuid::now_v7()))
+    /// The id of its commit, made on first use from the cluster time `now`.
+    pub fn id(&self, now: Timestamp) -> TransactionId {
+        *self.id.get_or_init(|| new_commit_id(now))
     }
 
     pub fn storage(&self) -> &Arc<dyn ReadStorage> {
@@ -226,14 +230,40 @@ impl Transaction {
         written.map(check).collect()
     }
 
-    /// An advisory lock was taken, for this transaction if `held`: what follows shall see what its holders before did.
+    /// Records reads from now on, so that the snapshot can move later.
+    pub(crate) fn track_reads(&self) {
+        self.inner.lock().reads.track();
+    }
+
+    /// Moves the snapshot to `tau` if all reads so far, open scans included, are the same there. The caller has checked
+    /// the catalog. DDL may depend on rows that it has not read through this transaction, and keeps its snapshot.
+    pub(crate) fn try_move_snapshot(&self, tau: Timestamp) -> SqlResult<bool> {
+        let inner = self.inner.lock();
+        if !inner.fresh.is_empty() || inner.schema.iter().any(|used| used.concerns_all_shards()) {
+            return Ok(false);
+        }
+        let compared = inner.reads.compare_all(&*self.storage, self.tau_start(), tau);
+        let is_same = compared.map_err(errors::from_read)? == Comparison::Same;
+        if is_same {
+            self.advance_snapshot(tau);
+        }
+        Ok(is_same)
+    }
+
+    /// An advisory lock was taken, for this transaction if `held`. Storage here has all commits of its earlier holders.
+    pub(crate) fn advisory_locked(&self, held: Option<HeldLock>) {
+        self.inner.lock().locks.extend(held);
+        self.lock_horizon.raise(self.storage.watermark());
+    }
+
+    /// LOCK TABLE has had its turn: the snapshot moves behind earlier holders if it can.
     pub fn locked(&self, held: Option<HeldLock>) {
         let mut inner = self.inner.lock();
         inner.locks.extend(held);
         inner.refreshes = true;
     }
 
-    /// Whether an advisory lock was taken since this was asked last.
+    /// Whether LOCK TABLE has had a turn since this was asked last.
     pub fn take_refreshes(&self) -> bool {
         std::mem::take(&mut self.inner.lock().refreshes)
     }
@@ -320,6 +350,10 @@ impl Transaction {
 
     pub fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
         let mut inner = self.inner.lock();
+        let tau = self.read_at(&inner, key);
+        if let Some(horizon) = self.lock_horizon.beyond(tau) {
+            checked_reads::check_key(&*self.storage, key, tau, horizon)?;
+        }
         if !inner.earlier.is_empty()
             && let Some(write) = inner.earlier.get(key)
         {
@@ -330,7 +364,6 @@ impl Transaction {
         }
         inner.reads.add_key(key);
         self.tables.note_key(key);
-        let tau = self.read_at(&inner, key);
         drop(inner);
         self.storage.get(key, tau).map_err(errors::from_read)
     }
@@ -338,7 +371,10 @@ impl Transaction {
     pub fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
         let simple = {
             let mut inner = self.inner.lock();
-            let simple = inner.earlier.is_empty() && inner.fresh.is_empty() && !self.serializable;
+            let simple = inner.earlier.is_empty()
+                && inner.fresh.is_empty()
+                && !self.serializable
+                && self.lock_horizon.beyond(self.tau_start()).is_none();
             if simple {
                 keys.iter().for_each(|key| inner.reads.add_key(key));
                 keys.chunk_by(|a, b| a.get(..4) == b.get(..4))
@@ -400,16 +436,15 @@ impl Transaction {
             own.reverse();
         }
         let limit = request.limit.map(|limit| limit.saturating_add(own.len() as u64));
-        let stored = self
-            .storage
-            .scan(ScanRequest {
-                start: request.start.clone(),
-                end: request.end.clone(),
-                tau,
-                direction: request.direction,
-                filter: request.filter.clone(),
-                limit,
-            })
+        let stored = ScanRequest {
+            start: request.start.clone(),
+            end: request.end.clone(),
+            tau,
+            direction: request.direction,
+            filter: request.filter.clone(),
+            limit,
+        };
+        let stored = checked_reads::scan(&*self.storage, stored, self.lock_horizon.beyond(tau))
             .map_err(errors::from_read)?;
         if own.is_empty() {
             return Ok(stored);
@@ -774,7 +809,7 @@ impl Transaction {
         }
         ranges.append(&mut inner.guards);
         CommitRequest {
-            id: self.id(),
+            id: self.id(self.tau_start()),
             tau_start: self.tau_start(),
             writes,
             additions,

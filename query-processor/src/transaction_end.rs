@@ -5,15 +5,17 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use protocol::Timestamp;
+use protocol::key::OUTCOME_TABLE;
+use protocol::transaction::Refusal;
 use types::{SqlResult, sqlstate};
 
 use crate::block::BlockKind;
 use crate::client_session::Session;
 use crate::environment::describe_key;
 use crate::errors;
-use crate::notifications;
 use crate::services::CommitFailure;
 use crate::transaction::Transaction;
+use crate::{advisory, notifications, outcome};
 
 /// Looked up once: reading is what most transactions do.
 static READ_ONLY_COMMITTED: LazyLock<metrics::Counter> = LazyLock::new(
@@ -39,6 +41,7 @@ impl Session {
     pub fn roll_back(&mut self) {
         let Some(block) = self.block.take() else { return };
         self.end_portals(false);
+        self.end_xid();
         if let Some(transaction) = &block.transaction {
             transaction.end_turns();
             let garbage = self.unnamed(transaction.flushed_prefixes());
@@ -74,6 +77,7 @@ impl Session {
                     transaction.end_turns();
                 }
                 self.end_portals(true);
+                self.end_xid();
                 self.cell.transaction_ended(true);
             }
             Err(_) => self.roll_back(),
@@ -120,17 +124,29 @@ impl Session {
         }
     }
 
+    /// A transaction without writes still records its outcome if it has asked for an id.
+    async fn commit_xid(&mut self) -> SqlResult<()> {
+        match self.cell.xid() {
+            Some(xid) => Box::pin(outcome::commit_read_only(&self.services, xid)).await,
+            None => Ok(()),
+        }
+    }
+
     /// `notified`: the key of the notifications that are committed.
     async fn try_commit(&mut self, notified: &mut Option<bytes::Bytes>) -> SqlResult<()> {
         let Some(block) = &self.block else { return Ok(()) };
-        let Some(transaction) = block.transaction.clone() else { return Ok(()) };
+        let Some(transaction) = block.transaction.clone() else {
+            return self.commit_xid().await;
+        };
+        // A session lock outlives the transaction: reads with bounded staleness must not fall behind it.
+        self.state.last_commit = self.state.last_commit.max(transaction.lock_horizon.wanted());
         if block.begun.elapsed() >= self.services.config.transaction_age {
             return Err(errors::transaction_too_old(self.services.config.transaction_age));
         }
         let has_temporary = block.catalog.as_ref().is_some_and(|all| all.has_temporary_objects());
         if transaction.has_only_read() && !has_temporary {
             READ_ONLY_COMMITTED.increment(1);
-            return Ok(());
+            return self.commit_xid().await;
         }
         transaction.finish_statement();
         let deferred = transaction.take_deferred(|_| true);
@@ -148,12 +164,16 @@ impl Session {
         *notified = self.fold_notifications(&transaction)?;
         if !transaction.has_effects() {
             READ_ONLY_COMMITTED.increment(1);
-            return Ok(());
+            return self.commit_xid().await;
         }
+        let mut id = transaction.id(self.services.clock.now().latest);
         let mut request = transaction.commit_request();
         self.order_against_ddl(&transaction, &mut request).await?;
         let started = Instant::now();
-        let id = request.id;
+        if let Some(xid) = self.cell.xid() {
+            outcome::record_commit(&self.services, xid, &mut request)?;
+            id = protocol::TransactionId(xid.to_uuid());
+        }
         let result = self.services.commit_for(Some(self.state.process_id), request).await;
         metrics::histogram!("quorate_txn_commit_seconds").record(started.elapsed().as_secs_f64());
         match result {
@@ -163,17 +183,21 @@ impl Session {
                     .increment(1);
                 Ok(())
             }
+            Err(CommitFailure::Refused(Refusal::Data { key, .. })) if advisory::is_fence(&key) => {
+                Err(advisory::lost())
+            }
+            Err(CommitFailure::Refused(Refusal::Data { table: OUTCOME_TABLE, .. })) => {
+                Err(outcome::declared_aborted())
+            }
             Err(CommitFailure::Refused(refusal)) => {
                 let kind = match refusal {
-                    protocol::transaction::Refusal::Schema { .. } => "schema",
+                    Refusal::Schema { .. } => "schema",
                     _ => "data",
                 };
                 metrics::counter!("quorate_txn_conflicts_total", "kind" => kind).increment(1);
                 metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "refused")
                     .increment(1);
-                if let protocol::transaction::Refusal::Data { key, .. }
-                | protocol::transaction::Refusal::Fenced { key, .. } = &refusal
-                {
+                if let Refusal::Data { key, .. } | Refusal::Fenced { key, .. } = &refusal {
                     self.services.turns.lost(key);
                     self.lost = Some((key.clone(), Instant::now()));
                 }
@@ -184,10 +208,10 @@ impl Session {
                 });
                 Err(self.note_refusal(&transaction, &refusal, error))
             }
-            Err(CommitFailure::Unknown { attempt, reason }) => {
+            Err(CommitFailure::Unknown { reason, .. }) => {
                 metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "unknown")
                     .increment(1);
-                Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason))
+                Err(errors::outcome_unknown(id, &reason))
             }
         }
     }

@@ -7,9 +7,46 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::block::{Block, BlockKind};
 use crate::client_session::Session;
+use crate::environment::StatementEnvironment;
 use crate::past_reads::Age;
 use crate::setting_statements::on_off;
 use crate::utility::{Answer, tag, unsupported, warning};
+
+/// The settings that show the modes of the open transaction.
+pub const MODES: [&str; 3] =
+    ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
+
+/// The mode that a `default_transaction_*` setting is the default of.
+pub fn mode_defaulted_by(setting: &str) -> Option<&str> {
+    setting.strip_prefix("default_").filter(|mode| MODES.contains(mode))
+}
+
+fn isolation_set_too_late() -> SqlError {
+    let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
+    SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
+}
+
+fn read_write_set_too_late() -> SqlError {
+    let message = "transaction read-write mode must be set before any query";
+    SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
+}
+
+impl StatementEnvironment {
+    /// Applies `set_config` to the transaction, or refuses it; whether the setting is one of [`MODES`].
+    pub fn change_transaction_mode(&self, name: &str, value: &str) -> SqlResult<bool> {
+        if name == "transaction_isolation"
+            && (value == "serializable") != self.transaction.serializable
+        {
+            return Err(isolation_set_too_late());
+        }
+        if name == "transaction_read_only" && value == "on" {
+            self.session.request_read_only();
+        } else if name == "transaction_read_only" && self.read_only {
+            return Err(read_write_set_too_late());
+        }
+        Ok(MODES.contains(&name))
+    }
+}
 
 impl Session {
     pub async fn transaction_control(&mut self, control: &Transaction) -> SqlResult<Answer> {
@@ -23,7 +60,6 @@ impl Session {
                             sqlstate::ACTIVE_SQL_TRANSACTION,
                             "there is already a transaction in progress",
                         ));
-                        return tag(name);
                     }
                     Some(block) => block.kind = BlockKind::Explicit,
                     None => {
@@ -58,36 +94,19 @@ impl Session {
                 tag("ROLLBACK")
             }
             Transaction::Set(modes) => {
-                match &self.block {
-                    Some(block) if block.kind == BlockKind::Explicit => self.apply_modes(modes)?,
-                    _ => self.cell.notice(warning(
+                if !self.in_explicit_block() && !self.among_others {
+                    self.cell.notice(warning(
                         sqlstate::NO_ACTIVE_SQL_TRANSACTION,
                         "SET TRANSACTION can only be used in transaction blocks",
-                    )),
+                    ));
                 }
+                // A query string or a pipeline is a transaction too.
+                self.ensure_block();
+                self.apply_modes(modes)?;
                 tag("SET")
             }
             Transaction::SetSessionCharacteristics(modes) => {
-                for mode in modes {
-                    let (name, value) = match mode {
-                        TransactionMode::Isolation(level) => {
-                            ("default_transaction_isolation", isolation_name(*level))
-                        }
-                        TransactionMode::ReadOnly(on) => {
-                            ("default_transaction_read_only", on_off(*on))
-                        }
-                        TransactionMode::Deferrable(on) => {
-                            ("default_transaction_deferrable", on_off(*on))
-                        }
-                        TransactionMode::AsOf(_) => {
-                            return Err(unsupported("AS OF SYSTEM TIME for a whole session").hint(
-                                "SET quorate.max_staleness lets its queries read the past.",
-                            ));
-                        }
-                    };
-                    self.cell.set(name, Some(value.to_owned()), false);
-                }
-                tag("SET")
+                self.set_session_characteristics(modes)
             }
             Transaction::SetSnapshot(_) => Err(unsupported("SET TRANSACTION SNAPSHOT")),
             Transaction::PrepareTransaction(_) => {
@@ -123,6 +142,27 @@ impl Session {
         }
     }
 
+    fn set_session_characteristics(&mut self, modes: &[TransactionMode]) -> SqlResult<Answer> {
+        let setting = |mode: &TransactionMode| match mode {
+            TransactionMode::Isolation(level) => {
+                Ok(("default_transaction_isolation", isolation_name(*level)))
+            }
+            TransactionMode::ReadOnly(on) => Ok(("default_transaction_read_only", on_off(*on))),
+            TransactionMode::Deferrable(on) => Ok(("default_transaction_deferrable", on_off(*on))),
+            TransactionMode::AsOf(_) => Err(unsupported("AS OF SYSTEM TIME for a whole session")
+                .hint("SET quorate.max_staleness lets its queries read the past.")),
+        };
+        for (name, value) in modes.iter().map(setting).collect::<SqlResult<Vec<_>>>()? {
+            self.cell.set(name, Some(value.to_owned()), false);
+        }
+        // The change needs a transaction to commit with. One that begins here has the new defaults.
+        if self.block.is_none() {
+            MODES.iter().for_each(|mode| self.cell.set(mode, None, true));
+            self.ensure_block();
+        }
+        tag("SET")
+    }
+
     pub fn apply_modes(&mut self, modes: &[TransactionMode]) -> SqlResult<()> {
         for mode in modes {
             let block = self.block.as_mut().expect("a block is open");
@@ -130,9 +170,12 @@ impl Session {
                 TransactionMode::Isolation(level) => {
                     let serializable = *level == IsolationLevel::Serializable;
                     if block.transaction.is_some() && serializable != block.serializable {
+                        return Err(isolation_set_too_late());
+                    }
+                    if !block.savepoints.is_empty() && serializable != block.serializable {
                         return Err(SqlError::new(
                             sqlstate::ACTIVE_SQL_TRANSACTION,
-                            "SET TRANSACTION ISOLATION LEVEL must be called before any query",
+                            "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction",
                         ));
                     }
                     block.serializable = serializable;
@@ -157,10 +200,7 @@ impl Session {
                         ));
                     }
                     if !*on && block.read_only && block.transaction.is_some() {
-                        return Err(SqlError::new(
-                            sqlstate::ACTIVE_SQL_TRANSACTION,
-                            "transaction read-write mode must be set before any query",
-                        ));
+                        return Err(read_write_set_too_late());
                     }
                     block.read_only = *on;
                     self.cell.set("transaction_read_only", Some(on_off(*on).to_owned()), true);
@@ -206,12 +246,17 @@ impl Session {
             ));
         }
         let committed = commit && !failed;
+        let shown = |mode| {
+            self.cell.with_settings(|settings| (mode, settings.get(mode).map(str::to_owned)))
+        };
+        let chained = chain.then(|| MODES.map(shown));
         if committed {
             self.commit().await?;
         } else {
             self.roll_back();
         }
-        if chain {
+        if let Some(chained) = chained {
+            chained.into_iter().for_each(|(mode, value)| self.cell.set(mode, value, true));
             let now = self.services.now();
             self.block = Some(Block::new(BlockKind::Explicit, modes.0, modes.1, now));
         }

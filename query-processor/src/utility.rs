@@ -146,7 +146,7 @@ impl Session {
                 self.ensure_block().listening.push(Listening::EndAll);
                 self.cell.forget_sequences();
                 self.drop_temporary_objects().await?;
-                self.set_identity("role", None)?;
+                self.set_identity("role", None, false)?;
                 let names: Vec<String> =
                     self.cell.with_settings(|settings| settings.values().keys().cloned().collect());
                 for name in names {
@@ -283,6 +283,8 @@ impl Session {
             });
         }
         let environment = self.environment().await?;
+        environment.transaction.track_reads();
+        self.unpin_catalog(&environment);
         let body = block.body.clone();
         let run = self.run_blocking(move || crate::routines::run_block(&environment, &body));
         run.await.map_err(|mut failure| {

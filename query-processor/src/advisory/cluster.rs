@@ -1,7 +1,6 @@
 //! Advisory locks where several nodes commit: rows of a table of the system's own, and leases.
 //!
 //! ```text
-//!  locks ‖ 0 ‖ node              lease: this start of the node, until then
 //!  locks ‖ 1 ‖ database ‖ key    who holds the lock how often, and who waits for it in which order
 //! ```
 //!
@@ -14,44 +13,36 @@
 //! 5. Who has waited for a second looks whether the sessions wait for each other in a circle. Each of them finds the same
 //!    circle, and the one with the greatest name gives up (40P01).
 //!
-//! Example with a crash: node 2 is killed while a session of it holds lock 7. Its lease ends within [`LEASE`]; then a session
+//! Example with a crash: node 2 is killed while a session of it holds lock 7. Its lease ends within 10 s; then a session
 //! of node 1 that waits finds nobody before it, and the row that it writes does not name the dead session any more.
 //!
-//! A transaction is not fenced: one whose node stood still for longer than its lease may commit after somebody else got the
-//! lock. Conflicts of rows are found all the same.
+//! A session that has lost its locks cannot commit: see [`super::lease`].
 
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use catalog::{AdvisoryKey, AdvisoryLock};
-use dashmap::DashMap;
 use parking_lot::Mutex;
 use protocol::Timestamp;
-use protocol::key::{LOCK_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix};
-use protocol::transaction::{ConflictClass, Write};
+use protocol::key::{LOCK_TABLE, PREFIX_BYTES};
+use protocol::transaction::{CommitRequest, ConflictClass, Refusal, Write};
 use serde::{Deserialize, Serialize};
 use types::{SqlError, SqlResult, sqlstate};
 
+use super::holders::{Holder, Holders};
+use super::lease::{self, LOCK_ROW, Lease, Leases, corrupt, key};
 use super::table::{Held, Mode, Name, Party, Table, Waiting};
 use super::{Waiter, Wanted};
 use crate::services::Services;
 
-/// How long a node's word holds that its sessions live.
-const LEASE: Duration = Duration::from_secs(10);
 const RENEWAL: Duration = Duration::from_secs(2);
-/// So long before the end of a lease that could not be renewed its sessions are ended.
-const MARGIN: Duration = Duration::from_secs(2);
 /// A node that has just started gives no locks: another one that was alone until then may have some to tell of.
 const SETTLING: Duration = Duration::from_secs(2);
 /// Between two looks at a lock, growing from the one to the other.
 const LOOKS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(40));
 /// A wait that is longer may be one for each other.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
-
-const OF_NODE: u8 = 0;
-const OF_LOCK: u8 = 1;
 
 /// Value of a lock's row.
 #[derive(Default, Serialize, Deserialize)]
@@ -62,37 +53,34 @@ struct StoredLock {
     waiting: Vec<(Party, Mode, i64)>,
 }
 
-/// Value of a node's row.
-#[derive(Serialize, Deserialize)]
-struct StoredLease {
-    start: u64,
-    until: Timestamp,
-}
-
-#[derive(Default)]
-struct Lease {
-    until: Timestamp,
-    is_renewed: bool,
-}
-
 /// This node's part.
 pub struct ClusterLocks {
     services: Weak<Services>,
     began: Instant,
-    /// Sessions of this node that may have locks or wait for some.
-    sessions: DashMap<i32, ()>,
-    lease: Mutex<Lease>,
+    holders: Mutex<Holders>,
+    /// Held during a renewal, so that two sessions do not each start an epoch.
+    renewing: tokio::sync::Mutex<()>,
 }
 
-fn key(rest: &[&[u8]]) -> Bytes {
-    let start = prefix(LOCK_TABLE, PRIMARY_INDEX);
-    [&[&start[..]], rest].concat().concat().into()
+/// The session on whose behalf a lock's row is changed.
+#[derive(Clone, Copy)]
+struct Actor {
+    party: Party,
+    /// A commit of the session may still be on its way, and must not take effect after the change.
+    is_in_doubt: bool,
+}
+
+impl Actor {
+    fn new(services: &Services, process_id: i32, holder: Holder) -> Actor {
+        let party = Party { node: services.node.number(), epoch: holder.epoch, process_id };
+        Actor { party, is_in_doubt: holder.undecided_commits > 0 }
+    }
 }
 
 fn lock_key((database, key_of): &Name) -> Bytes {
     let AdvisoryKey { class, object, part } = key_of;
     key(&[
-        &[OF_LOCK],
+        &[LOCK_ROW],
         &database.to_be_bytes(),
         &class.to_be_bytes(),
         &object.to_be_bytes(),
@@ -108,10 +96,6 @@ fn name_of(key: &[u8]) -> Option<Name> {
     let part = key.get(PREFIX_BYTES + 13..)?.try_into().ok()?;
     let part = i16::from_be_bytes(part);
     Some((number(0)?, AdvisoryKey { class: number(4)?, object: number(8)?, part }))
-}
-
-fn corrupt() -> SqlError {
-    SqlError::new(sqlstate::DATA_CORRUPTED, "an advisory lock is stored in a way that is not known")
 }
 
 /// Puts what is stored of a lock into a table, without those who are gone.
@@ -183,8 +167,8 @@ impl ClusterLocks {
         ClusterLocks {
             services,
             began: Instant::now(),
-            sessions: DashMap::new(),
-            lease: Mutex::default(),
+            holders: Mutex::default(),
+            renewing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -199,25 +183,23 @@ impl ClusterLocks {
         self.services.upgrade().is_some_and(|services| services.node.others_commit())
     }
 
-    fn party(services: &Services, process_id: i32) -> Party {
-        let start = services.node.start();
-        Party { node: start.node, start: start.number, process_id }
+    /// `None` for a session without locks.
+    fn actor(&self, services: &Services, process_id: i32) -> Option<Actor> {
+        self.holders.lock().get(process_id).map(|holder| Actor::new(services, process_id, holder))
     }
 
     /// One lock, or all of them, as of `tau`.
     fn read(services: &Services, only: Option<&Name>, tau: Timestamp) -> SqlResult<Table> {
-        let mut leases = HashMap::new();
-        for row in services.rows_below(key(&[&[OF_NODE]]).to_vec(), tau)? {
-            let node = row.key.get(PREFIX_BYTES + 1..).and_then(|node| node.try_into().ok());
-            let node = u32::from_be_bytes(node.ok_or_else(corrupt)?);
-            let lease: StoredLease = postcard::from_bytes(&row.value).map_err(|_| corrupt())?;
-            leases.insert(node, lease);
-        }
-        let now = services.clock.now().earliest;
-        let lives = |party: &Party| {
-            let lease = leases.get(&party.node);
-            lease.is_some_and(|lease| lease.start == party.start && lease.until >= now)
-        };
+        Self::read_under(services, &Leases::read(services, tau)?, only, tau)
+    }
+
+    fn read_under(
+        services: &Services,
+        leases: &Leases,
+        only: Option<&Name>,
+        tau: Timestamp,
+    ) -> SqlResult<Table> {
+        let lives = |party: &Party| leases.covers(party);
         let mut table = Table::default();
         let mut take = |name: Name, value: &[u8]| {
             let stored = postcard::from_bytes(value).map_err(|_| corrupt())?;
@@ -231,7 +213,7 @@ impl ClusterLocks {
                 }
             }
             None => {
-                for row in services.rows_below(key(&[&[OF_LOCK]]).to_vec(), tau)? {
+                for row in services.rows_below(key(&[&[LOCK_ROW]]).to_vec(), tau)? {
                     take(name_of(&row.key).ok_or_else(corrupt)?, &row.value)?;
                 }
             }
@@ -242,14 +224,25 @@ impl ClusterLocks {
     /// Changes one lock. `change` says whether it did, and may be asked again.
     fn change<T>(
         services: &Services,
+        actor: Actor,
         name: &Name,
         change: impl Fn(&mut Table) -> SqlResult<(bool, T)>,
     ) -> SqlResult<T> {
         let make = |tau| {
-            let mut table = Self::read(services, Some(name), tau)?;
+            let leases = Leases::read(services, tau)?;
+            if !leases.covers(&actor.party) {
+                return Err(lease::lost());
+            }
+            let mut table = Self::read_under(services, &leases, Some(name), tau)?;
             let (is_changed, answer) = change(&mut table)?;
-            let write = is_changed.then(|| write_of(&table, name));
-            Ok((write.into_iter().collect::<Vec<Write>>(), answer))
+            let mut writes = Vec::new();
+            if is_changed {
+                writes.push(write_of(&table, name));
+                writes.extend(leases.revocations());
+                let fence = actor.is_in_doubt.then(|| lease::session_fence(actor.party));
+                writes.extend(fence.map(lease::deletion));
+            }
+            Ok((writes, answer))
         };
         let (writes, answer) = make(services.storage.watermark())?;
         if writes.is_empty() {
@@ -270,60 +263,84 @@ impl ClusterLocks {
         if !settling.is_zero() {
             services.block_on(tokio::time::sleep(settling));
         }
-        self.sessions.insert(wanted.process_id, ());
-        self.ensure_lease(&services)?;
         // What was given up before, on whatever node, is seen to be free.
         services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
-        let party = Self::party(&services, wanted.process_id);
+        let process_id = wanted.process_id;
+        let actor =
+            self.enter(&services, process_id, |holder| *holder.locks(for_transaction) += 1)?;
+        let (party, name) = (actor.party, wanted.name());
         let since = waiter.as_ref().map(|waiter| waiter.now);
-        let name = wanted.name();
         let attempt = || {
-            Self::change(&services, &name, |table| {
+            Self::change(&services, actor, &name, |table| {
                 take(table, party, wanted, for_transaction, since)
             })
         };
-        if attempt()? {
-            return Ok(true);
+        let taken = match (attempt(), waiter) {
+            (Ok(false), Some(waiter)) => {
+                wait(&services, party, wanted, &waiter, attempt).map(|()| true)
+            }
+            (taken, _) => taken,
+        };
+        let leave_queue = |table: &mut Table| {
+            let before = table.waiting.len();
+            table.waiting.retain(|waiting| waiting.party != party);
+            Ok((table.waiting.len() != before, ()))
+        };
+        let left = match &taken {
+            Ok(true) => return taken,
+            Ok(false) => Ok(()),
+            Err(error) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {
+                Err(error.clone())
+            }
+            Err(_) => Self::change(&services, actor, &name, leave_queue),
+        };
+        match left {
+            Ok(()) => self.count_release(process_id, for_transaction),
+            Err(error) => terminate(&services, process_id, &error),
         }
-        let Some(waiter) = waiter else { return Ok(false) };
-        let waited = wait(&services, party, wanted, &waiter, attempt);
-        if waited.is_err() {
-            Self::change(&services, &name, |table| {
-                let before = table.waiting.len();
-                table.waiting.retain(|waiting| waiting.party != party);
-                Ok((table.waiting.len() != before, ()))
-            })?;
-        }
-        waited.map(|()| true)
+        taken
+    }
+
+    fn count_release(&self, process_id: i32, for_transaction: bool) {
+        self.holders.lock().update(process_id, |holder| {
+            let count = holder.locks(for_transaction);
+            *count = count.saturating_sub(1);
+        });
     }
 
     /// Gives up one lock; whether it was held.
     pub fn release(&self, wanted: &Wanted, for_transaction: bool) -> bool {
-        if !self.sessions.contains_key(&wanted.process_id) {
-            return false;
-        }
-        let released = self.services().and_then(|services| {
-            let party = Self::party(&services, wanted.process_id);
-            Self::change(&services, &wanted.name(), |table| {
-                let had = table.give_up(party, wanted, for_transaction);
-                Ok((had, had))
-            })
+        let Ok(services) = self.services() else { return false };
+        let Some(actor) = self.actor(&services, wanted.process_id) else { return false };
+        let released = Self::change(&services, actor, &wanted.name(), |table| {
+            let had = table.give_up(actor.party, wanted, for_transaction);
+            Ok((had, had))
         });
-        released.unwrap_or_else(|error| {
-            // It ends with the session.
-            tracing::warn!(%error, "an advisory lock could not be given up");
-            false
-        })
+        match &released {
+            Ok(true) => {
+                self.holders
+                    .lock()
+                    .update(wanted.process_id, |holder| holder.undecided_commits = 0);
+                self.count_release(wanted.process_id, for_transaction);
+            }
+            Ok(false) => {}
+            Err(error) => terminate(&services, wanted.process_id, error),
+        }
+        released.unwrap_or(false)
     }
 
     /// Gives up what a session holds: all of it, or what its transaction does not.
-    fn release_all(services: &Services, process_id: i32, and_transaction: bool) -> SqlResult<()> {
-        let party = Self::party(services, process_id);
-        let all = Self::read(services, None, services.storage.watermark())?;
+    fn release_all(services: &Services, actor: Actor, and_transaction: bool) -> SqlResult<()> {
+        let (party, tau) = (actor.party, services.storage.watermark());
+        let leases = Leases::read(services, tau)?;
+        if !leases.covers(&party) && !and_transaction {
+            return Err(lease::lost());
+        }
+        let all = Self::read_under(services, &leases, None, tau)?;
         let held = all.held.iter().filter(|(_, held)| held.iter().any(|one| one.party == party));
         let waiting = all.waiting.iter().filter(|waiting| waiting.party == party);
         for name in held.map(|(name, _)| name).chain(waiting.map(|waiting| &waiting.name)) {
-            Self::change(services, name, |table| {
+            Self::change(services, actor, name, |table| {
                 for held in table.held.get_mut(name).into_iter().flatten() {
                     if held.party == party {
                         held.session = 0;
@@ -341,29 +358,52 @@ impl ClusterLocks {
     }
 
     pub fn release_session(&self, process_id: i32) {
-        if !self.sessions.contains_key(&process_id) {
-            return;
+        let Ok(services) = self.services() else { return };
+        let Some(actor) = self.actor(&services, process_id) else { return };
+        match Self::release_all(&services, actor, false) {
+            Ok(()) => self.holders.lock().update(process_id, |holder| holder.session_locks = 0),
+            Err(error) => terminate(&services, process_id, &error),
         }
-        let released =
-            self.services().and_then(|services| Self::release_all(&services, process_id, false));
-        if let Err(error) = released {
-            tracing::warn!(%error, "advisory locks could not be given up");
+    }
+
+    /// As [`super::AdvisoryLocks::fence`].
+    pub fn fence(
+        &self,
+        services: &Services,
+        process_id: i32,
+        request: &mut CommitRequest,
+    ) -> Result<bool, Refusal> {
+        let Some(Actor { party, .. }) = self.actor(services, process_id) else { return Ok(false) };
+        // The watermark is at or after the snapshot; the checks cover the time from the snapshot on.
+        let leases = Leases::read(services, services.storage.watermark())
+            .map_err(|error| Refusal::Unavailable { reason: error.to_string() })?;
+        if !leases.covers(&party) {
+            let key = lease::session_fence(party);
+            return Err(Refusal::Data { table: LOCK_TABLE, key, winner: None });
         }
+        request.checks.extend(lease::fence_checks(party));
+        self.holders.lock().update(process_id, |holder| holder.undecided_commits += 1);
+        Ok(true)
+    }
+
+    pub fn commit_decided(&self, process_id: i32) {
+        self.holders.lock().update(process_id, |holder| {
+            holder.undecided_commits = holder.undecided_commits.saturating_sub(1);
+        });
     }
 
     /// A session is over. What it has left is given up beside the other sessions, as soon as that can be committed.
     pub fn end_session(&self, process_id: i32) {
         let Some(services) = self.services.upgrade() else { return };
-        if self.sessions.remove(&process_id).is_none() {
-            return;
-        }
+        let Some(holder) = self.holders.lock().remove(process_id) else { return };
+        let actor = Actor::new(&services, process_id, holder);
         let services = Arc::downgrade(&services);
         let work = async move {
             // Later the lease is over, or renewed for others: the row then says so to whoever reads it.
-            for _ in 0..LEASE.as_secs() {
+            for _ in 0..lease::DURATION.as_secs() {
                 let services = services.clone();
                 let ended = tokio::task::spawn_blocking(move || match services.upgrade() {
-                    Some(services) => Self::release_all(&services, process_id, true).is_ok(),
+                    Some(services) => Self::release_all(&services, actor, true).is_ok(),
                     None => true,
                 });
                 if ended.await.unwrap_or(true) {
@@ -380,7 +420,10 @@ impl ClusterLocks {
     pub fn blockers_of(&self, process_id: i32) -> Vec<Party> {
         let blockers = self.services().and_then(|services| {
             let all = Self::read(&services, None, services.storage.watermark())?;
-            Ok(all.blockers_of(Self::party(&services, process_id)))
+            let own = self.actor(&services, process_id).map(|actor| actor.party);
+            let mut waiting = all.waiting.iter().map(|waiting| waiting.party);
+            let party = own.or_else(|| waiting.find(|party| party.process_id == process_id));
+            Ok(party.map(|party| all.blockers_of(party)).unwrap_or_default())
         });
         blockers.unwrap_or_default()
     }
@@ -395,68 +438,87 @@ impl ClusterLocks {
     /// A lock that was taken while the node was alone. Fails if another node was quicker.
     pub fn adopt(&self, name: &Name, held: &[Held]) -> SqlResult<()> {
         let services = self.services()?;
-        for held in held {
-            self.sessions.insert(held.party.process_id, ());
-        }
-        self.ensure_lease(&services)?;
-        Self::change(&services, name, |table| {
+        let enter = |held: &Held| {
+            self.enter(&services, held.party.process_id, |holder| {
+                holder.session_locks += held.session;
+                holder.transaction_locks += held.transaction;
+            })
+        };
+        let actors = held.iter().map(enter).collect::<SqlResult<Vec<Actor>>>()?;
+        let Some(first) = actors.first() else { return Ok(()) };
+        Self::change(&services, *first, name, |table| {
             if table.held.contains_key(name) {
                 return Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, "the lock is taken"));
             }
-            let adopted = held
-                .iter()
-                .map(|held| Held { party: Self::party(&services, held.party.process_id), ..*held });
+            let adopted =
+                held.iter().zip(&actors).map(|(held, actor)| Held { party: actor.party, ..*held });
             table.held.insert(*name, adopted.collect());
             Ok((true, ()))
         })
     }
 
-    /// Has a lease for some time to come, and somebody who renews it.
-    fn ensure_lease(&self, services: &Arc<Services>) -> SqlResult<()> {
-        let enough = services.clock.now().latest.0 + nanos(LEASE / 2);
-        let (is_long, is_renewed) = {
-            let mut lease = self.lease.lock();
-            (lease.until.0 >= enough, std::mem::replace(&mut lease.is_renewed, true))
-        };
-        if !is_long {
-            let until = services.block_on(renewed(services))?;
-            let mut lease = self.lease.lock();
-            lease.until = lease.until.max(until);
-        }
-        if !is_renewed {
+    /// Puts a session under the node's lease, which is renewed from now on.
+    fn enter(
+        &self,
+        services: &Arc<Services>,
+        process_id: i32,
+        count: impl FnOnce(&mut Holder),
+    ) -> SqlResult<Actor> {
+        let lease = services.block_on(self.lease_valid_for(services, RENEWAL * 2))?;
+        let mut holders = self.holders.lock();
+        let holder = holders.enter(process_id, lease.epoch, count);
+        if holders.claim_renewer() {
             services.spawn(keep_lease(Arc::downgrade(services)));
         }
-        Ok(())
+        // Taking a lock hands nothing to another session, so it needs no fence.
+        Ok(Actor { is_in_doubt: false, ..Actor::new(services, process_id, holder) })
     }
 
-    /// One turn of whoever renews the lease; `false`: it is not needed any more.
-    async fn renew(&self, services: &Arc<Services>) -> bool {
-        {
-            let mut lease = self.lease.lock();
-            if self.sessions.is_empty() {
-                lease.is_renewed = false;
-                return false;
+    fn lease_after(&self, services: &Services, time: Duration) -> Option<Lease> {
+        let then = services.clock.now().latest.plus_nanos(time.as_nanos() as u64);
+        self.holders.lock().valid_lease(then)
+    }
+
+    /// The lease, renewed or replaced unless it is valid for `time` from now.
+    async fn lease_valid_for(&self, services: &Services, time: Duration) -> SqlResult<Lease> {
+        if let Some(lease) = self.lease_after(services, time) {
+            return Ok(lease);
+        }
+        let _renewing = self.renewing.lock().await;
+        if let Some(lease) = self.lease_after(services, time) {
+            return Ok(lease);
+        }
+        let lease = Lease::renew(services, self.lease_after(services, Duration::ZERO)).await?;
+        self.holders.lock().renewed(lease);
+        Ok(lease)
+    }
+
+    fn terminate_lost(&self, services: &Services) {
+        let lost = self.holders.lock().lost(services.clock.now().latest);
+        lost.into_iter().for_each(|process_id| terminate(services, process_id, &lease::lost()));
+    }
+
+    /// One round of the task that renews the lease; `false` when no session needs it any more.
+    async fn renew(&self, services: &Services) -> bool {
+        if !self.holders.lock().keeps_renewer() {
+            return false;
+        }
+        let mut renewal = std::pin::pin!(self.lease_valid_for(services, lease::DURATION));
+        loop {
+            self.terminate_lost(services);
+            // A renewal that fails is tried again in the next round.
+            if tokio::time::timeout(RENEWAL / 4, &mut renewal).await.is_ok() {
+                self.terminate_lost(services);
+                return true;
             }
         }
-        if let Ok(Ok(until)) = tokio::time::timeout(RENEWAL, renewed(services)).await {
-            let mut lease = self.lease.lock();
-            lease.until = lease.until.max(until);
-        }
-        let last = services.clock.now().latest.0 + nanos(MARGIN);
-        if self.lease.lock().until.0 < last {
-            let sessions: Vec<i32> = self.sessions.iter().map(|entry| *entry.key()).collect();
-            for process_id in sessions {
-                tracing::warn!(process_id, "a session ends with its advisory locks");
-                services.registry.terminate_by_process(process_id);
-                self.sessions.remove(&process_id);
-            }
-        }
-        true
     }
 }
 
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+/// Ends a session whose locks are lost or in an unknown state. Its end releases whatever it still holds.
+fn terminate(services: &Services, process_id: i32, error: &SqlError) {
+    tracing::warn!(process_id, %error, "terminating a session that holds advisory locks");
+    services.registry.terminate_by_process(process_id);
 }
 
 async fn keep_lease(services: Weak<Services>) {
@@ -468,22 +530,6 @@ async fn keep_lease(services: Weak<Services>) {
             return;
         }
     }
-}
-
-/// Writes that this start of the node lives; until when others take its word for it.
-async fn renewed(services: &Services) -> SqlResult<Timestamp> {
-    let start = services.node.start();
-    let until = Timestamp(services.clock.now().earliest.0 + nanos(LEASE));
-    let lease = StoredLease { start: start.number, until };
-    let value = Bytes::from(postcard::to_stdvec(&lease).expect("two numbers always serialize"));
-    let key = key(&[&[OF_NODE], &start.node.to_be_bytes()]);
-    services
-        .run_small(|_| {
-            let class = Some(ConflictClass::Exclusive);
-            Ok((vec![Write { key: key.clone(), value: Some(value.clone()), class }], ()))
-        })
-        .await?;
-    Ok(until)
 }
 
 /// Waits until the lock can be taken, and takes it.
@@ -527,8 +573,8 @@ fn wait(
 mod tests {
     use super::*;
 
-    const ONE: Party = Party { node: 1, start: 5, process_id: 9 };
-    const TWO: Party = Party { node: 2, start: 6, process_id: 9 };
+    const ONE: Party = Party { node: 1, epoch: 5, process_id: 9 };
+    const TWO: Party = Party { node: 2, epoch: 6, process_id: 9 };
 
     fn wanted(mode: Mode) -> Wanted {
         let key = AdvisoryKey { class: 3, object: 7, part: 1 };

@@ -12,18 +12,18 @@ use super::Wanted;
 /// Locks held at the same time.
 const MAXIMUM_LOCKS: usize = 100_000;
 
-/// A session: of this start of this node, or of any.
+/// A session, with the epoch of the lease that it holds its locks under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Party {
     pub node: u32,
-    pub start: u64,
+    pub epoch: u64,
     pub process_id: i32,
 }
 
 impl Party {
     /// Where only sessions of one node are known.
     pub fn here(process_id: i32) -> Party {
-        Party { node: 0, start: 0, process_id }
+        Party { node: 0, epoch: 0, process_id }
     }
 }
 

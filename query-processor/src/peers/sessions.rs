@@ -22,6 +22,8 @@ pub enum SessionFilter {
     All,
     Process(i32),
     Database(String),
+    /// The session whose open transaction has this id.
+    Transaction(i64),
 }
 
 impl SessionFilter {
@@ -30,6 +32,7 @@ impl SessionFilter {
             SessionFilter::All => true,
             SessionFilter::Process(process_id) => session.process_id == *process_id,
             SessionFilter::Database(name) => session.database == *name,
+            SessionFilter::Transaction(xid) => session.transaction_number == Some(*xid),
         }
     }
 }
@@ -62,7 +65,9 @@ pub(super) async fn list(
 ) -> Option<Vec<SessionActivity>> {
     let mut missing = match filter {
         SessionFilter::Process(process_id) => [*process_id].into(),
-        SessionFilter::All | SessionFilter::Database(_) => services.registry.clients(),
+        SessionFilter::All | SessionFilter::Database(_) | SessionFilter::Transaction(_) => {
+            services.registry.clients()
+        }
     };
     let mut found = Vec::new();
     let begun = Instant::now();

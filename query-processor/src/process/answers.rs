@@ -135,6 +135,7 @@ fn answer_shared(services: &Arc<Services>, line: &Line, question: Question) -> i
                 .collect();
             tell(services, &shown)
         }
+        Question::NextXid => tell(services, &crate::outcome::allocate_here(services)),
         Question::Blockers { process_id } => tell(services, &locks.blockers_of(process_id)),
         Question::NextValues { sequence, name, definition, left_over, wanted } => {
             if let Some(values) = left_over {

@@ -286,6 +286,8 @@ pub enum Question {
     RowsDropped { prefixes: Vec<Vec<u8>> },
     /// `Vec<SessionActivity>`
     Sessions,
+    /// `Xid`
+    NextXid,
     /// `Result<bool, FarSqlError>`. With `waits` the asker may send one more byte, which ends the wait.
     Lock { lock: FarLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
     /// `bool`

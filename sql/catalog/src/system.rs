@@ -228,8 +228,17 @@ pub trait SystemContext: EvalContext {
         Ok(None)
     }
 
-    /// This transaction's own identity, for `txid_current()` and its like.
-    fn transaction_id(&self) -> uuid::Uuid;
+    /// `pg_current_xact_id()`: this transaction's id, assigned on first use.
+    fn transaction_number(&self) -> SqlResult<i64>;
+
+    /// `sys.transaction_id()`: the same id as a UUID.
+    fn transaction_id(&self) -> SqlResult<uuid::Uuid>;
+
+    /// Whether the transaction has asked for its id or has written, after which PostgreSQL would have assigned one.
+    fn has_transaction_number(&self) -> bool;
+
+    /// `pg_xact_status`: `committed`, `aborted` or `in progress`; `None` if the transaction is too old.
+    fn status_by_number(&self, number: i64) -> SqlResult<Option<&'static str>>;
 
     /// `pg_stat_statements_reset(user, database, queryid)`, where 0 is all; `pg_stat_reset()` is for tables and has none of
     /// them.

@@ -90,8 +90,20 @@ impl SystemContext for Session {
     fn transaction_status(&self, _transaction: uuid::Uuid) -> SqlResult<String> {
         Ok("committed".to_owned())
     }
-    fn transaction_id(&self) -> uuid::Uuid {
-        uuid::Uuid::nil()
+    fn transaction_number(&self) -> SqlResult<i64> {
+        Ok(1)
+    }
+
+    fn has_transaction_number(&self) -> bool {
+        true
+    }
+
+    fn status_by_number(&self, _number: i64) -> SqlResult<Option<&'static str>> {
+        Ok(None)
+    }
+
+    fn transaction_id(&self) -> SqlResult<uuid::Uuid> {
+        Ok(uuid::Uuid::nil())
     }
 }
 

@@ -77,15 +77,19 @@ pub(super) fn call(
                 scope.user_relations().map(|relation| bytes(scope, relation, true, true)).sum();
             Ok(Datum::Int8(i64::try_from(total).unwrap_or(i64::MAX)))
         }
-        "txid_current" | "txid_current_if_assigned" => Ok(Datum::Int8(transaction_number(scope))),
-        "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
-            Ok(Datum::Int8(transaction_number(scope)))
+        "txid_current" | "pg_current_xact_id" => context.transaction_number().map(int8),
+        "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" => {
+            match context.has_transaction_number() {
+                true => context.transaction_number().map(int8),
+                false => Ok(Datum::Null),
+            }
         }
-        "txid_status" | "pg_xact_status" => {
-            let running = arguments.integer(0) == transaction_number(scope);
-            Ok(if running { text("in progress") } else { Datum::Null })
+        "txid_status" | "pg_xact_status" => context
+            .status_by_number(arguments.integer(0))
+            .map(|status| status.map_or(Datum::Null, text)),
+        "transaction_id" | "sys.transaction_id" => {
+            context.transaction_id().map(|id| Datum::Uuid(id.into()))
         }
-        "transaction_id" | "sys.transaction_id" => Ok(Datum::Uuid(context.transaction_id().into())),
         "transaction_status" | "sys.transaction_status" => match arguments.0.first() {
             Some(Datum::Uuid(transaction)) => {
                 context.transaction_status(**transaction).map(|status| text(&status))
@@ -113,12 +117,6 @@ pub(super) fn call(
         _ if name.starts_with("pg_stat_get_") => Ok(statistic(scope, name, arguments)),
         _ => return None,
     })
-}
-
-/// A positive number made of the transaction's identity.
-fn transaction_number(scope: &Scope<'_>) -> i64 {
-    let id = scope.context.transaction_id().as_u128();
-    ((id ^ (id >> 64)) as u64 >> 1) as i64
 }
 
 fn bytes(scope: &Scope<'_>, relation: &Relation, rows: bool, indexes: bool) -> u64 {

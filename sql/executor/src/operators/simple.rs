@@ -148,7 +148,7 @@ impl AppendState {
 }
 
 /// Locks the rows that pass through. They pass one at a time, so that rows beyond a LIMIT stay unlocked.
-pub fn lock_rows(
+pub(crate) fn lock_rows(
     rows: &mut Input,
     input: &Plan,
     tables: &[LockTarget],

@@ -1,0 +1,80 @@
+//! Reads of a transaction whose snapshot is older than one of its advisory locks.
+//!
+//! Each read is made at the snapshot and at the lock's horizon, and fails with 40001 if the two differ. A scan compares
+//! only the rows that pass its filter, and only as far as it is read.
+
+use protocol::Timestamp;
+use protocol::storage::{ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
+use types::{SqlError, SqlResult};
+
+use crate::errors;
+
+fn stale_read() -> SqlError {
+    errors::conflict()
+        .detail("The rows changed between the transaction's snapshot and its advisory lock.")
+        .hint("Retry the transaction. Take the lock in its first statement to avoid this error.")
+}
+
+pub fn check_key(
+    storage: &dyn ReadStorage,
+    key: &[u8],
+    snapshot: Timestamp,
+    horizon: Timestamp,
+) -> SqlResult<()> {
+    let at = |tau| storage.get(key, tau).map_err(errors::from_read);
+    if at(snapshot)? == at(horizon)? { Ok(()) } else { Err(stale_read()) }
+}
+
+/// Opens a scan, which is checked if there is a horizon.
+pub fn scan(
+    storage: &dyn ReadStorage,
+    request: ScanRequest,
+    horizon: Option<Timestamp>,
+) -> Result<Box<dyn ScanCursor>, ReadError> {
+    let Some(tau) = horizon else { return storage.scan(request) };
+    let at_horizon = Some(storage.scan(ScanRequest { tau, ..request.clone() })?);
+    Ok(Box::new(CheckedScan { at_snapshot: Some(storage.scan(request)?), at_horizon }))
+}
+
+/// A cursor is `None` once it is exhausted.
+struct CheckedScan {
+    at_snapshot: Option<Box<dyn ScanCursor>>,
+    at_horizon: Option<Box<dyn ScanCursor>>,
+}
+
+/// The next `count` rows; fewer only at the end of the range.
+fn take(
+    cursor: &mut Option<Box<dyn ScanCursor>>,
+    count: usize,
+) -> Result<Vec<StoredRow>, ReadError> {
+    let mut rows = Vec::new();
+    while let Some(open) = cursor.as_mut().filter(|_| rows.len() < count) {
+        let missing = count - rows.len();
+        if !open.next_batch(&mut rows, missing)? {
+            *cursor = None;
+        }
+    }
+    Ok(rows)
+}
+
+impl ScanCursor for CheckedScan {
+    fn next_batch(&mut self, rows: &mut Vec<StoredRow>, limit: usize) -> Result<bool, ReadError> {
+        let start = rows.len();
+        if let Some(cursor) = &mut self.at_snapshot
+            && !cursor.next_batch(rows, limit)?
+        {
+            self.at_snapshot = None;
+        }
+        let more = self.at_snapshot.is_some();
+        // At the end, one more row shows whether the range has grown.
+        let count = rows.len() - start + usize::from(!more);
+        if take(&mut self.at_horizon, count)? != rows[start..] {
+            return Err(ReadError::Filter(Box::new(stale_read())));
+        }
+        Ok(more)
+    }
+
+    fn split(self: Box<Self>, _parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
+        Ok(vec![self])
+    }
+}

@@ -1,0 +1,80 @@
+//! Transaction ids as clients see them: `pg_current_xact_id()` and its UUID form.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+const NODE_BITS: u32 = 12;
+const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
+/// 2020-01-01 in Unix microseconds. The 51 bits above the node last until 2091.
+const EPOCH_MICROS: u64 = 1_577_836_800_000_000;
+/// Version 8 (custom) and the RFC 9562 variant.
+const UUID_TAG: u128 = (0x8 << 76) | (0x2 << 62);
+
+/// Microseconds since 2020, then the assigning node's id. Ids are unique without coordination and tell their own age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Xid(pub i64);
+
+impl Xid {
+    /// The least id that can be assigned at this time.
+    pub fn first_at(time: Timestamp) -> Xid {
+        let micros = (time.0 / 1_000).saturating_sub(EPOCH_MICROS) as i64;
+        Xid(micros.min(i64::MAX >> NODE_BITS) << NODE_BITS)
+    }
+
+    pub fn is_from(self, node: u32) -> bool {
+        self.0 & NODE_MASK == i64::from(node) & NODE_MASK
+    }
+
+    /// The upper half of the id leads the UUID and the lower half ends it.
+    pub fn to_uuid(self) -> Uuid {
+        let (high, low) = ((self.0 >> 32) as u32, self.0 as u32);
+        Uuid::from_u128((u128::from(high) << 96) | UUID_TAG | u128::from(low))
+    }
+
+    /// `None` for any UUID that [`Xid::to_uuid`] did not make.
+    pub fn from_uuid(uuid: Uuid) -> Option<Xid> {
+        let (high, low) = ((uuid.as_u128() >> 96) as u32, uuid.as_u128() as u32);
+        Some(Xid((i64::from(high) << 32) | i64::from(low))).filter(|xid| xid.to_uuid() == uuid)
+    }
+}
+
+/// Hands out the increasing ids of one node.
+#[derive(Default)]
+pub struct XidAllocator {
+    next: AtomicI64,
+}
+
+impl XidAllocator {
+    pub fn next(&self, now: Timestamp, node: u32) -> Xid {
+        self.next.fetch_max(Xid::first_at(now).0, Ordering::Relaxed);
+        Xid(self.next.fetch_add(1 << NODE_BITS, Ordering::Relaxed) | (i64::from(node) & NODE_MASK))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
+
+    #[test]
+    fn ids_increase_when_the_clock_does_not_and_differ_between_nodes() {
+        let allocator = XidAllocator::default();
+        let ids = [NOW, NOW, NOW.minus_nanos(1_000_000)].map(|now| allocator.next(now, 3));
+        assert!(Xid::first_at(NOW) <= ids[0] && ids[0] < ids[1] && ids[1] < ids[2]);
+        assert!(ids.iter().all(|xid| xid.is_from(3) && !xid.is_from(4)));
+        assert!(!ids.contains(&XidAllocator::default().next(NOW, 4)));
+    }
+
+    #[test]
+    fn the_uuid_form_is_reversible_and_distinct_from_commit_ids() {
+        for xid in [Xid(0), Xid::first_at(NOW), Xid(i64::MAX)] {
+            assert_eq!(Xid::from_uuid(xid.to_uuid()), Some(xid));
+            assert_eq!(xid.to_uuid().get_version_num(), 8);
+        }
+        assert_eq!(Xid::from_uuid(Uuid::now_v7()), None);
+    }
+}
