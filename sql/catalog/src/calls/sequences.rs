@@ -77,16 +77,22 @@ pub(super) fn call(
                 scope.user_relations().map(|relation| bytes(scope, relation, true, true)).sum();
             Ok(Datum::Int8(i64::try_from(total).unwrap_or(i64::MAX)))
         }
-        "txid_current" | "pg_current_xact_id" => context.transaction_number().map(int8),
-        "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" => {
-            match context.has_transaction_number() {
-                true => context.transaction_number().map(int8),
-                false => Ok(Datum::Null),
-            }
+        "txid_current_if_assigned" | "pg_current_xact_id_if_assigned"
+            if !context.has_transaction_number() =>
+        {
+            Ok(Datum::Null)
         }
-        "txid_status" | "pg_xact_status" => context
-            .status_by_number(arguments.integer(0))
-            .map(|status| status.map_or(Datum::Null, text)),
+        "txid_current" | "txid_current_if_assigned" => context.transaction_number().map(int8),
+        "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
+            context.transaction_number().map(|number| Datum::Unsigned(number.cast_unsigned()))
+        }
+        "txid_status" | "pg_xact_status" => {
+            let number = match arguments.0.first() {
+                Some(Datum::Unsigned(xid8)) => i64::try_from(*xid8).unwrap_or(i64::MAX),
+                _ => arguments.integer(0),
+            };
+            context.status_by_number(number).map(|status| status.map_or(Datum::Null, text))
+        }
         "transaction_id" | "sys.transaction_id" => {
             context.transaction_id().map(|id| Datum::Uuid(id.into()))
         }
