@@ -10,8 +10,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::runtime::{Builder, Runtime};
 
-/// Statements that may nest deeply run on these threads.
-const STACK_BYTES: usize = 16 << 20;
 /// Threads for statements that may take long, for each connection thread.
 const BLOCKING_THREADS: usize = 256;
 
@@ -42,7 +40,7 @@ impl ConnectionThreads {
                     .worker_threads(1)
                     .max_blocking_threads(BLOCKING_THREADS)
                     .thread_name(format!("connections-{number}"))
-                    .thread_stack_size(STACK_BYTES)
+                    .thread_stack_size(limits::STACK_BYTES)
                     .enable_all()
                     .build()?;
                 Ok(Thread { runtime: Some(runtime), connections: Arc::default() })

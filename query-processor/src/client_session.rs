@@ -17,6 +17,7 @@ use crate::activity::LiveSession;
 use crate::block::{Block, BlockKind};
 use crate::environment::{StatementEnvironment, StatementScope};
 use crate::errors;
+use crate::governor::Governor;
 use crate::past_reads::Age;
 use crate::portal::{PortalState, Portals, Running, Source, Step};
 use crate::process::rest::{PreparedStatements, Teller};
@@ -45,6 +46,7 @@ pub struct Session {
     pub state: Box<SessionState>,
     pub cell: Arc<SessionCell>,
     pub handle: SessionHandle,
+    pub governor: Governor,
     pub connection: Box<ClientConnection>,
     pub block: Option<Block>,
     pub prepared: PreparedStatements,
@@ -143,6 +145,7 @@ impl Session {
             services,
             state,
             cell,
+            governor: Governor::new(handle.clone()),
             handle,
             connection,
             block: None,
@@ -276,6 +279,7 @@ impl Session {
         };
         let mut environment = StatementEnvironment::new(services, cell, self.handle.clone(), scope);
         environment.transaction_timeout = transaction_timeout;
+        self.governor.set_transaction_deadline(transaction_timeout);
         if let Some((role, name)) = &self.acting_role {
             environment.current_role = *role;
             environment.current_role_name = Arc::clone(name);
@@ -329,7 +333,8 @@ impl Session {
         &mut self,
         work: impl FnOnce() -> SqlResult<T> + Send + 'static,
     ) -> SqlResult<T> {
-        let mut task = tokio::task::spawn_blocking(move || guarded(work));
+        let _thread = self.governor.reserve_thread()?;
+        let mut task = tokio::task::spawn_blocking(limits::inherit(move || guarded(work)));
         loop {
             let may_read = !self.client_gone && self.connection.buffered_bytes() < READ_AHEAD_BYTES;
             tokio::select! {
@@ -710,7 +715,8 @@ pub fn panicked() -> SqlError {
         .severity(Severity::Fatal)
 }
 
-/// Turns a panic into an error that ends this session only.
+/// Turns an exceeded limit into its error, and a panic into an error that ends this session only.
 pub fn guarded<T>(work: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
-    std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(panicked()))
+    std::panic::catch_unwind(AssertUnwindSafe(|| limits::catch(work)))
+        .unwrap_or_else(|_| Err(panicked()))
 }

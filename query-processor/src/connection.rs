@@ -289,6 +289,7 @@ impl Session {
     }
 
     async fn message(&mut self, frame: Frame) -> SqlResult<Next> {
+        self.governor.restart(&self.cell);
         let mut body = Body { bytes: frame.body };
         match frame.kind {
             b'Q' => {

@@ -27,6 +27,7 @@ use session::SessionHandle;
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::advisory::visibility::CatalogPin;
+use crate::governor::Deadlines;
 use crate::services::{CommitFailure, Services};
 use crate::session_cell::SessionCell;
 use crate::transaction::{BULK_BYTES, Transaction};
@@ -154,29 +155,10 @@ impl StatementEnvironment {
 
     /// Fails if the statement was cancelled or ran out of time, now.
     pub fn check_interrupts_now(&self) -> SqlResult<()> {
-        if self.handle.is_cancelled() {
-            if self.handle.stop_reason() == session::StopReason::Terminate {
-                return Err(SqlError::new(
-                    sqlstate::ADMIN_SHUTDOWN,
-                    "terminating connection due to administrator command",
-                )
-                .severity(types::Severity::Fatal));
-            }
-            return Err(SqlError::new(
-                sqlstate::QUERY_CANCELED,
-                "canceling statement due to user request",
-            ));
-        }
         let now = Instant::now();
-        if self.transaction_timeout.is_some_and(|timeout| now >= timeout) {
-            return Err(errors::transaction_timed_out());
-        }
-        if self.deadline.is_some_and(|deadline| now >= deadline) {
-            return Err(SqlError::new(
-                sqlstate::QUERY_CANCELED,
-                "canceling statement due to statement timeout",
-            ));
-        }
+        let deadlines =
+            Deadlines { statement: self.deadline, transaction: self.transaction_timeout };
+        deadlines.check(&self.handle, now)?;
         if now >= self.transaction_deadline {
             return Err(errors::transaction_too_old(self.services.config.transaction_age));
         }

@@ -41,6 +41,7 @@ mod environment_system;
 mod errors;
 mod explain;
 mod extended_query;
+mod governor;
 mod group_statistics;
 mod handover;
 mod history;

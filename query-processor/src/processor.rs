@@ -165,5 +165,6 @@ pub async fn serve(
             session.restore_state();
         }
     }
-    session.run(&draining).await
+    let governor = session.governor.clone();
+    governor.govern(std::pin::pin!(session.run(&draining))).await
 }

@@ -15,10 +15,6 @@ use crate::routine_statements::{Call, fields_of, refused};
 
 /// Functions may call functions this deep.
 const MAXIMUM_DEPTH: u32 = 256;
-/// After this many levels a call goes on with a stack of its own.
-const LEVELS_OF_A_STACK: u32 = 4;
-/// Bytes of such a stack.
-const STACK_BYTES: usize = 16 << 20;
 
 /// Runs the body of DO. Places in errors are within the body.
 pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()> {
@@ -56,27 +52,15 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
 }
 
 /// Runs one level of a function, with a stack of its own if those before have used much of theirs.
-pub fn with_stack<T: Send>(
+pub fn with_stack<T>(
     environment: &StatementEnvironment,
-    run: impl FnOnce() -> SqlResult<T> + Send,
+    run: impl FnOnce() -> SqlResult<T>,
 ) -> SqlResult<T> {
     if environment.routine_depth >= MAXIMUM_DEPTH {
         return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
             .hint(format!("Functions may call functions {MAXIMUM_DEPTH} levels deep.")));
     }
-    if environment.routine_depth % LEVELS_OF_A_STACK != LEVELS_OF_A_STACK - 1 {
-        return run();
-    }
-    let failed =
-        || SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, "no thread for a function call");
-    std::thread::scope(|scope| {
-        std::thread::Builder::new()
-            .stack_size(STACK_BYTES)
-            .spawn_scoped(scope, run)
-            .map_err(|_| failed())?
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
+    limits::with_stack(run)
 }
 
 fn execute(
@@ -263,7 +247,7 @@ fn run_sql(
     {
         let row = |row: Row| {
             let fields = last.columns.iter().map(|column| column.1.oid).zip(row);
-            vec![Datum::Record(fields.collect())]
+            vec![Datum::record(fields.collect::<Vec<_>>())]
         };
         return Ok(last.rows.into_iter().map(row).collect());
     }

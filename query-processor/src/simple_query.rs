@@ -61,6 +61,9 @@ impl Session {
         let last = parsed.len() - 1;
         self.among_others = last > 0;
         for (position, one) in parsed.into_iter().enumerate() {
+            if position > 0 {
+                self.governor.restart(&self.cell);
+            }
             // The last one may end the transaction: it is complete when that is done.
             self.holds_completion = position == last;
             let range = Some(one.text_range).filter(|_| last > 0);

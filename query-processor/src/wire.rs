@@ -156,10 +156,11 @@ pub fn data_row(
         }
         let length_at = output.len();
         output.put_i32(0);
-        let result = match formats.get(position).copied().unwrap_or_default() {
+        let result = limits::catch(|| match formats.get(position).copied().unwrap_or_default() {
             Format::Text => {
                 scratch.clear();
                 write_text(scratch, column.ty.oid, datum, environment).map(|()| {
+                    limits::reserve(scratch.len());
                     output.extend_from_slice(scratch.as_bytes());
                 })
             }
@@ -168,7 +169,7 @@ pub fn data_row(
                     let datum = sendable.as_ref().unwrap_or(datum);
                     types::io::send(column.ty.oid, datum, environment.formats(), output)
                 }),
-        };
+        });
         if let Err(error) = result {
             output.truncate(start);
             return Err(error);

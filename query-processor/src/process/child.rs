@@ -22,12 +22,12 @@ use crate::process::tally::Tally;
 use crate::processor;
 use crate::services::Services;
 
-/// Statements that may nest deeply run on these threads.
-const STACK_BYTES: usize = 16 << 20;
 /// Threads for statements that may take long, for each connection thread.
 const BLOCKING_THREADS: usize = 256;
 /// How often it looks whether the node has newer statistics than it knows.
 const STATISTICS_TICK: Duration = Duration::from_secs(1);
+/// How often memory use is exchanged with the node.
+const MEMORY_TICK: Duration = Duration::from_millis(100);
 
 /// Everything that a processor's sessions share.
 struct Process {
@@ -90,6 +90,7 @@ pub fn run(runtime: &Handle) -> io::Result<()> {
         next_thread: AtomicUsize::new(0),
     });
     door.send(&Report::Ready, None, true)?;
+    runtime.spawn(report_memory(Arc::clone(&door)));
     while let Some((call, socket)) = door.receive::<Call>()? {
         process.obey(call, socket);
     }
@@ -103,11 +104,19 @@ fn threads() -> io::Result<Vec<Runtime>> {
             .worker_threads(1)
             .max_blocking_threads(BLOCKING_THREADS)
             .thread_name(format!("sessions-{number}"))
-            .thread_stack_size(STACK_BYTES)
+            .thread_stack_size(limits::STACK_BYTES)
             .enable_all()
             .build()
     };
     (0..count).map(thread).collect()
+}
+
+async fn report_memory(door: Arc<Door>) {
+    loop {
+        tokio::time::sleep(MEMORY_TICK).await;
+        // The next report replaces one that finds no room.
+        let _ = door.send(&Report::Memory { heap_bytes: limits::heap_bytes() }, None, false);
+    }
 }
 
 /// Statistics that the node has gathered are read again.
@@ -135,6 +144,10 @@ impl Process {
     fn obey(self: &Arc<Process>, call: Call, socket: Option<OwnedFd>) {
         match call {
             Call::Begin { .. } => {}
+            Call::Memory { statement_bytes, node_bytes, other_bytes } => {
+                limits::Budget { statement_bytes, node_bytes }.install();
+                limits::set_other_processes_bytes(other_bytes);
+            }
             Call::Session { process_id, cancel_key } => {
                 let Some(socket) = socket else { return };
                 // One of the same number is over: the node says so by this.

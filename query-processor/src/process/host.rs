@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -125,6 +125,8 @@ pub struct Child {
     large: watch::Sender<bool>,
     /// That is why it was killed.
     pub was_too_large: AtomicBool,
+    /// As it last reported.
+    heap_bytes: AtomicUsize,
     pid: u32,
     version: String,
     /// Its end is no trouble.
@@ -141,6 +143,20 @@ impl Child {
             // It may have ended by itself.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
         }
+    }
+
+    /// Records the processor's memory use, and tells it the budget and what the rest of the node uses.
+    fn exchange_memory(&self, heap_bytes: usize) {
+        self.heap_bytes.store(heap_bytes, Ordering::Relaxed);
+        let running = self.family.living().into_iter().filter(|child| !*child.ended.borrow());
+        limits::set_other_processes_bytes(
+            running.map(|child| child.heap_bytes.load(Ordering::Relaxed)).sum(),
+        );
+        let limits::Budget { statement_bytes, node_bytes } = limits::Budget::installed();
+        let other_bytes = limits::node_bytes().saturating_sub(heap_bytes);
+        // The next exchange replaces a message that finds no room.
+        let _ =
+            self.door.send(&Call::Memory { statement_bytes, node_bytes, other_bytes }, None, false);
     }
 
     /// Bytes of memory that are its own: not those of its program.
@@ -378,16 +394,18 @@ impl Birth {
             over: watch::Sender::new(false),
             large: watch::Sender::new(false),
             was_too_large: AtomicBool::new(false),
+            heap_bytes: AtomicUsize::new(0),
             pid,
             version,
             is_retired: AtomicBool::new(false),
             is_running: Mutex::new(true),
         });
+        child.exchange_memory(0);
         child.door.set_patience(Some(READY_LIMIT)).map_err(broke)?;
         loop {
             match child.door.receive::<Report>().map_err(broke)? {
                 Some((Report::Ready, _)) => break,
-                Some((report, socket)) => self.open_line(&child, asked, report, socket),
+                Some((report, socket)) => self.handle_report(&child, asked, report, socket),
                 None => return Err("it has ended before it was ready".to_owned()),
             }
         }
@@ -399,7 +417,7 @@ impl Birth {
     fn serve_door(&self, child: &Arc<Child>, asked: &watch::Receiver<()>) {
         loop {
             match child.door.receive::<Report>() {
-                Ok(Some((report, socket))) => self.open_line(child, asked, report, socket),
+                Ok(Some((report, socket))) => self.handle_report(child, asked, report, socket),
                 Ok(None) => return,
                 Err(error) => {
                     return tracing::error!(%error, "a query processor makes no sense");
@@ -409,17 +427,20 @@ impl Birth {
     }
 
     /// `asked` is held as long as somebody may ask on the line.
-    fn open_line(
+    fn handle_report(
         &self,
         child: &Arc<Child>,
         asked: &watch::Receiver<()>,
         report: Report,
         socket: Option<OwnedFd>,
     ) {
+        if let Report::Memory { heap_bytes } = report {
+            return child.exchange_memory(heap_bytes);
+        }
         let Some(stream) = socket.map(UnixStream::from) else { return };
         let (serving, asked) = (Arc::clone(child), asked.clone());
         match report {
-            Report::Ready => {}
+            Report::Ready | Report::Memory { .. } => {}
             Report::Questions => {
                 let runtime = self.runtime.clone();
                 let answering = std::thread::Builder::new().name("answers".to_owned());

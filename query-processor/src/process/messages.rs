@@ -154,6 +154,8 @@ pub enum Call {
         config: ProcessorConfig,
         stamps: Stamps,
     },
+    /// The node's memory limits, and what its other processes use. Follows `Begin` and each [`Report::Memory`].
+    Memory { statement_bytes: usize, node_bytes: usize, other_bytes: usize },
     /// With the session's channel.
     Session { process_id: i32, cancel_key: Vec<u8> },
     /// Somebody cancels the session's statement, or asks it to stop ([`session::StopReason`]).
@@ -171,6 +173,8 @@ pub enum Report {
     Questions,
     /// With a line for [`Wish`]es.
     Wishes,
+    /// Sent periodically, for the node-wide memory budget.
+    Memory { heap_bytes: usize },
 }
 
 /// The first message on a session's channel.

@@ -1,0 +1,121 @@
+//! Connects a session to [`limits`]: its memory account, its interrupts, and the thread it shares with other sessions.
+//!
+//! Parsing, planning and short statements run on the connection's thread, because moving them costs more than they do. When
+//! one turns out to be long, it keeps that thread and the other connections move to a new one.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::time::{Duration, Instant};
+
+use limits::{Account, Exceeded, Supervisor, ThreadKind};
+use parking_lot::Mutex;
+use session::{SessionHandle, StopReason};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use types::{Severity, SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::session_cell::SessionCell;
+
+/// The longest wait for another thread to take over the connections.
+const HANDOFF_TIMEOUT: Duration = Duration::from_millis(500);
+/// Threads that one session may occupy. A function that runs DDL or fetches from a cursor waits on one for the next.
+const MAXIMUM_THREADS: usize = 64;
+
+/// When a statement has to stop.
+#[derive(Clone, Copy, Default)]
+pub struct Deadlines {
+    pub statement: Option<Instant>,
+    pub transaction: Option<Instant>,
+}
+
+impl Deadlines {
+    /// Fails if the session was terminated, its statement was cancelled, or a deadline has passed.
+    pub fn check(self, handle: &SessionHandle, now: Instant) -> SqlResult<()> {
+        let cancelled = |message| Err(SqlError::new(sqlstate::QUERY_CANCELED, message));
+        if handle.is_cancelled() {
+            if handle.stop_reason() == StopReason::Terminate {
+                let message = "terminating connection due to administrator command";
+                return Err(
+                    SqlError::new(sqlstate::ADMIN_SHUTDOWN, message).severity(Severity::Fatal)
+                );
+            }
+            return cancelled("canceling statement due to user request");
+        }
+        if self.transaction.is_some_and(|deadline| now >= deadline) {
+            return Err(errors::transaction_timed_out());
+        }
+        if self.statement.is_some_and(|deadline| now >= deadline) {
+            return cancelled("canceling statement due to statement timeout");
+        }
+        Ok(())
+    }
+}
+
+struct Interrupts {
+    handle: SessionHandle,
+    deadlines: Mutex<Deadlines>,
+}
+
+impl Supervisor for Interrupts {
+    fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let deadlines = *self.deadlines.lock();
+        Ok(deadlines.check(&self.handle, Instant::now())?)
+    }
+
+    fn unblock_thread(&self) {
+        let Ok(runtime) = Handle::try_current() else { return };
+        if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
+            return;
+        }
+        // `block_in_place` offers the scheduler to another thread, and takes it back only if no thread has accepted. A
+        // connection runtime has one worker, so a task that runs meanwhile proves that one has.
+        tokio::task::block_in_place(|| {
+            let (ran, wait) = sync_channel(1);
+            runtime.spawn(async move { ran.send(()) });
+            let _ = wait.recv_timeout(HANDOFF_TIMEOUT);
+        });
+    }
+}
+
+/// The resource limits of one session.
+#[derive(Clone)]
+pub struct Governor {
+    account: Arc<Account>,
+    interrupts: Arc<Interrupts>,
+    threads: Arc<Semaphore>,
+}
+
+impl Governor {
+    pub fn new(handle: SessionHandle) -> Governor {
+        let interrupts = Arc::new(Interrupts { handle, deadlines: Mutex::default() });
+        let account = Account::new(Arc::clone(&interrupts) as Arc<_>);
+        Governor { account, interrupts, threads: Arc::new(Semaphore::new(MAXIMUM_THREADS)) }
+    }
+
+    /// Runs the session's task under these limits.
+    pub async fn govern<T>(&self, mut task: std::pin::Pin<&mut impl Future<Output = T>>) -> T {
+        std::future::poll_fn(|context| {
+            self.account.enter(ThreadKind::Shared, || task.as_mut().poll(context))
+        })
+        .await
+    }
+
+    /// Restarts the memory charge and `statement_timeout`, for a protocol message or a statement of a query string.
+    pub fn restart(&self, cell: &SessionCell) {
+        self.account.reset();
+        let millis = cell.with_settings(|settings| settings.statement_timeout_millis());
+        let statement = (millis > 0).then(|| Instant::now() + Duration::from_millis(millis));
+        *self.interrupts.deadlines.lock() = Deadlines { statement, transaction: None };
+    }
+
+    pub fn set_transaction_deadline(&self, deadline: Option<Instant>) {
+        self.interrupts.deadlines.lock().transaction = deadline;
+    }
+
+    /// Permission to occupy one more thread; 54001 if the session has too many.
+    pub fn reserve_thread(&self) -> SqlResult<OwnedSemaphorePermit> {
+        Arc::clone(&self.threads).try_acquire_owned().map_err(|_| Exceeded::Depth.into())
+    }
+}
