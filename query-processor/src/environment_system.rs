@@ -138,6 +138,10 @@ impl SystemContext for StatementEnvironment {
     fn advisory_lock(&self, request: AdvisoryRequest) -> SqlResult<bool> {
         let wanted = self.advisory(request.key, request.is_shared);
         let locks = &self.services.advisory;
+        if request.waits {
+            // The holder of the lock may need these keys.
+            self.transaction.leave_hot_key_queues();
+        }
         let (taken, held) = self.with_waiter(|waiter| {
             let waiter = request.waits.then_some(waiter);
             if request.for_transaction {

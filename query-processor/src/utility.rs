@@ -72,7 +72,8 @@ impl Session {
             Statement::Fetch(fetch) if !fetch.is_move => {
                 let portal =
                     self.portals.get(&fetch.cursor).ok_or_else(|| no_cursor(&fetch.cursor))?;
-                portal.prepared.columns.clone()
+                let columns = portal.prepared.columns.as_ref();
+                columns.map(|all| crate::current_rows::shown(all, &portal.tables).into())
             }
             _ => None,
         })
