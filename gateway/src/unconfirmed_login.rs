@@ -55,3 +55,74 @@ pub fn retryable(ended: Ended) -> Ended {
         other => other,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use protocol::journal::BoxFuture;
+    use session::{CancelKey, CancelRegistry, DatabaseTerms};
+
+    use super::*;
+
+    fn role(verifier: &str) -> RoleCredentials {
+        RoleCredentials {
+            oid: 1,
+            login: true,
+            superuser: false,
+            verifier: Some(verifier.to_owned()),
+            valid_until: None,
+            connection_limit: -1,
+            member_of: Vec::new(),
+        }
+    }
+
+    /// Catches up at the third attempt, and knows the old password until then.
+    struct Lagging {
+        attempts: AtomicU32,
+        present: Option<RoleCredentials>,
+        may_connect: bool,
+    }
+
+    impl Directory for Lagging {
+        fn catch_up(&self) -> BoxFuture<bool> {
+            Box::pin(ready(self.attempts.fetch_add(1, Ordering::Relaxed) >= 2))
+        }
+
+        fn role(&self, _: &str) -> BoxFuture<Result<Option<RoleCredentials>, SqlError>> {
+            let is_current = self.attempts.load(Ordering::Relaxed) > 2;
+            Box::pin(ready(Ok(if is_current { self.present.clone() } else { Some(role("old")) })))
+        }
+
+        fn database(&self, _: &str, _: u32) -> BoxFuture<Result<Option<DatabaseTerms>, SqlError>> {
+            let may_connect = self.may_connect;
+            let terms = DatabaseTerms {
+                oid: 5,
+                accepts_connections: true,
+                may_connect,
+                connection_limit: None,
+            };
+            Box::pin(ready(Ok(Some(terms))))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_on_outdated_credentials_ends_when_the_node_catches_up() {
+        for (present, may_connect, expected) in [
+            (Some(role("old")), true, StopReason::None),
+            (Some(role("old")), false, StopReason::Terminate),
+            (Some(role("new")), true, StopReason::Terminate),
+            (None, true, StopReason::Terminate),
+        ] {
+            let session =
+                CancelRegistry::default().register(1, CancelKey(Vec::new())).expect("free");
+            let login =
+                Login { user: "ann".to_owned(), database: "d".to_owned(), role: role("old") };
+            login
+                .confirm(&Lagging { attempts: AtomicU32::new(0), present, may_connect }, &session)
+                .await;
+            assert_eq!(session.stop_reason(), expected);
+        }
+    }
+}

@@ -53,6 +53,7 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
     let mut tables: Vec<Arc<Relation>> = Vec::new();
     for target in &vacuum.targets {
         let name = &target.0.name;
+        environment.check_schema_usage(name.schema())?;
         let relation = CatalogView::relation(&*environment, name.schema(), name.name())?
             .ok_or_else(|| {
                 SqlError::new(

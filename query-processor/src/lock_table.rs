@@ -126,6 +126,7 @@ fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Ve
     let mut relations = Vec::new();
     for table in &lock.tables {
         let (schema, name) = (table.name.schema(), table.name.name());
+        planner::CatalogView::check_schema_usage(environment, schema)?;
         let Some(relation) = planner::CatalogView::relation(environment, schema, name)? else {
             let name = schema.map_or(name.to_owned(), |schema| format!("{schema}.{name}"));
             let message = format!("relation \"{name}\" does not exist");

@@ -240,6 +240,7 @@ impl Importer {
         options: CopyOptions,
         filter: Option<&ast::Expr>,
     ) -> SqlResult<Importer> {
+        environment.check_schema_usage(name.schema())?;
         let relation = CatalogView::relation(&*environment, name.schema(), name.name())?
             .ok_or_else(|| {
                 SqlError::new(

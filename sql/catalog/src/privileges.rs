@@ -303,6 +303,15 @@ pub fn check_schema(
     Err(denied(format!("permission denied for schema {}", schema.name)))
 }
 
+/// Fails with 42501 unless the role may name objects in the schema. One that does not exist is left to the look-up.
+pub fn check_schema_usage(catalog: &Catalog, role: Oid, name: Option<&str>) -> SqlResult<()> {
+    // The parser qualifies built-in functions with `pg_catalog`, which is searched for every role.
+    match name.and_then(|name| catalog.schema_by_name(name)).filter(|one| one.oid != PG_CATALOG) {
+        Some(schema) => check_schema(catalog, role, schema, 'U'),
+        None => Ok(()),
+    }
+}
+
 /// Fails with 42501 unless the role may create schemas in (`C`), make temporary tables in (`T`) or connect to (`c`) the
 /// database.
 pub fn check_database(

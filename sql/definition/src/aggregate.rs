@@ -203,6 +203,7 @@ impl Run<'_> {
         if let Some(schema) = schema {
             self.schema_named(schema)?;
         }
+        self.check_schema_usage(schema)?;
         let routines = self.routines_called(schema, name.name());
         let signature = |types: &[Oid]| {
             let call = Call { name: &shown, arguments: types, ..Call::default() };

@@ -422,7 +422,7 @@ impl Run<'_> {
         {
             let mut expr = self.stored_expression(default)?;
             let mut analysis = Analysis::new(self, Clause::Default);
-            let given = analysis.expression(&mut expr)?;
+            let given = self.stored_text(|| analysis.expression(&mut expr))?;
             let refused = analysis.require_assignable(&expr, given, new, |_, _| String::new());
             if refused.is_err() {
                 return Err(error(
@@ -497,7 +497,7 @@ impl Run<'_> {
                 };
                 let mut expr = self.stored_expression(sql)?;
                 let mut analysis = Analysis::over(self, Clause::IndexExpression, &copy);
-                let ty = analysis.expression(&mut expr)?;
+                let ty = self.stored_text(|| analysis.expression(&mut expr))?;
                 *type_oid = ty.oid;
                 *modifier = ty.modifier;
             }
@@ -520,7 +520,7 @@ impl Run<'_> {
             if let ConstraintKind::Check { sql, .. } = &constraint.kind {
                 let mut expr = self.stored_expression(sql)?;
                 let mut analysis = Analysis::over(self, Clause::Check, &copy);
-                analysis.expression(&mut expr)?;
+                self.stored_text(|| analysis.expression(&mut expr))?;
             }
         }
         Ok(())

@@ -370,7 +370,7 @@ impl Run<'_> {
                 }
                 let mut expr = self.stored_expression(text)?;
                 let mut analysis = Analysis::over(self, Clause::Default, table);
-                analysis.expression(&mut expr)?;
+                self.stored_text(|| analysis.expression(&mut expr))?;
                 if analysis.sequences.contains(&sequence.oid) {
                     found.push((table.oid, column.number));
                 }
@@ -428,7 +428,7 @@ impl Run<'_> {
             if definition.query.contains(user_type.name.as_str()) {
                 let mut query = self.stored_query(&definition.query)?;
                 let mut analysis = Analysis::new(self, Clause::Query);
-                analysis.query(&mut query)?;
+                self.stored_text(|| analysis.query(&mut query))?;
                 if analysis.types_used.contains(&oid) {
                     found.push((Object::Relation(view.oid), false));
                 }
@@ -447,7 +447,7 @@ impl Run<'_> {
             };
             let mut query = self.stored_query(&definition.query)?;
             let mut analysis = Analysis::new(self, Clause::Query);
-            analysis.query(&mut query)?;
+            self.stored_text(|| analysis.query(&mut query))?;
             if analysis.uses.contains(&(table, number)) {
                 found.push(view);
             }

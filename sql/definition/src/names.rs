@@ -132,9 +132,10 @@ impl Run<'_> {
         Some(Found::Index(Arc::clone(table), index))
     }
 
-    /// A relation or index by name; an error only for a schema that does not exist.
+    /// A relation or index by name; an error only for a schema that does not exist or may not be used.
     pub fn find(&self, name: &ObjectName) -> SqlResult<Option<Found>> {
         let (schema, last) = self.split(name)?;
+        self.check_schema_usage(schema)?;
         if let Some(schema) = schema {
             let schema = self.schema_named(schema).map_err(|failure| failure.at(name.location))?;
             return Ok(self.find_in(schema.oid, last));

@@ -145,6 +145,7 @@ impl Run<'_> {
         if let Some(schema) = schema {
             self.schema_named(schema)?;
         }
+        self.check_schema_usage(schema)?;
         let routines = self.routines_called(schema, name.name());
         let built_in = match schema {
             None => tables::functions_named(name.name()),

@@ -204,7 +204,7 @@ impl Run<'_> {
 
     fn condition_again(&self, relation: &Relation, stored: &str) -> SqlResult<Condition> {
         let expr = self.stored_expression(stored)?;
-        self.policy_condition(relation, Some(&expr))
+        self.stored_text(|| self.policy_condition(relation, Some(&expr)))
     }
 
     /// ALTER TABLE … ENABLE, DISABLE, FORCE and NO FORCE ROW LEVEL SECURITY.

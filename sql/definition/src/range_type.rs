@@ -68,6 +68,7 @@ impl Run<'_> {
     /// How far two bounds are apart: for indexes that Quorate does not have, but the function must be one that fits.
     fn difference(&self, name: &ObjectName, subtype: Oid) -> SqlResult<Oid> {
         let schema = name.schema().filter(|schema| *schema != "pg_catalog");
+        self.check_schema_usage(schema)?;
         let routines = self.routines_called(schema, name.name());
         let built_in = match schema {
             None => tables::functions_named(name.name()),

@@ -1,5 +1,6 @@
 //! One definition while it runs: the catalog with what it has changed so far.
 
+use std::cell::Cell;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ pub(crate) struct Run<'a> {
     pub context: &'a dyn DefinitionContext,
     pub catalog: Catalog,
     pub done: Definition,
+    in_stored_text: Cell<bool>,
     /// The objects that analyzed expressions and queries name.
     pub resolved: RefCell<BTreeSet<Oid>>,
 }
@@ -47,7 +49,27 @@ impl<'a> Run<'a> {
     }
 
     pub fn over(context: &'a dyn DefinitionContext, catalog: Catalog) -> Run<'a> {
-        Run { context, catalog, done: Definition::default(), resolved: RefCell::default() }
+        Run {
+            context,
+            catalog,
+            done: Definition::default(),
+            in_stored_text: Cell::new(false),
+            resolved: RefCell::default(),
+        }
+    }
+
+    /// Analyzes text from the catalog, whose names were checked when it was stored.
+    pub fn stored_text<T>(&self, analyze: impl FnOnce() -> T) -> T {
+        let before = self.in_stored_text.replace(true);
+        let result = analyze();
+        self.in_stored_text.set(before);
+        result
+    }
+
+    /// Requires USAGE on a schema that the statement itself names.
+    pub fn check_schema_usage(&self, schema: Option<&str>) -> SqlResult<()> {
+        let schema = schema.filter(|_| !self.in_stored_text.get());
+        catalog::privileges::check_schema_usage(&self.catalog, self.role(), schema)
     }
 
     pub fn tag(&mut self, tag: &str) {

@@ -267,6 +267,7 @@ impl Run<'_> {
 
     fn trigger_function(&self, create: &CreateTrigger) -> SqlResult<Oid> {
         let name = &create.function;
+        self.check_schema_usage(name.schema())?;
         let found = self.routines_called(name.schema(), name.name());
         let Some(function) = found.iter().find(|function| function.arguments.is_empty()) else {
             return Err(error(

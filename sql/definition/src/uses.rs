@@ -38,7 +38,7 @@ impl Run<'_> {
             Some(table) => Analysis::over(self, Clause::Query, table),
             None => Analysis::new(self, Clause::Query),
         };
-        analysis.expression(&mut expr)?;
+        self.stored_text(|| analysis.expression(&mut expr))?;
         Ok(wanted.is_in(&analysis))
     }
 
@@ -57,7 +57,7 @@ impl Run<'_> {
             {
                 let mut query = self.stored_query(&view.query)?;
                 let mut analysis = Analysis::new(self, Clause::Query);
-                analysis.query(&mut query)?;
+                self.stored_text(|| analysis.query(&mut query))?;
                 if wanted.is_in(&analysis) {
                     found.push(Object::Relation(relation.oid));
                 }

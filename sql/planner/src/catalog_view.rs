@@ -22,8 +22,13 @@ pub trait CatalogView {
     fn evaluation(&self) -> &dyn EvalContext;
 
     /// A relation by name, along the search path (with the implicit `pg_catalog`) if no schema is given. An error only
-    /// for a schema that does not exist (3F000) or may not be used; a relation that does not exist is `None`.
+    /// for a schema that does not exist (3F000); a relation that does not exist is `None`.
     fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>>;
+
+    /// Fails with 42501 unless the current role may qualify a name with this schema.
+    fn check_schema_usage(&self, _schema: Option<&str>) -> SqlResult<()> {
+        Ok(())
+    }
 
     /// Functions and procedures that users made, by name along the search path if no schema is given.
     fn routines(&self, _schema: Option<&str>, _name: &str) -> Vec<&'static functions::FunctionDef> {

@@ -52,6 +52,7 @@ pub fn plan_statement(
     limits::catch(|| {
         let mut binder = bind::Binder::new(catalog, options.parameter_types);
         binder.fills = options.fills;
+        binder.in_stored_text = options.fills || options.ignores_policies;
         binder.ignores_policies = options.ignores_policies;
         binder.variables = options.variables;
         binder.without_parameters = options.without_parameters;
@@ -86,7 +87,9 @@ pub fn bind_expression_for_relation(
 ) -> SqlResult<expression::Expr> {
     let parsed = bind::coerce::parse_expression(sql)?;
     let clause = bind::scope::Clause::Other;
-    bind_syntax_for_relation(relation, &parsed, target, clause, catalog).map_err(|mut failure| {
+    let mut binder = bind::Binder::new(catalog, &[]);
+    binder.in_stored_text = true;
+    bind_over_row(binder, relation, &parsed, target, clause).map_err(|mut failure| {
         failure.fields_mut().location = None;
         failure
     })
@@ -100,7 +103,17 @@ pub fn bind_syntax_for_relation(
     clause: bind::scope::Clause,
     catalog: &dyn CatalogView,
 ) -> SqlResult<expression::Expr> {
-    let mut binder = bind::Binder::new(catalog, &[]);
+    bind_over_row(bind::Binder::new(catalog, &[]), relation, expr, target, clause)
+}
+
+fn bind_over_row(
+    mut binder: bind::Binder<'_>,
+    relation: &Arc<Relation>,
+    expr: &syntax::ast::Expr,
+    target: Option<SqlType>,
+    clause: bind::scope::Clause,
+) -> SqlResult<expression::Expr> {
+    let catalog = binder.catalog;
     let (first, _) = binder.open_row(relation)?;
     let bound = binder.in_clause(clause, |binder| binder.expr(expr))?;
     let mut bound = match target {

@@ -102,6 +102,7 @@ impl Analysis<'_, '_> {
         given: &[Oid],
         in_from: bool,
     ) -> SqlResult<Called> {
+        self.run.check_schema_usage(Some(schema)).map_err(|failure| failure.at(call.location))?;
         self.run.schema_named(schema).map_err(|failure| failure.at(call.location))?;
         let names: Vec<&str> =
             call.arguments.iter().filter_map(|argument| argument.name.as_deref()).collect();

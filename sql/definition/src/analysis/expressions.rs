@@ -280,6 +280,7 @@ impl Analysis<'_, '_> {
             self.run.schema_named(schema).map_err(|failure| failure.at(location))?;
         }
         let types = &self.run.catalog;
+        self.run.check_schema_usage(schema)?;
         let operators = self.run.operators_called(schema, name);
         let made = MadeOperators { operators, only: schema.is_some() };
         let left = left.map(|left| left.oid);

@@ -232,6 +232,7 @@ impl Binder<'_> {
     ) -> SqlResult<Ready> {
         let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
         let schema = self.routine_schema.take();
+        self.check_schema_usage(schema.as_deref(), location)?;
         let schema = schema.as_deref().filter(|schema| *schema != "pg_catalog");
         let routines = self.catalog.routines(schema, name);
         let given = GivenCall {
@@ -275,7 +276,7 @@ impl Binder<'_> {
                 }
                 ArgumentSource::Default(text) => {
                     let parsed = parse_expression(text)?;
-                    self.expr(&parsed)?
+                    self.stored_text(|binder| binder.expr(&parsed))?
                 }
             };
             fitted.push(self.coerce(value, wanted, place)?);

@@ -371,7 +371,8 @@ impl Binder<'_> {
     pub fn stored_expression(&mut self, text: &str, clause: Clause) -> SqlResult<Expr> {
         let parsed = parse_expression(text)?;
         let before = std::mem::replace(&mut self.of_table, true);
-        let bound = self.in_clause(clause, |binder| binder.expr(&parsed));
+        let bound =
+            self.in_clause(clause, |binder| binder.stored_text(|binder| binder.expr(&parsed)));
         self.of_table = before;
         bound.map_err(|mut failure| {
             failure.fields_mut().location = None;

@@ -95,6 +95,7 @@ impl Binder<'_> {
         if name.parts.len() == 3 {
             self.check_database(&name.parts, location)?;
         }
+        self.check_schema_usage(name.schema(), location)?;
         let found = match self.catalog.relation(name.schema(), name.name()) {
             // A schema that does not exist has no relations: that is all a query is told.
             Err(failure) if failure.sqlstate() == sqlstate::INVALID_SCHEMA_NAME => None,

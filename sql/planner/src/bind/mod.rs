@@ -89,6 +89,8 @@ pub struct Binder<'a> {
     pub fills: bool,
     /// What is bound was stored with a table: whoever writes to the table need not read its columns.
     pub of_table: bool,
+    /// The text being bound comes from the catalog, where its names were checked when it was stored.
+    pub in_stored_text: bool,
     /// No parameter may be named.
     pub without_parameters: bool,
     /// Aggregate calls whose arguments are being bound: their level, and the innermost level used so far.
@@ -172,6 +174,7 @@ impl<'a> Binder<'a> {
             merge_action: None,
             fills: false,
             of_table: false,
+            in_stored_text: false,
             without_parameters: false,
             aggregate_levels: Vec::new(),
             nullable_joins: 0,
@@ -256,6 +259,22 @@ impl<'a> Binder<'a> {
 
     pub fn type_name(&self, ty: Oid) -> String {
         functions_type_name(self.catalog, ty)
+    }
+
+    /// Binds text that comes from the catalog.
+    pub fn stored_text<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> T {
+        let before = std::mem::replace(&mut self.in_stored_text, true);
+        let bound = bind(self);
+        self.in_stored_text = before;
+        bound
+    }
+
+    /// Requires USAGE on a schema that the statement itself names.
+    pub fn check_schema_usage(&self, schema: Option<&str>, location: u32) -> SqlResult<()> {
+        if self.in_stored_text {
+            return Ok(());
+        }
+        self.catalog.check_schema_usage(schema).map_err(|failure| failure.at(location))
     }
 
     /// Notes that the statement uses a relation in this way.

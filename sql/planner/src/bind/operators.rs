@@ -123,6 +123,7 @@ impl Binder<'_> {
         right: Oid,
         location: u32,
     ) -> SqlResult<(ResolvedOperator, &'static FunctionDef)> {
+        self.check_schema_usage(self.operator_schema.as_deref(), location)?;
         let schema = self.operator_schema.take().filter(|schema| {
             let is_of_extension = functions::extensions::of_operator_name(name)
                 .any(|extension| self.catalog.has_extension(schema, extension))

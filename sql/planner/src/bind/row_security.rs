@@ -172,7 +172,9 @@ impl Binder<'_> {
         let policy_row = self.policy_row.replace(own);
         self.expanding.push(relation.oid);
         let bound = self.nested(|binder| {
-            let bound = binder.in_clause(Clause::Where, |binder| binder.expr(&parsed))?;
+            let bound = binder.in_clause(Clause::Where, |binder| {
+                binder.stored_text(|binder| binder.expr(&parsed))
+            })?;
             binder.boolean(bound, "POLICY", 0)
         });
         self.expanding.pop();

@@ -215,7 +215,7 @@ impl Binder<'_> {
             let Some(ast::FromItem::Table(table)) = select.from.into_iter().next() else {
                 return Err(refusal(&current, write, single));
             };
-            let below = self.relation(&table.relation.name)?;
+            let below = self.stored_text(|binder| binder.relation(&table.relation.name))?;
             if !matches!(below.kind, RelationKind::Table | RelationKind::View) {
                 return Err(refusal(&current, write, single));
             }
@@ -286,7 +286,7 @@ impl Binder<'_> {
         let check_as = self.check_as;
         // What the view's text reads is not read by the statement.
         let written_row = std::mem::take(&mut self.written_row);
-        let bound = self.bind_layers_inner(through, first);
+        let bound = self.stored_text(|binder| binder.bind_layers_inner(through, first));
         self.written_row = written_row;
         self.levels = levels;
         self.ctes = ctes;

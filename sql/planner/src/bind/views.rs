@@ -25,7 +25,7 @@ impl Binder<'_> {
             return Err(error(sqlstate::INTERNAL_ERROR, "a view's text is no query", 0));
         };
         let owner = if view.security_invoker { self.check_as } else { Some(relation.owner) };
-        let mut bound = self.apart(&query, owner, lock)?;
+        let mut bound = self.stored_text(|binder| binder.apart(&query, owner, lock))?;
         for (output, column) in bound.outputs.iter_mut().zip(relation.live_columns()) {
             output.name.clone_from(&column.name);
         }
