@@ -12,7 +12,7 @@
 mod clocks;
 mod identity;
 mod outages;
-mod probe;
+pub(crate) mod probe;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -73,6 +73,19 @@ pub struct Survival {
     pub leaders_hit: u64,
     /// The longest that a healthy node took for a commit under a fault; none if none was healthy.
     pub longest: Option<Duration>,
+    /// Ends of cut links that did not commit during the cut.
+    pub stopped_ends: u64,
+}
+
+impl Survival {
+    /// `None` unless some node committed under a lasting fault.
+    pub fn summary(&self) -> Option<String> {
+        let resumed = format!("writes resumed within {:.2} s", self.longest?.as_secs_f64());
+        Some(match self.stopped_ends {
+            0 => resumed,
+            ends => format!("{resumed}, except at {ends} ends of cut links"),
+        })
+    }
 }
 
 /// One fault at work.

@@ -132,7 +132,7 @@ impl Campaign {
         if self.histories || !report.is_valid() {
             report.findings.extend(self.keep(layout, &report, &cluster).err());
         }
-        if !report.is_valid() {
+        if !report.is_valid() || plan.nemesis.cuts_links() {
             println!("{report}");
         }
         Entry {

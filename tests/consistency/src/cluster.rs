@@ -64,6 +64,7 @@ pub struct Cluster {
     /// Nodes of bad days have certificates; others are `--insecure`.
     pub(crate) authority: Option<Authority>,
     nemesis: Nemesis,
+    home_regions: Vec<String>,
     /// Who is next when all have their turn.
     pub(crate) next: usize,
     /// What disturbs processes from within; gone with the cluster.
@@ -94,12 +95,14 @@ impl Cluster {
             Some(Wiring::Namespaces) => Network::of_namespaces(places),
             Some(Wiring::Loopback) | None => Network::start(places),
         });
+        let homes = seats.iter().filter(|seat| nemesis.cuts_links() && seat.role == "full");
         let mut cluster = Cluster {
             own: Vec::new(),
             foreign: Vec::new(),
             network,
             authority: bad_days.map(|_| Authority::create(folder.path())),
             nemesis,
+            home_regions: homes.map(|seat| seat.zone_as_region()).collect(),
             next: 0,
             folder: Some(folder),
         };
@@ -117,8 +120,14 @@ impl Cluster {
     pub(crate) fn start_node(&self, seat: Seat, place: usize, member: Option<&Own>) -> Own {
         let folder = self.folder.as_ref().expect("nodes of our own have a folder").path();
         let faults = Faults::new(folder, place);
-        let mut options: Options = faults.with(self.nemesis.options());
-        options.more.extend(seat.options());
+        let mut options: Options = faults.with(self.nemesis.options(place));
+        options.more.extend(match self.nemesis.cuts_links() {
+            true => seat.options_in(&seat.zone_as_region()),
+            false => seat.options(),
+        });
+        if member.is_none() && !self.home_regions.is_empty() {
+            options = options.with(&["--home-regions", &self.home_regions.join(",")]);
+        }
         if let Some(authority) = &self.authority {
             options = authority.with(options, member.map_or(FOUNDER, |_| authority.new_number()));
             if !self.nemesis.moves_clocks() {
@@ -152,6 +161,7 @@ impl Cluster {
             network: None,
             authority: None,
             nemesis: Nemesis::None,
+            home_regions: Vec::new(),
             next: 0,
             folder: None,
         }
@@ -282,6 +292,14 @@ impl Cluster {
     pub fn clocks(&mut self, random: &mut StdRng, bound: Duration) {
         let most = nanos(bound);
         for own in &self.own {
+            own.faults.clock(random.random_range(-most..=most));
+        }
+    }
+
+    /// Every node's clock jumps to somewhere within its own bound.
+    pub fn clocks_within_own_bounds(&self, random: &mut StdRng) {
+        for own in &self.own {
+            let most = nanos(self.nemesis.clock_bound(own.place).unwrap_or_default());
             own.faults.clock(random.random_range(-most..=most));
         }
     }

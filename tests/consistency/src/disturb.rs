@@ -10,6 +10,7 @@ use rand::{Rng, SeedableRng};
 use crate::bad_days::{self, Survival};
 use crate::cluster::Cluster;
 use crate::gauges::{self, Gauge};
+use crate::links;
 use crate::nemesis::{CLOCK_BOUND, Nemesis};
 use crate::network::{Way, Ways};
 use crate::proxy::Switches;
@@ -26,6 +27,8 @@ const BEHIND: Duration = Duration::from_millis(250);
 /// time between them, for a run to count; more than so many kinds are not asked for.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
 const MIXED_KINDS: u64 = 7;
+/// Often longer than the lease of an advisory lock, and shorter than a client waits.
+const LONG_PAUSE_MS: std::ops::Range<u64> = 6_000..13_000;
 
 /// What was done.
 #[derive(Clone, Debug, Default)]
@@ -110,7 +113,7 @@ pub fn disturb(
                 bad_days::once(kind, turn, seed, &mut random, &mut cluster, &mut deeds.survival)
                     .map(|()| true)
             }
-            false => once(kind, &mut random, &mut cluster, switches),
+            false => once(kind, &mut random, &mut cluster, switches, &mut deeds.survival),
         };
         // A node may have been replaced.
         for (switches, node) in switches.iter().zip(cluster.entrances()) {
@@ -145,6 +148,15 @@ pub fn disturb(
 fn kinds(nemesis: Nemesis, has_ways: bool) -> Vec<Nemesis> {
     use Nemesis::{Bridge, Clock, Cut, FailingDisk, Kill, Loss, OneWay, Part, Pause, Slow};
     use Nemesis::{SlowDisk, Stall, Terminate, Torn};
+    if nemesis == Nemesis::MixedLinks {
+        return vec![
+            Nemesis::Link,
+            Nemesis::OneWayLink,
+            Nemesis::ClockBounds,
+            Kill,
+            Nemesis::LongPause,
+        ];
+    }
     if nemesis != Nemesis::Mixed {
         return vec![nemesis];
     }
@@ -161,6 +173,7 @@ fn once(
     random: &mut StdRng,
     cluster: &mut Cluster,
     switches: &[Switches],
+    survival: &mut Survival,
 ) -> Result<bool, String> {
     let ways = cluster.ways();
     match kind {
@@ -181,6 +194,12 @@ fn once(
         }
         Nemesis::Behind => behind(random, cluster, &ways.ok_or("there is one node only")?),
         Nemesis::Clock => cluster.clocks(random, CLOCK_BOUND),
+        Nemesis::ClockBounds => cluster.clocks_within_own_bounds(random),
+        Nemesis::Link | Nemesis::OneWayLink => links::cut(kind, random, cluster, survival)?,
+        Nemesis::LongPause => {
+            let length = Duration::from_millis(random.random_range(LONG_PAUSE_MS));
+            cluster.pause(random, length);
+        }
         Nemesis::SlowDisk => cluster.slow_disk(random),
         Nemesis::FailingDisk => cluster.failing_disk(random)?,
         Nemesis::FullDisk => cluster.full_disk(random),

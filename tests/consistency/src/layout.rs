@@ -66,9 +66,19 @@ impl Seat {
         if self.region == other.region { Duration::ZERO } else { BETWEEN_REGIONS }
     }
 
+    /// A region that consists of this zone alone. As a home region it keeps a leader in the zone.
+    pub fn zone_as_region(self) -> String {
+        format!("{}-{}", self.region, self.zone)
+    }
+
     /// What a node of this seat is started with.
     pub fn options(self) -> Vec<String> {
-        let locality = format!("region={},zone={}", self.region, self.zone);
+        self.options_in(self.region)
+    }
+
+    /// The same with another name for its region.
+    pub fn options_in(self, region: &str) -> Vec<String> {
+        let locality = format!("region={region},zone={}", self.zone);
         let share = self.share.into_iter().flat_map(|share| ["--share", share]);
         ["--locality", &locality, "--role", self.role]
             .into_iter()

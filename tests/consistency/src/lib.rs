@@ -24,9 +24,10 @@
 //! | [`faults`] | inside a node's process: clocks that are off, disks that are slow or fail |
 //! | [`nemesis`], [`disturb`] | the kinds of faults; who does them |
 //! | [`bad_days`] | faults that last, the reaction that each must have, and that the survivors go on |
+//! | `links` | one cut link between two leaders, and that writes resume |
 //! | `authority` | certificates of nodes, also such that expire |
 //! | [`session`] | one client's connection, and what an end of a transaction means |
-//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`] | the workloads, each with its judge |
+//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`] | the workloads, each with its judge |
 //! | [`workload`], [`run`] | workloads at the same time under one nemesis, from start to verdict |
 //! | [`gauges`] | what nodes use, and when it is too much |
 //! | [`timeline`], [`verdict`] | what clients felt and were told; what came out |
@@ -37,6 +38,7 @@
 //!
 //! Checks: L1, I1, I2, I3, D1, D2, A1,
 
+pub mod advisory;
 mod authority;
 pub mod bad_days;
 pub mod bank;
@@ -48,14 +50,17 @@ pub mod faults;
 pub mod gauges;
 pub mod indexes;
 pub mod layout;
+mod links;
 pub mod lists;
 mod members;
+pub mod migrations;
 pub mod nemesis;
 pub mod network;
 pub mod page;
 pub mod proxy;
 pub mod registers;
 pub mod run;
+pub mod sequences;
 pub mod session;
 pub mod timeline;
 pub mod unique;

@@ -61,7 +61,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (nemeses, workloads) = match arguments.bad_days {
         true => (bad_days::nemeses(), vec![Workload::Bank, Workload::Append]),
-        false => (Nemesis::ALL.to_vec(), Workload::ALL.to_vec()),
+        false => (Nemesis::ALL.to_vec(), [Workload::TRANSACTIONS, Workload::COORDINATION].concat()),
     };
     if let Some(other) = arguments.nemeses.iter().find(|one| !nemeses.contains(one)) {
         let how = if arguments.bad_days { "without" } else { "with" };

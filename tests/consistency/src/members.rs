@@ -19,6 +19,26 @@ const ORDER_LIMIT: Duration = Duration::from_secs(60);
 const KILLED: f64 = 0.1;
 
 impl Cluster {
+    /// What `quorate check` finds on each node. The first release has no such command; only the workloads judge it.
+    pub(crate) fn damage(&self) -> Vec<String> {
+        const EXIT_USAGE: i32 = 2;
+        const EXIT_NOT_READY: i32 = 4;
+        let check = |own: &Own| {
+            let mut command = Command::new(program());
+            command.args(["check", "--quiet", "--data-dir"]).arg(own.server.data_directory());
+            let output = poll(ORDER_LIMIT, || {
+                command.output().ok().filter(|output| output.status.code() != Some(EXIT_NOT_READY))
+            });
+            let Some(output) = output else { return Some("quorate check: not ready".to_owned()) };
+            let text =
+                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            let is_absent = output.status.code() == Some(EXIT_USAGE)
+                && text.contains("unrecognized subcommand");
+            (!output.status.success() && !is_absent).then(|| format!("quorate check: {text}"))
+        };
+        self.own.iter().filter_map(check).collect()
+    }
+
     /// The next node is drained, ended, started and taken back.
     pub(crate) fn maintain_next(&mut self) -> Result<(), String> {
         let index = self.next % self.own.len();

@@ -11,6 +11,9 @@ use crate::layout::Layout;
 /// Much longer than a message between nodes takes, so that a bound that is not waited for shows.
 pub const CLOCK_BOUND: Duration = Duration::from_millis(20);
 
+/// Bounds of the first, second and third node where they differ.
+const UNEQUAL_BOUNDS_MS: [u64; 3] = [25, 1, 25];
+
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Nemesis {
@@ -60,6 +63,14 @@ pub enum Nemesis {
     FullDisk,
     /// Many of them in turn.
     Mixed,
+    /// Nodes have unequal clock bounds, and each clock jumps within its own.
+    ClockBounds,
+    /// The link between two leaders is cut until writes have resumed.
+    Link,
+    /// The same in one direction.
+    OneWayLink,
+    /// Unequal clock bounds throughout; cut links, kills and long pauses in turn.
+    MixedLinks,
     /// A node comes back with an earlier copy of its directory.
     OldData,
     /// A node of another cluster stands at a member's address, and is told to join.
@@ -90,7 +101,7 @@ pub enum Nemesis {
 
 impl Nemesis {
     /// All but those that only [`bad_days`] have.
-    pub const ALL: [Nemesis; 23] = [
+    pub const ALL: [Nemesis; 27] = [
         Nemesis::None,
         Nemesis::Kill,
         Nemesis::Torn,
@@ -114,6 +125,10 @@ impl Nemesis {
         Nemesis::FailingDisk,
         Nemesis::FullDisk,
         Nemesis::Mixed,
+        Nemesis::ClockBounds,
+        Nemesis::Link,
+        Nemesis::OneWayLink,
+        Nemesis::MixedLinks,
     ];
 
     /// Why it cannot be had with these nodes; without a layout they are those of somebody else.
@@ -130,7 +145,11 @@ impl Nemesis {
                 Part | OneWay | Bridge | Slow | Loss | Behind | Members | Rolling,
                 Some(Layout::One),
             ) => Some("needs several nodes"),
-            (_, Some(Layout::One)) if self.is_bad_day_only() => Some("needs several nodes"),
+            (_, Some(Layout::One))
+                if self.is_bad_day_only() || self.cuts_links() || self == Nemesis::ClockBounds =>
+            {
+                Some("needs several nodes")
+            }
             (FullDisk, _) if !tests::disk::can_mount() => Some("needs the right to mount"),
             _ => None,
         }
@@ -155,10 +174,28 @@ impl Nemesis {
         matches!(self, Nemesis::Clock | Nemesis::ClockDrift | Nemesis::ClockJump | Nemesis::Mixed)
     }
 
+    /// The `--max-clock-offset` of the node at this place, if the nemesis needs one.
+    pub fn clock_bound(self, place: usize) -> Option<Duration> {
+        match self {
+            Nemesis::ClockBounds | Nemesis::MixedLinks => {
+                Some(Duration::from_millis(UNEQUAL_BOUNDS_MS[place % UNEQUAL_BOUNDS_MS.len()]))
+            }
+            _ => self.moves_clocks().then_some(CLOCK_BOUND),
+        }
+    }
+
+    /// Whether it needs leaders on several nodes.
+    pub fn cuts_links(self) -> bool {
+        matches!(self, Nemesis::Link | Nemesis::OneWayLink | Nemesis::MixedLinks)
+    }
+
     /// Whether clients should hear of nothing but conflicts.
     pub fn is_unnoticed(self) -> bool {
-        use Nemesis::{Clock, ClockDrift, Recycle, Surplus, Upgrade};
-        matches!(self, Nemesis::None | Recycle | Upgrade | Clock | ClockDrift | Surplus)
+        use Nemesis::{Clock, ClockBounds, ClockDrift, Recycle, Surplus, Upgrade};
+        matches!(
+            self,
+            Nemesis::None | Recycle | Upgrade | Clock | ClockBounds | ClockDrift | Surplus
+        )
     }
 
     pub fn cancels(self) -> bool {
@@ -170,7 +207,7 @@ impl Nemesis {
     }
 
     /// What nodes that it disturbs are started with.
-    pub fn options(self) -> Options {
+    pub fn options(self, place: usize) -> Options {
         let mut options = Options::adjudicators(4);
         if matches!(self, Nemesis::Recycle | Nemesis::Storm | Nemesis::Mixed) {
             options = options.with(&["--qp-max-age", "1s"]);
@@ -178,8 +215,8 @@ impl Nemesis {
         if matches!(self, Nemesis::Storm | Nemesis::Upgrade) {
             options = options.with(&["--qp-isolation", "process"]);
         }
-        if self.moves_clocks() {
-            let bound = format!("{}ms", CLOCK_BOUND.as_millis());
+        if let Some(bound) = self.clock_bound(place) {
+            let bound = format!("{}ms", bound.as_millis());
             options = options.with(&["--max-clock-offset", &bound]);
         }
         if self.fills_disks() {

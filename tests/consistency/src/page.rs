@@ -62,7 +62,7 @@ pub fn bad_days(entries: &[Entry], campaign: &Campaign, wiring: Wiring) -> Strin
         " --- |".repeat(7)
     );
     for entry in entries {
-        let Survival { leaders_hit, longest } = entry.survival;
+        let Survival { leaders_hit, longest, .. } = entry.survival;
         let cells = [
             format!("`{}`", name(entry.nemesis)),
             layout_name(entry.layout),
@@ -140,6 +140,7 @@ pub fn section(layout: &str, report: &Report) -> String {
         let _ = writeln!(text, "<tr><td>SQLSTATE {code}<td>{}<td>{message}", told.times);
     }
     text += "</table>\n";
+    text.extend(report.survival.summary().map(|summary| format!("<p>{summary}</p>\n")));
     for finding in report.all_findings() {
         let _ = writeln!(text, "<pre class=bad>{}</pre>", escaped(&finding));
     }

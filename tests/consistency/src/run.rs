@@ -59,7 +59,7 @@ impl Plan {
 /// How far the clients of one workload are.
 struct Progress {
     committed: Cell<u64>,
-    enough: u64,
+    undisturbed_seconds: u64,
     latest: Instant,
 }
 
@@ -88,6 +88,7 @@ pub fn run(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     let verdicts = judged.collect();
     let mut findings = deeds.findings.clone();
     findings.extend(timeline.unexcused(plan.nemesis));
+    findings.extend(cluster.damage());
     findings.extend(cluster.panics());
     findings.extend(deeds.vacuity(plan.nemesis, plan.time, plan.pause, &timeline));
     findings.extend(gauges::findings(&deeds.gauges, time));
@@ -132,7 +133,7 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
     let log: Log = Rc::new(RefCell::new(Timeline::new(begun)));
     let progress = || Progress {
         committed: Cell::new(0),
-        enough: ENOUGH + plan.undisturbed_seconds() * ENOUGH_PER_SECOND,
+        undisturbed_seconds: plan.undisturbed_seconds(),
         latest: end + MOST_MORE,
     };
     let progress: Vec<Rc<Progress>> = works.iter().map(|_| Rc::new(progress())).collect();
@@ -188,7 +189,9 @@ async fn client(work: &Work, mut session: Session, progress: &Progress, seed: u6
     loop {
         let now = Instant::now();
         if now >= session.until {
-            if now >= progress.latest || progress.committed.get() >= progress.enough {
+            let seconds = progress.undisturbed_seconds;
+            let has_commits = progress.committed.get() >= ENOUGH + seconds * ENOUGH_PER_SECOND;
+            if now >= progress.latest || work.has_enough(seconds).unwrap_or(has_commits) {
                 return tried;
             }
             session.until = now + MORE;

@@ -95,6 +95,26 @@ impl Session {
         true
     }
 
+    /// Whether the connection of the last transaction was kept.
+    pub fn is_connected(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    pub fn disconnect(&mut self) {
+        self.connection = None;
+    }
+
+    /// Retries a query until it succeeds or the session's time is up.
+    pub async fn read(&mut self, sql: &str) -> Result<Vec<Row>, String> {
+        while Instant::now() <= self.until && self.ready().await {
+            if let (_, Some(rows)) = self.alone(sql).await {
+                return Ok(rows);
+            }
+            tokio::time::sleep(CONNECT_PAUSE).await;
+        }
+        Err(format!("no answer to {sql}"))
+    }
+
     /// BEGIN, the body, COMMIT. What the body returned is there whenever it came to its end.
     pub async fn transact<T>(
         &mut self,

@@ -35,7 +35,7 @@ pub struct Report {
     pub faults: (u64, Vec<Fault>),
     /// What nodes used.
     pub gauges: Vec<Gauge>,
-    /// Of bad days only.
+    /// Of bad days and cut links.
     pub survival: Survival,
 }
 
@@ -85,6 +85,7 @@ impl fmt::Display for Report {
                 verdict.transactions
             )?;
         }
+        self.survival.summary().iter().try_for_each(|line| writeln!(formatter, "  {line}"))?;
         self.all_findings().try_for_each(|finding| writeln!(formatter, "  ! {finding}"))
     }
 }

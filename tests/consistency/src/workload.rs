@@ -3,11 +3,14 @@
 use clap::ValueEnum;
 use rand::rngs::StdRng;
 
+use crate::advisory::{self, Advisory};
 use crate::bank::{self, Bank};
 use crate::edn;
 use crate::indexes::{self, Indexes};
 use crate::lists::{self, Isolation, Lists};
+use crate::migrations::{Migration, Migrations};
 use crate::registers::{self, Registers};
+use crate::sequences::{self, Sequences};
 use crate::session::Session;
 use crate::unique::{self, Unique};
 
@@ -22,10 +25,31 @@ pub enum Workload {
     Bank,
     Unique,
     Index,
+    /// Adds a column, copies into it and drops the old one in one transaction, under writers.
+    CopyColumn,
+    /// Replaces a table by a copy in one transaction, under writers.
+    SwapTable,
+    /// Changes a column's type online, under writers.
+    AlterType,
+    /// Builds, rolls back and rebuilds indexes, under writers.
+    BuildIndex,
+    Advisory,
+    Sequence,
 }
 
 impl Workload {
-    pub const ALL: [Workload; 6] = [
+    /// Those that use DDL, advisory locks or sequences.
+    pub const COORDINATION: [Workload; 6] = [
+        Workload::CopyColumn,
+        Workload::SwapTable,
+        Workload::AlterType,
+        Workload::BuildIndex,
+        Workload::Advisory,
+        Workload::Sequence,
+    ];
+
+    /// Those that only read and write rows.
+    pub const TRANSACTIONS: [Workload; 6] = [
         Workload::Append,
         Workload::AppendSerializable,
         Workload::Register,
@@ -43,6 +67,12 @@ impl Workload {
             Workload::Bank => bank::SCHEMA.to_owned(),
             Workload::Unique => unique::SCHEMA.to_owned(),
             Workload::Index => indexes::SCHEMA.to_owned(),
+            Workload::CopyColumn => Migration::CopyColumn.schema(),
+            Workload::SwapTable => Migration::SwapTable.schema(),
+            Workload::AlterType => Migration::AlterType.schema(),
+            Workload::BuildIndex => Migration::BuildIndex.schema(),
+            Workload::Advisory => advisory::SCHEMA.to_owned(),
+            Workload::Sequence => sequences::SCHEMA.to_owned(),
         }
     }
 }
@@ -54,6 +84,9 @@ pub enum Work {
     Bank(Bank),
     Unique(Unique),
     Indexes(Indexes),
+    Migrations(Migrations),
+    Advisory(Advisory),
+    Sequences(Sequences),
 }
 
 /// What a judge says.
@@ -75,6 +108,12 @@ impl Work {
             Workload::Bank => Work::Bank(Bank::default()),
             Workload::Unique => Work::Unique(Unique::default()),
             Workload::Index => Work::Indexes(Indexes::default()),
+            Workload::CopyColumn => Work::Migrations(Migrations::new(Migration::CopyColumn)),
+            Workload::SwapTable => Work::Migrations(Migrations::new(Migration::SwapTable)),
+            Workload::AlterType => Work::Migrations(Migrations::new(Migration::AlterType)),
+            Workload::BuildIndex => Work::Migrations(Migrations::new(Migration::BuildIndex)),
+            Workload::Advisory => Work::Advisory(Advisory::default()),
+            Workload::Sequence => Work::Sequences(Sequences::default()),
         }
     }
 
@@ -86,6 +125,9 @@ impl Work {
             Work::Bank(work) => work.step(session, random).await,
             Work::Unique(work) => work.step(session, random).await,
             Work::Indexes(work) => work.step(session, random).await,
+            Work::Migrations(work) => work.step(session, random).await,
+            Work::Advisory(work) => work.step(session, random).await,
+            Work::Sequences(work) => work.step(session, random).await,
         }
     }
 
@@ -100,6 +142,24 @@ impl Work {
             Work::Bank(work) => work.finish(session).await,
             Work::Unique(work) => work.finish(session).await,
             Work::Indexes(work) => work.finish(session).await,
+            Work::Migrations(work) => work.finish(session).await,
+            Work::Advisory(work) => work.finish(session).await,
+            // Each answer was judged when it came.
+            Work::Sequences(_) => Ok(()),
+        }
+    }
+
+    /// Whether the workload has reached its floors; `None` if the number of commits decides that.
+    pub fn has_enough(&self, seconds: u64) -> Option<bool> {
+        match self {
+            Work::Migrations(work) => Some(work.has_enough(seconds)),
+            Work::Advisory(work) => Some(work.has_enough(seconds)),
+            Work::Sequences(work) => Some(work.has_enough(seconds)),
+            Work::Lists(_)
+            | Work::Registers(_)
+            | Work::Bank(_)
+            | Work::Unique(_)
+            | Work::Indexes(_) => None,
         }
     }
 
@@ -111,6 +171,9 @@ impl Work {
             Work::Bank(work) => return without_history(work.judge(seconds)),
             Work::Unique(work) => return without_history(work.judge(seconds)),
             Work::Indexes(work) => return without_history(work.judge(seconds)),
+            Work::Migrations(work) => return without_history(work.judge(seconds)),
+            Work::Advisory(work) => return without_history(work.judge(seconds)),
+            Work::Sequences(work) => return without_history(work.judge(seconds)),
         };
         let mut findings: Vec<String> = report.findings.iter().map(ToString::to_string).collect();
         findings.extend(short);

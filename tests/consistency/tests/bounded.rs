@@ -23,11 +23,11 @@ fn plan(nemesis: Nemesis, workloads: &[Workload]) -> Plan {
     }
 }
 
-/// All workloads at once, under one nemesis after the other on the same nodes, which are started for one that needs the most.
+/// All transaction workloads at once, under one nemesis after the other on the same nodes, which are started for one that needs the most.
 fn under(layout: Layout, started_for: Nemesis, nemeses: &[Nemesis]) {
     let mut cluster = Cluster::start(layout, started_for);
     for nemesis in nemeses {
-        let plan = plan(*nemesis, &Workload::ALL);
+        let plan = plan(*nemesis, &Workload::TRANSACTIONS);
         let (report, same) = run(&plan, cluster);
         cluster = same;
         println!("{layout:?} × {nemesis:?}, seed {}\n{report}", plan.seed);
@@ -68,6 +68,27 @@ fn three_nodes_whose_clocks_are_off_and_that_suffer_everything_show_no_anomaly()
 #[test]
 fn two_regions_that_do_not_hear_each_other_show_no_anomaly() {
     under(Layout::Regions, Nemesis::Part, &[Nemesis::Part, Nemesis::OneWay]);
+}
+
+fn valid(layout: Layout, nemesis: Nemesis, workloads: &[Workload]) {
+    let plan = plan(nemesis, workloads);
+    let (report, _cluster) = run(&plan, Cluster::start(layout, nemesis));
+    assert!(report.is_valid(), "{layout:?} × {nemesis:?}, seed {}\n{report}", plan.seed);
+}
+
+#[test]
+fn migrations_locks_and_sequences_lose_nothing_under_unequal_clock_bounds() {
+    valid(Layout::Three, Nemesis::ClockBounds, &Workload::COORDINATION);
+}
+
+#[test]
+fn writes_resume_while_the_link_between_two_regions_is_cut() {
+    valid(Layout::Regions, Nemesis::Link, &[Workload::Bank, Workload::Advisory]);
+}
+
+#[test]
+fn writes_resume_while_a_link_between_two_leaders_is_cut_one_way() {
+    valid(Layout::Three, Nemesis::OneWayLink, &[Workload::Bank, Workload::Sequence]);
 }
 
 /// The victim is the leader. On loopback, so that it is the same test for root and for others.
