@@ -42,6 +42,7 @@ use uuid::Uuid;
 pub use record::{Job, State, Task, WorkerName, rows};
 pub use rewrite::is_filled;
 pub use session::{SMALL_ROWS, job_column, wait};
+pub(crate) use work::Clerk;
 
 use crate::services::Services;
 

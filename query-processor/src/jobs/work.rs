@@ -51,7 +51,11 @@ impl Clerk {
         let catalogs = services.all_catalogs(services.storage.watermark())?;
         let has_it = |catalog: &&Arc<Catalog>| catalog.relation(relation).is_some();
         // What was dropped meanwhile is in none.
-        let catalog = catalogs.iter().find(has_it).unwrap_or(&catalogs[0]);
+        Clerk::in_database(services, catalogs.iter().find(has_it).unwrap_or(&catalogs[0]))
+    }
+
+    /// For work in the database of this catalog.
+    pub fn in_database(services: &Arc<Services>, catalog: &Catalog) -> SqlResult<Clerk> {
         let role = catalog.role(catalog::BOOTSTRAP_ROLE).map(|role| role.name.clone());
         let key = || CancelKey(rand::random::<[u8; 32]>().to_vec());
         // Sessions of clients are numbered from below.
