@@ -146,7 +146,7 @@ impl Migrations {
 
     async fn build_index(&self, session: &mut Session, random: &mut StdRng) -> bool {
         let table = self.kind.table();
-        if self.attempted.get().is_multiple_of(BUILDS_PER_ROLLBACK) {
+        if self.finished.get().is_multiple_of(BUILDS_PER_ROLLBACK) {
             let padding = "x".repeat(PADDING_BYTES);
             let sql = format!(
                 "alter table {table} add padding text default '{padding}';
