@@ -46,17 +46,26 @@ pub enum Found<T> {
 }
 
 impl Clerk {
-    /// For work on one relation, in the database that has it.
-    fn new(services: &Arc<Services>, relation: Oid) -> SqlResult<Clerk> {
+    /// For work on one relation, as its owner, in the database that has it.
+    pub fn new(services: &Arc<Services>, relation: Oid) -> SqlResult<Clerk> {
         let catalogs = services.all_catalogs(services.storage.watermark())?;
         let has_it = |catalog: &&Arc<Catalog>| catalog.relation(relation).is_some();
         // What was dropped meanwhile is in none.
-        Clerk::in_database(services, catalogs.iter().find(has_it).unwrap_or(&catalogs[0]))
+        let catalog = catalogs.iter().find(has_it).unwrap_or(&catalogs[0]);
+        match catalog.relation(relation) {
+            Some(relation) => Clerk::with_role(services, catalog, relation.owner),
+            None => Clerk::in_database(services, catalog),
+        }
     }
 
-    /// For work in the database of this catalog.
+    /// For work in the database of this catalog, as a superuser: it must not evaluate users' expressions.
     pub fn in_database(services: &Arc<Services>, catalog: &Catalog) -> SqlResult<Clerk> {
-        let role = catalog.role(catalog::BOOTSTRAP_ROLE).map(|role| role.name.clone());
+        Clerk::with_role(services, catalog, catalog::BOOTSTRAP_ROLE)
+    }
+
+    fn with_role(services: &Arc<Services>, catalog: &Catalog, oid: Oid) -> SqlResult<Clerk> {
+        let role = catalog.role(oid).map(|role| role.name.clone());
+        let superuser = catalog::privileges::is_superuser(catalog, oid);
         let key = || CancelKey(rand::random::<[u8; 32]>().to_vec());
         // Sessions of clients are numbered from below.
         let handle = (0..1_000)
@@ -65,9 +74,9 @@ impl Clerk {
         let (database, name) = (catalog.database, catalog.own_database());
         let name = name.map(|database| database.name.clone()).unwrap_or_default();
         let role = role.unwrap_or_default();
-        let state = SessionState::new(handle.process_id, name, role, catalog::BOOTSTRAP_ROLE);
+        let state = SessionState::new(handle.process_id, name, role, oid);
         let mailbox = services.notifications.mailbox(handle.process_id, database);
-        let cell = Arc::new(SessionCell::new(&state, true, mailbox));
+        let cell = Arc::new(SessionCell::new(&state, superuser, mailbox));
         Ok(Clerk { services: Arc::clone(services), cell, handle })
     }
 
