@@ -3,6 +3,8 @@
 
 mod status;
 
+mod key_guard;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +36,11 @@ const CUT_OFF_LIMIT: Duration = Duration::from_secs(10);
 const CUT_OFF_POLL: Duration = Duration::from_secs(2);
 /// How long all adjudicators together are asked what became of a transaction.
 const STATUS_LIMIT: Duration = Duration::from_secs(5);
+
+/// A generous estimate of the memory that a commit hands to other threads.
+const COPIES: usize = 3;
+const KEY_OVERHEAD_BYTES: usize = 192;
+const REQUEST_OVERHEAD_BYTES: usize = 1_024;
 
 /// See the file.
 pub struct Commits {
@@ -88,13 +95,24 @@ async fn cut_off(pulses: Arc<Pulses>, storage: Arc<Storage>, clock: Arc<dyn Cloc
 
 impl Commit for Commits {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
+        let has_old_nodes =
+            || self.book.several() && !self.book.version().allows(protocol::ClusterVersion::V2);
+        let is_stored =
+            |key: &[u8]| matches!(self.storage.get(key, request.tau_start), Ok(Some(_)));
+        if let Err(refusal) = key_guard::check(&request, has_old_nodes, is_stored) {
+            return Box::pin(std::future::ready(Outcome::Refused(refusal)));
+        }
         let sizes = request
             .writes
             .iter()
             .map(|write| write.key.len() + write.value.as_ref().map_or(0, bytes::Bytes::len))
             .chain([size_of_additions(&request.additions)]);
         let now_ms = self.clock.now().latest.0 / 1_000_000;
-        if !self.space.admits(sizes.sum::<usize>() as u64, now_ms) {
+        let size_bytes = sizes.sum::<usize>();
+        // Other threads free the request. A statement that commits many times must not stay charged for it.
+        let keys = request.writes.len() + request.checks.len() + request.ranges.len();
+        limits::release(COPIES * (size_bytes + KEY_OVERHEAD_BYTES * keys + REQUEST_OVERHEAD_BYTES));
+        if !self.space.admits(size_bytes as u64, now_ms) {
             let reason = "the disk is full (53100)".to_owned();
             let refused = Outcome::Refused(Refusal::Unavailable { reason });
             return Box::pin(std::future::ready(refused));

@@ -393,6 +393,7 @@ fn not_for_domains(what: &str) -> types::SqlError {
 }
 
 fn require_label(label: &str) -> SqlResult<()> {
+    limits::check();
     if label.len() > NAME_BYTES || label.is_empty() {
         return Err(error(sqlstate::INVALID_NAME, format!("invalid enum label \"{label}\""))
             .detail(format!("Labels must be {NAME_BYTES} bytes or less.")));

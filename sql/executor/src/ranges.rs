@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use encoding::{KeyColumn, key};
+use limits::Checked;
 use planner::plan::{Bound, EqualTo, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::Direction;
@@ -149,7 +150,7 @@ fn index_range(
                 prefixes = prefixes
                     .iter()
                     .flat_map(|prefix| {
-                        suffixes.iter().map(move |suffix| [&prefix[..], suffix].concat())
+                        suffixes.iter().checked().map(move |suffix| [&prefix[..], suffix].concat())
                     })
                     .collect();
             }
@@ -160,7 +161,7 @@ fn index_range(
         let complete = range.equal.len() == index.columns.len();
         let is_point =
             complete && (index.primary || index.unique && (index.nulls_not_distinct || !has_null));
-        out.extend(prefixes.into_iter().map(|prefix| {
+        out.extend(prefixes.into_iter().checked().map(|prefix| {
             if is_point {
                 KeyRange::Point(prefix.into())
             } else {
@@ -178,7 +179,7 @@ fn index_range(
     };
     // In a descending column the upper bound is where the keys start.
     let (first, last) = if column.descending { (high, low) } else { (low, high) };
-    for prefix in prefixes {
+    for prefix in prefixes.into_iter().checked() {
         let start = first_key(&prefix, first.as_ref(), column)?;
         let end = end_key(&prefix, last.as_ref(), column)?;
         if start < end {

@@ -274,6 +274,7 @@ impl RowCodec {
         let mut entries = Vec::new();
         for (column, (class, datum)) in index.inverted.iter().zip(values).enumerate() {
             for entry in class.entries(datum)? {
+                limits::check();
                 let entry = entry_bytes(column, &entry)?;
                 entries.push(IndexEntry {
                     key: [&start[..], &entry, suffix].concat().into(),

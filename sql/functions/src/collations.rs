@@ -128,6 +128,7 @@ fn unusable(locale: &str, why: &str) -> SqlError {
 
 /// The key of a string: its bytes order as the locale does, equal ones belong to equal strings.
 pub fn sort_key(locale: &str, value: &str) -> SqlResult<Vec<u8>> {
+    limits::reserve(value.len() * 3);
     let mut key = Vec::with_capacity(value.len() * 3 + 8);
     let Ok(()) = collator(locale)?.write_sort_key_to(value, &mut key);
     key.push(0);

@@ -55,6 +55,7 @@ impl EntryQuery {
     pub(crate) fn and(parts: impl IntoIterator<Item = EntryQuery>) -> EntryQuery {
         let mut kept = Vec::new();
         for part in parts {
+            limits::check();
             match part {
                 EntryQuery::All => {}
                 EntryQuery::Nothing => return EntryQuery::Nothing,
@@ -73,6 +74,7 @@ impl EntryQuery {
     pub(crate) fn or(parts: impl IntoIterator<Item = EntryQuery>) -> EntryQuery {
         let mut kept = Vec::new();
         for part in parts {
+            limits::check();
             match part {
                 EntryQuery::Nothing => {}
                 EntryQuery::All => return EntryQuery::All,

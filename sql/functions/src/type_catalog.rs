@@ -97,7 +97,7 @@ pub fn name_of(types: &dyn TypeCatalog, type_oid: Oid) -> String {
 pub fn base_type(types: &dyn TypeCatalog, type_oid: Oid) -> Oid {
     let mut current = type_oid;
     // Domains over domains cannot be circular; the bound only keeps a broken catalog from hanging a session.
-    for _ in 0..64 {
+    for _ in 0..1_000_000 {
         match types.facts(current) {
             Some(facts) if facts.kind == TypeKind::Domain && facts.base != 0 => {
                 current = facts.base;

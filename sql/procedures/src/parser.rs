@@ -128,6 +128,7 @@ impl Parser<'_> {
     }
 
     pub(crate) fn accept(&mut self, text: &str) -> bool {
+        limits::check();
         let matches = self
             .pieces
             .get(self.at)

@@ -14,6 +14,7 @@ impl Interpreter<'_> {
         ty: SqlType,
         value: Datum,
     ) {
+        limits::check();
         self.variables.push(Variable {
             name: name.to_owned(),
             qualifier,
@@ -100,6 +101,7 @@ impl Interpreter<'_> {
 
     /// Every variable in sight; later ones hide earlier ones of the same name.
     pub(crate) fn bindings(&self) -> Vec<Binding> {
+        limits::check();
         let mut bindings = Vec::new();
         // `$1` is the first parameter of every statement, and so on.
         for (place, argument) in self.variables[..self.arguments].iter().enumerate() {

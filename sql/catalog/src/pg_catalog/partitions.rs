@@ -196,6 +196,7 @@ pub fn constraint_text(scope: &Scope<'_>, relation: &Relation) -> Option<String>
 }
 
 fn condition(scope: &Scope<'_>, parent: &Relation, bound: &Bound) -> Vec<String> {
+    limits::check();
     let Some(partitioning) = &parent.partitioning else { return Vec::new() };
     let types = key_types(parent);
     let keys: Vec<String> =

@@ -104,6 +104,7 @@ impl Run<'_> {
         action: &AlterTableAction,
         only: bool,
     ) -> SqlResult<()> {
+        limits::check();
         if before.partitions.is_empty() {
             return Ok(());
         }
@@ -145,6 +146,7 @@ impl Run<'_> {
 
     /// A key makes its columns NOT NULL, in partitions too.
     fn pass_not_null(&mut self, before: &Relation) -> SqlResult<()> {
+        limits::check();
         let after = self.known_relation(before.oid)?;
         let newly = after.live_columns().filter(|column| {
             column.not_null && before.column(&column.name).is_some_and(|old| !old.not_null)
@@ -167,6 +169,7 @@ impl Run<'_> {
     }
 
     fn inherit_column(&mut self, parent: Oid, name: &str) -> SqlResult<()> {
+        limits::check();
         let parent = self.known_relation(parent)?;
         let column = self.own_column(&parent, name)?.clone();
         let place = column.number as usize - 1;
@@ -212,6 +215,7 @@ impl Run<'_> {
 
     /// Gives partitions what their table has got since `before`: constraints, indexes and triggers.
     pub fn pass_on(&mut self, before: &Relation) -> SqlResult<()> {
+        limits::check();
         let after = self.known_relation(before.oid)?;
         for partition in after.partitions.clone() {
             let old = self.known_relation(partition)?;

@@ -77,6 +77,7 @@ pub(super) fn nest(element: Oid, parts: Vec<Datum>) -> SqlResult<Array> {
             Some(dimensions) if *dimensions != part.dimensions => return Err(mismatch()),
             Some(_) => {}
         }
+        limits::reserve(size_of_val(&part.elements[..]));
         flat.extend_from_slice(&part.elements);
     }
     let Some(inner) = inner else {

@@ -95,6 +95,7 @@ fn push(value: Option<&Array>, element: Oid, item: Datum, at_end: bool) -> SqlRe
     };
     let overflow = || subscript_error("array size exceeds the maximum allowed");
     let length = dimension.length.checked_add(1).ok_or_else(overflow)?;
+    limits::reserve(size_of_val(&value.elements[..]));
     let mut elements = Vec::with_capacity(value.elements.len() + 1);
     if at_end {
         elements.extend_from_slice(&value.elements);

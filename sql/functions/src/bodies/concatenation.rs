@@ -222,6 +222,7 @@ pub(crate) fn text_format(
         let width = width.unsigned_abs() as usize;
         reserve_length(context, result.len() + written.len() + width)?;
         let filling = " ".repeat(width.saturating_sub(written.chars().count()));
+        limits::reserve(filling.len());
         if left_aligned {
             result.push_str(&written);
             result.push_str(&filling);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use limits::Checked;
 use types::json::Json;
 use types::numeric::Numeric;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
@@ -120,6 +121,7 @@ access_functions! {
 }
 
 fn has_key(value: &Json, key: &str) -> bool {
+    limits::check();
     match value {
         Json::Object(_) => value.get(key).is_some(),
         Json::Array(items) => {
@@ -303,12 +305,13 @@ fn concatenated(left: &Json, right: &Json) -> Json {
 
 fn without_keys(value: &Json, keys: &[String]) -> SqlResult<Json> {
     match value {
-        Json::Object(pairs) => {
-            Ok(Json::Object(pairs.iter().filter(|(key, _)| !keys.contains(key)).cloned().collect()))
-        }
+        Json::Object(pairs) => Ok(Json::Object(
+            pairs.iter().checked().filter(|(key, _)| !keys.contains(key)).cloned().collect(),
+        )),
         Json::Array(items) => Ok(Json::Array(
             items
                 .iter()
+                .checked()
                 .filter(|item| !matches!(item, Json::String(text) if keys.contains(text)))
                 .cloned()
                 .collect(),

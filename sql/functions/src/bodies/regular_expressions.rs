@@ -77,6 +77,10 @@ const PROGRAM_BYTES: usize = 4 << 20;
 const PATTERN_BYTES: usize = 256 << 10;
 const MAXIMUM_CLASSES: usize = 10_000;
 const MAXIMUM_GROUPS: usize = 1_000;
+/// Case folding visits every code point of a bracket expression, which takes milliseconds for a wide one.
+const MAXIMUM_WIDE_BRACKETS: usize = 100;
+/// Patterns up to this [`Translated::size`] scan fast enough to need no stepwise form.
+const DELEGATED_SIZE: usize = 128;
 
 fn too_complex() -> SqlError {
     invalid("regular expression is too complex")
@@ -137,7 +141,10 @@ fn build(pattern: &str, mut flags: Flags) -> SqlResult<Pattern> {
     let translated = Translator::new(pattern, flags, false).translate()?;
     if translated.needs_backtracking {
         let again = Translator::new(pattern, flags, true).translate()?;
-        return Pattern::backtracking(&again.text, flags);
+        let stepwise = Translator { stepwise: true, ..Translator::new(pattern, flags, true) };
+        let stepwise =
+            if again.size > DELEGATED_SIZE { Some(stepwise.translate()?.text) } else { None };
+        return Pattern::backtracking(&again.text, stepwise.as_deref(), flags, again.size);
     }
     Pattern::linear(&translated.text, flags, translated.extent, translated.size)
 }
@@ -163,6 +170,8 @@ struct Level {
     /// [`Translated::size`] of the part so far, and of its last atom.
     size: usize,
     last_size: usize,
+    /// Where in the output the part starts.
+    start: usize,
 }
 
 impl Level {
@@ -190,6 +199,12 @@ struct Translator<'a> {
     needs_backtracking: bool,
     /// More than one end of a match is possible.
     ambiguous: bool,
+    /// Bracket expressions that are slow to case-fold.
+    wide_brackets: usize,
+    /// Where in `out` the last atom starts.
+    atom_start: usize,
+    /// Keep the backtracking engine from handing counted repetitions to the linear one, which cannot be interrupted there.
+    stepwise: bool,
 }
 
 impl<'a> Translator<'a> {
@@ -204,6 +219,9 @@ impl<'a> Translator<'a> {
             fancy,
             needs_backtracking: false,
             ambiguous: false,
+            wide_brackets: 0,
+            atom_start: 0,
+            stepwise: false,
         }
     }
 
@@ -212,6 +230,7 @@ impl<'a> Translator<'a> {
     }
 
     fn single_atom(&mut self) {
+        self.atom_start = self.out.len();
         self.atom = Some(None);
         self.level().add_atom(1);
     }
@@ -296,7 +315,11 @@ impl<'a> Translator<'a> {
 
     fn open(&mut self, written: &str, is_lookaround: bool) {
         let inside = is_lookaround || self.level().is_lookaround;
-        self.levels.push(Level { is_lookaround: inside, ..Level::default() });
+        self.levels.push(Level {
+            is_lookaround: inside,
+            start: self.out.len(),
+            ..Level::default()
+        });
         self.atom = None;
         self.out.push_str(written);
     }
@@ -306,6 +329,7 @@ impl<'a> Translator<'a> {
             return Err(invalid("parentheses () not balanced"));
         }
         let closed = self.levels.pop().unwrap_or_default();
+        self.atom_start = closed.start;
         let preference = closed.preference();
         self.level().add_atom(closed.size.saturating_add(1));
         self.out.push(')');
@@ -379,6 +403,11 @@ impl<'a> Translator<'a> {
             [Some(_)] | [Some(_), None] => {}
             [Some(low), Some(high)] if low <= high => {}
             _ => return bad(),
+        }
+        if self.stepwise {
+            // An assertion that always holds, and that only the backtracking engine can run.
+            self.out.insert_str(self.atom_start, "(?:(?!\\b\\B)");
+            self.out.push(')');
         }
         let copies = numbers.iter().flatten().max().map_or(0, |most| most.saturating_sub(1));
         let level = self.level();
@@ -497,7 +526,12 @@ impl<'a> Translator<'a> {
             first = false;
         }
         self.out.push(']');
-        Ok(())
+        let class = &self.out[self.atom_start..];
+        let has_wide_range = class.contains('-')
+            && (class.contains("\\x{") || class.contains(|end| end > '\u{2000}'));
+        let is_wide = has_wide_range || ["\\W", "\\D", "\\S"].iter().any(|set| class.contains(set));
+        self.wide_brackets += usize::from(self.flags.ignore_case && is_wide);
+        if self.wide_brackets > MAXIMUM_WIDE_BRACKETS { Err(too_complex()) } else { Ok(()) }
     }
 
     fn range_dash(&mut self, first: bool) {

@@ -536,11 +536,11 @@ pub(crate) fn split_part(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
     } else if delimiter.is_empty() {
         (position == 0).then_some(value)
     } else if field > 0 {
-        value.split(delimiter).nth(position)
+        value.split(delimiter).checked().nth(position)
     } else {
         // From the end, but the delimiters are those a search from the start finds.
-        let parts: Vec<&str> = value.split(delimiter).collect();
-        parts.len().checked_sub(position + 1).map(|index| parts[index])
+        let parts = || value.split(delimiter).checked();
+        parts().count().checked_sub(position + 1).and_then(|index| parts().nth(index))
     };
     Ok(Datum::text(part.unwrap_or("")))
 }

@@ -12,6 +12,7 @@ mod vectors;
 
 use std::sync::Arc;
 
+use limits::Checked;
 use types::json::Json;
 use types::text_search::{Operand, Query, Vector, matches, parse_query};
 use types::{Array, Datum, Row, Severity, SqlError, SqlResult, oid, sqlstate};
@@ -438,7 +439,7 @@ fn contains(whole: &Query, part: &Query) -> bool {
         list.into_iter().map(|operand| operand.word.clone()).collect::<Vec<String>>()
     };
     let whole = words(whole);
-    words(part).iter().all(|word| whole.contains(word))
+    words(part).iter().checked().all(|word| whole.contains(word))
 }
 
 /// What an index could be asked: the query without negations; `None` if nothing is left.

@@ -1,5 +1,6 @@
 //! Unicode in strings: `unistr`, `normalize`, `IS NORMALIZED`; and tests of input, `pg_input_is_valid`.
 
+use limits::Checked;
 use types::{Datum, Row, SqlError, SqlResult, oid, sqlstate};
 use unicode_normalization::UnicodeNormalization;
 
@@ -8,11 +9,12 @@ use crate::context::EvalContext;
 use crate::input_output::input;
 
 fn normalized(value: &str, form: &str) -> SqlResult<String> {
+    let characters = value.chars().checked();
     Ok(match form.to_ascii_uppercase().as_str() {
-        "NFC" => value.nfc().collect(),
-        "NFD" => value.nfd().collect(),
-        "NFKC" => value.nfkc().collect(),
-        "NFKD" => value.nfkd().collect(),
+        "NFC" => characters.nfc().collect(),
+        "NFD" => characters.nfd().collect(),
+        "NFKC" => characters.nfkc().collect(),
+        "NFKD" => characters.nfkd().collect(),
         _ => return Err(invalid_parameter(format!("invalid normalization form: {form}"))),
     })
 }

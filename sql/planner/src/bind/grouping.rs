@@ -1,5 +1,6 @@
 //! GROUP BY: keys, grouping sets, and what may stand beside aggregates.
 
+use limits::Checked;
 use syntax::ast;
 use types::{Datum, SqlResult, SqlType, oid, sqlstate};
 
@@ -27,24 +28,24 @@ impl Binder<'_> {
         let mut sets: Vec<Vec<usize>> = vec![Vec::new()];
         for item in &select.group_by {
             let alternatives = self.group_item(item, targets, &mut groups)?;
+            if sets.len() * alternatives.len() > MAXIMUM_SETS {
+                return Err(error(
+                    sqlstate::STATEMENT_TOO_COMPLEX,
+                    "too many grouping sets present (maximum 4096)",
+                    select.location,
+                ));
+            }
             let mut product = Vec::with_capacity(sets.len() * alternatives.len());
             for set in &sets {
                 for alternative in &alternatives {
                     let mut combined = set.clone();
-                    for key in alternative {
+                    for key in alternative.iter().checked() {
                         if !combined.contains(key) {
                             combined.push(*key);
                         }
                     }
                     product.push(combined);
                 }
-            }
-            if product.len() > MAXIMUM_SETS {
-                return Err(error(
-                    sqlstate::STATEMENT_TOO_COMPLEX,
-                    "too many grouping sets present (maximum 4096)",
-                    select.location,
-                ));
             }
             sets = product;
         }
@@ -80,7 +81,7 @@ impl Binder<'_> {
                 for item in items {
                     parts.push(self.group_keys(item, targets, groups)?);
                 }
-                Ok((0..=parts.len()).rev().map(|count| parts[..count].concat()).collect())
+                Ok((0..=parts.len()).rev().checked().map(|count| parts[..count].concat()).collect())
             }
             ast::GroupItem::Cube { items, location } => {
                 if items.len() > 12 {
@@ -97,6 +98,7 @@ impl Binder<'_> {
                 let count = parts.len();
                 Ok((0..1usize << count)
                     .rev()
+                    .checked()
                     .map(|mask| {
                         (0..count)
                             .filter(|index| mask >> (count - 1 - index) & 1 == 1)

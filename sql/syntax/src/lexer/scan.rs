@@ -178,10 +178,8 @@ impl<'a> Scanner<'a> {
         }
         // `+` and `-` may only end an operator that has one of these characters.
         let frees_sign = |byte: &u8| b"~!@#^&|`?%".contains(byte);
-        while end - start > 1
-            && matches!(self.byte(end - 1), b'+' | b'-')
-            && !self.bytes[start..end - 1].iter().any(frees_sign)
-        {
+        let keeps_sign = self.bytes[start..end].iter().any(frees_sign);
+        while !keeps_sign && end - start > 1 && matches!(self.byte(end - 1), b'+' | b'-') {
             end -= 1;
         }
         self.position = end;

@@ -17,6 +17,8 @@ use super::{Flags, PROGRAM_BYTES, invalid, too_complex};
 
 /// Steps after which the backtracking engine gives up.
 const BACKTRACKING_STEPS: usize = 2_000_000;
+/// Pattern size × text length above which it uses the stepwise form.
+const DELEGATED_STEPS: usize = 1 << 27;
 
 /// Some milliseconds.
 const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
@@ -29,7 +31,21 @@ pub(crate) struct Pattern {
 
 enum Engine {
     Linear(Linear),
-    Backtracking(Box<fancy_regex::Regex>),
+    Backtracking(Box<Backtracking>),
+}
+
+struct Backtracking {
+    regex: fancy_regex::Regex,
+    /// A slower form of a large pattern that can be interrupted at every repetition.
+    stepwise: Option<fancy_regex::Regex>,
+    size: usize,
+}
+
+impl Backtracking {
+    fn for_text(&self, text: &str) -> &fancy_regex::Regex {
+        let is_long = self.size.saturating_mul(text.len()) > DELEGATED_STEPS;
+        self.stepwise.as_ref().filter(|_| is_long).unwrap_or(&self.regex)
+    }
 }
 
 /// Where a match that begins at a given place ends.
@@ -95,7 +111,12 @@ impl Pattern {
         Ok(Pattern { engine: Engine::Linear(Linear::new(regex, flags, size)), extent })
     }
 
-    pub(super) fn backtracking(text: &str, flags: Flags) -> SqlResult<Pattern> {
+    pub(super) fn backtracking(
+        text: &str,
+        stepwise: Option<&str>,
+        flags: Flags,
+        size: usize,
+    ) -> SqlResult<Pattern> {
         let mut options = String::new();
         for (set, letter) in
             [(flags.ignore_case, 'i'), (!flags.newline_stops, 's'), (flags.newline_anchors, 'm')]
@@ -104,28 +125,30 @@ impl Pattern {
                 options.push(letter);
             }
         }
-        let text =
-            if options.is_empty() { text.to_owned() } else { format!("(?{options}:{text})") };
-        fancy_regex::RegexBuilder::new(&text)
-            .backtrack_limit(BACKTRACKING_STEPS)
-            .build()
-            .map(|regex| Pattern { engine: Engine::Backtracking(Box::new(regex)), extent: None })
-            .map_err(|_| invalid("quantifier operand invalid"))
+        let build = |text: &str| {
+            let text =
+                if options.is_empty() { text.to_owned() } else { format!("(?{options}:{text})") };
+            fancy_regex::RegexBuilder::new(&text).backtrack_limit(BACKTRACKING_STEPS).build()
+        };
+        let regex = build(text).map_err(|_| invalid("quantifier operand invalid"))?;
+        let stepwise = stepwise.and_then(|text| build(text).ok());
+        let engine = Engine::Backtracking(Box::new(Backtracking { regex, stepwise, size }));
+        Ok(Pattern { engine, extent: None })
     }
 
     /// Groups of the pattern, the whole match among them.
     pub(crate) fn captures_len(&self) -> usize {
         match &self.engine {
             Engine::Linear(regex) => regex.captures_len(),
-            Engine::Backtracking(regex) => regex.captures_len(),
+            Engine::Backtracking(forms) => forms.regex.captures_len(),
         }
     }
 
     pub(crate) fn is_match(&self, text: &str) -> SqlResult<bool> {
         match &self.engine {
             Engine::Linear(regex) => Ok(regex.is_match(text)),
-            Engine::Backtracking(regex) => {
-                regex.is_match(&CheckedText(text)).map_err(|_| gave_up())
+            Engine::Backtracking(forms) => {
+                forms.for_text(text).is_match(&CheckedText(text)).map_err(|_| gave_up())
             }
         }
     }
@@ -155,9 +178,10 @@ impl Pattern {
                 }
                 Found { text, groups }
             })),
-            Engine::Backtracking(regex) => {
+            Engine::Backtracking(forms) => {
                 let checked = CheckedText(text);
-                let found = regex.captures_from_pos(&checked, at).map_err(|_| gave_up())?;
+                let found =
+                    forms.for_text(text).captures_from_pos(&checked, at).map_err(|_| gave_up())?;
                 Ok(found.map(|found| {
                     let groups = (0..found.len()).map(|group| found.get(group)).collect();
                     Found { text, groups }

@@ -30,3 +30,13 @@ fn patterns_that_mean_nothing_are_refused() {
         assert_eq!(refused, Some("2201B"), "{pattern}");
     }
 }
+
+#[test]
+fn a_large_backtracking_pattern_matches_the_same_in_a_long_text() {
+    let pattern = r"(?=a)(a{2,200}[b-c]{1,2}){1,20}(d)\2";
+    let expected = ["aabaaabcdd", "aaabc", "d"].map(|part| Some(part.to_owned())).to_vec();
+    for padding in [0, 100_000] {
+        let text = format!("abaabaaabcdd{}", "x".repeat(padding));
+        assert_eq!(first(pattern, &text).as_ref(), Some(&expected));
+    }
+}

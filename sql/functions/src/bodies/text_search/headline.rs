@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use limits::Checked;
 use types::json::Json;
 use types::text_search::{Operand, Query};
 use types::{Datum, SqlError, SqlResult, sqlstate};
@@ -125,7 +126,7 @@ pub(super) fn headline(
                 Vec::new()
             };
             let fits = |operand: &Operand| {
-                lexemes.iter().any(|lexeme| {
+                lexemes.iter().checked().any(|lexeme| {
                     if operand.prefix {
                         lexeme.starts_with(&operand.word)
                     } else {

@@ -97,7 +97,10 @@ pub(crate) fn tsvector_delete_arr(_: &dyn EvalContext, arguments: &[Datum]) -> S
             _ => None,
         })
         .collect();
-    vector.lexemes.retain(|lexeme| !words.contains(&lexeme.word.as_str()));
+    vector.lexemes.retain(|lexeme| {
+        limits::check();
+        !words.contains(&lexeme.word.as_str())
+    });
     written(vector)
 }
 

@@ -1,0 +1,64 @@
+//! The last check before the journal: every node's storage must be able to apply a transaction's keys.
+
+use protocol::key::MAXIMUM_ENCODED_KEY_BYTES;
+use protocol::transaction::{CommitRequest, Refusal};
+use storage::engine::long_keys::needs_overflow;
+
+/// Refuses a request with a key that is too long.
+///
+/// `has_old_nodes` tells whether some node may lack storage for long keys. `is_stored` tells whether a key exists. An
+/// oversized key that exists has stopped all such nodes already, so it can always be deleted.
+pub fn check(
+    request: &CommitRequest,
+    has_old_nodes: impl Fn() -> bool,
+    is_stored: impl Fn(&[u8]) -> bool,
+) -> Result<(), Refusal> {
+    let writes = request.writes.iter().map(|write| (&write.key, write.value.is_some()));
+    let additions = request.additions.iter().map(|addition| (&addition.key, true));
+    for (key, has_value) in writes.chain(additions).filter(|(key, _)| needs_overflow(key)) {
+        let is_refused = match key.len() > MAXIMUM_ENCODED_KEY_BYTES {
+            true => has_value || (has_old_nodes() && !is_stored(key)),
+            false => has_old_nodes(),
+        };
+        if is_refused {
+            return Err(Refusal::KeyTooLong { key_bytes: key.len() as u64 });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use protocol::transaction::Write;
+    use protocol::{Timestamp, TransactionId};
+
+    use super::*;
+
+    #[test]
+    fn a_key_passes_only_if_every_node_can_apply_it() {
+        let (put, delete) = (Some(Bytes::new()), None);
+        // Zero bytes double in the key of an old version.
+        for (key, value, has_old_nodes, is_stored, passes) in [
+            (vec![1; 65_000], &put, true, false, true),
+            (vec![0; 40_000], &put, false, false, true),
+            (vec![0; 40_000], &delete, true, true, false),
+            (vec![1; 65_535], &put, false, true, false),
+            (vec![1; 65_535], &delete, false, false, true),
+            (vec![1; 65_535], &delete, true, false, false),
+            (vec![1; 65_535], &delete, true, true, true),
+        ] {
+            let case = format!("{} {value:?} {has_old_nodes} {is_stored}", key.len());
+            let request = CommitRequest {
+                id: TransactionId(uuid::Uuid::nil()),
+                tau_start: Timestamp::ZERO,
+                writes: vec![Write { key: key.into(), value: value.clone(), class: None }],
+                additions: Vec::new(),
+                checks: Vec::new(),
+                ranges: Vec::new(),
+                schema: Vec::new(),
+            };
+            assert_eq!(check(&request, || has_old_nodes, |_| is_stored).is_ok(), passes, "{case}");
+        }
+    }
+}
