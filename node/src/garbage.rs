@@ -81,6 +81,9 @@ impl Garbage {
         let Ok(catalogs) = services.all_catalogs(services.storage.watermark()) else {
             return false;
         };
+        if catalogs.iter().any(|catalog| catalog.check_complete().is_err()) {
+            return false;
+        }
         let table = protocol::key::table_of(prefix).expect("checked when it was added");
         match catalogs.iter().find_map(|catalog| catalog.relation_of_table(table)) {
             // Nobody knows of rows that a job makes before it has ended.

@@ -420,13 +420,13 @@ impl CatalogView for StatementEnvironment {
                     format!("schema \"{schema}\" does not exist"),
                 ));
             };
-            return Ok(self.catalog.relation_by_name(found.oid, name).cloned());
+            return self.catalog.find_relation(&[found.oid], name);
         }
         if let Some(table) = self.transitions.iter().find(|table| table.relation.name == name) {
             return Ok(Some(Arc::clone(&table.relation)));
         }
         let path = self.catalog.complete_path(&self.search_path);
-        Ok(path.iter().find_map(|schema| self.catalog.relation_by_name(*schema, name)).cloned())
+        self.catalog.find_relation(&path, name)
     }
 
     fn routines(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::FunctionDef> {

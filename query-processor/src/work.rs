@@ -114,6 +114,7 @@ fn write_descriptors_as(
         if after.or(before.as_ref()).is_some_and(Descriptor::is_temporary) {
             continue;
         }
+        environment.catalog.check_writable(oid, after)?;
         let database = environment.catalog.database;
         if database != BOOTSTRAP_DATABASE {
             // The database must still be there when this commits.

@@ -1,5 +1,7 @@
 //! The catalog as of one timestamp: immutable, shared, cheap to derive from another.
 
+mod stored;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -88,6 +90,7 @@ pub struct Catalog {
     table_ids: HashMap<TableId, Oid>,
     /// What is in the temporary schema.
     temporary: BTreeSet<Oid>,
+    gaps: Arc<stored::Gaps>,
 }
 
 impl Descriptor {
@@ -131,13 +134,7 @@ impl Descriptor {
 
     /// The keys in the name table that this descriptor holds: two descriptors with the same name conflict there.
     pub fn name_keys(&self) -> Vec<Bytes> {
-        let key = |kind: u8, parent: Oid, name: &str| {
-            let mut key = prefix(NAME_TABLE, PRIMARY_INDEX).to_vec();
-            key.push(kind);
-            key.extend_from_slice(&parent.to_be_bytes());
-            key.extend_from_slice(name.as_bytes());
-            Bytes::from(key)
-        };
+        let key = name_key;
         match self {
             Descriptor::Database(database) => vec![key(b'd', 0, &database.name)],
             Descriptor::Schema(schema) => vec![key(b'n', 0, &schema.name)],
@@ -177,22 +174,30 @@ impl Descriptor {
         Bytes::from(bytes)
     }
 
-    /// `None` for bytes that no version of this program wrote. Bytes of an earlier version end before the fields that
-    /// were added since: these are read from zeros.
+    /// `None` unless this binary understands all of the bytes. Those of an earlier version end before the fields that were
+    /// added since: these are read from zeros.
     pub fn decode(bytes: &[u8]) -> Option<Descriptor> {
-        let (version, body) = bytes.split_first()?;
-        if *version != DESCRIPTOR_VERSION {
-            return None;
-        }
-        match postcard::from_bytes(body) {
+        let (descriptor, extra) = Descriptor::decode_prefix(bytes)?;
+        extra.iter().all(|byte| *byte == 0).then_some(descriptor)
+    }
+
+    /// The fields that this binary knows, and the bytes of those that a newer one has added.
+    fn decode_prefix(bytes: &[u8]) -> Option<(Descriptor, &[u8])> {
+        let body = bytes.strip_prefix(&[DESCRIPTOR_VERSION])?;
+        match postcard::take_from_bytes(body) {
             Err(postcard::Error::DeserializeUnexpectedEnd) => {
                 let mut longer = body.to_vec();
                 longer.resize(body.len() + ADDED_BYTES, 0);
-                postcard::from_bytes(&longer).ok()
+                Some((postcard::from_bytes(&longer).ok()?, &[]))
             }
             read => read.ok(),
         }
     }
+}
+
+fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
+    let prefix = prefix(NAME_TABLE, PRIMARY_INDEX);
+    [&prefix[..], &[kind], &parent.to_be_bytes(), name.as_bytes()].concat().into()
 }
 
 /// Where the descriptor of `oid` is stored, if it is shared or in `postgres`; see [`crate::databases`].

@@ -1,0 +1,263 @@
+//! Builds a catalog from stored rows, some of which may be damaged or written by a newer binary.
+//!
+//! | stored descriptor | queries | DDL |
+//! | --- | --- | --- |
+//! | has extra fields at its end | work | refused on that object, because rewriting it would drop the fields |
+//! | cannot be decoded | fail on that object and on relations that need it | may only create objects, because its dependencies are unknown |
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::PREFIX_BYTES;
+use protocol::storage::StoredRow;
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use super::{BOOTSTRAP_DATABASE, Catalog, name_key};
+use crate::databases::{cluster_descriptors, key_in, own_rows};
+use crate::descriptor::{ConstraintKind, Descriptor, Relation};
+
+/// What a catalog could not read.
+#[derive(Default)]
+pub(super) struct Gaps {
+    newer: BTreeSet<Oid>,
+    unreadable: BTreeSet<Oid>,
+    /// Name keys of unavailable objects, each with the unreadable object that is the cause.
+    names: HashMap<Bytes, Oid>,
+}
+
+fn unreadable(action: &str, oid: Oid) -> SqlError {
+    let message = format!("cannot {action}: the catalog entry of object {oid} is unreadable");
+    SqlError::new(sqlstate::DATA_CORRUPTED, message)
+        .hint("It is damaged or was written by a newer version of Quorate.")
+}
+
+fn newer(oid: Oid) -> SqlError {
+    let message = format!("object {oid} was defined by a newer version of Quorate");
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .hint("Upgrade this node to change or copy it.")
+}
+
+/// Descriptor keys and the values of name keys both end in an OID.
+fn trailing_oid(bytes: &[u8]) -> Oid {
+    bytes.last_chunk().map_or(0, |oid| Oid::from_be_bytes(*oid))
+}
+
+/// The objects without which a relation would return wrong rows or skip a check.
+fn needs(relation: &Relation) -> impl Iterator<Item = Oid> {
+    let parents = relation.constraints.iter().filter_map(|constraint| {
+        let ConstraintKind::ForeignKey(key) = &constraint.kind else { return None };
+        Some(key.parent)
+    });
+    parents
+        .chain(relation.referenced_by.iter().chain(&relation.partitions).copied())
+        .chain(relation.partition.as_ref().map(|partition| partition.parent))
+        .chain(
+            relation.columns.iter().filter(|column| !column.dropped).map(|column| column.type_oid),
+        )
+        .chain(relation.triggers.iter().map(|trigger| trigger.function))
+}
+
+impl Catalog {
+    /// The catalog of `database`; `None` if there is no such database. `scan` returns the rows under a key prefix.
+    pub fn load(
+        version: Timestamp,
+        database: Oid,
+        scan: impl Fn(Vec<u8>) -> SqlResult<Vec<StoredRow>>,
+    ) -> SqlResult<Option<Catalog>> {
+        let is_bootstrap = database == BOOTSTRAP_DATABASE;
+        let (mut descriptors, mut gaps) = (Vec::new(), Gaps::default());
+        let [own_descriptors, own_names] = own_rows(database);
+        let own = (!is_bootstrap).then_some((own_descriptors, true));
+        for (prefix, is_own) in [(cluster_descriptors(), is_bootstrap)].into_iter().chain(own) {
+            for row in scan(prefix)? {
+                match Descriptor::decode_prefix(&row.value) {
+                    Some((descriptor, extra)) if is_own || descriptor.is_shared() => {
+                        gaps.newer
+                            .extend(extra.iter().any(|byte| *byte != 0).then(|| descriptor.oid()));
+                        descriptors.push(descriptor.turned(BOOTSTRAP_DATABASE, database));
+                    }
+                    None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
+                    // An object of `postgres`, or a role or database whose name stays taken.
+                    None => {
+                        let oid = trailing_oid(&row.key);
+                        for kind in [b'a', b'd'] {
+                            let names = scan(name_key(kind, 0, "").to_vec())?.into_iter();
+                            gaps.names.extend(
+                                names
+                                    .filter(|name| trailing_oid(&name.value) == oid)
+                                    .map(|name| (name.key, oid)),
+                            );
+                        }
+                    }
+                    Some(_) => {}
+                }
+            }
+        }
+        let mut catalog = Catalog { database, ..Catalog::new(version, descriptors) };
+        if !gaps.unreadable.is_empty() {
+            let prefix = if is_bootstrap { own_names[..PREFIX_BYTES].to_vec() } else { own_names };
+            let names = scan(prefix)?.into_iter().map(|row| (row.key, trailing_oid(&row.value)));
+            gaps.names.extend(names.filter(|(_, oid)| gaps.unreadable.contains(oid)));
+            catalog.hide_dependents(&mut gaps);
+        }
+        catalog.gaps = Arc::new(gaps);
+        Ok((is_bootstrap || catalog.own_database().is_some()).then_some(catalog))
+    }
+
+    fn hide_dependents(&mut self, gaps: &mut Gaps) {
+        let mut dependents: HashMap<Oid, Vec<Oid>> = HashMap::new();
+        for relation in self.relations() {
+            let policies = gaps.names.get(&key_in(self.database, name_key(b'p', relation.oid, "")));
+            for needed in needs(relation).chain(policies.copied()) {
+                dependents.entry(needed).or_default().push(relation.oid);
+            }
+        }
+        let mut missing: Vec<(Oid, Oid)> = gaps.unreadable.iter().map(|oid| (*oid, *oid)).collect();
+        while let Some((oid, cause)) = missing.pop() {
+            if let Some(descriptor) = self.descriptor(oid) {
+                gaps.names.extend(
+                    descriptor.keys_in(self.database).1.into_iter().map(|name| (name, cause)),
+                );
+                self.remove(oid);
+            }
+            missing.extend(dependents.remove(&oid).into_iter().flatten().map(|oid| (oid, cause)));
+        }
+    }
+
+    /// Objects whose descriptors could not be decoded.
+    pub fn unreadable(&self) -> &BTreeSet<Oid> {
+        &self.gaps.unreadable
+    }
+
+    /// Fails unless every descriptor was read in full. Without that, rows that no relation names may still be in use.
+    pub fn check_complete(&self) -> SqlResult<()> {
+        let error =
+            self.gaps.unreadable.first().map(|oid| unreadable("read the whole database", *oid));
+        error.or_else(|| self.gaps.newer.first().map(|oid| newer(*oid))).map_or(Ok(()), Err)
+    }
+
+    /// The first relation with this name in `schemas`. One that is unavailable is an error, not a miss.
+    pub fn find_relation(&self, schemas: &[Oid], name: &str) -> SqlResult<Option<Arc<Relation>>> {
+        for schema in schemas {
+            if let Some(found) = self.relation_by_name(*schema, name) {
+                return Ok(Some(Arc::clone(found)));
+            }
+            if !self.gaps.names.is_empty()
+                && let Some(cause) =
+                    self.gaps.names.get(&key_in(self.database, name_key(b'r', *schema, name)))
+            {
+                return Err(unreadable(&format!("use relation \"{name}\""), *cause));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails if storing `after` as object `oid`, or removing it, could lose something that this binary cannot read.
+    pub fn check_writable(&self, oid: Oid, after: Option<&Descriptor>) -> SqlResult<()> {
+        if self.gaps.newer.contains(&oid) {
+            return Err(newer(oid));
+        }
+        if let Some(cause) = self.gaps.unreadable.first().filter(|_| self.descriptor(oid).is_some())
+        {
+            return Err(unreadable("alter or drop objects in this database", *cause));
+        }
+        let mut names = after.iter().flat_map(|descriptor| descriptor.keys_in(self.database).1);
+        names
+            .find_map(|name| self.gaps.names.get(&name))
+            .map_or(Ok(()), |cause| Err(unreadable("reuse this name", *cause)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::databases::{rows_of, templates};
+    use crate::row_security::RowSecurity;
+    use crate::test_support::table;
+
+    const PLAIN: Oid = 20_000;
+    const PARENT: Oid = 20_010;
+    const CHILD: Oid = 20_020;
+    const POLICIES: Oid = 20_030;
+
+    fn relation(oid: Oid, name: &str, partitions: &[Oid]) -> Descriptor {
+        let partitions = partitions.to_vec();
+        Descriptor::Relation(Box::new(Relation { partitions, ..table(oid, name, Vec::new()) }))
+    }
+
+    /// The catalogs of `postgres` and of another database, after `change` to the bytes of one object.
+    fn catalogs(changed: Oid, change: fn(&mut Vec<u8>)) -> [Catalog; 2] {
+        let [other, _] = templates();
+        [BOOTSTRAP_DATABASE, other.oid].map(|database| {
+            let security = RowSecurity {
+                oid: POLICIES,
+                table: PLAIN,
+                enabled: true,
+                forced: true,
+                policies: Vec::new(),
+            };
+            let descriptors = [
+                Descriptor::Database(other.clone()),
+                Descriptor::RowSecurity(security),
+                relation(PLAIN, "plain", &[]),
+                relation(PARENT, "parent", &[CHILD]),
+                relation(CHILD, "child", &[]),
+            ];
+            let scan = |prefix: Vec<u8>| {
+                let rows = descriptors.iter().flat_map(|one| rows_of(one, database));
+                let rows = rows.filter(|(key, _)| key.starts_with(&prefix)).map(|(key, value)| {
+                    let mut value = value.to_vec();
+                    if key == key_in(database, crate::descriptor_key(changed)) {
+                        change(&mut value);
+                    }
+                    StoredRow { key, value: value.into() }
+                });
+                Ok(rows.collect())
+            };
+            Catalog::load(Timestamp(1), database, scan).expect("loads").expect("exists")
+        })
+    }
+
+    fn usable(catalog: &Catalog) -> [bool; 3] {
+        let find = |name| {
+            catalog.find_relation(&[crate::PUBLIC], name).map(|found| found.expect("not a miss"))
+        };
+        ["plain", "parent", "child"].map(|name| find(name).is_ok())
+    }
+
+    #[test]
+    fn a_descriptor_with_newer_fields_is_read_but_not_rewritten() {
+        for catalog in catalogs(CHILD, |bytes| bytes.extend([0, 7])) {
+            assert_eq!(usable(&catalog), [true; 3]);
+            assert_eq!(catalog.check_writable(CHILD, None), Err(newer(CHILD)));
+            assert!(
+                catalog.check_writable(PLAIN, None).is_ok() && catalog.check_complete().is_err()
+            );
+        }
+        for catalog in catalogs(CHILD, |bytes| bytes.extend([0, 0])) {
+            assert!(catalog.check_complete().is_ok(), "fields with default values lose nothing");
+        }
+    }
+
+    #[test]
+    fn an_unreadable_descriptor_fails_only_what_needs_it() {
+        for catalog in catalogs(CHILD, |bytes| bytes[0] = 9) {
+            assert_eq!(usable(&catalog), [true, false, false]);
+            let create =
+                |name| catalog.check_writable(30_000, Some(&relation(30_000, name, &[]))).is_ok();
+            assert_eq!(["new", "child", "parent"].map(create), [true, false, false]);
+            assert!(
+                catalog.check_writable(PLAIN, None).is_err() && catalog.check_complete().is_err()
+            );
+        }
+        for catalog in catalogs(POLICIES, |bytes| bytes[1] = 99) {
+            assert_eq!(
+                usable(&catalog),
+                [false, true, true],
+                "rows are not shown without their policies"
+            );
+        }
+    }
+}
