@@ -34,6 +34,8 @@ const LEAD_RETRY: Duration = Duration::from_millis(100);
 /// How long to wait before asking again after an append was refused. A leader that a majority does not hear still counts as
 /// the leader and takes no appends: without a pause it would be asked and refused as fast as the processor goes.
 const RELEAD_PAUSE: Duration = Duration::from_millis(20);
+/// A wait for a timestamp reads the clock again this often, because the clock may step forward.
+const CLOCK_RECHECK: Duration = Duration::from_millis(250);
 /// Of an outcome that is late on purpose.
 const LATE: Duration = Duration::from_millis(50);
 
@@ -190,7 +192,10 @@ impl Service {
 
     /// The machine acts when the clock is certainly past `at`.
     fn until(&self, at: Timestamp) -> Duration {
-        Duration::from_nanos(at.nanos_since(self.clock.now().earliest).saturating_add(1))
+        let now = self.clock.now();
+        let left = Duration::from_nanos(at.nanos_since(now.earliest).saturating_add(1));
+        // During a step `latest` moves first, and `earliest` is about to follow.
+        left.min(Duration::from_nanos(at.nanos_since(now.latest)) + CLOCK_RECHECK)
     }
 
     /// Results that are there already, so that one batch follows many appends.
@@ -372,7 +377,7 @@ pub(crate) async fn until_past(clock: &dyn Clock, tau: Timestamp) {
     loop {
         match clock.now().until_past(tau) {
             Duration::ZERO => return,
-            left => tokio::time::sleep(left).await,
+            left => tokio::time::sleep(left.min(CLOCK_RECHECK)).await,
         }
     }
 }

@@ -17,11 +17,14 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::routing::post;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::cluster_version::Versions;
 use crate::data_directory::{self, Running};
 use crate::exit::{Code, Exit};
 use crate::http::StatusDocument;
+use crate::orders::Way;
 use crate::roster::{Command, NotChanged, Roster};
 use crate::{http_client, status};
 
@@ -36,14 +39,23 @@ pub fn new_token() -> String {
     uuid::Uuid::new_v4().simple().to_string() + &uuid::Uuid::new_v4().simple().to_string()
 }
 
+/// Commands about the cluster version.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UpgradeCommand {
+    Hold,
+    Finalize,
+}
+
 struct Office {
+    versions: Arc<Versions>,
     roster: Arc<Roster>,
     token: String,
 }
 
 /// The route that takes commands.
-pub fn router(roster: Arc<Roster>, token: String) -> Router {
-    Router::new().route(PATH, post(take)).with_state(Arc::new(Office { roster, token }))
+pub fn router(roster: Arc<Roster>, versions: Arc<Versions>, token: String) -> Router {
+    Router::new().route(PATH, post(take)).with_state(Arc::new(Office { versions, roster, token }))
 }
 
 /// Compares in a time that does not tell how much was right.
@@ -71,13 +83,15 @@ async fn take(
     if let Err(refusal) = authorize(&headers, &office.token) {
         return refusal;
     }
-    let command = match serde_json::from_str::<Command>(&body) {
-        Ok(command) => command,
-        Err(error) => return (StatusCode::BAD_REQUEST, format!("no such command: {error}")),
+    let result = match (serde_json::from_str(&body), serde_json::from_str::<Command>(&body)) {
+        (Ok(UpgradeCommand::Hold), _) => office.versions.hold(),
+        (Ok(UpgradeCommand::Finalize), _) => office.versions.finalize().await,
+        (_, Ok(command)) => office.roster.command(&command).await,
+        (_, Err(error)) => return (StatusCode::BAD_REQUEST, format!("no such command: {error}")),
     };
-    match office.roster.command(&command).await {
+    match result {
         Ok(said) => {
-            tracing::warn!(?command, said, "a command to the cluster");
+            tracing::warn!(command = body, said, "a command to the cluster");
             (StatusCode::OK, said)
         }
         Err(NotChanged::Refused(reason)) => (StatusCode::CONFLICT, reason),
@@ -85,7 +99,7 @@ async fn take(
     }
 }
 
-async fn send(running: &Running, command: &Command) -> Result<String, Exit> {
+async fn send(running: &Running, command: &impl Serialize) -> Result<String, Exit> {
     let reply = http_client::post(running, PATH, command).await?;
     let (code, answer) = (reply.status().as_u16(), reply.text().await?);
     match code {
@@ -134,8 +148,16 @@ fn say(line: &str) {
     println!("{line}");
 }
 
-/// Gives a command to the node of a data directory and shows what comes of it until it is done, at most for so long.
-pub async fn run(data_dir: &Path, command: &Command, wait: Duration) -> Result<(), Exit> {
+pub async fn run_upgrade(way: &Way, command: UpgradeCommand) -> Result<(), Exit> {
+    submit(&way.data_dir, &command, way.wait).await.map(drop)
+}
+
+/// Gives a command to the node of a data directory and prints its answer.
+async fn submit(
+    data_dir: &Path,
+    command: &impl Serialize,
+    wait: Duration,
+) -> Result<Running, Exit> {
     let running = data_directory::running(data_dir).ok_or_else(|| {
         let message = format!("no node runs on {}: give --data-dir of one", data_dir.display());
         Exit::new(Code::NotReady, message)
@@ -157,6 +179,13 @@ pub async fn run(data_dir: &Path, command: &Command, wait: Duration) -> Result<(
         }
     };
     say(&said);
+    Ok(running)
+}
+
+/// Submits a command and shows its progress until it is done, at most for `wait`.
+pub async fn run(data_dir: &Path, command: &Command, wait: Duration) -> Result<(), Exit> {
+    let begun = Instant::now();
+    let running = submit(data_dir, command, wait).await?;
     let mut told = BTreeSet::new();
     loop {
         let left = match status::fetch(&running.http_addr).await {

@@ -17,7 +17,7 @@ use parking_lot::RwLock;
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::key::{NODE_TABLE, PREFIX_BYTES, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
-use protocol::{ActiveVersion, Timestamp};
+use protocol::{ActiveVersion, ClusterVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
@@ -117,7 +117,13 @@ pub struct Book {
 
 impl Book {
     /// The book as storage knows it, and those nodes of the copy in the data directory that storage does not know yet.
-    pub fn open(own: u32, network: Network, directory: &Path, known: Page) -> Arc<Book> {
+    pub fn open(
+        own: u32,
+        network: Network,
+        directory: &Path,
+        known: Page,
+        version: ClusterVersion,
+    ) -> Arc<Book> {
         let copy = directory.join(COPY);
         let mut nodes = copied(&copy);
         nodes.retain(|one| known.nodes.iter().all(|node| node.node != one.node));
@@ -129,7 +135,7 @@ impl Book {
             nodes: RwLock::default(),
             settings: RwLock::default(),
             several: AtomicBool::new(false),
-            version: ActiveVersion::latest(),
+            version: ActiveVersion::new(version),
             changed: watch::Sender::new(0),
         };
         book.put(known.settings, nodes);

@@ -1,197 +1,367 @@
-//! Where a node's time comes from, and how far it may be wrong.
+//! Clock synchronization between nodes: sends and answers probes, and calibrates the node's clock.
 //!
-//! | the node | its clock's error |
-//! | --- | --- |
-//! | `--max-clock-offset` is given | that, on the operator's word |
-//! | others reach it on loopback only | none: all nodes have the same clock |
-//! | otherwise | what the kernel says (`adjtimex`), read every second; beyond [`LIMIT`] or unknown the node does not serve |
-//!
-//! All of these may be mistaken, so the nodes of a cluster also compare their machines' times. A node's clock follows a jump of
-//! its machine's only when most others have the new time too, and a node that most others contradict ends.
+//! The rules are in [`estimator`]. A node that has always been alone probes nobody and follows its wall clock.
+
+mod estimator;
+mod peer;
+#[cfg(test)]
+mod tests;
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use protocol::Timestamp;
-use runtime::clock::JUMP_LIMIT;
-use runtime::{SystemClock, kernel_clock_error};
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use protocol::{JournalId, Timestamp};
+use runtime::clock::{counter_nanos, machine_time};
+use runtime::{Clock, SystemClock, kernel_clock_error};
+use tokio::sync::Notify;
+use transport::{CallError, Caller, Class, Network, Refusal, Route, Service, Transport};
 
+use self::estimator::{CEILING_MARGIN, Estimator, Local};
+pub use self::peer::Report;
+use self::peer::{Bounds, SECOND, Source};
+use crate::book::Book;
 use crate::exit::{Code, Exit};
+use crate::pulse::{PULSE_SERVICE, Pulse};
+use crate::record::NodeRecord;
+use crate::wire;
 
-/// A kernel's clock that may be further off is no clock to commit by: every commit would wait for twice that.
-const LIMIT: Duration = Duration::from_millis(500);
-const READ_EVERY: Duration = Duration::from_secs(1);
-/// Linux lets `maxerror` grow by 500 µs a second: what may be added until it is read again, and once more for a late reading.
-const GROWTH: Duration = Duration::from_millis(1);
+pub const CLOCK_SERVICE: u16 = 20;
+const INTERVAL: Duration = Duration::from_millis(900);
+/// Between rounds while this node or another is not settled.
+const SHORT_INTERVAL: Duration = Duration::from_millis(50);
+/// A round waits this long for answers. Later ones count in the next round.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first probe of a round also wakes the peer, so it measures worse than the second.
+const PROBES: usize = 2;
+/// A node that was outvoted for this long exits.
+const OUTVOTED_NANOS: i64 = SECOND * 3 / 4;
+/// A stored watermark is never this far ahead of cluster time.
+const WATERMARK_MARGIN_NANOS: u64 = 60 * SECOND.unsigned_abs();
+/// Status reports a wall clock that is further than this from cluster time.
+const WARNING_NANOS: i64 = SECOND / 10;
 
-/// A node's clock and who knows its error.
-pub struct NodeClock {
-    pub clock: Arc<SystemClock>,
-    is_kernels: bool,
+/// Keeps this node's clock in agreement with the others'.
+pub struct ClockSync {
+    clock: Arc<SystemClock>,
+    book: Arc<Book>,
+    network: Network,
+    journals: OnceLock<Arc<journal::Node>>,
+    declared_error: Option<Duration>,
+    is_loopback: bool,
+    /// `None` while the node is alone.
+    estimator: Mutex<Option<Estimator>>,
+    wake: Notify,
 }
 
-impl NodeClock {
-    /// `told` is `--max-clock-offset`, `advertised` is HOST:PORT as other nodes are told.
-    pub fn open(told: Option<Duration>, advertised: &str) -> Result<NodeClock, Exit> {
-        let clock = Arc::new(SystemClock::new(0));
-        let is_kernels = told.is_none() && !is_loopback(advertised);
-        if is_kernels {
-            clock.set_error(read()?);
-        } else {
-            clock.set_error(told.unwrap_or_default());
+/// How a node's clock compares with this one's.
+pub struct ClockStatus {
+    /// How far its wall clock is ahead of this machine's.
+    pub offset_ms: f64,
+    pub warning: Option<String>,
+}
+
+/// Capped at a day, to keep arithmetic in range.
+fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX).min(86_400 * SECOND)
+}
+
+/// A clock minus the counter. Preemption between the two readings only lowers it, so the largest of a few is the best.
+fn offset_of(time: impl Fn() -> Timestamp) -> i64 {
+    let read = || time().0.cast_signed() - counter_nanos();
+    read().max(read()).max(read())
+}
+
+fn local() -> Local {
+    // A node must be able to report any wall clock, however wrong.
+    let wall = offset_of(|| machine_time().min(Timestamp(4_000_000_000 * SECOND.unsigned_abs())));
+    Local { wall, counter: counter_nanos(), kernel_error: None }
+}
+
+impl ClockSync {
+    /// `declared_error` is `--max-clock-offset`, `advertised` this node's HOST:PORT, and `watermark` that of its storage.
+    pub fn new(
+        book: Arc<Book>,
+        network: Network,
+        declared_error: Option<Duration>,
+        advertised: &str,
+        watermark: Timestamp,
+    ) -> Arc<ClockSync> {
+        let sync = ClockSync {
+            clock: Arc::new(SystemClock::new(0)),
+            book,
+            network,
+            journals: OnceLock::new(),
+            declared_error,
+            is_loopback: is_loopback(advertised),
+            estimator: Mutex::new(None),
+            wake: Notify::new(),
+        };
+        if sync.book.several() {
+            // The wall clock may be wrong, and a timestamp from the future could never be taken back.
+            let mut estimator =
+                sync.new_estimator(offset_of(|| watermark.minus_nanos(WATERMARK_MARGIN_NANOS)));
+            sync.clock.calibrate(estimator.update(local(), &[]));
+            *sync.estimator.lock() = Some(estimator);
         }
-        Ok(NodeClock { clock, is_kernels })
+        Arc::new(sync)
     }
 
-    /// Follows the kernel's estimate; ends when the node must not serve any longer, and says why.
-    pub async fn failed(&self) -> Exit {
-        if !self.is_kernels {
-            return std::future::pending().await;
+    fn new_estimator(&self, offset: i64) -> Estimator {
+        Estimator::new(self.book.own(), self.is_loopback, self.declared_error.map(nanos), offset)
+    }
+
+    pub fn clock(&self) -> Arc<SystemClock> {
+        self.clock.clone()
+    }
+
+    pub fn connect(&self, journals: Arc<journal::Node>) {
+        self.journals.get_or_init(|| journals);
+    }
+
+    /// The voters of the first journal. No transaction begins without a majority of them, so needing one here costs no
+    /// availability.
+    fn voters(&self) -> Vec<u32> {
+        let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
+        let members =
+            status.iter().flat_map(|status| &status.members).filter(|member| member.votes);
+        let voters: Vec<u32> =
+            members.filter_map(|member| u32::try_from(member.node).ok()).collect();
+        if !voters.is_empty() {
+            return voters;
         }
+        self.book
+            .nodes()
+            .into_iter()
+            .filter(NodeRecord::may_vote)
+            .map(|record| record.node)
+            .collect()
+    }
+
+    /// Runs `act` on the estimator, which is created when a lone node first meets another.
+    fn with_estimator<T>(&self, act: impl FnOnce(&mut Estimator) -> T) -> T {
+        let mut estimator = self.estimator.lock();
+        act(estimator.get_or_insert_with(|| {
+            let offset = offset_of(|| self.clock.now().latest);
+            let mut estimator = self.new_estimator(offset);
+            estimator.set(offset);
+            self.clock.calibrate(estimator.update(local(), &[self.book.own()]));
+            estimator
+        }))
+    }
+
+    fn update(&self) {
+        // Containers may forbid the system call.
+        let kernel_error = kernel_clock_error().ok().flatten().map(nanos);
+        let voters = self.voters();
+        self.with_estimator(|estimator| {
+            // Others rely on the `latest` they were told. Reading it makes sure that it never falls.
+            self.clock.now();
+            self.clock.calibrate(estimator.update(Local { kernel_error, ..local() }, &voters));
+        });
+    }
+
+    async fn probe(&self, node: u64, is_urgent: bool) -> Option<(Report, Bounds)> {
+        let route = Route { node, class: Class::Control, service: CLOCK_SERVICE };
+        let ask = || self.network.request(route, wire::encode(&is_urgent), PROBE_TIMEOUT);
+        let is_missing =
+            |error: &CallError| matches!(error, CallError::Refused(Refusal::NoService { .. }));
+        let low = counter_nanos();
+        match ask().await {
+            Ok(body) => Some((wire::decode(&body).ok()?, Bounds { low, high: counter_nanos() })),
+            Err(error) if is_missing(&error) => {
+                let legacy = self.probe_legacy(Route { service: PULSE_SERVICE, ..route }).await?;
+                // A current binary lacks the service for a moment too, while it starts.
+                ask().await.is_err_and(|error| is_missing(&error)).then_some(legacy)
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// Binaries of cluster version 1 tell their wall clock and its bound in their heartbeat.
+    async fn probe_legacy(&self, route: Route) -> Option<(Report, Bounds)> {
+        let low = counter_nanos();
+        let pulse: Pulse = self.book.ask(route, &(), PROBE_TIMEOUT).await.ok()?;
+        let round_trip = Bounds { low, high: counter_nanos() };
+        // Assuming that its wall clock is ours gives a counter that is ours, if it runs on this machine.
+        let (wall, wall_error) = (local().wall, nanos(pulse.clock_error));
+        let record = self.book.get(u32::try_from(route.node).ok()?)?;
+        let report = Report {
+            counter: pulse.time.0.cast_signed().checked_sub(wall)?,
+            is_loopback: is_loopback(&record.node_addr),
+            wall,
+            wall_error,
+            source: Source::LegacyWall,
+            clock: wall,
+            bounds: Bounds::exact(wall).widened(wall_error),
+        };
+        Some((report, round_trip))
+    }
+
+    async fn round(self: &Arc<Self>, timeout: Duration) {
+        let is_urgent = !self.with_estimator(|estimator| estimator.is_settled());
+        let probes = self.book.others().into_iter().map(|node| {
+            let sync = self.clone();
+            tokio::spawn(async move {
+                for _ in 0..PROBES {
+                    let (report, round_trip) = sync.probe(node, is_urgent).await?;
+                    let node = u32::try_from(node).ok()?;
+                    sync.with_estimator(|estimator| estimator.record(node, report, round_trip));
+                }
+                Some(())
+            })
+        });
+        // Probes that take longer go on by themselves.
+        let _ = tokio::time::timeout(timeout, join_all(probes)).await;
+        self.update();
+    }
+
+    fn check_declared_error(&self, own_votes: usize) -> Result<(), Exit> {
+        let Some(others) =
+            self.with_estimator(|estimator| estimator.outvoted_by(local(), own_votes))
+        else {
+            return Ok(());
+        };
+        let others = others
+            .iter()
+            .map(|(node, offset)| format!("node {node}: {:+.1} s", *offset as f64 / 1e9));
+        let message = format!(
+            "this machine's clock is far from those of other nodes ({}); correct it, or start the node without \
+             --max-clock-offset",
+            others.collect::<Vec<_>>().join(", ")
+        );
+        Err(Exit::new(Code::Clock, message))
+    }
+
+    /// The first round, before the journals open. Fails if running nodes disprove `--max-clock-offset`.
+    pub async fn begin(self: &Arc<Self>) -> Result<(), Exit> {
+        if !self.book.several() {
+            return Ok(());
+        }
+        self.round(FIRST_ROUND_TIMEOUT).await;
+        self.check_declared_error(0)
+    }
+
+    /// Returns only if other nodes disprove `--max-clock-offset`. Sleeps while the node is alone.
+    pub async fn run(self: Arc<Self>) -> Exit {
+        // The book lives as long as this does.
+        let _ = self.book.changes().wait_for(|_| self.book.several()).await;
+        let mut outvoted_since = None;
         loop {
-            tokio::time::sleep(READ_EVERY).await;
-            match read() {
-                Ok(error) => self.clock.set_error(error),
-                Err(exit) => return exit,
+            self.round(ROUND_TIMEOUT).await;
+            let now = counter_nanos();
+            match self.check_declared_error(1) {
+                Ok(()) => outvoted_since = None,
+                Err(exit) if now - *outvoted_since.get_or_insert(now) > OUTVOTED_NANOS => {
+                    return exit;
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(SHORT_INTERVAL).await;
+            if self.with_estimator(|estimator| estimator.is_settled()) {
+                let _ = tokio::time::timeout(INTERVAL, self.wake.notified()).await;
             }
         }
     }
-}
 
-fn read() -> Result<Duration, Exit> {
-    let known = kernel_clock_error()
-        .map_err(|error| Exit::new(Code::Clock, format!("the kernel's clock: {error}")))?;
-    judge(known)
-}
-
-fn judge(known: Option<Duration>) -> Result<Duration, Exit> {
-    let found = match known {
-        Some(error) if error <= LIMIT => return Ok(error + GROWTH),
-        Some(error) => {
-            format!("may be {} ms off, more than {}", error.as_millis(), LIMIT.as_millis())
+    /// At start: makes the clock resume from the journals' highest timestamp if the wall clock was set back.
+    pub async fn resume_from(&self, floor: Timestamp) {
+        if !self.book.several() {
+            if floor > self.clock.now().latest.plus_nanos(CEILING_MARGIN.unsigned_abs()) {
+                tracing::warn!(
+                    "the clock was set back; timestamps continue from the last one stored"
+                );
+                self.clock.advance_to(floor);
+            }
+            return;
         }
-        None => "is not synchronised".to_owned(),
-    };
-    Err(Exit::new(
-        Code::Clock,
-        format!(
-            "this machine's clock {found}, and other machines' nodes compare their time with it; run chrony or another keeper of \
-             time, or say with --max-clock-offset how far it may be off"
-        ),
-    ))
-}
+        self.wait_until(Timestamp::ZERO).await;
+        self.with_estimator(|estimator| {
+            estimator.observe_floor(floor.0.cast_signed(), counter_nanos())
+        });
+        self.update();
+        self.wake.notify_one();
+    }
 
-/// Another machine's time beside this one's.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Comparison {
-    /// How far the other is ahead, if both ways take equally long.
-    pub offset_ms: f64,
-    /// What neither the way nor the bounds of both clocks explain of it. Unless it is zero reads may be stale.
-    pub unexplained: Duration,
-}
+    /// Waits until the clock is synchronized and new snapshots include `time`. Those of a lone node always do.
+    pub async fn wait_until(&self, time: Timestamp) {
+        while self.book.several()
+            && !(self.clock.is_synchronized() && self.clock.now().latest >= time)
+        {
+            tokio::time::sleep(SHORT_INTERVAL / 10).await;
+        }
+    }
 
-impl Comparison {
-    /// The other read `told` at some moment of the round trip that began at `asked_at`.
-    pub fn new(
-        asked_at: Timestamp,
-        round_trip: Duration,
-        told: Timestamp,
-        errors: Duration,
-    ) -> Comparison {
-        let way = round_trip / 2;
-        let (own, other) = (Duration::from_nanos(asked_at.0) + way, Duration::from_nanos(told.0));
-        let apart = own.abs_diff(other);
-        let offset_ms = apart.as_secs_f64() * if other < own { -1e3 } else { 1e3 };
-        Comparison { offset_ms, unexplained: apart.saturating_sub(way + errors) }
+    /// Cluster time and its error bound, for heartbeats.
+    pub fn time_and_error(&self) -> (Timestamp, Duration) {
+        let local = local();
+        let report = self.estimator.lock().as_ref().map(|estimator| estimator.report(local));
+        let Some(report) = report.filter(|report| report.source != Source::Unset) else {
+            return (machine_time(), self.declared_error.unwrap_or_default());
+        };
+        let time = u64::try_from(local.counter + report.bounds.middle()).unwrap_or(0);
+        let declared = self.declared_error.filter(|_| report.source == Source::Wall);
+        (
+            Timestamp(time),
+            declared.unwrap_or(Duration::from_nanos(report.bounds.radius().unsigned_abs())),
+        )
+    }
+
+    /// `None` for a node that has not answered recently.
+    pub fn status(&self, node: u32) -> Option<ClockStatus> {
+        let (local, estimator) = (local(), self.estimator.lock());
+        let Some(estimator) = estimator.as_ref() else {
+            let warning = wall_warning(node, -nanos(self.clock.ahead_of_wall()));
+            return Some(ClockStatus { offset_ms: 0.0, warning });
+        };
+        let own = estimator.report(local);
+        let (report, wall) = match node == self.book.own() {
+            true => (own, Bounds::exact(own.wall)),
+            false => estimator
+                .peer(node)
+                .map(|peer| (peer.report, peer.translate(peer.report.wall, local.counter)))?,
+        };
+        let offset_ms = (wall.middle() - own.wall) as f64 / 1e6;
+        let errors = report.bounds.radius() + own.bounds.radius() + SECOND / 1_000;
+        let is_explained =
+            own.source != Source::Wall || wall.widened(errors).contains(Bounds::exact(own.wall));
+        let warning = match report.source {
+            Source::Unset => None,
+            Source::Measured => wall_warning(node, report.wall - report.clock),
+            Source::Wall | Source::LegacyWall => (!is_explained).then(|| {
+                format!("The clock of node {node} is {offset_ms:+.1} ms from this one's, beyond their bounds: reads may be stale.")
+            }),
+        };
+        Some(ClockStatus { offset_ms, warning })
     }
 }
 
-/// What the others say of this machine's time.
-#[derive(Debug)]
-pub enum Verdict {
-    Right,
-    /// Nobody has answered, or as many agree as not.
-    Open,
-    Wrong(Exit),
+fn wall_warning(node: u32, offset: i64) -> Option<String> {
+    (offset.abs() > WARNING_NANOS).then(|| {
+        let seconds = offset as f64 / 1e9;
+        format!("The wall clock of node {node} is {seconds:+.1} s from cluster time. Transactions are not affected.")
+    })
 }
 
-/// A node that runs counts for itself (`own_votes` is 1); one that starts yields to those that run.
-pub fn verdict(others: &[(u32, Comparison)], own_votes: usize) -> Verdict {
-    let against: Vec<_> =
-        others.iter().filter(|(_, other)| other.unexplained > JUMP_LIMIT).collect();
-    let agreeing = others.len() - against.len();
-    if against.len() <= agreeing + own_votes {
-        return if agreeing >= against.len().max(1) { Verdict::Right } else { Verdict::Open };
+impl Service for ClockSync {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let answer = wire::decode(&body).map(|is_urgent: bool| {
+            if is_urgent {
+                self.wake.notify_one();
+            }
+            wire::encode(&self.with_estimator(|estimator| estimator.report(local())))
+        });
+        Box::pin(std::future::ready(answer))
     }
-    let told =
-        against.iter().map(|(node, other)| format!("node {node}: {:+.1} s", other.offset_ms / 1e3));
-    let message = format!(
-        "this machine's clock is far from those of other nodes ({}); set it right, run chrony or another keeper of time, and \
-         start the node again",
-        told.collect::<Vec<_>>().join(", ")
-    );
-    Verdict::Wrong(Exit::new(Code::Clock, message))
 }
 
 fn is_loopback(advertised: &str) -> bool {
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_operators_word_is_taken_and_loopback_needs_none() {
-        let told = NodeClock::open(Some(Duration::from_millis(7)), "db1.example.com:7432");
-        assert_eq!(told.expect("told").clock.error(), Duration::from_millis(7));
-        for address in ["127.0.0.1:7432", "127.9.8.7:1", "[::1]:7432", "localhost:7432"] {
-            let clock = NodeClock::open(None, address).expect("one clock for all");
-            assert!(clock.clock.error().is_zero() && !clock.is_kernels, "{address}");
-        }
-        assert!(!is_loopback("db1.example.com:7432") && !is_loopback("0.0.0.0:7432"));
-    }
-
-    #[test]
-    fn a_slow_answer_is_no_wrong_clock() {
-        let (second, at) =
-            (Duration::from_secs(1), |seconds: u64| Timestamp(seconds * 1_000_000_000));
-        let unexplained =
-            |told| Comparison::new(at(100), second * 4, at(told), second).unexplained.as_secs();
-        assert_eq!([90, 99, 100, 104, 105, 110].map(unexplained), [9, 0, 0, 0, 0, 5]);
-    }
-
-    #[test]
-    fn a_node_ends_only_when_it_is_outvoted() {
-        let off = Comparison { offset_ms: 2e3, unexplained: Duration::from_secs(2) };
-        let cases = [
-            (0, 0, 1, "Open"),
-            (0, 1, 1, "Open"),
-            (0, 1, 0, "Wrong"),
-            (0, 2, 1, "Wrong"),
-            (1, 1, 0, "Right"),
-            (1, 1, 1, "Right"),
-            (1, 2, 1, "Open"),
-            (1, 3, 1, "Wrong"),
-        ];
-        for (agreeing, against, own_votes, expected) in cases {
-            let others =
-                [vec![(2, Comparison::default()); agreeing], vec![(3, off); against]].concat();
-            let found = format!("{:?}", verdict(&others, own_votes));
-            assert!(found.starts_with(expected), "{agreeing}, {against}, {own_votes}: {found}");
-        }
-    }
-
-    #[test]
-    fn a_clock_that_nobody_keeps_or_that_is_too_far_off_is_refused() {
-        assert_eq!(judge(Some(Duration::from_millis(3))).expect("good"), Duration::from_millis(4));
-        for bad in [None, Some(Duration::from_secs(16))] {
-            let exit = judge(bad).expect_err("bad");
-            assert_eq!(exit.code, Code::Clock);
-            assert!(exit.message.contains("--max-clock-offset"), "{exit}");
-        }
-    }
 }

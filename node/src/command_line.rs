@@ -31,7 +31,7 @@ Examples:
   quorate demo                           three regions on this machine, to try and to break
 
 Exit codes: 0 success, 1 failure, 2 usage, 4 not ready, 5 port in use,
-6 data directory unusable, 7 disk full, 8 data corrupt, 9 clock not kept.";
+6 data directory unusable, 7 disk full, 8 data corrupt, 9 clock beyond --max-clock-offset.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -48,7 +48,7 @@ enum Command {
     /// Show the nodes of the cluster, drain them, take them out.
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Set what holds for the whole cluster; bring it back after the loss of half of its voters.
+    /// Change cluster settings, hold or finalize an upgrade, or recover from the loss of half of the voters.
     #[command(subcommand)]
     Cluster(ClusterChange),
     /// Replace the query processors of the running node by those of another program; no client notices.
@@ -139,10 +139,14 @@ pub struct StartOptions {
         help_heading = "Cluster"
     )]
     pub reach: Vec<(String, String)>,
-    /// How far this machine's clock may be from the true time: every commit waits for twice that, and with less than the
-    /// truth reads may be stale [default: what the kernel's time keeping says; nothing on loopback].
+    /// Trust this machine's clock to be within TIME of true time. Commits take at least twice that, and reads may be stale
+    /// if the clock is further off [default: nodes measure their offsets].
     #[arg(long, env = "QUORATE_MAX_CLOCK_OFFSET", value_parser = duration, value_name = "TIME", help_heading = "Cluster")]
     pub max_clock_offset: Option<Duration>,
+    /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary for TIME; or "never"
+    /// [default: 1min; 1h for a lone node].
+    #[arg(long, env = "QUORATE_FINALIZE_AFTER", value_parser = crate::cluster_version::parse_delay, value_name = "TIME", help_heading = "Cluster")]
+    pub finalize_after: Option<Duration>,
     /// Certificates of this node: ca.crt, node.crt, node.key [default: certs in the data directory, made if missing].
     #[arg(long, env = "QUORATE_CERTS_DIR", value_name = "DIR", help_heading = "Security")]
     pub certs_dir: Option<PathBuf>,
@@ -187,6 +191,12 @@ pub struct StartOptions {
     /// Memory of one statement before it spills to disk.
     #[arg(long, env = "QUORATE_QUERY_MEMORY", default_value = "128MiB", value_parser = bytes, value_name = "SIZE", help_heading = "Tuning")]
     pub query_memory: u64,
+    /// Memory at which a statement fails (53200); zero is no limit [default: 1GiB, or 8 times --query-memory if larger].
+    #[arg(long, env = "QUORATE_MAX_STATEMENT_MEMORY", value_parser = bytes, value_name = "SIZE", help_heading = "Tuning")]
+    pub max_statement_memory: Option<u64>,
+    /// Memory of the whole node at which large statements fail (53200); zero is no limit [default: 60% of RAM or of the container's limit].
+    #[arg(long, env = "QUORATE_MAX_MEMORY", value_parser = bytes, value_name = "SIZE", help_heading = "Tuning")]
+    pub max_memory: Option<u64>,
     /// Memory for blocks read from disk.
     #[arg(long, env = "QUORATE_CACHE", default_value = "256MiB", value_parser = bytes, value_name = "SIZE", help_heading = "Tuning")]
     pub cache: u64,
@@ -341,6 +351,7 @@ enum NodeCommand {
 pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
     match command_line.command {
         Command::Start(options) => {
+            crate::memory::budget(&options).install();
             let data_dir = options.data_dir.clone();
             start::run(*options).await.map_err(|exit| exit.or_corruption(&data_dir))?;
             Ok(ExitCode::SUCCESS)
@@ -373,7 +384,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Node(NodeCommand::Ls(options)) => show(options, status::Part::Nodes).await,
         Command::Node(NodeCommand::Status(options)) => show(options, status::Part::Journals).await,
         Command::Node(NodeCommand::Change(change)) => order(change.order()).await,
-        Command::Cluster(change) => order(change.order()).await,
+        Command::Cluster(change) => change.run().await.map(|()| ExitCode::SUCCESS),
         Command::Url(options) => {
             status::print_url(&options.node, options.tag.as_deref()).await?;
             Ok(ExitCode::SUCCESS)

@@ -5,6 +5,8 @@ use std::io::{Read, Seek, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
+use protocol::ClusterVersion;
 use protocol::key::ShardMap;
 use protocol::share::Share;
 use rustix::fs::{FlockOperation, flock};
@@ -14,11 +16,12 @@ use uuid::Uuid;
 use crate::exit::{Code, Exit, from_io};
 use crate::record::Role;
 
-/// The format this program writes.
+/// The format at cluster version 1. From version 2 on, the format is this plus the version.
 pub const FORMAT: u32 = 3;
 /// That of a directory whose tables may have homes: programs that do not know of them would look for rows in the wrong
 /// journals.
 const FORMAT_WITH_HOMES: u32 = 4;
+const NEWEST_FORMAT: u32 = FORMAT + ClusterVersion::LATEST.0;
 const MARKER: &str = "quorate.json";
 const LOCK: &str = "lock";
 /// The folder of the node's certificates, unless it is told another.
@@ -48,6 +51,12 @@ pub struct Identity {
     /// The node has left its cluster: what is here must never be served again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub gone: bool,
+    /// The active cluster version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cluster_version: ClusterVersion,
+    /// An operator has turned automatic finalization off.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hold_version: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -75,7 +84,12 @@ pub struct Shape {
 impl Identity {
     /// A new cluster, founded by this node.
     pub fn found(shape: &Shape) -> Identity {
-        Identity {
+        Identity::at_version(shape, ClusterVersion::LATEST)
+    }
+
+    /// A new directory for a cluster that runs at `version`.
+    pub fn at_version(shape: &Shape, version: ClusterVersion) -> Identity {
+        let mut identity = Identity {
             product: "quorate".to_owned(),
             format: if shape.home_regions.is_empty() { FORMAT } else { FORMAT_WITH_HOMES },
             cluster_id: Uuid::new_v4(),
@@ -87,7 +101,29 @@ impl Identity {
             role: Role::Full,
             share: Share::ALL,
             gone: false,
+            cluster_version: ClusterVersion::V1,
+            hold_version: false,
+        };
+        identity.activate(version);
+        identity
+    }
+
+    /// The version that a binary must support to open the directory.
+    pub fn prepared_version(&self) -> ClusterVersion {
+        ClusterVersion(self.format.saturating_sub(FORMAT)).max(ClusterVersion::V1)
+    }
+
+    /// Shuts out binaries that do not support `version`.
+    pub fn prepare(&mut self, version: ClusterVersion) {
+        if version > self.prepared_version() {
+            self.format = FORMAT + version.0;
         }
+    }
+
+    pub fn activate(&mut self, version: ClusterVersion) {
+        self.prepare(version);
+        self.cluster_version = self.cluster_version.max(version);
+        self.hold_version = false;
     }
 
     pub fn shards(&self) -> ShardMap {
@@ -234,6 +270,17 @@ pub fn found(path: &Path, shape: &Shape) -> Result<Identity, Exit> {
     }
 }
 
+/// Durably changes the marker of a directory that this process has locked.
+pub fn update(path: &Path, change: impl FnOnce(&mut Identity)) -> Result<Identity, Exit> {
+    static UPDATING: Mutex<()> = Mutex::new(());
+    let _guard = UPDATING.lock();
+    let marker = path.join(MARKER);
+    let mut identity = read_identity(&marker)?;
+    change(&mut identity);
+    write_private(&marker, identity.text().as_bytes())?;
+    Ok(identity)
+}
+
 /// What is said of the directory of a node that has left.
 pub fn gone(path: &Path, node: u32) -> String {
     format!(
@@ -267,14 +314,14 @@ impl DataDirectory {
 
     /// Notes how far joining has come.
     pub fn note_joined(&mut self, joined: Joined) -> Result<(), Exit> {
-        self.identity.joined = Some(joined);
-        write_private(&self.file(MARKER), self.identity.text().as_bytes())
+        self.identity = update(&self.path, |identity| identity.joined = Some(joined))?;
+        Ok(())
     }
 
     /// Notes that the node has left its cluster: it will not start again.
     pub fn note_gone(&mut self) -> Result<(), Exit> {
-        self.identity.gone = true;
-        write_private(&self.file(MARKER), self.identity.text().as_bytes())
+        self.identity = update(&self.path, |identity| identity.gone = true)?;
+        Ok(())
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -368,11 +415,11 @@ fn read_identity(marker: &Path) -> Result<Identity, Exit> {
         Exit::new(Code::Corrupt, format!("{} is damaged: {error}", marker.display()))
     })?;
     let format = value.get("format").and_then(serde_json::Value::as_u64).unwrap_or(0);
-    if format > u64::from(FORMAT_WITH_HOMES) {
+    if format > u64::from(NEWEST_FORMAT) {
         return Err(Exit::new(
             Code::DataDirectory,
             format!(
-                "{} was written by a newer Quorate (format {format}, this program knows {FORMAT_WITH_HOMES}); start that version",
+                "{} was written by a newer Quorate (format {format}, this program knows {NEWEST_FORMAT}); start that version",
                 marker.parent().unwrap_or(marker).display()
             ),
         ));
@@ -455,7 +502,8 @@ mod tests {
         let homes = vec!["eu".to_owned(), "us".to_owned()];
         let shape = Shape { adjudicators: Some(2), home_regions: homes.clone(), secure: false };
         let identity = found(&path, &shape).expect("founded");
-        assert_eq!((identity.format, identity.shards().shard_count()), (FORMAT_WITH_HOMES, 4));
+        assert_eq!((identity.format, identity.shards().shard_count()), (NEWEST_FORMAT, 4));
+        assert_eq!(Identity::at_version(&shape, ClusterVersion::V1).format, FORMAT_WITH_HOMES);
         let other = || panic!("the directory is not new any more");
         let mut directory = waiting.open(&Shape::default(), other).expect("founded");
         assert_eq!(directory.identity.home_regions, homes);

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use storage::scattered::{Found, Wanted};
 
 use crate::record::{ClusterSettings, Role, Standing};
-use crate::{join, pulse, recovery, rollback};
+use crate::{clocks, cluster_version, join, pulse, recovery, rollback};
 
 fn bytes<T: Serialize + DeserializeOwned>(
     meaning: &str,
@@ -45,6 +45,9 @@ fn messages_have_the_bytes_that_they_always_had() {
             "roles" => bytes::<(Vec<Role>, Vec<Standing>)>,
             "settings" => bytes::<ClusterSettings>,
             "pulse" => bytes::<pulse::Pulse>,
+            "clock-report" => bytes::<clocks::Report>,
+            "version-requests" => bytes::<Vec<cluster_version::Request>>,
+            "node-version" => bytes::<cluster_version::NodeVersion>,
             "confirmed" => bytes::<rollback::Confirmed>,
             "recovery" => bytes::<recovery::Round>,
             "wanted" => bytes::<Wanted>,

@@ -17,6 +17,8 @@ use storage::{Condition, Storage};
 
 use crate::access::Access;
 use crate::book::Book;
+use crate::clocks::ClockSync;
+use crate::cluster_version::{VersionStatus, Versions};
 use crate::processors::{ProcessorEntry, Processors};
 use crate::pulse::Pulses;
 use crate::quorum::QuorumMonitor;
@@ -51,6 +53,8 @@ pub struct NodeStatus {
     pub data_dir: String,
     pub book: Arc<Book>,
     pub pulses: Arc<Pulses>,
+    pub clock_sync: Arc<ClockSync>,
+    pub versions: Arc<Versions>,
     pub quorum: Arc<QuorumMonitor>,
     pub access: Arc<Access>,
     pub journals: Arc<Journals>,
@@ -69,6 +73,8 @@ pub struct NodeStatus {
 pub struct StatusDocument {
     pub state: String,
     pub version: String,
+    #[serde(default)]
+    pub cluster_version: VersionStatus,
     pub cluster_id: String,
     pub node_id: u32,
     pub pid: u32,
@@ -119,7 +125,7 @@ pub struct NodeEntry {
     pub share: String,
     /// These three are missing while it does not answer.
     pub round_trip_ms: Option<f64>,
-    /// How far its clock may be from the true time, as it says.
+    /// How far its clock may be from cluster time, as it says.
     pub clock_bound_ms: Option<f64>,
     /// How far its clock is ahead of this node's.
     pub clock_offset_ms: Option<f64>,
@@ -220,7 +226,9 @@ impl NodeStatus {
                 share: record.rows().to_string(),
                 round_trip_ms: heard.map(|heard| heard.round_trip.as_secs_f64() * 1e3),
                 clock_bound_ms: heard.map(|heard| heard.pulse.clock_error.as_secs_f64() * 1e3),
-                clock_offset_ms: heard.map(|heard| heard.clock.offset_ms),
+                clock_offset_ms: heard
+                    .and(self.clock_sync.status(record.node))
+                    .map(|clock| clock.offset_ms),
                 node_id: record.node,
                 state: self.book.state(record.node).to_owned(),
                 node_addr: record.node_addr,
@@ -237,14 +245,6 @@ impl NodeStatus {
             }
         });
         entries.collect()
-    }
-
-    fn clock_message(&self, node: u32) -> Option<String> {
-        let clock = self.pulses.heard(node)?.clock;
-        (!clock.unexplained.is_zero()).then(|| {
-            let offset = clock.offset_ms;
-            format!("The clock of node {node} is {offset:+.1} ms from this one's, beyond their bounds: reads may be stale.")
-        })
     }
 
     pub fn document(&self) -> StatusDocument {
@@ -272,7 +272,7 @@ impl NodeStatus {
             messages.push("Some rows are on no node that can be reached.".to_owned());
         }
         messages.extend(self.access.expiry().map(|expiry| expiry.to_string()));
-        messages.extend(running.iter().filter_map(|one| self.clock_message(one.node)));
+        messages.extend(running.iter().filter_map(|one| self.clock_sync.status(one.node)?.warning));
         messages.extend(self.storage.corruption().map(|reason| {
             format!("Storage is corrupt ({reason}): replace this node, or restore it from a copy.")
         }));
@@ -282,6 +282,7 @@ impl NodeStatus {
         StatusDocument {
             state: self.not_ready().unwrap_or_else(|| "ready".to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_version: self.versions.status(),
             cluster_id: self.cluster_id.clone(),
             node_id: self.node_id,
             pid: std::process::id(),

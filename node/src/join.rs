@@ -17,14 +17,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::JournalId;
 use protocol::share::Share;
 use protocol::transaction::Write;
+use protocol::{ClusterVersion, JournalId};
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Security, Service, TransportConfig, knock};
 use uuid::Uuid;
 
 use crate::book::{NODES_MAX, Page};
+use crate::cluster_version::Versions;
 use crate::data_directory::FORMAT;
 use crate::exit::{Code, Exit};
 use crate::record::{Locality, NodeRecord, Role, Standing};
@@ -61,17 +62,21 @@ pub struct Application {
     /// Behind the tags.
     #[serde(skip)]
     pub share: Share,
+    /// The newest cluster version of its binary. Behind the share.
+    #[serde(skip)]
+    pub supported: ClusterVersion,
 }
 
 impl Application {
     fn encode(&self) -> Bytes {
-        encode(&(self, self.role, &self.tags, self.share))
+        encode(&(self, self.role, &self.tags, self.share, self.supported))
     }
 
     fn decode(bytes: &[u8]) -> Result<Application, String> {
         let (application, mut more) = decode_part::<Application>(bytes)?;
         let (role, tags) = (take_added(&mut more)?, take_added(&mut more)?);
-        Ok(Application { role, tags, share: take_added(&mut more)?, ..application })
+        let (share, supported) = (take_added(&mut more)?, take_added(&mut more)?);
+        Ok(Application { role, tags, share, supported, ..application })
     }
 
     /// The row of the node that says this.
@@ -101,6 +106,9 @@ pub struct Welcome {
     /// Told by [`Reply::WelcomeToHomes`].
     #[serde(skip)]
     pub home_regions: Vec<String>,
+    /// The active and the prepared cluster version. Behind the rows of the nodes.
+    #[serde(skip)]
+    pub versions: (ClusterVersion, ClusterVersion),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,13 +125,13 @@ enum Reply {
 impl Reply {
     /// Behind a welcome are the whole rows of its nodes, which say who has what.
     fn encode(&self) -> Bytes {
-        let rows: Vec<Vec<u8>> = match self {
+        let (rows, versions): (Vec<Vec<u8>>, _) = match self {
             Reply::Welcome(welcome) | Reply::WelcomeToHomes(welcome, _) => {
-                welcome.nodes.iter().map(NodeRecord::encode).collect()
+                (welcome.nodes.iter().map(NodeRecord::encode).collect(), welcome.versions)
             }
-            Reply::NotYet(_) | Reply::Never(_) => Vec::new(),
+            Reply::NotYet(_) | Reply::Never(_) => Default::default(),
         };
-        encode(&(self, rows))
+        encode(&(self, rows, versions))
     }
 
     fn decode(bytes: &[u8]) -> Result<Reply, String> {
@@ -133,6 +141,7 @@ impl Reply {
             && !rows.is_empty()
         {
             welcome.nodes = rows.iter().filter_map(|row| NodeRecord::decode(row)).collect();
+            welcome.versions = take_added(&mut more)?;
         }
         Ok(reply)
     }
@@ -143,6 +152,7 @@ pub struct Member {
     pub cluster_id: Uuid,
     pub secure: bool,
     pub roster: Arc<Roster>,
+    pub versions: Arc<Versions>,
 }
 
 impl Member {
@@ -166,8 +176,11 @@ impl Member {
         if self.roster.book.get(own).is_none() {
             return Reply::NotYet("the founder is not in the address book yet".to_owned());
         }
-        let entered = self.roster.change(|page| enter(page, own, wanted, &application)).await;
-        let node = match entered {
+        let entered = self.roster.change(|page| {
+            check_version(&application, self.versions.prepared())?;
+            enter(page, own, wanted, &application)
+        });
+        let node = match entered.await {
             Ok(node) => node,
             Err(NotChanged::Refused(reason)) => return Reply::Never(reason),
             Err(NotChanged::NotNow(reason)) => return Reply::NotYet(reason),
@@ -182,6 +195,7 @@ impl Member {
             adjudicators: self.roster.shards.shard_count() - homes.len() as u32,
             nodes: self.roster.book.nodes(),
             home_regions: Vec::new(),
+            versions: (self.roster.book.version().get(), self.versions.prepared()),
         };
         match homes.is_empty() {
             true => Reply::Welcome(welcome),
@@ -201,6 +215,16 @@ impl Member {
             }
         }
     }
+}
+
+fn check_version(application: &Application, needed: ClusterVersion) -> Result<(), NotChanged> {
+    if application.supported >= needed {
+        return Ok(());
+    }
+    Err(NotChanged::Refused(format!(
+        "the cluster is at cluster version {needed}, and this binary supports only {}; use a newer binary",
+        application.supported
+    )))
 }
 
 /// The row of a node that joins, and its number. A number is given once: who had it may have voted, and a vote that is
@@ -239,7 +263,8 @@ fn enter(
             application.share
         ));
     }
-    Ok((vec![application.record(node).write()], node))
+    // Writing the settings makes this conflict with the finalization of a cluster version.
+    Ok((vec![application.record(node).write(), page.settings.write()], node))
 }
 
 /// Hears strangers.
@@ -348,6 +373,7 @@ mod tests {
             role: Role::Witness,
             tags: vec!["batch".to_owned()],
             share: Share::ALL,
+            supported: ClusterVersion::V2,
         }
     }
 
@@ -357,7 +383,9 @@ mod tests {
         let bytes = whole.encode();
         assert_eq!(Application::decode(&bytes), Ok(whole.clone()));
         let plain = encode(&whole).len();
-        let untagged = Application { tags: Vec::new(), ..whole };
+        assert!(check_version(&whole, ClusterVersion::V2).is_ok());
+        let untagged = Application { tags: Vec::new(), supported: ClusterVersion::V1, ..whole };
+        assert!(check_version(&untagged, ClusterVersion::V2).is_err());
         assert_eq!(Application::decode(&bytes[..plain + 1]), Ok(untagged.clone()));
         let earlier = Application { role: Role::Full, ..untagged };
         assert_eq!(Application::decode(&bytes[..plain]), Ok(earlier));

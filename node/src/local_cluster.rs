@@ -27,14 +27,16 @@ use protocol::share::Share;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{ClusterVersion, JournalId, ShardId, Timestamp};
+use runtime::Clock;
 use runtime::files::Files;
-use runtime::{Clock, SystemClock};
 use storage::scattered::Scattered;
 use storage::{DiskEngine, DiskOptions, Maintenance, RowCacheOptions, Storage, StorageOptions};
 use tokio::sync::watch;
 use transport::{CallError, Class, Network, Refusal, Route, Transport};
 
 use crate::book::{self, ADDRESS_SERVICE, Addresses, Book};
+use crate::clocks::{CLOCK_SERVICE, ClockSync};
+use crate::cluster_version::{VERSION_SERVICE, VersionService, Versions};
 use crate::copies::{COPY_SERVICE, Copies};
 use crate::data_directory::Identity;
 use crate::exit::{Code, Exit};
@@ -176,7 +178,8 @@ pub struct Opening<'a> {
     pub network: Network,
     /// What the network offers to other nodes.
     pub services: transport::Services,
-    pub clock: Arc<SystemClock>,
+    pub max_clock_offset: Option<Duration>,
+    pub finalize_after: Option<Duration>,
     /// Where other nodes reach this one.
     pub node_addr: String,
     pub max_journal_retention: Option<u64>,
@@ -202,6 +205,8 @@ pub struct LocalCluster {
     pub ahead: Arc<Ahead>,
     pub roster: Arc<Roster>,
     pub pulses: Arc<Pulses>,
+    pub clock_sync: Arc<ClockSync>,
+    pub versions: Arc<Versions>,
     pub quorum: Arc<QuorumMonitor>,
     network: Network,
     failure: watch::Receiver<Option<Failure>>,
@@ -278,7 +283,8 @@ impl LocalCluster {
             row_cache,
             network,
             services,
-            clock,
+            max_clock_offset,
+            finalize_after,
             node_addr,
             max_journal_retention,
         } = opening;
@@ -300,13 +306,32 @@ impl LocalCluster {
             .collect();
         let known = book::read(storage.as_ref(), applied.watermark)
             .map_err(|error| Exit::new(Code::Corrupt, format!("the address book: {error}")))?;
-        let book = Book::open(identity.node_id, network.clone(), directory, known);
+        let book = Book::open(
+            identity.node_id,
+            network.clone(),
+            directory,
+            known,
+            identity.cluster_version,
+        );
+        let clock_sync = ClockSync::new(
+            book.clone(),
+            network.clone(),
+            max_clock_offset,
+            &node_addr,
+            applied.watermark,
+        );
+        let clock = clock_sync.clock();
+        services.register(CLOCK_SERVICE, clock_sync.clone());
         let version = book.version().clone();
         network.relay_when(move || version.allows(ClusterVersion::V2));
-        let pulses = Pulses::new(book.clone(), clock.clone(), storage.clone());
+        let pulses = Pulses::new(book.clone(), clock_sync.clone(), storage.clone());
         services.register(PULSE_SERVICE, pulses.clone());
-        let (compared, confirmed, distance) =
-            tokio::join!(pulses.begin(), rollback::ask(&book), longest_round_trip(&network, &book));
+        let (compared, (), confirmed, distance) = tokio::join!(
+            clock_sync.begin(),
+            pulses.round(),
+            rollback::ask(&book),
+            longest_round_trip(&network, &book)
+        );
         compared?;
         let later = Arc::new(Later::default());
         let rows: Arc<dyn DeliverySink> = match identity.role {
@@ -359,6 +384,7 @@ impl LocalCluster {
         }
         let journals = Arc::new(journals);
         trimming.connect(journals.clone());
+        clock_sync.connect(journals.clone());
         let led = shards
             .shards()
             .map(|shard| journals.journal(JournalId(shard.0)).expect("opened above"))
@@ -384,7 +410,12 @@ impl LocalCluster {
             clock: clock.clone(),
             commits: OnceLock::new(),
         });
+        let versions =
+            Versions::new(roster.clone(), directory.to_owned(), identity.clone(), finalize_after);
+        services.register(VERSION_SERVICE, Arc::new(VersionService(versions.clone())));
+        tokio::spawn(versions.clone().run());
         let member = Arc::new(Member {
+            versions: versions.clone(),
             cluster_id: identity.cluster_id,
             secure: identity.secure,
             roster: roster.clone(),
@@ -399,9 +430,10 @@ impl LocalCluster {
         );
         let reminder = Reminder { shards, journals: journals.clone(), trimming: trimming.clone() };
         services.register(ROLLBACK_SERVICE, Arc::new(reminder));
-        let (pulsing, failed) = (pulses.clone(), trimming.failure.clone());
+        tokio::spawn(pulses.clone().run());
+        let (syncing, failed) = (clock_sync.clone(), trimming.failure.clone());
         tokio::spawn(async move {
-            let Exit { code, message } = pulsing.run().await;
+            let Exit { code, message } = syncing.run().await;
             failed.send_replace(Some((code, message)));
         });
         let told = roster.clone();
@@ -426,6 +458,8 @@ impl LocalCluster {
             ahead,
             roster,
             pulses,
+            clock_sync,
+            versions,
             network,
         })))
     }
@@ -448,7 +482,10 @@ impl LocalCluster {
                 }
             }
             let floor = self.adjudicators.floor().await;
-            self.storage.wait_for(floor).await
+            self.clock_sync.resume_from(floor).await;
+            let reached = self.storage.wait_for(floor).await;
+            self.clock_sync.wait_until(floor.min(self.storage.changed_at())).await;
+            reached
         };
         // One of several nodes waits for a majority, however long it takes.
         let limit = if self.book.several() { Duration::MAX } else { READY_TIMEOUT };

@@ -12,6 +12,7 @@ mod bootstrap;
 mod cert;
 mod certificates;
 mod clocks;
+mod cluster_version;
 mod command_line;
 mod commits;
 mod convoy;
@@ -29,7 +30,9 @@ mod keeper;
 mod local_cluster;
 mod local_node;
 mod logging;
+mod memory;
 mod node_view;
+mod open_files;
 mod orders;
 mod placement;
 mod processors;
@@ -52,7 +55,8 @@ mod wire;
 mod writers;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: limits::CountingAllocator<mimalloc::MiMalloc> =
+    limits::CountingAllocator(mimalloc::MiMalloc);
 
 /// Tests leave out rules of the protocol and make rare things happen on purpose; what is released must not be able to.
 #[cfg(not(debug_assertions))]
@@ -61,8 +65,6 @@ const _: () = assert!(
     "a release build of the program is built by itself: `cargo build --release --package node`"
 );
 
-/// Statements that may nest deeply run on these threads.
-const STACK_BYTES: usize = 16 << 20;
 /// Threads for statements that may take long, all sessions together.
 const BLOCKING_THREADS: usize = 512;
 
@@ -70,7 +72,7 @@ fn main() -> ExitCode {
     let command_line = command_line::CommandLine::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .thread_stack_size(STACK_BYTES)
+        .thread_stack_size(limits::STACK_BYTES)
         .max_blocking_threads(BLOCKING_THREADS)
         .build();
     let runtime = match runtime {

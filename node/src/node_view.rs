@@ -11,6 +11,7 @@ use types::{Array, Datum, oid};
 
 use crate::access::Access;
 use crate::book::Book;
+use crate::cluster_version::Versions;
 use crate::garbage::Garbage;
 
 /// Rows looked at to estimate a table's size.
@@ -23,6 +24,7 @@ pub struct View {
     pub storage: Arc<dyn ReadStorage>,
     pub garbage: Arc<Garbage>,
     pub book: Arc<Book>,
+    pub versions: Arc<Versions>,
     pub journals: Arc<journal::Node>,
     pub home_regions: Vec<String>,
     pub shards: ShardMap,
@@ -122,6 +124,12 @@ impl NodeView for View {
         match relation {
             "nodes" => Some(self.nodes()),
             "shards" => Some(self.shards.shards().map(|shard| self.shard(shard)).collect()),
+            "cluster_version" => {
+                let status = self.versions.status();
+                let [active, supported] =
+                    [status.active, status.supported].map(|one| number(one.0.into()));
+                Some(vec![vec![active, supported, status.pending.map_or(Datum::Null, Datum::text)]])
+            }
             "home_regions" => {
                 let regions = self.home_regions.iter();
                 Some(regions.map(|region| vec![Datum::text(region.as_str())]).collect())

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use crate::admin::{self, UpgradeCommand};
 use crate::command_line::duration;
+use crate::exit::Exit;
 use crate::roster::Command;
 
 /// How a command reaches the cluster.
@@ -75,6 +77,10 @@ pub enum ClusterChange {
         #[command(flatten)]
         way: Way,
     },
+    /// Prevent automatic finalization of an upgrade, so that nodes can still roll back.
+    Hold(Way),
+    /// Activate this binary's cluster version. All nodes must run it, and none can roll back afterwards.
+    Finalize(Way),
     /// Go on after half of the voters were lost for good, such as three of six. No acknowledged commit is lost.
     ///
     /// All other nodes must run. If the lost ones may only be cut off, never give this command on both sides: there would be
@@ -89,8 +95,14 @@ pub enum ClusterChange {
 }
 
 impl ClusterChange {
-    pub fn order(self) -> (Command, Way) {
-        match self {
+    pub async fn run(self) -> Result<(), Exit> {
+        let (command, way) = match self {
+            ClusterChange::Hold(way) => {
+                return admin::run_upgrade(&way, UpgradeCommand::Hold).await;
+            }
+            ClusterChange::Finalize(way) => {
+                return admin::run_upgrade(&way, UpgradeCommand::Finalize).await;
+            }
             ClusterChange::Recover { lost, way } => (Command::Recover { lost }, way),
             ClusterChange::Set { journal_replicas, leader_region, way } => {
                 let leader_regions = leader_region.map(|regions| {
@@ -99,6 +111,7 @@ impl ClusterChange {
                 });
                 (Command::Set { journal_replicas, leader_regions }, way)
             }
-        }
+        };
+        admin::run(&way.data_dir, &command, way.wait).await
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | a pulse says | for |
 //! | --- | --- |
-//! | its machine's time, and how far that may be off | noticing a wrong clock ([`crate::clocks`]) |
+//! | its time and clock bound | status, and binaries of cluster version 1 ([`crate::clocks`]) |
 //! | how often its clients have committed | leading where the writers are ([`crate::writers`]) |
 //! | the oldest snapshot that a gateway still reads | keeping its versions here |
 //! | that it is there, and how far away | reading from the nearest ([`crate::replicas`]) |
@@ -17,15 +17,12 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::storage::{HoldGuard, ReadStorage};
-use runtime::clock::{machine_anchor, machine_time};
-use runtime::{Clock, SystemClock};
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 use transport::{Caller, Class, Route, Service};
 
 use crate::book::Book;
-use crate::clocks::{self, Comparison, Verdict};
-use crate::exit::Exit;
+use crate::clocks::ClockSync;
 use crate::record::NodeRecord;
 use crate::wire;
 use crate::writers::Writers;
@@ -51,13 +48,12 @@ pub struct Pulse {
 pub struct Heard {
     pub pulse: Pulse,
     pub round_trip: Duration,
-    pub clock: Comparison,
 }
 
 /// This node's pulse, and those of the others.
 pub struct Pulses {
     book: Arc<Book>,
-    clock: Arc<SystemClock>,
+    clock: Arc<ClockSync>,
     storage: Arc<Storage>,
     commits: AtomicU64,
     /// Who has answered in the last round.
@@ -67,7 +63,7 @@ pub struct Pulses {
 }
 
 impl Pulses {
-    pub fn new(book: Arc<Book>, clock: Arc<SystemClock>, storage: Arc<Storage>) -> Arc<Pulses> {
+    pub fn new(book: Arc<Book>, clock: Arc<ClockSync>, storage: Arc<Storage>) -> Arc<Pulses> {
         let (commits, heard, holds, writers) = Default::default();
         Arc::new(Pulses { book, clock, storage, commits, heard, holds, writers })
     }
@@ -80,11 +76,7 @@ impl Pulses {
     /// `None` if the node has not answered in the last round.
     pub fn heard(&self, node: u32) -> Option<Heard> {
         if node == self.book.own() {
-            return Some(Heard {
-                pulse: self.own(),
-                round_trip: Duration::ZERO,
-                clock: Comparison::default(),
-            });
+            return Some(Heard { pulse: self.own(), round_trip: Duration::ZERO });
         }
         self.heard.lock().get(&node).copied()
     }
@@ -104,9 +96,10 @@ impl Pulses {
     }
 
     fn own(&self) -> Pulse {
+        let (time, clock_error) = self.clock.time_and_error();
         Pulse {
-            time: machine_time(),
-            clock_error: self.clock.error(),
+            time,
+            clock_error,
             commits: self.commits.load(Ordering::Relaxed),
             oldest_snapshot: self.storage.oldest_hold().filter(|_| !self.keeps_rows()),
         }
@@ -117,22 +110,16 @@ impl Pulses {
         // Whoever is elected next shall not begin with handshakes.
         self.book.connect(Route { class: Class::Journal, ..route });
         let begun = Instant::now();
-        let asked_at = machine_time();
         let pulse: Pulse = self.book.ask(route, &(), EVERY).await.ok()?;
         let round_trip = begun.elapsed();
-        let errors = pulse.clock_error + self.clock.error();
-        let clock = Comparison::new(asked_at, round_trip, pulse.time, errors);
-        Some((u32::try_from(node).ok()?, Heard { pulse, round_trip, clock }))
+        Some((u32::try_from(node).ok()?, Heard { pulse, round_trip }))
     }
 
-    /// Asks everybody. `own_votes` is what this node's clock counts for against theirs.
-    async fn round(&self, own_votes: usize) -> Result<(), Exit> {
-        // Before the questions: a jump after them is not what the others have agreed with.
-        let anchor = machine_anchor();
+    /// Asks every other node.
+    pub async fn round(&self) {
         let others = self.book.others();
         let heard = join_all(others.iter().map(|node| self.ask(*node))).await;
         let heard: BTreeMap<u32, Heard> = heard.into_iter().flatten().collect();
-        let compared: Vec<_> = heard.iter().map(|(node, heard)| (*node, heard.clock)).collect();
         self.hold_snapshots(&heard);
         let before = std::mem::replace(&mut *self.heard.lock(), heard);
         for node in before.into_keys().filter(|node| self.heard(*node).is_none()) {
@@ -142,12 +129,6 @@ impl Pulses {
             Some((one.node, one.locality.region, self.heard(one.node)?.pulse.commits))
         };
         self.writers.lock().take(self.book.nodes().into_iter().filter_map(count));
-        match clocks::verdict(&compared, own_votes) {
-            Verdict::Wrong(exit) => return Err(exit),
-            Verdict::Open if !others.is_empty() => {}
-            Verdict::Open | Verdict::Right => self.clock.set_anchor(anchor),
-        }
-        Ok(())
     }
 
     fn hold_snapshots(&self, heard: &BTreeMap<u32, Heard>) {
@@ -159,28 +140,12 @@ impl Pulses {
         holds.retain(|_, (since, _)| since.elapsed() < HOLD_LIMIT);
     }
 
-    /// The first round, before this node takes part in anything. Fails if most of those that run have another time.
-    pub async fn begin(&self) -> Result<(), Exit> {
-        if !self.book.several() {
-            return Ok(());
-        }
-        self.clock.set_anchor(machine_anchor());
-        self.round(0).await
-    }
-
-    /// Goes on until this node's clock is found wrong twice in a row. Asleep while the node is alone.
-    pub async fn run(&self) -> Exit {
+    /// Runs for ever. Sleeps while the node is alone.
+    pub async fn run(self: Arc<Self>) {
         // The book lives as long as this does.
         let _ = self.book.changes().wait_for(|_| self.book.several()).await;
-        if self.clock.anchor() == Timestamp::ZERO {
-            self.clock.set_anchor(machine_anchor());
-        }
-        let mut was_wrong = false;
         loop {
-            match self.round(1).await {
-                Err(exit) if was_wrong => return exit,
-                round => was_wrong = round.is_err(),
-            }
+            self.round().await;
             tokio::time::sleep(EVERY).await;
         }
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use gateway::{Entrance, Gateway, GatewayConfig};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
@@ -19,7 +19,6 @@ use transport::{CertificateFiles, CertificateStore, Network, Security, Transport
 
 use crate::access::Access;
 use crate::announcement::announce;
-use crate::clocks::NodeClock;
 use crate::command_line::{StartOptions, unrepeated};
 use crate::commits::Commits;
 use crate::data_directory::{
@@ -32,6 +31,7 @@ use crate::join::{self, Application, Welcome};
 use crate::local_cluster::{LocalCluster, Opened, Opening};
 use crate::logging;
 use crate::node_view::View;
+use crate::open_files::{FileBudget, LimitedListener};
 use crate::processors::{self, Processors};
 use crate::record::{Locality, Role, Standing};
 use crate::serving::{Ended, SqlAddress, SqlListener, Stops, bind, signals};
@@ -43,6 +43,8 @@ const BUCKETS: &[f64] = &[
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     10.0,
 ];
+/// Histogram samples are buffered until upkeep folds them into buckets.
+const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
 /// Runs a node until it is told to stop or fails.
 pub async fn run(options: StartOptions) -> Result<(), Exit> {
@@ -65,6 +67,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         }
     }
     let (role, share) = role(&options)?;
+    let files = FileBudget::claim(options.max_connections, options.qp_isolation)?;
     // All ports before any other work: a clash must not leave half a node behind.
     let sql = match role.serves_sql() {
         true => Some(bind(options.sql_addr, "--sql-addr").await?),
@@ -89,8 +92,8 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         role,
         tags: options.tags.clone(),
         share,
+        supported: protocol::ClusterVersion::LATEST,
     };
-    let node_clock = NodeClock::open(options.max_clock_offset, &application.node_addr)?;
     let (mut directory, welcome) = enter(&options, &application).await?;
     let prometheus = install_metrics()?;
     let sql_addr = sql.as_ref().map_or(Ok(options.sql_addr), address_of)?;
@@ -118,6 +121,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     let disk = DiskOptions {
         cache_bytes: options.cache,
         reserve_bytes: options.disk_reserve / 2,
+        open_files: files.storage_files,
         ..DiskOptions::default()
     };
     if let Some((member, welcome)) = welcome {
@@ -140,7 +144,8 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         },
         network,
         services: rpc.clone(),
-        clock: node_clock.clock.clone(),
+        max_clock_offset: options.max_clock_offset,
+        finalize_after: options.finalize_after,
         node_addr: application.node_addr.clone(),
     })
     .await?;
@@ -166,6 +171,8 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         data_dir: directory.path.display().to_string(),
         book: cluster.book.clone(),
         pulses: cluster.pulses.clone(),
+        clock_sync: cluster.clock_sync.clone(),
+        versions: cluster.versions.clone(),
         quorum: cluster.quorum.clone(),
         access: access.clone(),
         journals: cluster.journals.clone(),
@@ -184,8 +191,12 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         process: metrics_process::Collector::default(),
     });
     let command_token = admin::new_token();
-    let router = http::router(status.clone())
-        .merge(admin::router(cluster.roster.clone(), command_token.clone()));
+    let router = http::router(status.clone()).merge(admin::router(
+        cluster.roster.clone(),
+        cluster.versions.clone(),
+        command_token.clone(),
+    ));
+    let admin = LimitedListener::new(admin, files.http_connections);
     tokio::spawn(async move { axum::serve(admin, router).await });
     let commits = Arc::new(Commits {
         adjudicators: cluster.adjudicators.clone(),
@@ -211,7 +222,6 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     })?;
     tokio::select! {
         ready = cluster.become_ready() => ready?,
-        exit = node_clock.failed() => return Err(exit),
         exit = &mut foreign => return Err(exit),
         exit = cluster.failed() => return Err(end_for_good(&cluster, &mut directory, exit)),
         () = stops.wait() => {
@@ -237,7 +247,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
             let route = processors.fleet.clone();
             // Set once, here.
             let _ = status.processors.set(processors);
-            let open = open_gateway(&options, access, services, route, registry);
+            let open = open_gateway(&options, files, access, services, route, registry);
             let place = |address, flag, reads_only| SqlAddress { address, flag, reads_only };
             let mut addresses = vec![place(sql_addr, "--sql-addr", false)];
             if let Some(reader) = &reader {
@@ -257,7 +267,6 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     };
     let ended = tokio::select! {
         ended = serving::serve(&cluster, &status, sql, &mut stops, ready) => ended,
-        exit = node_clock.failed() => Err(exit),
         exit = &mut foreign => Err(exit),
         // A part has failed: nothing more may be acknowledged.
         exit = cluster.failed() => Err(exit),
@@ -331,10 +340,18 @@ fn address_of(listener: &TcpListener) -> Result<SocketAddr, Exit> {
 }
 
 fn install_metrics() -> Result<PrometheusHandle, Exit> {
-    PrometheusBuilder::new()
+    let handle = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), BUCKETS)
         .and_then(PrometheusBuilder::install_recorder)
-        .map_err(|error| Exit::failure(format!("metrics: {error}")))
+        .map_err(|error| Exit::failure(format!("metrics: {error}")))?;
+    let upkeep = handle.clone();
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(METRICS_UPKEEP).await;
+            upkeep.run_upkeep();
+        }
+    });
+    Ok(handle)
 }
 
 /// The address that others are told: the one listened on, or the same port of `--advertise-host`.
@@ -422,18 +439,23 @@ async fn enter(
             ),
         ));
     }
-    let identity = Identity {
+    let (active, prepared) = welcome.versions;
+    let mut identity = Identity {
         cluster_id: welcome.cluster_id,
         node_id: welcome.node,
         joined: Some(Joined::Halfway),
         role: application.role,
         share: application.share,
-        ..Identity::found(&Shape {
-            adjudicators: Some(welcome.adjudicators),
-            home_regions: welcome.home_regions.clone(),
-            secure: !options.insecure,
-        })
+        ..Identity::at_version(
+            &Shape {
+                adjudicators: Some(welcome.adjudicators),
+                home_regions: welcome.home_regions.clone(),
+                secure: !options.insecure,
+            },
+            active,
+        )
     };
+    identity.prepare(prepared);
     let directory = claim.open(&shape, || identity)?;
     Ok((directory, Some((member, welcome))))
 }
@@ -469,6 +491,7 @@ fn make_services(
     let view = View {
         storage: rows.clone(),
         garbage: garbage.clone(),
+        versions: cluster.versions.clone(),
         book: cluster.book.clone(),
         journals: cluster.journals.clone(),
         home_regions: directory.identity.home_regions.clone(),
@@ -497,12 +520,13 @@ fn make_services(
 /// How clients are let in, again after each time that the node was drained.
 fn open_gateway(
     options: &StartOptions,
+    files: FileBudget,
     access: Arc<Access>,
     services: Arc<Services>,
     route: Arc<Fleet>,
     registry: Arc<CancelRegistry>,
 ) -> impl Fn(Vec<Entrance>) -> Result<Arc<Gateway>, Exit> {
-    let (insecure, maximum_connections) = (options.insecure, options.max_connections);
+    let (insecure, maximum_connections) = (options.insecure, files.sessions);
     move |entrances| {
         let terms = access.terms()?;
         let config = GatewayConfig {
@@ -510,6 +534,7 @@ fn open_gateway(
             rules: terms.rules,
             insecure,
             maximum_connections,
+            maximum_unauthenticated: files.unauthenticated,
             connection_threads: std::thread::available_parallelism().map_or(1, usize::from),
             validate: Arc::new(|name, value| Settings::check(name, value, false)),
             process_ids: session::process_ids(services.node.number()),

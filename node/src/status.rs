@@ -141,6 +141,11 @@ fn show(document: &StatusDocument, json: bool) {
     }
     println!("state          {}", document.state);
     println!("version        {}", document.version);
+    let version = &document.cluster_version;
+    println!("               cluster version {}", version.active);
+    if let Some(pending) = &version.pending {
+        println!("upgrade        to cluster version {}: {pending}", version.supported);
+    }
     println!("sql            {}", document.sql_addr);
     println!("http           {}", document.http_addr);
     println!("sessions       {}", document.sessions);

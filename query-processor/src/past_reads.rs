@@ -110,6 +110,8 @@ impl Session {
         let started_at = self.ensure_block().started_at;
         let formats = self.cell.with_settings(|settings| settings.formats().clone());
         let input = InputContext { formats: &formats, now: started_at };
+        let ahead = u64::try_from(self.services.clock.ahead_of_wall().as_nanos()).unwrap_or(0);
+        let timestamp_of = |micros| timestamp_of(micros).plus_nanos(ahead);
         let at = match evaluate(expression, &input)? {
             Moment::Nanos(nanos) => Timestamp(nanos),
             Moment::Instant(instant) => timestamp_of(instant),

@@ -33,7 +33,7 @@ use crate::notifications::Notifications;
 use crate::outcome::Outcomes;
 use crate::peers::Peers;
 use crate::process::lines::Lines;
-use crate::process::messages::Question;
+use crate::process::messages::{Question, Wish};
 use crate::sequences::Sequences;
 use crate::statistics::KeptStatistics;
 use crate::temporary_tables::TemporaryTables;
@@ -51,6 +51,8 @@ const KEPT_CATALOGS: usize = 4;
 const MAXIMUM_KEPT_CATALOGS: usize = 256;
 /// How long a transaction waits at its start for what other nodes have committed.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);
+/// How often a wait for the clock checks whether it was calibrated again.
+const CLOCK_RECHECK: Duration = Duration::from_millis(50);
 
 /// What an operator may set.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -259,7 +261,7 @@ impl Services {
 
     /// Microseconds since 2000-01-01 UTC.
     pub fn now(&self) -> i64 {
-        micros_of(self.clock.now().latest)
+        micros_of(self.clock.time_of_day())
     }
 
     /// The key of a row without primary key: time first, so that rows of one node stay in order of insertion.
@@ -280,6 +282,9 @@ impl Services {
     /// that has it. The snapshot is not later than that: storage may have commits that lie in the future.
     pub async fn fresh_snapshot(&self, least: Timestamp) -> SqlResult<Timestamp> {
         let several = self.node.others_commit();
+        if several && !self.clock.is_synchronized() {
+            Box::pin(self.until_synchronized()).await?;
+        }
         let least = match several {
             true => least.max(self.clock.now().latest).max(self.node.reader_begins()),
             false => least,
@@ -288,6 +293,25 @@ impl Services {
         let snapshot = if several { least } else { self.storage.watermark() };
         self.until_certain(snapshot).await;
         Ok(snapshot)
+    }
+
+    async fn until_synchronized(&self) -> SqlResult<()> {
+        let wait = async {
+            self.refresh_clock().await;
+            while !self.clock.is_synchronized() {
+                tokio::time::sleep(CLOCK_RECHECK).await;
+                self.refresh_clock().await;
+            }
+        };
+        tokio::time::timeout(SNAPSHOT_PATIENCE, wait).await.map_err(|_| errors::no_fresh_snapshot())
+    }
+
+    /// A query processor in its own process gets the node's calibration with every answer.
+    async fn refresh_clock(&self) {
+        if let Some(lines) = &self.lines {
+            // Without the node this process is about to end.
+            let _ = lines.wish::<()>(&Wish::Count { entries: Vec::new() }).await;
+        }
     }
 
     /// Waits until storage here has everything up to `tau`; not for ever.
@@ -314,7 +338,11 @@ impl Services {
         loop {
             match self.clock.now().until_past(last) {
                 Duration::ZERO => return,
-                left => tokio::time::sleep(left).await,
+                left if left <= CLOCK_RECHECK => tokio::time::sleep(left).await,
+                _ => {
+                    tokio::time::sleep(CLOCK_RECHECK).await;
+                    Box::pin(self.refresh_clock()).await;
+                }
             }
         }
     }
@@ -383,23 +411,17 @@ impl Services {
         tau: Timestamp,
         version: Timestamp,
     ) -> SqlResult<Catalog> {
-        let mut descriptors = self.descriptors(cluster_descriptors(), tau)?;
-        if database != BOOTSTRAP_DATABASE {
-            descriptors.retain(Descriptor::is_shared);
-            if !descriptors.iter().any(|one| one.oid() == database) {
-                return Err(errors::no_such_database());
-            }
-            descriptors.extend(self.own_descriptors(database, tau)?);
-            let turned = |one: Descriptor| one.turned(BOOTSTRAP_DATABASE, database);
-            descriptors = descriptors.into_iter().map(turned).collect();
+        let catalog = Catalog::load(version, database, |start| self.rows_below(start, tau))?;
+        let catalog = catalog.ok_or_else(errors::no_such_database)?;
+        if !catalog.unreadable().is_empty() {
+            tracing::error!(database, objects = ?catalog.unreadable(), "catalog entries are unreadable");
         }
-        let mut catalog = Catalog::new(version, descriptors);
-        catalog.database = database;
         Ok(catalog)
     }
 
     /// What is defined in one database, as it is stored.
     pub fn own_descriptors(&self, database: Oid, tau: Timestamp) -> SqlResult<Vec<Descriptor>> {
+        self.catalog_of(database, tau)?.check_complete()?;
         if database != BOOTSTRAP_DATABASE {
             let [own, _] = own_rows(database);
             return self.descriptors(own, tau);

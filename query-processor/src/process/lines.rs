@@ -14,7 +14,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::storage::ReadError;
@@ -187,8 +186,7 @@ impl Known {
 
     /// Messages may be noted in any order.
     pub fn note(&self, stamps: Stamps) {
-        self.clock.set_error(Duration::from_nanos(stamps.clock_error_nanos));
-        self.clock.set_anchor(stamps.clock_anchor);
+        self.clock.import(stamps.clock);
         self.others_commit.store(stamps.others_commit, Ordering::Relaxed);
         self.cluster_version.advance(stamps.cluster_version);
         self.statistics.fetch_max(stamps.statistics, Ordering::Relaxed);

@@ -82,28 +82,23 @@ pub struct Stamps {
     pub catalog_changed_at: Timestamp,
     /// Grows when statistics change.
     pub statistics: u64,
-    /// How far the clock may be from the true time.
-    pub clock_error_nanos: u64,
-    /// See [`runtime::Clock::anchor`].
-    pub clock_anchor: Timestamp,
+    pub clock: runtime::clock::ClockState,
     pub cluster_version: ClusterVersion,
     pub others_commit: bool,
 }
 
-pub const STAMPS_BYTES: usize = 57;
+pub const STAMPS_BYTES: usize = 105;
 
 impl Stamps {
     pub fn now(services: &Services) -> Stamps {
         // First: what follows is at least as new.
         let watermark = services.storage.watermark();
-        let clock = services.clock.now();
         Stamps {
             watermark,
             changed_at: services.storage.changed_at(),
             catalog_changed_at: services.storage.catalog_changed_at(),
             statistics: services.kept_statistics.epoch(),
-            clock_error_nanos: clock.latest.nanos_since(clock.earliest) / 2,
-            clock_anchor: services.clock.anchor(),
+            clock: services.clock.export(),
             cluster_version: services.node.cluster_version(),
             others_commit: services.node.others_commit(),
         }
@@ -116,11 +111,10 @@ impl Stamps {
             self.changed_at.0,
             self.catalog_changed_at.0,
             self.statistics,
-            self.clock_error_nanos,
-            self.clock_anchor.0,
             u64::from(self.cluster_version.0),
         ];
-        for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
+        for (place, number) in bytes.chunks_exact_mut(8).zip(numbers.into_iter().chain(self.clock))
+        {
             place.copy_from_slice(&number.to_le_bytes());
         }
         bytes[STAMPS_BYTES - 1] = u8::from(self.others_commit);
@@ -137,9 +131,8 @@ impl Stamps {
             changed_at: Timestamp(number(1)),
             catalog_changed_at: Timestamp(number(2)),
             statistics: number(3),
-            clock_error_nanos: number(4),
-            clock_anchor: Timestamp(number(5)),
-            cluster_version: ClusterVersion(u32::try_from(number(6)).unwrap_or_default()),
+            clock: std::array::from_fn(|word| number(5 + word)),
+            cluster_version: ClusterVersion(u32::try_from(number(4)).unwrap_or_default()),
             others_commit: bytes[STAMPS_BYTES - 1] != 0,
         }
     }

@@ -1,0 +1,257 @@
+//! The clock of a running node.
+//!
+//! Until it is calibrated it follows the wall clock forward and keeps counting when the wall clock is set back. Once
+//! calibrated it ignores the wall clock and extrapolates cluster time from the hardware counter.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use protocol::{ClockReading, Timestamp};
+use rustix::time::{ClockId, clock_gettime};
+
+use super::{Clock, machine_time};
+
+/// A clock that is ahead of the wall clock runs slow by one part in this many, until the wall clock has caught up.
+const CATCH_UP_DIVISOR: u64 = 1_024;
+/// The anchor is rewritten in steps of this size, so that most readings do not write it.
+const ANCHOR_STEP_NANOS: u64 = 10_000;
+
+/// What another process of this machine needs to tell the same time.
+pub type ClockState = [u64; 8];
+
+fn read(clock: ClockId) -> i64 {
+    let time = clock_gettime(clock);
+    time.tv_sec * 1_000_000_000 + time.tv_nsec
+}
+
+/// Nanoseconds since boot, including suspend. No time daemon steps or slews this counter.
+pub fn counter_nanos() -> i64 {
+    static SUSPENDED: AtomicI64 = AtomicI64::new(0);
+    // Read in this order, the difference is never too large, so the largest one seen is the best.
+    let suspended = read(ClockId::Boottime) - read(ClockId::Monotonic);
+    if suspended > SUSPENDED.load(Ordering::Relaxed) {
+        SUSPENDED.fetch_max(suspended, Ordering::Relaxed);
+    }
+    read(ClockId::MonotonicRaw) + SUSPENDED.load(Ordering::Relaxed)
+}
+
+fn slow_counter_nanos() -> u64 {
+    let raw = read(ClockId::MonotonicRaw).unsigned_abs();
+    raw - raw / CATCH_UP_DIVISOR
+}
+
+/// How cluster time follows from [`counter_nanos`]. Times are in nanoseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Calibration {
+    /// The counter when the offsets were determined.
+    pub at: i64,
+    /// Cluster time minus the counter is at least this.
+    pub earliest_offset: i64,
+    /// Cluster time minus the counter is at most this.
+    pub latest_offset: i64,
+    /// How fast each bound widens, in parts per million.
+    pub drift_ppm: i64,
+    /// The counter value at which [`Clock::is_synchronized`] ends.
+    pub expires: i64,
+    /// See [`Clock::ahead_of_wall`].
+    pub ahead_of_wall: i64,
+}
+
+impl Calibration {
+    /// The bounds stop widening at this age, long after they have expired.
+    const MAXIMUM_AGE_NANOS: i64 = 600_000_000_000;
+
+    /// Bounds on cluster time at a counter value.
+    pub fn reading(&self, counter: i64) -> ClockReading {
+        let age = (counter - self.at).clamp(0, Calibration::MAXIMUM_AGE_NANOS);
+        let drift = age * self.drift_ppm / 1_000_000;
+        let time = |offset: i64| Timestamp(u64::try_from(counter + offset).unwrap_or(0));
+        ClockReading {
+            earliest: time(self.earliest_offset - drift),
+            latest: time(self.latest_offset + drift),
+        }
+    }
+}
+
+/// A clock that neither runs backwards nor stops when the wall clock is set.
+#[derive(Debug, Default)]
+pub struct SystemClock {
+    error_nanos: u64,
+    /// Before calibration: the largest difference seen between the wall clock and the slow counter.
+    anchor: AtomicU64,
+    is_calibrated: AtomicBool,
+    calibration: RwLock<Calibration>,
+    earliest: AtomicU64,
+    latest: AtomicU64,
+}
+
+impl SystemClock {
+    /// `error_nanos` is the error bound before calibration: zero for a process that compares times only with itself.
+    pub fn new(error_nanos: u64) -> SystemClock {
+        SystemClock { error_nanos, ..SystemClock::default() }
+    }
+
+    /// Makes an uncalibrated clock count on from `time`, if that is in its future.
+    pub fn advance_to(&self, time: Timestamp) {
+        self.anchor.fetch_max(time.0.saturating_sub(slow_counter_nanos()), Ordering::Relaxed);
+    }
+
+    /// Replaces the calibration, unless the present one is newer.
+    pub fn calibrate(&self, new: Calibration) {
+        if new.at <= self.calibration.read().at {
+            return;
+        }
+        let mut calibration = self.calibration.write();
+        if new.at > calibration.at {
+            *calibration = new;
+            self.is_calibrated.store(true, Ordering::Release);
+        }
+    }
+
+    /// Follows the clock of another process. States may arrive in any order.
+    pub fn import(&self, state: ClockState) {
+        let [anchor, latest, calibration @ ..] = state;
+        self.anchor.fetch_max(anchor, Ordering::Relaxed);
+        self.latest.fetch_max(latest, Ordering::Relaxed);
+        let [at, earliest_offset, latest_offset, drift_ppm, expires, ahead_of_wall] =
+            calibration.map(u64::cast_signed);
+        self.calibrate(Calibration {
+            at,
+            earliest_offset,
+            latest_offset,
+            drift_ppm,
+            expires,
+            ahead_of_wall,
+        });
+    }
+
+    fn calibration(&self) -> Option<Calibration> {
+        self.is_calibrated.load(Ordering::Acquire).then(|| *self.calibration.read())
+    }
+
+    fn follow(&self, wall: Timestamp) -> Timestamp {
+        let counter = slow_counter_nanos();
+        let counted = self.anchor.load(Ordering::Relaxed) + counter;
+        if wall.0 > counted + ANCHOR_STEP_NANOS {
+            self.anchor.fetch_max(wall.0 - counter, Ordering::Relaxed);
+        }
+        wall.max(Timestamp(counted))
+    }
+}
+
+impl Clock for SystemClock {
+    fn now(&self) -> ClockReading {
+        let ClockReading { earliest, latest } = match self.calibration() {
+            Some(calibration) => calibration.reading(counter_nanos()),
+            None => {
+                let (now, error) = (self.follow(machine_time()), self.error_nanos);
+                ClockReading { earliest: now.minus_nanos(error), latest: now.plus_nanos(error) }
+            }
+        };
+        // Every thread raises `latest` before `earliest`. Loaded last, it is never the smaller of the two.
+        self.latest.fetch_max(latest.0, Ordering::Relaxed);
+        let earliest = self.earliest.fetch_max(earliest.0, Ordering::AcqRel).max(earliest.0);
+        let latest = self.latest.load(Ordering::Relaxed);
+        ClockReading { earliest: Timestamp(earliest), latest: Timestamp(latest) }
+    }
+
+    fn is_synchronized(&self) -> bool {
+        self.calibration().is_none_or(|calibration| counter_nanos() < calibration.expires)
+    }
+
+    fn time_of_day(&self) -> Timestamp {
+        match self.calibration() {
+            Some(calibration) => {
+                self.now().latest.minus_nanos(calibration.ahead_of_wall.unsigned_abs())
+            }
+            None => machine_time(),
+        }
+    }
+
+    fn ahead_of_wall(&self) -> Duration {
+        Duration::from_nanos(match self.calibration() {
+            Some(calibration) => calibration.ahead_of_wall.unsigned_abs(),
+            None => self.now().earliest.nanos_since(machine_time()),
+        })
+    }
+
+    fn export(&self) -> ClockState {
+        let latest = self.now().latest;
+        let calibration = self.calibration().unwrap_or_default();
+        [
+            self.anchor.load(Ordering::Relaxed),
+            latest.0,
+            calibration.at.cast_unsigned(),
+            calibration.earliest_offset.cast_unsigned(),
+            calibration.latest_offset.cast_unsigned(),
+            calibration.drift_ppm.cast_unsigned(),
+            calibration.expires.cast_unsigned(),
+            calibration.ahead_of_wall.cast_unsigned(),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000_000_000;
+
+    #[test]
+    fn no_reading_goes_back_or_begins_after_its_end_however_threads_meet() {
+        let clock = SystemClock::new(0);
+        let read = || {
+            let mut last = clock.now();
+            for _ in 0..400_000 {
+                let now = clock.now();
+                assert!(now.earliest <= now.latest, "{now:?}");
+                assert!(now.earliest >= last.earliest && now.latest >= last.latest);
+                last = now;
+            }
+        };
+        std::thread::scope(|threads| {
+            for _ in 0..8 {
+                threads.spawn(read);
+            }
+        });
+    }
+
+    #[test]
+    fn time_keeps_advancing_after_the_wall_clock_is_set_back() {
+        let clock = SystemClock::new(0);
+        let ahead = clock.follow(machine_time().plus_nanos(HOUR));
+        let child = SystemClock::new(0);
+        child.import(clock.export());
+        for clock in [clock, child] {
+            assert!((0..10_000_000).any(|_| clock.now().earliest > ahead.plus_nanos(1_000)));
+            assert!(clock.time_of_day() < ahead.minus_nanos(HOUR / 2));
+            assert!(clock.ahead_of_wall() > Duration::from_nanos(HOUR / 2));
+        }
+    }
+
+    #[test]
+    fn neither_bound_goes_back_when_the_calibration_changes() {
+        let clock = SystemClock::new(0);
+        let (hour, start) = (HOUR.cast_signed(), counter_nanos());
+        let calibrate = |at, error: i64| {
+            let (earliest_offset, latest_offset) = (hour - error, hour + error);
+            clock.calibrate(Calibration {
+                at,
+                earliest_offset,
+                latest_offset,
+                ..Calibration::default()
+            });
+            clock.now()
+        };
+        let sharp = calibrate(start, 0);
+        let vague = calibrate(start + 1, hour);
+        assert!(vague.earliest >= sharp.earliest && vague.latest > sharp.latest);
+        let again = calibrate(start + 2, 0);
+        assert!(again.earliest >= vague.earliest && again.latest >= vague.latest);
+        let child = SystemClock::new(0);
+        child.import(clock.export());
+        assert_eq!(child.calibration(), clock.calibration());
+        assert!(child.now().latest >= again.latest && !child.is_synchronized());
+    }
+}

@@ -1,0 +1,338 @@
+//! Cluster time: a state machine that turns probes of other nodes into bounds for this node's clock.
+//!
+//! Upholds: L1
+//!
+//! Reads are fresh if no node's `earliest` exceeds a `latest` that another node reads afterwards. That needs agreement,
+//! not true time. Each node runs a clock on its hardware counter, and cluster time is the median of the voters' clocks:
+//! `earliest` is a time that a majority has certainly reached, `latest` one that a majority has certainly not passed.
+//! Two majorities share a node, so the bounds of any two nodes agree, whatever their wall clocks say.
+//!
+//! | situation | rule |
+//! | --- | --- |
+//! | a node starts | it takes the time of running nodes; if there are none, that of a majority's wall clocks |
+//! | wall clocks are near | clocks slew towards the median wall clock |
+//! | a majority's wall clocks are ahead | clocks step forward |
+//! | a majority's wall clocks are behind | clocks keep counting; SQL subtracts the difference |
+//! | some node has a trusted wall clock | it uses that, and the others follow it |
+//! | no majority answers | the bounds expire after [`LEASE`], and fresh reads wait |
+//!
+//! Example of a step: a laptop with three nodes wakes an hour later. Node 1 notices first and raises its `latest`. Its
+//! `earliest` stays behind until it has seen every other node's `latest` rise, so it acknowledges no commit that those
+//! would miss. Node 3 is killed meanwhile: the others wait for [`PEER_EXPIRY`], by when its lease has ended.
+
+use std::collections::BTreeMap;
+
+use runtime::clock::Calibration;
+
+use super::peer::{
+    Bounds, MILLISECOND, OSCILLATOR_PPM, Peer, Report, SECOND, SLEW_PPM, Source, drift,
+};
+
+/// How long a probe lets a node serve fresh reads.
+const LEASE: i64 = 5 * SECOND;
+/// How long a silent node is still taken into account.
+const PEER_EXPIRY: i64 = 7 * SECOND;
+/// Wall clocks that differ by more than this, beyond their error bounds, contradict each other.
+const JUMP_LIMIT: i64 = 500 * MILLISECOND;
+/// A clock this far behind the wall clocks steps instead of slewing.
+const WALL_STEP: i64 = 100 * MILLISECOND;
+/// A clock this far behind another node's steps instead of slewing.
+const PEER_STEP: i64 = 2 * MILLISECOND;
+/// A clock this near the wall clocks is left alone.
+const DEAD_BAND: i64 = MILLISECOND / 20;
+/// The kernel's bound is considered only when measuring gives a worse one than this, as between regions.
+const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
+/// Smaller changes of the difference to the wall clocks are not passed on to SQL.
+const TIME_OF_DAY_STEP: i64 = 10 * MILLISECOND;
+/// Journals hold timestamps up to this far ahead of correct clocks.
+pub const CEILING_MARGIN: i64 = 2 * SECOND;
+
+const _: () = assert!(LEASE < PEER_EXPIRY);
+
+/// What this machine says at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Local {
+    pub counter: i64,
+    /// The wall clock minus the counter.
+    pub wall: i64,
+    pub kernel_error: Option<i64>,
+}
+
+/// A peer's report, relative to our counter.
+struct Observed {
+    votes: bool,
+    sent: i64,
+    source: Source,
+    wall: i64,
+    wall_error: i64,
+    clock: Bounds,
+    earliest: Bounds,
+    latest: Bounds,
+}
+
+/// One node's view of cluster time.
+pub struct Estimator {
+    node: u32,
+    is_loopback: bool,
+    declared_error: Option<i64>,
+    peers: BTreeMap<u32, Peer>,
+    source: Source,
+    clock: i64,
+    calibration: Calibration,
+    is_settled: bool,
+}
+
+impl Estimator {
+    /// `declared_error` is `--max-clock-offset`. Until the clock is set it has the offset `initial`, which must not be ahead
+    /// of cluster time.
+    pub fn new(
+        node: u32,
+        is_loopback: bool,
+        declared_error: Option<i64>,
+        initial: i64,
+    ) -> Estimator {
+        Estimator {
+            node,
+            is_loopback,
+            declared_error,
+            peers: BTreeMap::new(),
+            source: Source::Unset,
+            clock: initial,
+            calibration: Calibration::default(),
+            is_settled: false,
+        }
+    }
+
+    /// Takes the time of a node that has been alone until now.
+    pub fn set(&mut self, offset: i64) {
+        (self.clock, self.source) = (offset, Source::Measured);
+    }
+
+    /// Takes note of the highest timestamp in the journals. It is far ahead if the wall clocks were set back while all
+    /// nodes were down.
+    pub fn observe_floor(&mut self, floor: i64, now: i64) {
+        let peers =
+            self.peers.values().map(|peer| peer.translate(peer.report.bounds.high, now).high);
+        if floor - now > peers.fold(self.calibration.latest_offset, i64::max) + CEILING_MARGIN {
+            self.set(floor - now);
+        }
+    }
+
+    pub fn record(&mut self, node: u32, report: Report, round_trip: Bounds) {
+        let earlier = self.peers.get(&node);
+        if report.is_plausible() && earlier.is_none_or(|peer| peer.sent <= round_trip.low) {
+            self.peers.insert(node, Peer::new(report, round_trip, self.is_loopback, earlier));
+        }
+    }
+
+    pub fn report(&self, local: Local) -> Report {
+        let Calibration { at, earliest_offset: low, latest_offset: high, drift_ppm, .. } =
+            self.calibration;
+        Report {
+            counter: local.counter,
+            is_loopback: self.is_loopback,
+            wall: local.wall,
+            wall_error: self.declared_error.unwrap_or(0),
+            source: self.source,
+            clock: self.clock,
+            bounds: Bounds { low, high }.widened(drift(local.counter - at, drift_ppm)),
+        }
+    }
+
+    pub fn peer(&self, node: u32) -> Option<&Peer> {
+        self.peers.get(&node)
+    }
+
+    /// False while the node waits for others: to answer at all, or to take part in a step.
+    pub fn is_settled(&self) -> bool {
+        self.is_settled
+    }
+
+    /// Steers the clock and computes new bounds.
+    pub fn update(&mut self, local: Local, voters: &[u32]) -> Calibration {
+        let now = local.counter;
+        self.peers.retain(|_, peer| now - peer.sent < PEER_EXPIRY);
+        let mut peers = self.observe(now, voters);
+        let walls =
+            self.quorum(voters, &peers, Bounds::exact(local.wall), |peer| Bounds::exact(peer.wall));
+        peers.retain(|peer| peer.source != Source::Unset);
+        let before = self.clock;
+        if self.source == Source::Unset && !self.initialize(&peers, walls) {
+            let (earliest_offset, latest_offset) = (self.clock, self.clock);
+            self.calibration =
+                Calibration { at: now, earliest_offset, latest_offset, ..Calibration::default() };
+            return self.calibration;
+        }
+        self.step(&peers, walls);
+        peers.retain(|peer| peer.source != Source::LegacyWall || self.is_near(peer));
+        let (own, confirmed) = self.choose_bounds(local, voters, &peers, walls);
+        let mut bounds = own;
+        // Nodes that trust their wall clocks need not wait for each other.
+        for peer in
+            peers.iter().filter(|peer| self.source != Source::Wall || !self.can_follow(peer))
+        {
+            bounds.low = bounds.low.min(peer.latest.high);
+            bounds.high = bounds.high.max(peer.earliest.low);
+        }
+        let is_exact = self.is_loopback && self.peers.values().all(|peer| peer.shares_counter);
+        self.is_settled = confirmed.is_some_and(|at| now - at < LEASE / 2)
+            && own.widened(PEER_STEP).contains(bounds)
+            && (self.clock - before).abs() < PEER_STEP;
+        self.calibration = Calibration {
+            at: now,
+            earliest_offset: bounds.low,
+            latest_offset: bounds.high,
+            drift_ppm: if is_exact { 0 } else { OSCILLATOR_PPM + SLEW_PPM },
+            expires: confirmed.map_or(0, |at| at + LEASE),
+            ahead_of_wall: self.ahead_of(walls),
+        };
+        self.calibration
+    }
+
+    fn observe(&self, now: i64, voters: &[u32]) -> Vec<Observed> {
+        let observe = |(node, peer): (&u32, &Peer)| Observed {
+            votes: voters.contains(node),
+            sent: peer.sent,
+            source: peer.report.source,
+            wall: peer.translate(peer.report.wall, now).middle(),
+            wall_error: peer.report.wall_error,
+            clock: peer.translate(peer.report.clock, now),
+            earliest: peer.translate(peer.report.bounds.low, now),
+            latest: peer.translate(peer.report.bounds.high, now),
+        };
+        self.peers.iter().map(observe).collect()
+    }
+
+    /// Bounds on the median of a value over the voters; `None` without a majority.
+    fn quorum(
+        &self,
+        voters: &[u32],
+        peers: &[Observed],
+        own: Bounds,
+        value: impl Fn(&Observed) -> Bounds,
+    ) -> Option<Bounds> {
+        let own = voters.contains(&self.node).then_some(own);
+        let all: Vec<Bounds> =
+            peers.iter().filter(|peer| peer.votes).map(value).chain(own).collect();
+        Bounds::of_quorum(&all, voters.len() / 2 + 1)
+    }
+
+    fn initialize(&mut self, peers: &[Observed], walls: Option<Bounds>) -> bool {
+        // The lower median: a clock can step forward later, but never back.
+        let mut clocks: Vec<Bounds> = peers.iter().map(|peer| peer.clock).collect();
+        clocks.sort_unstable_by_key(|clock| clock.middle());
+        let running = clocks.get(clocks.len().saturating_sub(1) / 2).map(|clock| clock.middle());
+        let Some(offset) = running.or(walls.map(|walls| walls.low)) else { return false };
+        self.set(offset.max(self.clock));
+        true
+    }
+
+    fn step(&mut self, peers: &[Observed], walls: Option<Bounds>) {
+        if let Some(walls) = walls.filter(|walls| walls.low - self.clock > WALL_STEP) {
+            self.clock = walls.low;
+        }
+        for peer in peers.iter().filter(|peer| peer.source != Source::LegacyWall) {
+            let reached = peer.clock.low - peer.wall_error;
+            if reached - self.clock > PEER_STEP {
+                self.clock = reached;
+            }
+        }
+    }
+
+    fn is_near(&self, peer: &Observed) -> bool {
+        let errors = peer.wall_error + self.declared_error.unwrap_or(0);
+        peer.clock.widened(2 * JUMP_LIMIT + errors).contains(Bounds::exact(self.clock))
+    }
+
+    fn can_follow(&self, peer: &Observed) -> bool {
+        peer.source != Source::Measured && self.is_near(peer)
+    }
+
+    /// Bounds from the best source, and when they were last confirmed.
+    fn choose_bounds(
+        &mut self,
+        local: Local,
+        voters: &[u32],
+        peers: &[Observed],
+        walls: Option<Bounds>,
+    ) -> (Bounds, Option<i64>) {
+        let median = |own: &Estimator| {
+            own.quorum(voters, peers, Bounds::exact(own.clock), |peer| peer.clock)
+        };
+        let measured = median(self);
+        if let Some(error) = self.trusted_error(local, measured) {
+            (self.clock, self.source) = (local.wall, Source::Wall);
+            return (Bounds::exact(local.wall).widened(error), Some(local.counter));
+        }
+        self.source = Source::Measured;
+        if let Some((bounds, sent)) = self.follow(peers) {
+            self.clock = bounds.middle();
+            return (bounds, Some(sent));
+        }
+        if let (Some(measured), Some(walls)) = (measured, walls) {
+            let target = measured.middle().clamp(walls.low - DEAD_BAND, walls.high + DEAD_BAND);
+            let limit = drift((local.counter - self.calibration.at).min(SECOND), SLEW_PPM);
+            self.clock += (target - self.clock).clamp(-limit, limit);
+        }
+        let sent = self
+            .quorum(voters, peers, Bounds::exact(local.counter), |peer| Bounds::exact(peer.sent));
+        (median(self).unwrap_or(Bounds::exact(self.clock)), sent.map(|sent| sent.low))
+    }
+
+    /// The error bound of this machine's wall clock, if there is one to rely on.
+    fn trusted_error(&self, local: Local, measured: Option<Bounds>) -> Option<i64> {
+        if let Some(error) = self.declared_error {
+            return ((local.wall - self.clock).abs() <= JUMP_LIMIT + 2 * error).then_some(error);
+        }
+        let measured = measured.filter(|measured| measured.radius() > POOR_MEASUREMENT)?;
+        local
+            .kernel_error
+            .filter(|error| measured.contains(Bounds::exact(local.wall).widened(*error)))
+    }
+
+    /// Bounds that agree with every peer that trusts its wall clock, and when the last of them was probed.
+    fn follow(&self, peers: &[Observed]) -> Option<(Bounds, i64)> {
+        let trusted = || peers.iter().filter(|peer| self.can_follow(peer));
+        let mut low = trusted().map(|peer| peer.earliest.low).max()?;
+        let mut high = trusted().map(|peer| peer.latest.high).min()?;
+        if low > high {
+            // They contradict each other. Spanning the gap keeps this node's reads fresh.
+            low = trusted().map(|peer| peer.latest.low).min()?;
+            high = trusted().map(|peer| peer.earliest.high).max()?;
+        }
+        Some((Bounds { low, high }, trusted().map(|peer| peer.sent).max()?))
+    }
+
+    fn ahead_of(&self, walls: Option<Bounds>) -> i64 {
+        let known = self.calibration.ahead_of_wall;
+        match walls.map(|walls| self.clock - walls.high) {
+            _ if self.source == Source::Wall => 0,
+            Some(ahead) if ahead < JUMP_LIMIT => 0,
+            Some(ahead) if ahead > 2 * JUMP_LIMIT || known > 0 => {
+                if (ahead - known).abs() > TIME_OF_DAY_STEP { ahead } else { known }
+            }
+            Some(_) | None => known,
+        }
+    }
+
+    /// The nodes that disprove this node's declared bound, each with how far its wall clock is ahead. They must agree with
+    /// each other and outnumber those that agree with this node, so some node always remains. A starting node has no
+    /// `own_votes`: it yields to those that run.
+    pub fn outvoted_by(&self, local: Local, own_votes: usize) -> Option<Vec<(u32, i64)>> {
+        let wall = |bounds: Bounds, error: i64| bounds.widened(error + JUMP_LIMIT / 2);
+        let own = wall(Bounds::exact(local.wall), self.declared_error?);
+        let recent = self.peers.iter().filter(|(_, peer)| {
+            local.counter - peer.sent < LEASE / 2 && peer.report.source != Source::Unset
+        });
+        let walls = recent.map(|(node, peer)| {
+            (*node, wall(peer.translate(peer.report.wall, local.counter), peer.report.wall_error))
+        });
+        let (agreeing, against): (Vec<_>, Vec<_>) =
+            walls.partition(|(_, wall)| wall.intersection(own).is_some());
+        let groups = against.iter().map(|(_, one)| {
+            let group = against.iter().filter(|(_, other)| other.contains(Bounds::exact(one.low)));
+            group.map(|(node, wall)| (*node, wall.middle() - local.wall)).collect::<Vec<_>>()
+        });
+        groups.max_by_key(Vec::len).filter(|group| group.len() > agreeing.len() + own_votes)
+    }
+}
