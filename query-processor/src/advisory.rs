@@ -29,6 +29,7 @@ use protocol::transaction::{CommitRequest, Refusal};
 use session::CancelRegistry;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use crate::process::interrupts::InterruptibleRequests;
 use crate::process::lines::Lines;
 use crate::process::{far_locks, messages::Question};
 use crate::services::Services;
@@ -51,6 +52,7 @@ pub struct AdvisoryLocks {
     changed: Condvar,
     /// To the node, which has the table if this is not the node.
     lines: Option<Arc<Lines>>,
+    requests: InterruptibleRequests,
     cluster: OnceLock<cluster::ClusterLocks>,
     is_watched: AtomicBool,
 }
@@ -167,7 +169,7 @@ impl AdvisoryLocks {
         waiter: Option<Waiter<'_>>,
     ) -> SqlResult<bool> {
         if let Some(lines) = &self.lines {
-            return far_locks::obtain(lines, wanted, for_transaction, waiter);
+            return far_locks::obtain(lines, &self.requests, wanted, for_transaction, waiter);
         }
         if let Some(cluster) = self.in_cluster() {
             return cluster.obtain(wanted, for_transaction, waiter);

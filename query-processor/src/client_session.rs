@@ -17,7 +17,7 @@ use crate::activity::LiveSession;
 use crate::block::{Block, BlockKind};
 use crate::environment::{StatementEnvironment, StatementScope};
 use crate::errors;
-use crate::governor::Governor;
+use crate::governor::{Governor, interruptible};
 use crate::past_reads::Age;
 use crate::portal::{PortalState, Portals, Running, Source, Step};
 use crate::process::rest::{PreparedStatements, Teller};
@@ -217,6 +217,7 @@ impl Session {
         let reads_on =
             self.portals.iter().any(|(_, portal)| matches!(portal.state, PortalState::Running(_)));
         let begins = self.block.is_none();
+        let governor = self.governor.clone();
         let block = self.ensure_block();
         if block.begun.elapsed() >= age {
             return Err(errors::transaction_too_old(age));
@@ -238,7 +239,8 @@ impl Session {
                     block.age = Age::AtMost(Duration::from_millis(staleness));
                 }
             }
-            let tau_start = services.snapshot(block.age, last_commit).await?;
+            let snapshot = services.snapshot(block.age, last_commit);
+            let tau_start = interruptible::wait(snapshot, || governor.check()).await??;
             let transaction = Arc::new(Transaction::new(
                 id,
                 tau_start,

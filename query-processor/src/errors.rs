@@ -95,11 +95,8 @@ pub fn no_such_database() -> SqlError {
 
 /// Some journal has no leader, so nobody can say what has been committed.
 pub fn no_fresh_snapshot() -> SqlError {
-    SqlError::new(
-        sqlstate::CANNOT_CONNECT_NOW,
-        "the cluster cannot say now what has been committed",
-    )
-    .hint("A majority of the nodes must run and reach each other: quorate node ls shows them.")
+    SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "could not obtain a snapshot: no quorum")
+        .hint("A majority of the nodes must run and reach each other: quorate node ls shows them.")
 }
 
 /// Versions that a read as of `at` needs are gone; both in microseconds since 2000.

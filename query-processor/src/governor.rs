@@ -3,6 +3,8 @@
 //! Parsing, planning and short statements run on the connection's thread, because moving them costs more than they do. When
 //! one turns out to be long, it keeps that thread and the other connections move to a new one.
 
+pub mod interruptible;
+
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -108,6 +110,12 @@ impl Governor {
         let millis = cell.with_settings(|settings| settings.statement_timeout_millis());
         let statement = (millis > 0).then(|| Instant::now() + Duration::from_millis(millis));
         *self.interrupts.deadlines.lock() = Deadlines { statement, transaction: None };
+    }
+
+    /// Fails if the current statement was cancelled or has timed out.
+    pub fn check(&self) -> SqlResult<()> {
+        let deadlines = *self.interrupts.deadlines.lock();
+        deadlines.check(&self.interrupts.handle, Instant::now())
     }
 
     pub fn set_transaction_deadline(&self, deadline: Option<Instant>) {

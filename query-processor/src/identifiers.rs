@@ -8,6 +8,7 @@ use protocol::transaction::{ConflictClass, Write};
 use types::oid::FIRST_USER_OID;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use crate::governor::interruptible;
 use crate::services::Services;
 
 /// Numbers reserved at a time; what is left when the process ends is lost.
@@ -36,36 +37,34 @@ pub fn allocate_rows(services: &Services, table: TableId) -> SqlResult<TableId> 
 
 /// A number that no object has, had or will have.
 pub fn allocate(services: &Services) -> SqlResult<Oid> {
-    let held = &services.identifiers.block;
-    let mut block = match held.try_lock() {
-        Some(guard) => guard,
-        // Whoever holds it waits for a commit, which needs the runtime's workers.
-        None => tokio::task::block_in_place(|| held.lock()),
-    };
+    let mut block = interruptible::lock(&services.identifiers.block)?;
     if block.0 == block.1 {
-        let first = services.block_on(services.run_small(|tau| {
-            let next = match services.read_row(&key(), tau)? {
-                Some(bytes) => {
-                    <[u8; 4]>::try_from(&bytes[..]).map(u32::from_be_bytes).map_err(|_| {
-                        SqlError::new(sqlstate::DATA_CORRUPTED, "the object counter is corrupt")
-                    })?
-                }
-                None => FIRST_USER_OID,
-            };
-            let after = next.checked_add(BLOCK).filter(|after| *after <= FIRST_HOMED_TABLE);
-            let after = after.ok_or_else(|| {
-                SqlError::new(
-                    sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                    "all object identifiers are used up",
-                )
-            })?;
-            let write = Write {
-                key: key(),
-                value: Some(Bytes::copy_from_slice(&after.to_be_bytes())),
-                class: Some(ConflictClass::Exclusive),
-            };
-            Ok((vec![write], next))
-        }))?;
+        let first = interruptible::block_on(
+            services,
+            services.run_small(|tau| {
+                let next = match services.read_row(&key(), tau)? {
+                    Some(bytes) => {
+                        <[u8; 4]>::try_from(&bytes[..]).map(u32::from_be_bytes).map_err(|_| {
+                            SqlError::new(sqlstate::DATA_CORRUPTED, "the object counter is corrupt")
+                        })?
+                    }
+                    None => FIRST_USER_OID,
+                };
+                let after = next.checked_add(BLOCK).filter(|after| *after <= FIRST_HOMED_TABLE);
+                let after = after.ok_or_else(|| {
+                    SqlError::new(
+                        sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                        "all object identifiers are used up",
+                    )
+                })?;
+                let write = Write {
+                    key: key(),
+                    value: Some(Bytes::copy_from_slice(&after.to_be_bytes())),
+                    class: Some(ConflictClass::Exclusive),
+                };
+                Ok((vec![write], next))
+            }),
+        )?;
         *block = (first, first + BLOCK);
     }
     let oid = block.0;

@@ -13,6 +13,7 @@ use types::SqlResult;
 
 use crate::environment::StatementEnvironment;
 use crate::errors;
+use crate::governor::interruptible;
 use crate::services::Services;
 
 /// The index of [`SEQUENCE_TABLE`] that holds the counters. Older binaries never read it.
@@ -46,7 +47,7 @@ pub fn allocate(environment: &StatementEnvironment, table: &Relation) -> SqlResu
         let value = Some(Bytes::copy_from_slice(&id.saturating_add(1).to_be_bytes()));
         Ok((vec![Write { key, value, class: Some(ConflictClass::Exclusive) }], id))
     });
-    services.block_on(reserve).map_err(errors::not_committed)
+    interruptible::block_on(services, reserve).map_err(errors::not_committed)
 }
 
 fn first_empty(services: &Services, table: TableId, from: u16, tau: Timestamp) -> SqlResult<u16> {

@@ -16,7 +16,9 @@ use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix
 use protocol::transaction::{ConflictClass, Write};
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::process::messages::{FarSqlError, Question};
+use crate::governor::interruptible;
+use crate::process::interrupts::InterruptibleRequests;
+use crate::process::messages::Question;
 use crate::services::{Services, Start};
 
 /// Tables of one range.
@@ -28,6 +30,7 @@ const TAG: u8 = 2;
 /// Numbers in hand: the next one and the end.
 #[derive(Default)]
 pub struct TemporaryTables {
+    requests: InterruptibleRequests,
     range: Mutex<(u32, u32)>,
 }
 
@@ -65,31 +68,31 @@ impl TemporaryTables {
     /// A number that no table with rows has. Runs on a thread that may wait for a commit.
     pub fn allocate(&self, services: &Services) -> SqlResult<TableId> {
         if let Some(lines) = &services.lines {
-            return Ok(lines.ask::<Result<TableId, FarSqlError>>(&Question::TemporaryTable)??);
+            return self.requests.ask(lines, &Question::TemporaryTable);
         }
-        let mut range = match self.range.try_lock() {
-            Some(guard) => guard,
-            // Whoever holds it waits for a commit, which needs the runtime's workers.
-            None => tokio::task::block_in_place(|| self.range.lock()),
-        };
+        let mut range = interruptible::lock(&self.range)?;
         if range.0 == range.1 {
-            let number = services.block_on(services.run_small(|tau| {
-                let rows = services.rows_below(tagged(), tau)?;
-                let numbers: Vec<u16> = rows.iter().filter_map(|row| range_of(&row.key)).collect();
-                let free = (0..RANGES as u16).find(|number| !numbers.contains(number));
-                let free = free.ok_or_else(|| {
-                    SqlError::new(
-                        sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                        "all numbers of temporary tables are used up",
-                    )
-                })?;
-                let write = Write {
-                    key: key(free),
-                    value: Some(owner(services.node.start())),
-                    class: Some(ConflictClass::Exclusive),
-                };
-                Ok((vec![write], free))
-            }))?;
+            let number = interruptible::block_on(
+                services,
+                services.run_small(|tau| {
+                    let rows = services.rows_below(tagged(), tau)?;
+                    let numbers: Vec<u16> =
+                        rows.iter().filter_map(|row| range_of(&row.key)).collect();
+                    let free = (0..RANGES as u16).find(|number| !numbers.contains(number));
+                    let free = free.ok_or_else(|| {
+                        SqlError::new(
+                            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                            "all numbers of temporary tables are used up",
+                        )
+                    })?;
+                    let write = Write {
+                        key: key(free),
+                        value: Some(owner(services.node.start())),
+                        class: Some(ConflictClass::Exclusive),
+                    };
+                    Ok((vec![write], free))
+                }),
+            )?;
             let first = FIRST_TEMPORARY_TABLE + u32::from(number) * RANGE;
             // The very last number of all has no end that a scan could name.
             *range = (first, first + (RANGE - 1));

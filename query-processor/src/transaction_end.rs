@@ -13,6 +13,7 @@ use crate::block::BlockKind;
 use crate::client_session::Session;
 use crate::environment::describe_key;
 use crate::errors;
+use crate::governor::interruptible;
 use crate::services::CommitFailure;
 use crate::transaction::Transaction;
 use crate::{advisory, notifications, outcome};
@@ -174,7 +175,12 @@ impl Session {
             outcome::record_commit(&self.services, xid, &mut request)?;
             id = protocol::TransactionId(xid.to_uuid());
         }
-        let result = self.services.commit_for(Some(self.state.process_id), request).await;
+        let acknowledgement = self.services.commit_for(Some(self.state.process_id), request);
+        let governor = &self.governor;
+        let result = match self.services.node.others_commit() {
+            true => interruptible::commit(acknowledgement, || governor.check()).await,
+            false => acknowledgement.await,
+        };
         metrics::histogram!("quorate_txn_commit_seconds").record(started.elapsed().as_secs_f64());
         match result {
             Ok(tau) => {

@@ -34,6 +34,7 @@ use super::holders::{Holder, Holders};
 use super::lease::{self, LOCK_ROW, Lease, Leases, corrupt, key};
 use super::table::{Held, Mode, Name, Party, Table, Waiting};
 use super::{Waiter, Wanted};
+use crate::governor::interruptible;
 use crate::services::Services;
 
 const RENEWAL: Duration = Duration::from_secs(2);
@@ -264,7 +265,7 @@ impl ClusterLocks {
             services.block_on(tokio::time::sleep(settling));
         }
         // What was given up before, on whatever node, is seen to be free.
-        services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
+        interruptible::block_on(&services, services.fresh_snapshot(Timestamp::ZERO))?;
         let process_id = wanted.process_id;
         let actor =
             self.enter(&services, process_id, |holder| *holder.locks(for_transaction) += 1)?;

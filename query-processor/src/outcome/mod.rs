@@ -23,6 +23,7 @@ use uuid::Uuid;
 use crate::client_session::Session;
 use crate::environment::StatementEnvironment;
 use crate::errors;
+use crate::governor::interruptible;
 use crate::peers::{Request, SessionFilter};
 use crate::process::messages::Question;
 use crate::services::Services;
@@ -138,7 +139,7 @@ pub async fn commit_read_only(services: &Services, xid: Xid) -> SqlResult<()> {
 /// The status of a transaction of another session, or an earlier one. Blocks.
 fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     let services = &environment.services;
-    let snapshot = services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
+    let snapshot = interruptible::block_on(services, services.fresh_snapshot(Timestamp::ZERO))?;
     if let Some(status) = records::read(services, xid, snapshot)? {
         return Ok(status);
     }
@@ -161,7 +162,7 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
         return Ok(Status::InProgress);
     }
     expire_periodically(services);
-    services.block_on(abort_unless_decided(services, xid))
+    interruptible::block_on(services, abort_unless_decided(services, xid))
 }
 
 async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status> {

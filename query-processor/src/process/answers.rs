@@ -6,25 +6,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use encoding::write_datum;
+use limits::ThreadKind;
 use protocol::Timestamp;
 use protocol::key::{JOB_TABLE, NOTIFICATION_TABLE};
 use protocol::paging::{FarReadError, Page};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::{CommitRequest, Outcome};
-use rustix::net::{RecvFlags, recv};
-use types::{SqlError, SqlResult, sqlstate};
+use types::SqlResult;
 
 use crate::advisory::{Mode, Waiter, Wanted};
 use crate::process::far_locks::word;
 use crate::process::host::{Attempt, Child};
 use crate::process::lines::{Line, encode, receive};
 use crate::process::messages::{FarLock, FarSqlError, Question, ShownLock, Stamps, Wish};
-use crate::process::tally;
+use crate::process::{interrupts, tally};
 use crate::sequences::SequenceAllocator;
 use crate::services::{CommitFailure, Services};
 
 /// Answers one line until it ends.
 pub fn serve_questions(child: &Arc<Child>, mut line: Line) {
+    let account = match interrupts::account_of(line.stream()) {
+        Ok(account) => account,
+        Err(error) => return tracing::warn!(%error, "could not serve a query processor's socket"),
+    };
     loop {
         let question = match line.receive() {
             Ok(Some(question)) => question,
@@ -33,7 +37,12 @@ pub fn serve_questions(child: &Arc<Child>, mut line: Line) {
         };
         let answered = postcard::from_bytes(&question)
             .map_err(io::Error::other)
-            .and_then(|question| answer(child, &line, question))
+            .and_then(|question| {
+                account.enter(ThreadKind::Dedicated, || {
+                    account.reset();
+                    answer(child, &line, question)
+                })
+            })
             .and_then(|answer| io::Write::write_all(&mut line.stream(), &answer));
         if let Err(error) = answered {
             return tracing::debug!(%error, "a question of a query processor");
@@ -102,7 +111,7 @@ fn answer_shared(services: &Arc<Services>, line: &Line, question: Question) -> i
     let notifications = &services.notifications;
     match question {
         Question::Lock { lock, waits, timeout_millis, now } => {
-            let interrupted = || interrupted(line);
+            let interrupted = || interrupts::check_requester(line.stream());
             let waiter = waits.then_some(Waiter {
                 timeout: timeout_millis.map(Duration::from_millis),
                 interrupted: &interrupted,
@@ -182,17 +191,6 @@ fn near(lock: &FarLock) -> Wanted {
         key: lock.key,
         mode: if lock.is_shared { Mode::Shared } else { Mode::Exclusive },
         word: word(&lock.word),
-    }
-}
-
-/// Whoever waits for a lock sends a byte to end that, or is gone.
-fn interrupted(line: &Line) -> SqlResult<()> {
-    let mut byte = [0u8; 1];
-    match recv(line.stream(), &mut byte[..], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
-        Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::INTR) => Ok(()),
-        _ => {
-            Err(SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement due to user request"))
-        }
     }
 }
 

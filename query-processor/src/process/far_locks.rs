@@ -7,6 +7,7 @@ use catalog::AdvisoryLock;
 use types::{SqlError, SqlResult};
 
 use crate::advisory::{Mode, Waiter, Wanted};
+use crate::process::interrupts::InterruptibleRequests;
 use crate::process::lines::{Gone, Lines};
 use crate::process::messages::{FarLock, FarSqlError, Question, ShownLock};
 
@@ -27,6 +28,7 @@ pub fn far(wanted: &Wanted, for_transaction: bool) -> FarLock {
 /// Takes a lock as [`crate::advisory::AdvisoryLocks`] does.
 pub fn obtain(
     lines: &Lines,
+    requests: &InterruptibleRequests,
     wanted: &Wanted,
     for_transaction: bool,
     waiter: Option<Waiter<'_>>,
@@ -39,8 +41,7 @@ pub fn obtain(
         now,
     };
     // Nearly always somebody can have it at once.
-    let taken: Result<bool, FarSqlError> = lines.ask(&ask(false, None, 0))?;
-    let taken = taken?;
+    let taken: bool = requests.ask(lines, &ask(false, None, 0))?;
     let Some(waiter) = waiter.filter(|_| !taken) else { return Ok(taken) };
     let millis = |timeout: Duration| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     let question = ask(true, waiter.timeout.map(millis), waiter.now);

@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use protocol::Timestamp;
 use types::{Oid, SqlResult};
 
+use crate::governor::interruptible;
+use crate::process::interrupts::InterruptibleRequests;
 use crate::process::lines::Lines;
 use crate::process::messages::{FarSqlError, Question};
 use crate::sequences::{SequenceAllocator, ValueRange};
@@ -34,12 +36,13 @@ struct Run {
 
 pub struct FarSequences {
     lines: Arc<Lines>,
+    requests: InterruptibleRequests,
     runs: DashMap<Oid, Arc<Mutex<Option<Run>>>>,
 }
 
 impl FarSequences {
     pub fn new(lines: Arc<Lines>) -> FarSequences {
-        FarSequences { lines, runs: DashMap::new() }
+        FarSequences { lines, requests: InterruptibleRequests::default(), runs: DashMap::new() }
     }
 
     fn return_unused(&self, sequence: Oid) -> SqlResult<()> {
@@ -62,7 +65,7 @@ impl SequenceAllocator for FarSequences {
         definition: &Sequence,
     ) -> SqlResult<i64> {
         let slot = Arc::clone(&self.runs.entry(sequence).or_default());
-        let mut held = slot.lock();
+        let mut held = interruptible::lock(&slot)?;
         let (generation, changed_at) = (definition.generation, self.lines.known.changed_at());
         let mut size = 1;
         if let Some(run) = &mut *held
@@ -81,7 +84,7 @@ impl SequenceAllocator for FarSequences {
             left_over: held.take().map(|run| run.unused),
             wanted: size,
         };
-        let unused = self.lines.ask::<Result<ValueRange, FarSqlError>>(&question)??;
+        let unused = self.requests.ask(&self.lines, &question)?;
         let run = Run { unused, size, generation, taken_at: Instant::now(), changed_at };
         Ok(held.insert(run).unused.take_one())
     }
@@ -97,7 +100,7 @@ impl SequenceAllocator for FarSequences {
     ) -> SqlResult<()> {
         let (name, definition) = (name.to_owned(), definition.clone());
         let question = Question::SetValue { sequence, name, definition, value, is_called };
-        Ok(self.lines.ask::<Result<(), FarSqlError>>(&question)??)
+        self.requests.ask(&self.lines, &question)
     }
 
     fn states(

@@ -38,6 +38,7 @@ pub mod far_locks;
 pub mod far_sequences;
 mod far_storage;
 pub mod host;
+pub(crate) mod interrupts;
 pub mod lines;
 pub mod messages;
 mod relay;

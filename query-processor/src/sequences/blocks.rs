@@ -14,6 +14,7 @@ use types::{Oid, SqlResult};
 use super::SequenceAllocator;
 use super::counter::{Counter, limit_error, reserve};
 use super::rows::Stored;
+use crate::governor::interruptible;
 use crate::peers::{Request, Response};
 use crate::services::Services;
 
@@ -142,7 +143,7 @@ impl Blocks {
         wanted: i64,
     ) -> SqlResult<ValueRange> {
         let slot = Arc::clone(&self.slots.entry(oid).or_default());
-        let mut held = lock(&slot);
+        let mut held = interruptible::lock(&slot)?;
         let mut size = SMALLEST_BLOCK;
         if let Some(block) = &mut *held
             && block.is_valid(services, oid, definition)?
@@ -152,14 +153,17 @@ impl Blocks {
             }
             size = block.next_size();
         }
-        let block = services.block_on(services.run_small(|tau| {
-            let stored = Stored::read(services, oid, tau)?;
-            let (first, count, counter) =
-                reserve(stored.counter(definition)?, definition, size.max(definition.cache))
-                    .ok_or_else(|| limit_error(definition, name))?;
-            let stored = stored.advanced_to(counter);
-            Ok((stored.update(oid), Block::new(definition, stored, first, count, size)))
-        }))?;
+        let block = interruptible::block_on(
+            services,
+            services.run_small(|tau| {
+                let stored = Stored::read(services, oid, tau)?;
+                let (first, count, counter) =
+                    reserve(stored.counter(definition)?, definition, size.max(definition.cache))
+                        .ok_or_else(|| limit_error(definition, name))?;
+                let stored = stored.advanced_to(counter);
+                Ok((stored.update(oid), Block::new(definition, stored, first, count, size)))
+            }),
+        )?;
         Ok(held.insert(block).unused.take(wanted))
     }
 
@@ -206,8 +210,8 @@ impl SequenceAllocator for Blocks {
     ) -> SqlResult<()> {
         let stored = Stored::in_new_epoch(Counter::set(definition, name, value, is_called)?);
         let slot = Arc::clone(&self.slots.entry(oid).or_default());
-        let mut held = lock(&slot);
-        services.block_on(services.run_small(|_| Ok((stored.update(oid), ()))))?;
+        let mut held = interruptible::lock(&slot)?;
+        interruptible::block_on(services, services.run_small(|_| Ok((stored.update(oid), ()))))?;
         let next = value.wrapping_add(definition.increment);
         *held = is_called.then(|| Block::new(definition, stored, next, 0, SMALLEST_BLOCK));
         Ok(())

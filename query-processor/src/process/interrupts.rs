@@ -1,0 +1,96 @@
+//! Carries a statement's interrupt to the node thread that waits for a quorum on its behalf.
+//!
+//! The query processor shuts down its half of the socket and still reads the answer, so it always learns what the node did.
+
+use std::error::Error;
+use std::io;
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use limits::{Account, Supervisor};
+use parking_lot::Mutex;
+use rustix::net::{RecvFlags, recv};
+use serde::de::DeserializeOwned;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::governor::interruptible::{POLL_INTERVAL, check_thread};
+use crate::process::lines::{Gone, Line, Lines};
+use crate::process::messages::{FarSqlError, Question};
+
+const IDLE_SOCKETS_MAX: usize = 32;
+
+/// The query processor's side: sockets with a read timeout, for requests whose answers fit into one read.
+#[derive(Default)]
+pub struct InterruptibleRequests {
+    idle: Mutex<Vec<Line>>,
+}
+
+impl InterruptibleRequests {
+    pub fn ask<T: DeserializeOwned>(&self, lines: &Lines, question: &Question) -> SqlResult<T> {
+        let (answer, interrupt) = self.exchange(lines, question).map_err(Gone::from)?;
+        let answer: Result<T, FarSqlError> = lines.read(&answer).map_err(Gone::from)?;
+        answer.map_err(|error| interrupt.unwrap_or_else(|| error.into()))
+    }
+
+    fn exchange(
+        &self,
+        lines: &Lines,
+        question: &Question,
+    ) -> io::Result<(Vec<u8>, Option<SqlError>)> {
+        let idle = self.idle.lock().pop();
+        let mut line = match idle {
+            Some(line) => line,
+            None => {
+                let line = lines.line()?;
+                line.stream().set_read_timeout(Some(POLL_INTERVAL))?;
+                line
+            }
+        };
+        line.send(&[], question)?;
+        let mut interrupt = None;
+        let answer = loop {
+            match line.receive() {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                answer => break answer?.ok_or(io::ErrorKind::UnexpectedEof)?,
+            }
+            if interrupt.is_none()
+                && let Err(error) = check_thread()
+            {
+                interrupt = Some(error);
+                line.stream().shutdown(Shutdown::Write)?;
+            }
+        };
+        let mut idle = self.idle.lock();
+        if interrupt.is_none() && idle.len() < IDLE_SOCKETS_MAX {
+            idle.push(line);
+        }
+        Ok((answer, interrupt))
+    }
+}
+
+/// The node's side: fails once the requester has sent a byte, shut down its half, or ended.
+pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
+    match recv(socket, &mut [0u8; 1][..], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
+        Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::INTR) => Ok(()),
+        _ => {
+            Err(SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement due to user request"))
+        }
+    }
+}
+
+/// Within this account, [`check_thread`] is [`check_requester`].
+pub fn account_of(socket: &UnixStream) -> io::Result<Arc<Account>> {
+    Ok(Account::new(Arc::new(Requester(socket.try_clone()?))))
+}
+
+struct Requester(UnixStream);
+
+impl Supervisor for Requester {
+    fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
+        Ok(check_requester(&self.0)?)
+    }
+
+    /// Each socket has its own thread.
+    fn unblock_thread(&self) {}
+}

@@ -1,0 +1,28 @@
+//! Clusters with a cut link, an absent node, or no quorum.
+
+mod cut_links;
+mod proxy;
+mod quorum;
+mod retention;
+
+use std::time::Duration;
+
+use tests::connect::sqlstate;
+use tests::wait::{poll, poll_async};
+use tokio_postgres::Client;
+
+const LIMIT: Duration = Duration::from_secs(90);
+
+fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    assert!(poll(LIMIT, || condition().then_some(())).is_some(), "timed out: {what}");
+}
+
+/// Runs an idempotent statement until it succeeds; only errors of a changing cluster are retried.
+async fn retry(client: &Client, sql: &str) {
+    let attempt = || async {
+        let Err(error) = client.batch_execute(sql).await else { return Some(()) };
+        assert!(["40001", "57P03", "08007"].contains(&&*sqlstate(&error)), "{sql}: {error:?}");
+        None
+    };
+    assert!(poll_async(LIMIT, attempt).await.is_some(), "timed out: {sql}");
+}

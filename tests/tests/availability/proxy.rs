@@ -1,0 +1,70 @@
+//! A link between two nodes that a test can cut.
+
+use std::net::SocketAddr;
+
+use tests::Options;
+use tests::server::free_address;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Fault {
+    None,
+    /// Nothing arrives, and nobody is told.
+    Silent,
+    /// The same for what one end (0 or 1) sends.
+    SilentFrom(usize),
+    /// Connections are closed.
+    Reset,
+}
+
+/// Routes the traffic between two nodes that are yet to start through proxies.
+pub async fn link(mut ends: [&mut Options; 2]) -> watch::Sender<Fault> {
+    let fault = watch::Sender::new(Fault::None);
+    let addresses = ends.each_mut().map(|end| *end.node.get_or_insert_with(free_address));
+    for (dialer, end) in ends.into_iter().enumerate() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let (proxy, target) = (listener.local_addr().expect("bound"), addresses[1 - dialer]);
+        end.more.extend(["--reach".to_owned(), format!("{target}={proxy}")]);
+        let fault = fault.subscribe();
+        tokio::spawn(async move {
+            while let Ok((near, _)) = listener.accept().await {
+                tokio::spawn(carry(near, target, dialer, fault.clone()));
+            }
+        });
+    }
+    fault
+}
+
+async fn carry(
+    mut near: TcpStream,
+    target: SocketAddr,
+    dialer: usize,
+    fault: watch::Receiver<Fault>,
+) -> std::io::Result<()> {
+    let mut far = TcpStream::connect(target).await?;
+    near.set_nodelay(true).and(far.set_nodelay(true))?;
+    let (near, far) = (near.split(), far.split());
+    tokio::select! {
+        ended = forward(near.0, far.1, dialer, fault.clone()) => ended,
+        ended = forward(far.0, near.1, 1 - dialer, fault) => ended,
+    }
+}
+
+async fn forward(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    sender: usize,
+    mut fault: watch::Receiver<Fault>,
+) -> std::io::Result<()> {
+    let mut buffer = vec![0; 16 << 10];
+    loop {
+        let count = from.read(&mut buffer).await?;
+        let open = fault.wait_for(|now| ![Fault::Silent, Fault::SilentFrom(sender)].contains(now));
+        if !open.await.is_ok_and(|now| *now != Fault::Reset) || count == 0 {
+            return Ok(());
+        }
+        to.write_all(&buffer[..count]).await?;
+    }
+}
