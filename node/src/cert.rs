@@ -18,6 +18,7 @@ use crate::exit::{Code, Exit};
 
 pub mod files;
 pub mod issue;
+pub mod revocation;
 #[cfg(test)]
 mod tests;
 
@@ -65,6 +66,15 @@ enum CertCommand {
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
     },
+    /// Revoke a client certificate.
+    RevokeClient {
+        /// The role whose current certificate is revoked.
+        #[arg(required_unless_present = "file", conflicts_with = "file")]
+        user: Option<String>,
+        /// Revoke the certificate in this file instead, such as one from before a rotation.
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
     /// Show all certificates and when they expire.
     List {
         /// One JSON document.
@@ -107,6 +117,13 @@ pub fn run(options: CertOptions) -> Result<(), Exit> {
             let folder = format!("client-{user}");
             let names = vec![format!("client-{user}.quorate.internal")];
             create(&directory, &folder, &Request { kind: Kind::Client, subject: user, names, days })
+        }
+        CertCommand::RevokeClient { user, file } => {
+            let folder = directory.join(format!("client-{}", user.unwrap_or_default()));
+            let file = file.unwrap_or_else(|| folder.join(Kind::Client.certificate_file()));
+            revocation::revoke(&directory, &file)?;
+            say("certificate revoked; copy ca.crl to every node and send it SIGHUP");
+            Ok(())
         }
         CertCommand::List { json } => list(&directory, json),
         CertCommand::Rotate { authority, forget_old, days } => {
@@ -167,6 +184,9 @@ fn create(directory: &Path, folder: &str, request: &Request) -> Result<(), Exit>
     let authority = Authority::read(directory)?;
     files::make_directory(&target)?;
     authority.issue(&target, request)?;
+    if request.kind == Kind::Node {
+        revocation::copy_list(directory, &target)?;
+    }
     say(&format!("certificate for {} made in {}", request.subject, target.display()));
     Ok(())
 }

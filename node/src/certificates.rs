@@ -11,10 +11,13 @@ use rustls::server::WebPkiClientVerifier;
 
 use crate::cert::files::{self, Found};
 use crate::cert::issue::{Authority, Kind, Request};
+use crate::cert::revocation;
 use crate::exit::{Code, Exit, from_io};
 
 /// What a node makes for itself does not expire while it is used: nobody would renew it.
 const OWN_DAYS: u32 = 36_500;
+/// The common name of such a certificate.
+const OWN_SUBJECT: &str = "quorate node";
 
 /// So many days before a certificate expires the status says so.
 const WARNING_DAYS: i64 = 30;
@@ -45,24 +48,36 @@ pub fn expiry(folder: &Path) -> Option<Expiry> {
     chain.into_iter().next().filter(|own| own.days_left < WARNING_DAYS).map(Expiry)
 }
 
-/// Makes a node's certificate, and an authority that signs it, unless there is one.
+/// Generates a CA and a node certificate for `host`, unless there is a certificate. One that was generated earlier is
+/// reissued if it lacks the host.
 pub fn ensure(folder: &Path, host: &str, node: u32) -> Result<(), Exit> {
+    let request = |mut names: Vec<String>| {
+        let host = host.trim_matches(['[', ']']);
+        let address = host.parse::<std::net::IpAddr>().ok();
+        let name = address.map_or_else(|| host.to_owned(), |address| address.to_string());
+        if !address.is_some_and(|address| address.is_unspecified()) && !names.contains(&name) {
+            names.push(name);
+        }
+        Request { kind: Kind::Node, subject: OWN_SUBJECT.to_owned(), names, days: OWN_DAYS }
+    };
     if Kind::Node.files(folder).iter().all(|file| file.exists()) {
+        let chain = files::read(&folder.join(Kind::Node.certificate_file()), Kind::Node);
+        if let Ok([own]) = chain.as_deref()
+            && own.subject == OWN_SUBJECT
+            && let wanted = request(own.names.clone())
+            && wanted.names != own.names
+            && let Err(error) = Authority::read(folder).and_then(|ca| ca.issue(folder, &wanted))
+        {
+            tracing::warn!(%error, "could not add this node's host names to its certificate");
+        }
         return Ok(());
     }
     std::fs::create_dir_all(folder).map_err(|error| from_io(folder, "create", &error))?;
-    let mut names =
-        ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into_iter().collect::<Vec<_>>();
+    let mut names = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
     names.push(transport::node_name(u64::from(node)));
-    let is_unspecified =
-        host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_unspecified());
-    if !is_unspecified && !names.iter().any(|name| name == host) {
-        names.push(host.to_owned());
-    }
     let authority = Authority::create(OWN_DAYS)?;
     authority.write(folder, "")?;
-    let subject = "quorate node".to_owned();
-    authority.issue(folder, &Request { kind: Kind::Node, subject, names, days: OWN_DAYS })
+    authority.issue(folder, &request(names))
 }
 
 /// What the SQL listener presents: TLS 1.2 and 1.3, with ALPN `postgresql` for direct negotiation. With `authorities`
@@ -85,10 +100,13 @@ pub fn identity(
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = match authorities {
         None => WebPkiClientVerifier::no_client_auth(),
-        Some(roots) => WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-            .allow_unauthenticated()
-            .build()
-            .map_err(|error| unusable(&error))?,
+        Some(roots) => {
+            let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
+                .allow_unauthenticated()
+                .build()
+                .map_err(|error| unusable(&error))?;
+            revocation::enforce(folder, verifier)?
+        }
     };
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -77,6 +77,8 @@ impl DefinitionContext for StatementEnvironment {
     }
 
     fn scram_verifier(&self, password: &str) -> SqlResult<String> {
-        tokio::task::block_in_place(|| crate::scram::verifier(password))
+        let iterations =
+            self.session.with_settings(|settings| settings.integer("scram_iterations"));
+        tokio::task::block_in_place(|| crate::scram::verifier_with(password, iterations))
     }
 }

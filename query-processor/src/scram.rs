@@ -1,21 +1,48 @@
 //! Password verifiers: what a role's password is stored as.
 
 use pgwire::api::auth::sasl::scram::{ScramSecret, gen_salted_password};
-use session::verifier::ScramVerifier;
+use session::verifier::{DEFAULT_ITERATIONS, MAXIMUM_ITERATIONS, ScramVerifier};
 use types::{SqlError, SqlResult, sqlstate};
 
-/// Rounds of hashing, PostgreSQL's default (RFC 7677 asks for at least this).
-pub const ITERATIONS: usize = 4_096;
 const SALT_BYTES: usize = 16;
 /// The longest password, in bytes.
 const MAXIMUM_PASSWORD_BYTES: usize = 1_024;
 
+/// As [`verifier_with`], with the default number of iterations.
+pub fn verifier(password: &str) -> SqlResult<String> {
+    verifier_with(password, DEFAULT_ITERATIONS.into())
+}
+
+/// Refuses a hash that could not be checked at login. Taking it for the password would lock the role out.
+fn refuse_unusable_hash(password: &str) -> SqlResult<()> {
+    let is_digest = |hex: &str| {
+        hex.len() == 32 && hex.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+    };
+    if password.strip_prefix("md5").is_some_and(is_digest) {
+        let message = "MD5-encrypted passwords are not supported";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+            .hint("Specify the password in plain text or as a SCRAM-SHA-256 verifier."));
+    }
+    if password.starts_with("SCRAM-SHA-256$") {
+        let message = "invalid SCRAM-SHA-256 verifier";
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+            .detail(format!("It is malformed or has more than {MAXIMUM_ITERATIONS} iterations.")));
+    }
+    Ok(())
+}
+
 /// The SCRAM-SHA-256 verifier of a password, in PostgreSQL's form. Slow on purpose: call it where blocking is allowed.
 /// A password that is such a verifier already is kept.
-pub fn verifier(password: &str) -> SqlResult<String> {
+pub fn verifier_with(password: &str, iterations: i64) -> SqlResult<String> {
     if ScramVerifier::parse(password).is_some() {
         return Ok(password.to_owned());
     }
+    refuse_unusable_hash(password)?;
+    let allowed = u32::try_from(iterations).ok().filter(|n| (1..=MAXIMUM_ITERATIONS).contains(n));
+    let iterations = allowed.ok_or_else(|| {
+        let message = format!("scram_iterations must be between 1 and {MAXIMUM_ITERATIONS}");
+        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+    })? as usize;
     if password.is_empty() || password.len() > MAXIMUM_PASSWORD_BYTES {
         return Err(SqlError::new(
             sqlstate::INVALID_PARAMETER_VALUE,
@@ -23,8 +50,8 @@ pub fn verifier(password: &str) -> SqlResult<String> {
         ));
     }
     let salt: [u8; SALT_BYTES] = rand::random();
-    let salted = gen_salted_password(password, &salt, ITERATIONS);
-    let secret = ScramSecret::verifier_from_salted_password(salt.to_vec(), salted, ITERATIONS);
+    let salted = gen_salted_password(password, &salt, iterations);
+    let secret = ScramSecret::verifier_from_salted_password(salt.to_vec(), salted, iterations);
     let ScramSecret::Verifier { salt, iterations, stored_key, server_key } = secret else {
         return Err(SqlError::new(sqlstate::INTERNAL_ERROR, "no verifier was derived"));
     };

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    RevokedCertParams, SanType, date_time_ymd,
 };
 use runtime::{Clock, SystemClock};
 
@@ -150,6 +151,20 @@ impl Authority {
     pub fn write_trusted(&self, directory: &Path, older: &str) -> Result<(), Exit> {
         let all = format!("{}{older}", self.newest_pem());
         write_private(&directory.join("ca.crt"), all.as_bytes())
+    }
+
+    /// A certificate revocation list in PEM format. Entries are never removed, so their count numbers the lists.
+    pub fn sign_revocations(&self, revoked_certs: Vec<RevokedCertParams>) -> Result<String, Exit> {
+        let this_update = date_time_ymd(1970, 1, 1) + now().saturating_sub(BACKDATED);
+        let params = CertificateRevocationListParams {
+            this_update,
+            next_update: this_update + DAY * AUTHORITY_DAYS,
+            crl_number: (revoked_certs.len() as u64).into(),
+            issuing_distribution_point: None,
+            revoked_certs,
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(failed)
     }
 
     /// Makes a key and a certificate, replacing those in the folder.

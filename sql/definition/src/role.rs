@@ -199,8 +199,6 @@ impl Run<'_> {
                 RoleOption::Password(password) => {
                     role.verifier = match password {
                         None => None,
-                        // A verifier made elsewhere is taken as it is.
-                        Some(text) if text.starts_with("SCRAM-SHA-256$") => Some(text.clone()),
                         Some(text) => Some(self.context.scram_verifier(text)?),
                     };
                 }
