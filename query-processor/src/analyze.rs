@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::privileges::has_privileges_of;
 use catalog::{Catalog, Generated, Relation, RelationKind};
 use executor::environment::ReadRequest;
 use executor::{Environment, RowCodec};
@@ -69,6 +70,7 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
     tables.retain(|relation| {
         matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView)
     });
+    tables.retain(|relation| may_maintain(&environment, relation, tag));
     if analyze {
         for relation in tables {
             let context = Arc::clone(&environment);
@@ -94,6 +96,18 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
         }
     }
     Ok(tag.to_owned())
+}
+
+/// Only the owner of the table or of the database may; others get a warning.
+fn may_maintain(environment: &StatementEnvironment, relation: &Relation, command: &str) -> bool {
+    let is = |owner| has_privileges_of(&environment.catalog, environment.current_role, owner);
+    let may = is(relation.owner) || is(catalog::databases::DATABASE_OWNER);
+    if !may {
+        let (verb, name) = (command.to_lowercase(), &relation.name);
+        let message = format!("permission denied to {verb} \"{name}\", skipping it");
+        environment.session.notice(crate::utility::warning(sqlstate::WARNING, &message));
+    }
+    may
 }
 
 /// Whether a row is in a sample that leaves out all but one in 2^`halvings`. The choice looks random, so that rows that

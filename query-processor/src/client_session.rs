@@ -266,6 +266,9 @@ impl Session {
             transaction.refresh()?;
             services.until_certain(transaction.tau_start()).await;
         }
+        if let Some(catalog) = block.catalog.as_mut().filter(|_| block.age != Age::Now) {
+            services.apply_present_access(catalog)?;
+        }
         block.statements += 1;
         let transaction_timeout = block.timeout(&cell);
         let scope = StatementScope {
@@ -437,9 +440,6 @@ impl Session {
         if let Some(Measured { counters: counters @ None, range, .. }) = &mut self.measured {
             let whose = (environment.current_role, self.cell.database_oid());
             *counters = Some(prepared.counters(&self.services.usage, whose, range.take()));
-        }
-        if self.block.as_ref().is_some_and(|block| block.age != Age::Now) {
-            crate::privileges::check_now(&plan, &environment)?;
         }
         let names = ["pg_prepared_statements", "pg_cursors"];
         if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {

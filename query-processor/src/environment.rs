@@ -429,6 +429,10 @@ impl CatalogView for StatementEnvironment {
         self.catalog.find_relation(&path, name)
     }
 
+    fn check_schema_usage(&self, schema: Option<&str>) -> SqlResult<()> {
+        catalog::privileges::check_schema_usage(&self.catalog, self.current_role, schema)
+    }
+
     fn routines(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::FunctionDef> {
         catalog::routines::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
     }

@@ -197,6 +197,7 @@ impl SystemContext for StatementEnvironment {
 
     fn wait_for_job(&self, job: i64) -> SqlResult<()> {
         let job = Oid::try_from(job).unwrap_or_default();
+        jobs::require_visible(self, job)?;
         jobs::wait(self, job)
     }
 
@@ -226,7 +227,7 @@ impl SystemContext for StatementEnvironment {
 
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
         match relation {
-            "jobs" => Some(jobs::rows(&self.services)),
+            "jobs" => Some(jobs::rows(self)),
             "transactions"
             | "conflicts"
             | "pg_stat_statements"

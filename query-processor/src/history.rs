@@ -2,18 +2,18 @@
 //! `sys.conflicts`.
 //!
 //! The node remembers the last ones of each, as they were decided. Names of tables and what keys say are made when somebody
-//! reads them, who sees the keys of tables only that he may read.
+//! reads them, who sees only rows of the current database, and keys only of tables that the role may read.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use catalog::privileges::has_relation_privilege;
+use catalog::privileges::{has_relation_privilege, reads_all_statistics};
 use catalog::row_security;
 use parking_lot::Mutex;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::transaction::Refusal;
 use protocol::{TableId, TransactionId};
-use types::{Datum, Row};
+use types::{Datum, Oid, Row};
 
 use crate::binding::describe_key;
 use crate::environment::StatementEnvironment;
@@ -26,6 +26,7 @@ const REMEMBERED: usize = 1_000;
 struct Ended {
     id: TransactionId,
     process_id: i32,
+    database: Oid,
     /// Microseconds since 2000-01-01 UTC.
     began_at: i64,
     at: i64,
@@ -37,6 +38,7 @@ struct Ended {
 struct Conflict {
     at: i64,
     process_id: i32,
+    database: Oid,
     loser: TransactionId,
     winner: Option<TransactionId>,
     kind: &'static str,
@@ -56,6 +58,7 @@ pub struct History {
 pub struct Asked {
     pub id: TransactionId,
     pub process_id: i32,
+    pub database: Oid,
     pub began_at: i64,
     pub writes: usize,
     pub reads: usize,
@@ -85,7 +88,7 @@ fn conflict(refusal: &Refusal) -> Option<(&'static str, u32, Bytes, Option<Trans
 
 impl History {
     pub fn decided<T>(&self, asked: Asked, at: i64, result: &Result<T, CommitFailure>) {
-        let Asked { id, process_id, began_at, writes, reads } = asked;
+        let Asked { id, process_id, database, began_at, writes, reads } = asked;
         let state = match result {
             Ok(_) => "committed",
             Err(CommitFailure::Refused(_)) => "not committed",
@@ -94,13 +97,17 @@ impl History {
         if let Err(CommitFailure::Refused(refusal)) = result
             && let Some((kind, table, key, winner)) = conflict(refusal)
         {
-            let conflict = Conflict { at, process_id, loser: id, winner, kind, table, key };
+            let conflict =
+                Conflict { at, process_id, database, loser: id, winner, kind, table, key };
             remember(&self.conflicts, conflict);
         }
-        remember(&self.ended, Ended { id, process_id, began_at, at, state, writes, reads });
+        remember(
+            &self.ended,
+            Ended { id, process_id, database, began_at, at, state, writes, reads },
+        );
     }
 
-    /// What is remembered as plain values, for [`shown`]; `None` for other views.
+    /// What is remembered as plain values with the database last, for [`shown`]; `None` for other views.
     pub fn rows(&self, relation: &str) -> Option<Vec<Row>> {
         let id = |id: TransactionId| Datum::Uuid(id.0.into());
         let count = |count: usize| Datum::Int8(i64::try_from(count).unwrap_or(i64::MAX));
@@ -116,6 +123,7 @@ impl History {
                         Datum::text(one.state),
                         count(one.reads),
                         count(one.writes),
+                        Datum::Oid(one.database),
                     ]
                 };
                 ended.iter().rev().map(row).collect()
@@ -131,6 +139,7 @@ impl History {
                         Datum::text(one.kind),
                         Datum::Oid(one.table),
                         Datum::Bytea(one.key[..].into()),
+                        Datum::Oid(one.database),
                     ]
                 };
                 conflicts.iter().rev().map(row).collect()
@@ -141,7 +150,14 @@ impl History {
 }
 
 /// The rows as the views have them, for whoever reads them in this statement.
-pub fn shown(environment: &StatementEnvironment, relation: &str, rows: Vec<Row>) -> Vec<Row> {
+pub fn shown(environment: &StatementEnvironment, relation: &str, mut rows: Vec<Row>) -> Vec<Row> {
+    if matches!(relation, "transactions" | "conflicts") {
+        let catalog = &environment.catalog;
+        let sees_all = reads_all_statistics(catalog, environment.current_role);
+        rows.retain_mut(|row| {
+            matches!(row.pop(), Some(Datum::Oid(database)) if sees_all || database == catalog.database)
+        });
+    }
     if relation != "conflicts" {
         return rows;
     }
@@ -183,7 +199,14 @@ mod tests {
         let history = History::default();
         let id = |number| TransactionId(Uuid::from_u128(number));
         for number in 0..REMEMBERED as u128 + 5 {
-            let asked = Asked { id: id(number), process_id: 1, began_at: 0, writes: 1, reads: 0 };
+            let asked = Asked {
+                id: id(number),
+                process_id: 1,
+                database: 5,
+                began_at: 0,
+                writes: 1,
+                reads: 0,
+            };
             let refusal =
                 Refusal::Data { table: TableId(2_000), key: Bytes::new(), winner: Some(id(7)) };
             let result: Result<(), _> = match number % 2 {

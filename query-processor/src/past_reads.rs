@@ -8,9 +8,14 @@
 //! | nothing | all that was acknowledged before, on whatever node ([`Services::fresh_snapshot`]) |
 //! | `quorate.max_staleness`, in a transaction that only reads | what storage here has, unless that is older |
 //! | `AS OF SYSTEM TIME '-5s'` | exactly then; waits if storage here is not as far |
+//!
+//! Privileges are the newest that this node knows. A commit that changes them is acknowledged only after every reachable
+//! node has applied it, so these reads need not wait to learn of a REVOKE.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::Catalog;
 use planner::location_of;
 use protocol::Timestamp;
 use syntax::ast::{self, Expr, LiteralValue, SqlValueFunction, Statement};
@@ -22,6 +27,7 @@ use types::{Interval, SqlError, SqlResult, sqlstate};
 use crate::block::BlockKind;
 use crate::client_session::Session;
 use crate::errors;
+use crate::peers::Request;
 use crate::services::{Services, micros_of, timestamp_of};
 
 /// Of when a transaction's snapshot is.
@@ -69,6 +75,33 @@ impl Session {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Whether the open transaction changes what other nodes use without a fresh snapshot: privileges or a sequence.
+    pub fn must_reach_all_nodes(&self) -> bool {
+        let block = self.block.as_ref().filter(|block| !block.sequences_changed.is_empty());
+        let Some(block) = block.filter(|_| self.services.node.others_commit()) else {
+            return false;
+        };
+        let Some(after) = &block.catalog else { return false };
+        let Ok(before) =
+            self.services.catalog_of(after.database, self.services.storage.watermark())
+        else {
+            return true;
+        };
+        block.sequences_changed.iter().any(|oid| {
+            before.differs_in_access(after, *oid)
+                || after
+                    .relation(*oid)
+                    .and(before.relation(*oid))
+                    .is_some_and(|one| one.sequence.is_some())
+        })
+    }
+
+    /// Waits until every reachable node has applied the session's last commit.
+    pub async fn reach_all_nodes(&mut self) {
+        // The commit stands whatever the answers are.
+        let _ = self.services.ask_cluster(Request::CatchUp(self.state.last_commit)).await;
     }
 
     fn begin_as_of(&mut self, expression: &Expr) -> SqlResult<()> {
@@ -243,6 +276,15 @@ impl Services {
                 Ok(self.told_up_to().max(oldest))
             }
         }
+    }
+
+    /// Brings the privileges in the catalog of a read of the past up to date.
+    pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>) -> SqlResult<()> {
+        if self.storage.catalog_changed_at() > catalog.access_version() {
+            let present = self.catalog_of(catalog.database, self.storage.watermark())?;
+            *catalog = Arc::new(catalog.with_access_of(&present));
+        }
+        Ok(())
     }
 
     /// Fails if versions that a read as of `at` needs are gone. The caller holds them from now on.

@@ -482,6 +482,7 @@ impl Services {
             let asked = Asked {
                 id: request.id,
                 process_id,
+                database: self.registry.database_of(process_id).unwrap_or_default(),
                 began_at: micros_of(request.tau_start),
                 writes: request.writes.len() + request.additions.len(),
                 reads: request.checks.len() + request.ranges.len(),

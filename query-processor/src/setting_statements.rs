@@ -125,7 +125,7 @@ impl Session {
                 format!("role \"{wanted}\" does not exist"),
             )
         })?;
-        let allowed = self.cell.is_superuser()
+        let allowed = catalog::privileges::is_superuser(&catalog, session_oid)
             || role.oid == session_oid
             || (name == "role" && catalog.is_member(session_oid, role.oid));
         if !allowed {

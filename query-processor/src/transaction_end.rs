@@ -58,6 +58,7 @@ impl Session {
     /// Commits the open transaction. On an error it did not happen, unless the error is 08007.
     pub async fn commit(&mut self) -> SqlResult<()> {
         let listening = self.begin_listening();
+        let must_reach_all_nodes = self.must_reach_all_nodes();
         let mut notified = None;
         let result = self.try_commit(&mut notified).await;
         match (&notified, &result) {
@@ -80,6 +81,9 @@ impl Session {
                 self.end_portals(true);
                 self.end_xid();
                 self.cell.transaction_ended(true);
+                if must_reach_all_nodes {
+                    Box::pin(self.reach_all_nodes()).await;
+                }
             }
             Err(_) => self.roll_back(),
         }

@@ -156,6 +156,32 @@ fn relation(environment: &StatementEnvironment, oid: Oid) -> SqlResult<Arc<Relat
 
 /// Does one piece of work, on a thread that may block; the number of a query's rows if it was to insert them.
 pub fn perform(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
+    let maintained = match work {
+        Work::BuildIndex { table, .. }
+        | Work::ValidateCheck { table, .. }
+        | Work::ValidateNotNull { table, .. }
+        | Work::ValidateForeignKey { table, .. }
+        | Work::ValidateExclusion { table, .. }
+        | Work::ValidatePartition { table, .. } => Some(relation(environment, *table)?),
+        Work::Populate { table, .. } => Some(relation(environment, *table)?)
+            .filter(|relation| relation.kind == catalog::RelationKind::MaterializedView),
+        // A rewrite switches roles itself. A domain's check is not chosen by the owners of the tables that use it.
+        Work::Rewrite { .. }
+        | Work::ValidateDomain { .. }
+        | Work::SetSequence { .. }
+        | Work::FillDatabase { .. }
+        | Work::EmptyDatabase { .. }
+        | Work::DropRows { .. }
+        | Work::DropIndexRows { .. }
+        | Work::FreshTable { .. } => None,
+    };
+    match maintained {
+        Some(relation) => environment.as_owner(&relation, |owner| perform_as(work, owner)),
+        None => perform_as(work, environment),
+    }
+}
+
+fn perform_as(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
     match work {
         Work::Populate { table, query } => return populate(environment, *table, query).map(Some),
         Work::BuildIndex { table, index } => build_index(environment, *table, *index),
@@ -275,16 +301,21 @@ fn rewrite(
     columns: &[Option<String>],
 ) -> SqlResult<()> {
     let old = &Arc::new(old.clone());
-    let target = environment.target(table)?;
     let new = relation(environment, table)?;
     let conversion = Conversion::new(environment, old, &new, columns)?;
-    vector_indexes::carry_over(environment, old, &new)?;
-    let copier = RowCopier::new(Arc::clone(environment) as Arc<dyn Environment>, &target);
-    each_row(environment, old, |stored| {
-        let rows = stored.iter().map(|row| conversion.convert(&row.key, &row.value, environment));
-        copier.insert(rows.collect::<SqlResult<_>>()?)
-    })
-    .map_err(|error| while_rewriting(&new, error))
+    // USING and DEFAULT are the statement's own expressions; indexes and constraints are the owner's.
+    environment
+        .as_owner(&new, |owner| {
+            vector_indexes::carry_over(owner, old, &new)?;
+            let target = owner.target(table)?;
+            let copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
+            each_row(environment, old, |stored| {
+                let rows =
+                    stored.iter().map(|row| conversion.convert(&row.key, &row.value, environment));
+                copier.insert(rows.collect::<SqlResult<_>>()?)
+            })
+        })
+        .map_err(|error| while_rewriting(&new, error))
 }
 
 /// A duplicate among rows that were there is told in the words of CREATE INDEX.
@@ -549,17 +580,6 @@ fn validate_foreign_key(
 /// Inserts the rows of a query that its user may read; how many there were.
 fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> SqlResult<u64> {
     let relation = relation(environment, table)?;
-    // What a materialized view shows is what its owner may see, whoever has it filled.
-    let of_owner;
-    let environment = match relation.kind {
-        catalog::RelationKind::MaterializedView => {
-            let mut inner = environment.for_routine(Some(relation.owner));
-            inner.may_flush = environment.may_flush;
-            of_owner = Arc::new(inner);
-            &of_owner
-        }
-        _ => environment,
-    };
     let text = format!("INSERT INTO {} {text}", qualified(environment, &relation));
     let parsed = syntax::parse(&text).map_err(|error| errors::from_syntax(error, &text))?;
     let mut rows = 0;

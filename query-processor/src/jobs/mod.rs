@@ -39,7 +39,7 @@ use tokio::sync::Notify;
 use types::{Oid, SqlResult};
 use uuid::Uuid;
 
-pub use record::{Job, State, Task, WorkerName, rows};
+pub use record::{Job, State, Task, WorkerName, require_visible, rows};
 pub use rewrite::is_filled;
 pub use session::{SMALL_ROWS, job_column, wait};
 pub(crate) use work::Clerk;

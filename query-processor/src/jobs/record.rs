@@ -1,8 +1,7 @@
 //! Jobs as rows: `JOB_TABLE`, oid of what is made → format (1) │ the job.
 
-use std::sync::Arc;
-
 use bytes::{BufMut, Bytes};
+use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use protocol::Timestamp;
 use protocol::key::{JOB_TABLE, PRIMARY_INDEX, prefix};
 use protocol::transaction::{ConflictClass, Write};
@@ -10,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::rewrite::Form;
+use crate::environment::StatementEnvironment;
 use crate::services::Services;
 
 const FORMAT: u8 = 1;
@@ -138,6 +138,14 @@ impl Job {
         postcard::from_bytes(rest).ok()
     }
 
+    /// A job's description and error may quote the table's definition and rows.
+    fn is_visible_in(&self, environment: &StatementEnvironment) -> bool {
+        let (catalog, role) = (&environment.catalog, environment.current_role);
+        let relation = catalog.relation(self.relation);
+        relation.is_some_and(|relation| has_privileges_of(catalog, role, relation.owner))
+            || reads_all_statistics(catalog, role)
+    }
+
     /// A row of `sys.jobs`.
     fn shown(self) -> Vec<Datum> {
         let (state, error) = match &self.state {
@@ -204,10 +212,20 @@ pub fn all(services: &Services) -> SqlResult<Vec<Job>> {
     Ok(stored.iter().filter_map(|row| Job::decode(&row.value)).collect())
 }
 
-/// What `sys.jobs` shows.
-pub fn rows(services: &Arc<Services>) -> Vec<Vec<Datum>> {
-    match all(services) {
-        Ok(jobs) => jobs.into_iter().map(Job::shown).collect(),
+/// Fails unless `sys.jobs` shows the job to the current role.
+pub fn require_visible(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
+    match read(&environment.services, object)? {
+        Some(job) if job.is_visible_in(environment) => Ok(()),
+        _ => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("job {object} does not exist"))),
+    }
+}
+
+/// What `sys.jobs` shows to the current role.
+pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
+    match all(&environment.services) {
+        Ok(jobs) => {
+            jobs.into_iter().filter(|job| job.is_visible_in(environment)).map(Job::shown).collect()
+        }
         Err(error) => {
             tracing::warn!(%error, "jobs could not be read");
             Vec::new()

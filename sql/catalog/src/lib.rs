@@ -16,6 +16,7 @@ pub mod objects;
 pub mod operators;
 pub mod partitions;
 pub mod pg_catalog;
+mod present_access;
 pub mod privileges;
 pub mod ranges;
 pub mod renumber;

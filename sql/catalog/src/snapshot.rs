@@ -17,6 +17,7 @@ use crate::descriptor::{
     UserTypeKind,
 };
 use crate::operators::{Cast, Operator};
+use crate::present_access::PresentAccess;
 use crate::row_security::RowSecurity;
 use crate::statistics::ExtendedStatistics;
 
@@ -90,6 +91,7 @@ pub struct Catalog {
     table_ids: HashMap<TableId, Oid>,
     /// What is in the temporary schema.
     temporary: BTreeSet<Oid>,
+    pub(crate) present_access: PresentAccess,
     gaps: Arc<stored::Gaps>,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use catalog::privileges::{has_relation_privilege, kind_word};
 use catalog::statistics::ExtendedStatistics;
 use catalog::{
     AttributeNumber, Column, ConstraintKind, Generated, Index, IndexKey, Relation, RelationKind,
@@ -57,6 +58,11 @@ impl Run<'_> {
                 format!("relation \"{}\" is invalid in LIKE clause", source.name),
             )
             .detail("This operation is not supported for sequences."));
+        }
+        if !has_relation_privilege(&self.catalog, self.role(), &source, 'r', false) {
+            let message =
+                format!("permission denied for {} {}", kind_word(source.kind), source.name);
+            return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message));
         }
         let mut numbers = BTreeMap::new();
         for old in source.live_columns() {

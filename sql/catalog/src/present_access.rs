@@ -1,0 +1,155 @@
+//! The catalog of a read of the past: the definitions of then, under the roles, owners, grants and policies of now.
+//!
+//! Every privilege check then works unchanged, also inside functions and views.
+//!
+//! | since then, the object was | access |
+//! | --- | --- |
+//! | kept | as it is now |
+//! | dropped | its owner only: a REVOKE may have preceded the DROP |
+//! | replaced, and runs with its owner's rights (view, SECURITY DEFINER) | its owner only: today's grants are for another text |
+//! | given other policies | only roles that are exempt from row security |
+
+use std::collections::BTreeSet;
+
+use protocol::Timestamp;
+use types::Oid;
+
+use crate::descriptor::{Descriptor, Grant, Relation, Routine};
+use crate::row_security::RowSecurity;
+use crate::snapshot::{Catalog, DescriptorChange};
+
+/// What [`Catalog::with_access_of`] has applied to a catalog.
+#[derive(Clone, Default)]
+pub struct PresentAccess {
+    version: Timestamp,
+    changed_policies: BTreeSet<Oid>,
+}
+
+impl Catalog {
+    /// The version of the catalog that the privileges are from.
+    pub fn access_version(&self) -> Timestamp {
+        self.version.max(self.present_access.version)
+    }
+
+    /// Whether the table has other policies now, which cannot be applied to its past definition.
+    pub fn has_changed_policies(&self, table: Oid) -> bool {
+        self.present_access.changed_policies.contains(&table)
+    }
+
+    /// This catalog under the access rules of a later one.
+    pub fn with_access_of(&self, present: &Catalog) -> Catalog {
+        // All roles go first: names may have moved between them.
+        let mut changes: Vec<_> =
+            self.roles().map(|role| DescriptorChange::Remove(role.oid)).collect();
+        let roles = present.roles().filter_map(|role| present.descriptor(role.oid));
+        changes.extend(roles.map(DescriptorChange::Put));
+        let objects = (self.databases().map(|one| one.oid))
+            .chain(self.schemas().map(|one| one.oid))
+            .chain(self.relations().map(|one| one.oid))
+            .chain(self.routines().map(|one| one.oid))
+            .chain(self.user_types().map(|one| one.oid));
+        for past in objects.filter_map(|oid| self.descriptor(oid)).filter(|one| !one.is_temporary())
+        {
+            let now = present.descriptor(past.oid());
+            changes.push(DescriptorChange::Put(with_access(past, now)));
+        }
+        let mut changed_policies = self.present_access.changed_policies.clone();
+        for table in
+            self.relations().map(|one| one.oid).filter(|oid| present.relation(*oid).is_some())
+        {
+            let past = self.row_security(table);
+            changes.extend(past.map(|past| DescriptorChange::Remove(past.oid)));
+            let Some(now) = present.row_security(table) else { continue };
+            let mut now = RowSecurity::clone(now);
+            let mut called = now.policies.iter().flat_map(|policy| &policy.routines);
+            let body = |catalog: &Catalog, oid| catalog.routine(oid).map(|one| one.body.clone());
+            if past.is_none_or(|past| past.policies != now.policies)
+                || called.any(|oid| body(self, *oid) != body(present, *oid))
+            {
+                changed_policies.insert(table);
+                now.policies.clear();
+            }
+            changes.push(DescriptorChange::Put(Descriptor::RowSecurity(now)));
+        }
+        let mut catalog = self.with_changes(&changes);
+        catalog.present_access = PresentAccess { version: present.version, changed_policies };
+        catalog
+    }
+
+    /// Whether roles, or access to an existing object, differ for this OID in a later catalog.
+    pub fn differs_in_access(&self, later: &Catalog, oid: Oid) -> bool {
+        let is_rule =
+            |one: &Descriptor| matches!(one, Descriptor::Role(_) | Descriptor::RowSecurity(_));
+        match (self.descriptor(oid), later.descriptor(oid)) {
+            (before, after) if before.iter().chain(&after).any(is_rule) => before != after,
+            (Some(before), after @ Some(_)) => with_access(before.clone(), after) != before,
+            (None, _) | (_, None) => false,
+        }
+    }
+}
+
+fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
+    use Descriptor::{Database, Relation, Routine, Schema, Type};
+    match (&mut past, now) {
+        (Database(past), Some(Database(now))) => {
+            (past.owner, past.grants) = (now.owner, now.grants)
+        }
+        (Type(past), Some(Type(now))) => (past.owner, past.grants) = (now.owner, now.grants),
+        (Schema(past), Some(Schema(now))) => (past.owner, past.grants) = (now.owner, now.grants),
+        (Relation(past), Some(Relation(now))) => relation_access(past, Some(&now)),
+        (Relation(past), _) => relation_access(past, None),
+        (Routine(past), Some(Routine(now))) => routine_access(past, Some(&now)),
+        (Routine(past), _) => routine_access(past, None),
+        (Schema(past), _) => past.grants = None,
+        // These give access to no rows by themselves, or are taken from the present as a whole.
+        (
+            Database(_)
+            | Type(_)
+            | Descriptor::Role(_)
+            | Descriptor::RowSecurity(_)
+            | Descriptor::Extension(_)
+            | Descriptor::Statistics(_)
+            | Descriptor::Operator(_)
+            | Descriptor::Cast(_),
+            _,
+        ) => {}
+    }
+    past
+}
+
+fn relation_access(past: &mut Relation, now: Option<&Relation>) {
+    let query = |relation: &Relation| relation.view.as_ref().map(|view| view.query.clone());
+    let now = now.filter(|now| query(now) == query(past));
+    past.grants = now.and_then(|now| now.grants.clone());
+    for column in &mut past.columns {
+        let now = now.and_then(|now| now.column_by_number(column.number));
+        column.grants = now.filter(|now| !now.dropped).and_then(|now| now.grants.clone());
+    }
+    let Some(now) = now else { return };
+    past.owner = now.owner;
+    if let (Some(past), Some(now)) = (&mut past.view, &now.view) {
+        (past.security_invoker, past.security_barrier) =
+            (now.security_invoker, now.security_barrier);
+    }
+}
+
+fn routine_access(past: &mut Routine, now: Option<&Routine>) {
+    match now {
+        Some(now)
+            if !past.security_definer
+                || (&now.body, &now.settings) == (&past.body, &past.settings) =>
+        {
+            (past.owner, past.grants) = (now.owner, now.grants.clone());
+            past.security_definer &= now.security_definer;
+        }
+        Some(_) | None => {
+            let (privileges, grantable) = ("X".to_owned(), String::new());
+            past.grants = Some(vec![Grant {
+                grantee: past.owner,
+                grantor: past.owner,
+                privileges,
+                grantable,
+            }]);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! State outside of table rows: sequences, sessions, logins and privileges, across nodes and query processors.
+
+mod credentials;
+mod logins;
+mod maintenance;
+mod past_privileges;
+mod recycling;
+mod sequences;
+mod sessions;
+mod visibility;
+
+use std::time::Duration;
+
+use tests::connect::{config, connect_as, rows, sqlstate};
+use tests::wait::poll_async;
+use tests::{Options, Server, forming};
+use tokio_postgres::Client;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn isolated() -> Options {
+    Options::default().with(&["--qp-isolation", "process"])
+}
+
+/// Three nodes; the second runs its query processors as processes.
+fn cluster() -> Vec<Server> {
+    forming::nodes_of(vec![Options::default(), isolated(), Options::default()], None)
+}
+
+async fn run(client: &Client, sql: &str) {
+    rows(client, sql).await;
+}
+
+/// The only row of the result.
+async fn value(client: &Client, sql: &str) -> String {
+    let mut found = rows(client, sql).await;
+    assert_eq!(found.len(), 1, "{sql}: {found:?}");
+    found.remove(0)
+}
+
+async fn wait_for(client: &Client, sql: &str, expected: &str) {
+    let found =
+        poll_async(TIMEOUT, || async { (rows(client, sql).await == [expected]).then_some(()) });
+    assert!(found.await.is_some(), "{sql} never gave {expected}");
+}
+
+/// A session, or the SQLSTATE of the refusal.
+async fn log_in(server: &Server, user: &str, database: &str) -> Result<Client, String> {
+    let connected = connect_as(server, config(server).user(user).dbname(database)).await;
+    connected.map_err(|error| sqlstate(&error))
+}
