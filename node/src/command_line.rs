@@ -41,6 +41,8 @@ enum Command {
     Sql(Box<SqlOptions>),
     /// Show how a node is.
     Status(StatusOptions),
+    /// Verify storage files, indexes, constraints and the catalog of a running node.
+    Check(crate::check::CheckOptions),
     /// Print the connection URL of the local node.
     Url(UrlOptions),
     /// Make an empty data directory that of a new cluster's first node, also while a node waits on it with --join.
@@ -358,6 +360,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         }
         Command::Sql(options) => run_shell(*options).await,
         Command::Bench(options) => run_bench(*options).await,
+        Command::Check(options) => crate::check::run(options).await.map(|()| ExitCode::SUCCESS),
         Command::Demo(options) => demo::run(options).await,
         Command::Status(options) => show(options, status::Part::Node).await,
         Command::Upgrade(options) => {

@@ -11,6 +11,7 @@ mod book;
 mod bootstrap;
 mod cert;
 mod certificates;
+mod check;
 mod clocks;
 mod cluster_version;
 mod command_line;

@@ -19,6 +19,7 @@ use transport::{CertificateFiles, CertificateStore, Network, Security, Transport
 
 use crate::access::Access;
 use crate::announcement::announce;
+use crate::check::service::CheckService;
 use crate::command_line::{StartOptions, unrepeated};
 use crate::commits::Commits;
 use crate::data_directory::{
@@ -191,7 +192,8 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         process: metrics_process::Collector::default(),
     });
     let command_token = admin::new_token();
-    let router = http::router(status.clone()).merge(admin::router(
+    let checks = CheckService::new(status.clone(), role, command_token.clone());
+    let router = http::router(status.clone()).merge(checks.router()).merge(admin::router(
         cluster.roster.clone(),
         cluster.versions.clone(),
         command_token.clone(),
@@ -241,6 +243,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
             if directory.identity.joined.is_none() {
                 password = bootstrap::ensure(&services, &directory).await?;
             }
+            checks.enable_sql(&services);
             let processors = Processors::start(&options, &services).await?;
             processors::peers::connect(&cluster, &rpc, &services);
             processors::take_orders(&directory.path, processors.clone())?;

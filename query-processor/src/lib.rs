@@ -22,6 +22,7 @@ pub mod automatic_analyze;
 mod binding;
 mod block;
 mod buffered_write;
+pub mod check;
 mod client_session;
 mod connection;
 mod contention;

@@ -63,7 +63,8 @@ impl Clerk {
         Clerk::with_role(services, catalog, catalog::BOOTSTRAP_ROLE)
     }
 
-    fn with_role(services: &Arc<Services>, catalog: &Catalog, oid: Oid) -> SqlResult<Clerk> {
+    /// For work in the database of this catalog, as the given role.
+    pub fn with_role(services: &Arc<Services>, catalog: &Catalog, oid: Oid) -> SqlResult<Clerk> {
         let role = catalog.role(oid).map(|role| role.name.clone());
         let superuser = catalog::privileges::is_superuser(catalog, oid);
         let key = || CancelKey(rand::random::<[u8; 32]>().to_vec());

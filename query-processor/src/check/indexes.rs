@@ -1,0 +1,212 @@
+//! Compares one secondary index with the rows of its table.
+//!
+//! The expected entries come from the code that writes them, so all index kinds are treated alike. They are compared with
+//! the stored entries by an order-independent fingerprint: sums of 64-bit keyed hashes, in buckets by entry key. An intact
+//! index therefore costs one sequential scan, and only entries in buckets that differ are looked up.
+
+use std::hash::{BuildHasher, RandomState};
+
+use bytes::Bytes;
+use catalog::{Catalog, Relation};
+use executor::Environment;
+use executor::evaluate::Scope;
+use executor::modify::writer::index_values;
+use executor::rows::{IndexEntry, split_entry};
+use executor::vector_lists::list_prefix;
+use protocol::key::prefix;
+use protocol::storage::StoredRow;
+use types::{Datum, SqlResult};
+
+use super::table::Table;
+use super::{ProblemKind, Reporter, is_operational, qualified};
+
+const BUCKETS: usize = 4_096;
+
+/// The state of one comparison.
+pub struct IndexCheck {
+    position: usize,
+    object: String,
+    reindex: String,
+    first_key: Bytes,
+    hasher: RandomState,
+    /// Hashes of the expected entries minus those of the stored ones.
+    sums: Vec<u64>,
+}
+
+/// How a stored entry relates to the row that it points to, with a description of that row.
+enum Verdict {
+    Matches(String),
+    Stale(String),
+    Orphan(String),
+    /// The row is unreadable or the index expression fails on it. The scan of the rows has reported that.
+    Unknown,
+}
+
+impl IndexCheck {
+    pub fn new(catalog: &Catalog, relation: &Relation, position: usize) -> IndexCheck {
+        let index = &relation.indexes[position];
+        let name = qualified(catalog, relation.schema, &index.name);
+        let start = prefix(relation.table_id, index.number);
+        IndexCheck {
+            position,
+            object: format!("index {name}"),
+            reindex: format!("REINDEX INDEX {name}"),
+            // A vector index stores its centroids before its entries.
+            first_key: match index.is_vector() {
+                true => list_prefix(&start, 0),
+                false => Bytes::copy_from_slice(&start),
+            },
+            hasher: RandomState::new(),
+            sums: vec![0; BUCKETS],
+        }
+    }
+
+    pub fn object(&self) -> &str {
+        &self.object
+    }
+
+    pub fn first_key(&self) -> Bytes {
+        self.first_key.clone()
+    }
+
+    pub fn add_row(
+        &mut self,
+        table: &Table<'_>,
+        key: &[u8],
+        row: &[Datum],
+        reporter: &mut Reporter,
+    ) -> SqlResult<()> {
+        match self.expected(table, key, row) {
+            Ok(entries) => {
+                for entry in entries {
+                    self.accumulate(&entry.key, &entry.value, u64::wrapping_add);
+                }
+                Ok(())
+            }
+            Err(error) => reporter.expression_error(&self.object, &table.describe_row(row), error),
+        }
+    }
+
+    pub fn subtract_entry(&mut self, entry: &StoredRow) {
+        self.accumulate(&entry.key, &entry.value, u64::wrapping_sub);
+    }
+
+    /// Discards the fingerprint: every entry will be looked up.
+    pub fn suspect_all(&mut self) {
+        self.sums.fill(1);
+    }
+
+    pub fn is_suspect(&self) -> bool {
+        self.sums.iter().any(|sum| *sum != 0)
+    }
+
+    /// Finds the missing entries of a row, and other rows with the same unique key.
+    pub fn look_up_entries(
+        &self,
+        table: &Table<'_>,
+        stored: &StoredRow,
+        reporter: &mut Reporter,
+    ) -> SqlResult<()> {
+        let Some((row, entries)) = self.decode(table, &stored.key, &stored.value)? else {
+            return Ok(());
+        };
+        for entry in entries.iter().filter(|entry| self.sums[self.bucket(&entry.key)] != 0) {
+            if let Some(value) = table.environment.get(&entry.key)? {
+                // An entry of this row with wrong INCLUDE columns is found from the side of the index.
+                if row_key(table, &value).is_some_and(|key| key == stored.key) {
+                    continue;
+                }
+                if let Verdict::Matches(other) = self.judge(table, &entry.key, &value)? {
+                    let repair = format!("delete or update the duplicates, then {}", self.reindex);
+                    let example = format!("{} and {other}", table.describe_row(&row));
+                    reporter.violation(
+                        &self.object,
+                        ProblemKind::UniqueViolation,
+                        &repair,
+                        &example,
+                    );
+                    continue;
+                }
+            }
+            let (kind, example) = (ProblemKind::MissingIndexEntry, table.describe_row(&row));
+            reporter.violation(&self.object, kind, &self.reindex, &example);
+        }
+        Ok(())
+    }
+
+    /// Finds out whether a stored entry is stale or an orphan.
+    pub fn look_up_row(
+        &self,
+        table: &Table<'_>,
+        entry: &StoredRow,
+        reporter: &mut Reporter,
+    ) -> SqlResult<()> {
+        if self.sums[self.bucket(&entry.key)] == 0 {
+            return Ok(());
+        }
+        let (kind, example) = match self.judge(table, &entry.key, &entry.value)? {
+            Verdict::Matches(_) | Verdict::Unknown => return Ok(()),
+            Verdict::Stale(row) => (ProblemKind::StaleIndexEntry, row),
+            Verdict::Orphan(row) => (ProblemKind::OrphanIndexEntry, row),
+        };
+        reporter.violation(&self.object, kind, &self.reindex, &example);
+        Ok(())
+    }
+
+    fn judge(&self, table: &Table<'_>, key: &Bytes, value: &Bytes) -> SqlResult<Verdict> {
+        let Some(row_key) = row_key(table, value) else {
+            return Ok(Verdict::Orphan("unreadable entry".to_owned()));
+        };
+        let Some(stored) = table.environment.get(&row_key)? else {
+            return Ok(Verdict::Orphan(table.describe_key(&row_key)));
+        };
+        let Some((row, entries)) = self.decode(table, &row_key, &stored)? else {
+            return Ok(Verdict::Unknown);
+        };
+        Ok(match entries.iter().any(|entry| entry.key == key && entry.value == value) {
+            true => Verdict::Matches(table.describe_row(&row)),
+            false => Verdict::Stale(table.describe_row(&row)),
+        })
+    }
+
+    /// A stored row with its expected entries; `None` if they cannot be computed.
+    fn decode(
+        &self,
+        table: &Table<'_>,
+        key: &[u8],
+        value: &[u8],
+    ) -> SqlResult<Option<(Vec<Datum>, Vec<IndexEntry>)>> {
+        let Ok(row) = table.codec.decode(value) else { return Ok(None) };
+        match self.expected(table, key, &row) {
+            Ok(entries) => Ok(Some((row, entries))),
+            Err(error) if is_operational(&error) => Err(error),
+            Err(_) => Ok(None),
+        }
+    }
+
+    fn expected(&self, table: &Table<'_>, key: &[u8], row: &[Datum]) -> SqlResult<Vec<IndexEntry>> {
+        let scope = Scope::detached(table.environment, &[], &[]);
+        let bound = table.target.indexes.get(self.position);
+        let Some(values) = index_values(table.codec, bound, self.position, row, &scope)? else {
+            return Ok(Vec::new());
+        };
+        let lists = |position| table.environment.vector_lists(table.codec, position);
+        let mut entries = table.codec.index_entries(self.position, &values, row, key, &lists)?;
+        entries.dedup();
+        Ok(entries)
+    }
+
+    fn accumulate(&mut self, key: &[u8], value: &[u8], operation: fn(u64, u64) -> u64) {
+        let bucket = self.bucket(key);
+        self.sums[bucket] = operation(self.sums[bucket], self.hasher.hash_one((key, value)));
+    }
+
+    fn bucket(&self, key: &[u8]) -> usize {
+        crc32c::crc32c(key) as usize % BUCKETS
+    }
+}
+
+/// The key of the row that an entry points to.
+fn row_key(table: &Table<'_>, entry_value: &[u8]) -> Option<Bytes> {
+    split_entry(entry_value).ok().map(|(suffix, _)| table.codec.row_key_from_suffix(suffix))
+}

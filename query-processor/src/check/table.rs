@@ -1,0 +1,264 @@
+//! The scans that check one table.
+//!
+//! 1. Scan the rows: check their constraints, and add the index entries that they should have to a fingerprint per index.
+//! 2. Scan each index and subtract its entries from the fingerprint.
+//! 3. Only if a fingerprint is not zero: scan both again, and look up the entries that may differ.
+//!
+//! Steps 1 and 2 need one snapshot. If it had to be replaced because of its age, step 3 looks up every entry instead: a single
+//! lookup is valid in any snapshot.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use catalog::{Catalog, IndexState, Relation};
+use executor::environment::ReadRequest;
+use executor::modify::errors::key_text;
+use executor::{Environment, RowCodec};
+use planner::plan::Target;
+use protocol::Timestamp;
+use protocol::key::{PREFIX_BYTES, prefix_end};
+use protocol::storage::{Direction, HoldGuard, StoredRow};
+use types::{Datum, SqlError, SqlResult, sqlstate};
+
+use super::indexes::IndexCheck;
+use super::{ProblemKind, Reporter, constraints, qualified};
+use crate::client_session::guarded;
+use crate::environment::StatementEnvironment;
+use crate::errors;
+use crate::jobs::Clerk;
+
+/// Few, because a row can have megabytes.
+const BATCH_ROWS: usize = 16;
+/// A transaction accumulates what foreign key and exclusion lookups read, so each is used only this long.
+const TRANSACTION_TIME: Duration = Duration::from_millis(200);
+/// How often a table is started over because DDL changed it between two snapshots.
+const MAXIMUM_ATTEMPTS: usize = 5;
+
+/// Checks a table as it is now. `listed` is its descriptor from when the check began.
+pub fn check(
+    clerk: &Clerk,
+    listed: &Relation,
+    snapshot_age: Duration,
+    reporter: &mut Reporter,
+) -> SqlResult<()> {
+    let totals = *reporter.totals();
+    for _ in 0..MAXIMUM_ATTEMPTS {
+        let snapshot = Snapshot::take(clerk)?;
+        let Some(relation) = snapshot.catalog.relation(listed.oid).cloned() else {
+            let name = qualified(&snapshot.catalog, listed.schema, &listed.name);
+            return reporter.skipped(format!("table {name}"), "dropped during the check");
+        };
+        let name = qualified(&snapshot.catalog, relation.schema, &relation.name);
+        let object = format!("table {name}");
+        let clerk = &Clerk::with_role(&clerk.services, &snapshot.catalog, relation.owner)?;
+        let mut scanner =
+            Scanner { clerk, relation, name, snapshot, snapshot_age, has_moved: false };
+        match guarded(|| scanner.check(reporter)) {
+            Ok(()) => {}
+            Err(error) if error.sqlstate() == sqlstate::SERIALIZATION_FAILURE => {
+                reporter.roll_back(totals);
+                continue;
+            }
+            Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => {
+                reporter.corrupt_storage(&object, error.message());
+            }
+            // The snapshot has expired on another node.
+            Err(error) if error.sqlstate() == sqlstate::PROGRAM_LIMIT_EXCEEDED => {
+                return Err(error);
+            }
+            Err(error) => reporter.expression_error(&object, "rows not checked", error)?,
+        }
+        reporter.totals().tables += 1;
+        return reporter.flush();
+    }
+    Err(altered(listed))
+}
+
+fn altered(table: &Relation) -> SqlError {
+    let message = format!("table \"{}\" keeps being altered during the check", table.name);
+    SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
+}
+
+/// A table in one transaction, which runs as the table's owner and never commits.
+pub struct Table<'a> {
+    pub environment: &'a StatementEnvironment,
+    pub target: &'a Target,
+    pub codec: &'a RowCodec,
+    /// Qualified and quoted.
+    pub name: &'a str,
+}
+
+impl Table<'_> {
+    /// Identifies a row by its primary key, or by all columns if there is none.
+    pub fn describe_row(&self, row: &[Datum]) -> String {
+        let relation = self.codec.relation();
+        let columns: Vec<usize> = match self.codec.primary() {
+            Some(primary) => primary.attributes.iter().flatten().copied().collect(),
+            None => (0..row.len()).filter(|column| !relation.columns[*column].dropped).collect(),
+        };
+        let values: Vec<Datum> = columns.iter().map(|column| row[*column].clone()).collect();
+        let text = key_text(self.environment, relation, &columns, &values);
+        format!("row {}", text.unwrap_or_else(|error| format!("({})", error.message())))
+    }
+
+    /// Identifies a row that cannot be read.
+    pub fn describe_key(&self, key: &[u8]) -> String {
+        let StatementEnvironment { catalog, formats, .. } = self.environment;
+        let text = crate::binding::describe_key(catalog, self.codec.relation(), key, formats);
+        let hex = || key.iter().skip(PREFIX_BYTES).map(|byte| format!("{byte:02x}")).collect();
+        format!("row {}", text.unwrap_or_else(hex))
+    }
+}
+
+/// A pinned snapshot with its catalog.
+struct Snapshot {
+    tau: Timestamp,
+    catalog: Arc<Catalog>,
+    taken: Instant,
+    _pin: HoldGuard,
+}
+
+impl Snapshot {
+    fn take(clerk: &Clerk) -> SqlResult<Snapshot> {
+        let services = &clerk.services;
+        let tau = services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
+        let pin = services.storage.hold(tau);
+        Ok(Snapshot { tau, catalog: clerk.catalog_at(tau)?, taken: Instant::now(), _pin: pin })
+    }
+}
+
+struct Scanner<'a> {
+    clerk: &'a Clerk,
+    relation: Arc<Relation>,
+    name: String,
+    snapshot: Snapshot,
+    snapshot_age: Duration,
+    /// The first snapshot has been replaced.
+    has_moved: bool,
+}
+
+impl Scanner<'_> {
+    fn check(&mut self, reporter: &mut Reporter) -> SqlResult<()> {
+        let relation = Arc::clone(&self.relation);
+        let mut indexes: Vec<IndexCheck> = (relation.indexes.iter().enumerate())
+            .filter(|(_, index)| !index.primary && index.state == IndexState::Valid)
+            .map(|(position, _)| IndexCheck::new(&self.snapshot.catalog, &relation, position))
+            .collect();
+        let rows = RowCodec::new(&relation)?.row_prefix();
+        let object = format!("table {}", self.name);
+        self.scan(&rows, &object, reporter, |table, stored, reporter| {
+            reporter.totals().rows += 1;
+            let row = table.codec.decode(&stored.value).ok();
+            let Some(row) = row.filter(|row| has_own_key(table.codec, row, &stored.key)) else {
+                let repair = "copy the readable rows to a new table, or restore it from a dump";
+                let example = table.describe_key(&stored.key);
+                reporter.violation(&object, ProblemKind::CorruptRow, repair, &example);
+                return Ok(());
+            };
+            constraints::check(table, &stored.key, &row, reporter)?;
+            indexes.iter_mut().try_for_each(|one| one.add_row(table, &stored.key, &row, reporter))
+        })?;
+        for index in &mut indexes {
+            let activity = index.object().to_owned();
+            self.scan(&index.first_key(), &activity, reporter, |_, entry, reporter| {
+                reporter.totals().index_entries += 1;
+                index.subtract_entry(entry);
+                Ok(())
+            })?;
+            if self.has_moved {
+                index.suspect_all();
+            }
+            reporter.totals().indexes += 1;
+        }
+        indexes.retain(IndexCheck::is_suspect);
+        if !indexes.is_empty() {
+            self.scan(&rows, &format!("{object}, lookups"), reporter, |table, row, reporter| {
+                indexes.iter().try_for_each(|index| index.look_up_entries(table, row, reporter))
+            })?;
+        }
+        for index in &indexes {
+            let activity = format!("{}, lookups", index.object());
+            self.scan(&index.first_key(), &activity, reporter, |table, entry, reporter| {
+                index.look_up_row(table, entry, reporter)
+            })?;
+        }
+        self.report_skipped(reporter)
+    }
+
+    fn report_skipped(&self, reporter: &mut Reporter) -> SqlResult<()> {
+        for index in self.relation.indexes.iter().filter(|one| one.state != IndexState::Valid) {
+            let name = qualified(&self.snapshot.catalog, self.relation.schema, &index.name);
+            reporter.skipped(format!("index {name}"), "its build has not finished")?;
+        }
+        for constraint in self.relation.constraints.iter().filter(|one| !one.validated) {
+            reporter.skipped(constraints::object(&constraint.name, &self.name), "NOT VALID")?;
+        }
+        Ok(())
+    }
+
+    /// Visits the keys from `first` to the end of the index that it is in.
+    fn scan(
+        &mut self,
+        first: &[u8],
+        activity: &str,
+        reporter: &mut Reporter,
+        mut visit: impl FnMut(&Table<'_>, &StoredRow, &mut Reporter) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let end = Bytes::from(prefix_end(&first[..PREFIX_BYTES]).expect("not the last table"));
+        let mut start = Bytes::copy_from_slice(first);
+        loop {
+            reporter.progress(activity)?;
+            let environment = &self.begin()?;
+            let target = &environment.target(self.relation.oid)?;
+            let codec = &RowCodec::new(&target.relation)?;
+            let table = Table { environment, target, codec, name: &self.name };
+            let mut cursor = environment.scan(ReadRequest {
+                start: start.clone(),
+                end: end.clone(),
+                direction: Direction::Ascending,
+                filter: None,
+                limit: None,
+            })?;
+            let begun = Instant::now();
+            loop {
+                let mut batch = Vec::new();
+                let more = cursor.next_batch(&mut batch, BATCH_ROWS).map_err(errors::from_read)?;
+                batch.iter().try_for_each(|stored| visit(&table, stored, reporter))?;
+                if !more {
+                    return Ok(());
+                }
+                if let Some(last) = batch.last().filter(|_| begun.elapsed() >= TRANSACTION_TIME) {
+                    start = [&last.key[..], &[0]].concat().into();
+                    break;
+                }
+            }
+        }
+    }
+
+    /// The next transaction. Fails with 40001 if it needs a new snapshot in which the table has other storage or another owner.
+    fn begin(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
+        let before = &self.relation;
+        if self.snapshot.taken.elapsed() >= self.snapshot_age {
+            self.snapshot = Snapshot::take(self.clerk)?;
+            self.has_moved = true;
+        }
+        let is_same = |now: &Arc<Relation>| {
+            (now.table_id, now.owner) == (before.table_id, before.owner)
+                && now.indexes == before.indexes
+        };
+        if !self.snapshot.catalog.relation(before.oid).is_some_and(is_same) {
+            return Err(altered(before));
+        }
+        let catalog = Arc::clone(&self.snapshot.catalog);
+        Ok(self.clerk.begin_over(self.snapshot.tau, catalog))
+    }
+}
+
+/// Whether the row is stored under the key that its primary key columns encode to.
+fn has_own_key(codec: &RowCodec, row: &[Datum], key: &Bytes) -> bool {
+    let Some(primary) = codec.primary() else { return true };
+    let values: Vec<Datum> =
+        primary.attributes.iter().flatten().map(|at| row[*at].clone()).collect();
+    codec.row_key_of(&values).is_ok_and(|own| own == key)
+}
