@@ -369,8 +369,9 @@ impl LocalCluster {
         let journals = match Journals::open(config, files, opened, sink, Some(transport)).await {
             Err(OpenError::Trimmed { journal, trimmed, .. }) if !book.others().is_empty() => {
                 crossbar.stop();
-                // It does not vote, so others must not count it towards their quorum.
+                // It does not vote, so others must not count it towards their quorum, or wait for its clock.
                 services.remove(PULSE_SERVICE);
+                services.remove(CLOCK_SERVICE);
                 let mut required = positions;
                 required.insert(JournalId(journal), Position(trimmed));
                 return Ok(Opened::Behind(Resync::new(book, network, disk, required)));
