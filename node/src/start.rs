@@ -101,7 +101,9 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     let http_addr = address_of(&admin)?;
     if !options.insecure {
         let host = sql_addr.ip().to_string();
-        certificates::ensure(&certificate_folder(&options), &host, directory.identity.node_id)?;
+        for host in std::iter::once(&host).chain(&options.advertise_host) {
+            certificates::ensure(&certificate_folder(&options), host, directory.identity.node_id)?;
+        }
     }
     let security = security(&options)?;
     let access = Arc::new(Access::open(&options, &security)?);
