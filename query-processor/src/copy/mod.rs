@@ -542,13 +542,15 @@ async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) -> S
         sent += step.rows.len() as u64;
         let done = step.tag.is_some();
         for row in step.rows {
-            match is_binary {
-                true => binary_out(&mut out, &row, &columns, &running.environment)?,
-                false => {
-                    let fields = text_fields(&row, &columns, &running.environment)?;
-                    lines::write_row(&mut out, &fields, &options, &names);
+            limits::catch(|| {
+                if is_binary {
+                    return binary_out(&mut out, &row, &columns, &running.environment);
                 }
-            }
+                let fields = text_fields(&row, &columns, &running.environment)?;
+                limits::reserve(fields.iter().flatten().map(String::len).sum());
+                lines::write_row(&mut out, &fields, &options, &names);
+                Ok(())
+            })?;
             send_data(session, &mut out);
             if session.connection.output.len() >= session::connection::FLUSH_BYTES {
                 session.flush_rows(&running).await?;
@@ -587,6 +589,7 @@ fn text_fields(
             }
             let mut text = String::new();
             wire::write_text(&mut text, column.ty.oid, datum, environment)?;
+            limits::check();
             Ok(Some(text))
         })
         .collect()

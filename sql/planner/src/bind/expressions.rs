@@ -12,6 +12,7 @@ use crate::walk::{is_constant, type_of};
 
 /// Where an expression begins in the text, as far as the tree says.
 pub fn location_of(expr: &ast::Expr) -> u32 {
+    limits::check();
     match expr {
         ast::Expr::ColumnRef(reference) => reference.location,
         ast::Expr::Parameter { location, .. }
@@ -497,6 +498,7 @@ impl Binder<'_> {
         let mut current = self.expr(&indirection.base)?;
         let mut bounds: Vec<SubscriptBounds> = Vec::new();
         for step in &indirection.steps {
+            self.lengthen()?;
             if let ast::IndirectionStep::Index(_) | ast::IndirectionStep::Slice { .. } = step {
                 self.check_subscripted(&current, location)?;
             }

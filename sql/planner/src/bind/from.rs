@@ -42,6 +42,7 @@ impl Binder<'_> {
     pub fn from_list(&mut self, list: &[ast::FromItem]) -> SqlResult<Logical> {
         let mut input: Option<Logical> = None;
         for item in list {
+            self.lengthen()?;
             let source = self.in_clause(Clause::From, |binder| binder.from_item(item))?;
             self.check_names(&source.items)?;
             let level = self.level();

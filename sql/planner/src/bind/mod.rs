@@ -49,6 +49,9 @@ use scope::Level;
 /// How deep expressions and queries may nest.
 pub const MAXIMUM_DEPTH: usize = 400;
 
+/// How high a bound tree may grow, counting the chains that are built in loops.
+pub const MAXIMUM_HEIGHT: usize = 10_000;
+
 /// What one level of nesting needs at most, and by how much the stack grows when less is left.
 const STACK_RESERVE_BYTES: usize = 128 << 10;
 const STACK_SEGMENT_BYTES: usize = 1 << 20;
@@ -71,6 +74,8 @@ pub struct Binder<'a> {
     /// Names of the same WITH that come later, and mean nothing yet.
     pub coming_ctes: Vec<String>,
     pub depth: usize,
+    /// An upper bound on the height of what was bound at the current depth.
+    height: usize,
     /// The owner of the view whose text is being bound.
     pub check_as: Option<Oid>,
     /// VALUE of a domain's conditions.
@@ -165,6 +170,7 @@ impl<'a> Binder<'a> {
             ctes: Vec::new(),
             coming_ctes: Vec::new(),
             depth: 0,
+            height: 0,
             check_as: None,
             domain_value: None,
             routine_schema: None,
@@ -197,10 +203,20 @@ impl<'a> Binder<'a> {
                 "stack depth limit exceeded",
             ));
         }
+        limits::check();
+        let siblings = std::mem::take(&mut self.height);
         self.depth += 1;
         let result = stacker::maybe_grow(STACK_RESERVE_BYTES, STACK_SEGMENT_BYTES, || run(self));
         self.depth -= 1;
+        self.height = siblings.max(self.height + 1);
         result
+    }
+
+    /// Counts a node that a loop puts on top of the tree.
+    pub fn lengthen(&mut self) -> SqlResult<()> {
+        limits::check();
+        self.height += 1;
+        if self.height > MAXIMUM_HEIGHT { Err(limits::Exceeded::Depth.into()) } else { Ok(()) }
     }
 
     pub fn statement(&mut self, statement: &ast::Statement) -> SqlResult<Bound> {

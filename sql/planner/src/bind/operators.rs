@@ -34,6 +34,7 @@ impl Binder<'_> {
         };
         let mut left_location = left.map(location_of);
         for operator in spine.into_iter().rev() {
+            self.lengthen()?;
             let right = self.expr(&operator.right)?;
             let location = operator.location;
             self.check_collations(operator)?;
@@ -432,6 +433,7 @@ fn field_places(left: &ast::Expr, right: &ast::Expr) -> Vec<(u32, u32)> {
 
 /// The COLLATE that decides about an operand.
 fn explicit_collation(expr: &ast::Expr) -> Option<&ast::CollateExpr> {
+    limits::check();
     match expr {
         ast::Expr::Collate(collate) => Some(collate),
         ast::Expr::TypeCast(cast) => explicit_collation(&cast.expr),

@@ -34,6 +34,7 @@ impl Binder<'_> {
         let mut pending: Vec<BoundQuery> = vec![self.arm(left)?];
         let mut operators = spine.into_iter().rev().peekable();
         while let Some(operation) = operators.next() {
+            self.lengthen()?;
             let excepted = usize::from(operation.operator == ast::SetOperator::Except);
             self.exceptions += excepted;
             let right = self.arm(&operation.right)?;

@@ -368,6 +368,7 @@ impl Binder<'_> {
         column: &str,
         location: u32,
     ) -> SqlResult<Expr> {
+        self.lengthen()?;
         let Some(first) = steps.first() else {
             return self.assign(value, ty, column, location);
         };

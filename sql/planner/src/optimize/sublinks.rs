@@ -11,6 +11,10 @@ use crate::walk;
 /// Turns subqueries among the conditions of filters into joins, from the bottom up, and correlated aggregates of
 /// conditions and select lists.
 pub fn flatten(node: &mut Logical, columns: &mut Columns) {
+    // Each join adds a level to the tree.
+    if columns.subqueries.len() > crate::bind::MAXIMUM_HEIGHT {
+        return;
+    }
     for input in node.inputs_mut() {
         flatten(input, columns);
     }
