@@ -1,0 +1,39 @@
+//! Advisory locks, row locks, transaction modes and the outcome of a lost COMMIT.
+
+mod fencing;
+mod modes;
+mod outcome;
+mod row_locks;
+mod visibility;
+
+use std::time::Duration;
+
+use tests::connect::rows;
+use tests::script::{Protocol, Script, deviations};
+use tests::{Options, Server};
+use tokio_postgres::Client;
+
+/// For conditions that must become true, on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+fn in_processes() -> Options {
+    Options::default().with(&["--qp-isolation", "process"])
+}
+
+async fn run(client: &Client, sql: &str) {
+    client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+}
+
+async fn value(client: &Client, sql: &str) -> String {
+    rows(client, sql).await.remove(0)
+}
+
+/// Runs the scripts in both protocols and both kinds of query processor.
+async fn check(scripts: &[Script]) {
+    for (options, protocol) in
+        [(Options::default(), Protocol::Simple), (in_processes(), Protocol::Extended)]
+    {
+        let found = deviations(&Server::start(options), scripts, protocol).await;
+        assert!(found.is_empty(), "{found:#?}");
+    }
+}
