@@ -37,11 +37,6 @@ const CUT_OFF_POLL: Duration = Duration::from_secs(2);
 /// How long all adjudicators together are asked what became of a transaction.
 const STATUS_LIMIT: Duration = Duration::from_secs(5);
 
-/// A generous estimate of the memory that a commit hands to other threads.
-const COPIES: usize = 3;
-const KEY_OVERHEAD_BYTES: usize = 192;
-const REQUEST_OVERHEAD_BYTES: usize = 1_024;
-
 /// See the file.
 pub struct Commits {
     pub adjudicators: Cluster,
@@ -108,11 +103,7 @@ impl Commit for Commits {
             .map(|write| write.key.len() + write.value.as_ref().map_or(0, bytes::Bytes::len))
             .chain([size_of_additions(&request.additions)]);
         let now_ms = self.clock.now().latest.0 / 1_000_000;
-        let size_bytes = sizes.sum::<usize>();
-        // Other threads free the request. A statement that commits many times must not stay charged for it.
-        let keys = request.writes.len() + request.checks.len() + request.ranges.len();
-        limits::release(COPIES * (size_bytes + KEY_OVERHEAD_BYTES * keys + REQUEST_OVERHEAD_BYTES));
-        if !self.space.admits(size_bytes as u64, now_ms) {
+        if !self.space.admits(sizes.sum::<usize>() as u64, now_ms) {
             let reason = "the disk is full (53100)".to_owned();
             let refused = Outcome::Refused(Refusal::Unavailable { reason });
             return Box::pin(std::future::ready(refused));

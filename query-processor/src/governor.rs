@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use limits::{Account, Exceeded, Supervisor, ThreadKind};
 use parking_lot::Mutex;
+use protocol::transaction::CommitRequest;
 use session::{SessionHandle, StopReason};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -126,4 +127,22 @@ impl Governor {
     pub fn reserve_thread(&self) -> SqlResult<OwnedSemaphorePermit> {
         Arc::clone(&self.threads).try_acquire_owned().map_err(|_| Exceeded::Depth.into())
     }
+}
+
+/// Takes a commit request off the statement's charge. Other threads free it, so a statement that commits many times would
+/// otherwise stay charged for all that it wrote. The estimate errs on the high side.
+pub fn release_commit(request: &CommitRequest) {
+    const SPARE_CAPACITY_FACTOR: usize = 2;
+    const KEY_OVERHEAD_BYTES: usize = 256;
+    const TASK_BYTES: usize = 4 << 10;
+    let values = request.writes.iter().filter_map(|write| write.value.as_ref());
+    let keys = request
+        .writes
+        .iter()
+        .map(|write| &write.key)
+        .chain(request.additions.iter().map(|addition| &addition.key))
+        .chain(request.checks.iter().map(|check| &check.key))
+        .chain(request.ranges.iter().flat_map(|range| [&range.start, &range.end]));
+    let sizes = keys.map(|key| key.len() + KEY_OVERHEAD_BYTES).chain(values.map(bytes::Bytes::len));
+    limits::release(SPARE_CAPACITY_FACTOR * sizes.sum::<usize>() + TASK_BYTES);
 }

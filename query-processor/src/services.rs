@@ -495,6 +495,7 @@ impl Services {
         let may_be_unseen =
             session.is_some() && self.node.others_commit() && !request.writes.iter().any(is_job);
         let patience = may_be_unseen.then_some(SNAPSHOT_PATIENCE);
+        crate::governor::release_commit(&request);
         self.runtime.spawn(async move {
             let result = deciding::decide(&*commit, tries, session, request).await;
             if let Some((process_id, locks)) = lock_holder

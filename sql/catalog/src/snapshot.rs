@@ -534,6 +534,8 @@ impl Catalog {
     }
 
     pub fn user_type(&self, oid: Oid) -> Option<&Arc<UserType>> {
+        // Every recursion over nested types passes through here.
+        limits::check();
         self.types.get(&oid)
     }
 

@@ -3,7 +3,7 @@
 use types::json::Json;
 use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, sqlstate};
 
-use crate::bodies::arguments::{bytes, check_length, text, wrong_kind};
+use crate::bodies::arguments::{bytes, check_length, reserve_length, text, wrong_kind};
 use crate::bodies::json_values::{json_key, key_text, to_json_text, to_json_value};
 use crate::context::EvalContext;
 use crate::definition::Accumulator;
@@ -59,7 +59,7 @@ impl Accumulator for TextJoin {
                     joined.push_str(text(arguments, 1)?);
                 }
                 joined.push_str(value);
-                check_length(context, joined.len())?;
+                reserve_length(context, joined.len())?;
             }
         }
         Ok(())
@@ -92,7 +92,7 @@ impl Accumulator for BytesJoin {
                     joined.extend_from_slice(bytes(arguments, 1)?);
                 }
                 joined.extend_from_slice(value);
-                check_length(context, joined.len())?;
+                reserve_length(context, joined.len())?;
             }
         }
         Ok(())

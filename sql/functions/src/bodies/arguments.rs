@@ -123,7 +123,7 @@ pub(crate) fn check_length(context: &dyn EvalContext, bytes: usize) -> SqlResult
     Ok(())
 }
 
-/// As [`check_length`], before the value is allocated: it must also fit the memory budgets.
+/// As [`check_length`], before the value is allocated or copied from its buffer: it must also fit the memory budgets.
 pub(crate) fn reserve_length(context: &dyn EvalContext, bytes: usize) -> SqlResult<()> {
     check_length(context, bytes)?;
     limits::reserve(bytes);

@@ -4,7 +4,7 @@ use types::compare::equal;
 use types::{Array, ArrayDimension, Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{
-    array, boolean, check_every, check_length, int4, int4_result, reserve_length, text, wrong_kind,
+    array, boolean, check_every, int4, int4_result, reserve_length, text, wrong_kind,
 };
 use crate::context::EvalContext;
 use crate::input_output::output;
@@ -319,7 +319,7 @@ fn joined(
         }
         first = false;
         result.push_str(&written);
-        check_length(context, result.len())?;
+        reserve_length(context, result.len())?;
     }
     Ok(Datum::text(result))
 }

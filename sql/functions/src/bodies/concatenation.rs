@@ -2,7 +2,7 @@
 
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
-use crate::bodies::arguments::{check_length, invalid_parameter, reserve_length};
+use crate::bodies::arguments::{invalid_parameter, reserve_length};
 use crate::bodies::strings::{quoted_identifier, quoted_literal};
 use crate::context::EvalContext;
 use crate::input_output::output;
@@ -47,7 +47,7 @@ fn join(
         }
         first = false;
         joined.push_str(&output(context, type_oid, value)?);
-        check_length(context, joined.len())?;
+        reserve_length(context, joined.len())?;
     }
     Ok(Datum::text(joined))
 }

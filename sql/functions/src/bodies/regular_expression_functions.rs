@@ -2,7 +2,7 @@
 
 use types::{Array, Datum, Row, SqlError, SqlResult, oid, sqlstate};
 
-use crate::bodies::arguments::{check_length, int4, int4_result, invalid_parameter, text};
+use crate::bodies::arguments::{int4, int4_result, invalid_parameter, reserve_length, text};
 use crate::bodies::regular_expressions::{Flags, Found, Matches, Pattern, compile};
 use crate::context::EvalContext;
 
@@ -176,7 +176,7 @@ fn replace(
             let whole = found.range(0).unwrap_or(0..0);
             result.push_str(&value[copied..whole.start]);
             append_replacement(replacement, &found, &mut result);
-            check_length(context, result.len())?;
+            reserve_length(context, result.len())?;
             copied = whole.end;
         }
         if round + 1 == wanted {
@@ -184,7 +184,7 @@ fn replace(
         }
     }
     result.push_str(&value[copied..]);
-    check_length(context, result.len())?;
+    reserve_length(context, result.len())?;
     Ok(Datum::text(result))
 }
 
