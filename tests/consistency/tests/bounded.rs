@@ -109,10 +109,10 @@ fn a_node_whose_clock_jumps_by_an_hour_ends_and_the_others_go_on() {
     bad_day(Nemesis::ClockJump);
 }
 
-/// The black box is not blind to clocks: a node that is not told how far its clock is behind reads stale, and it is seen.
+/// The black box is not blind to clocks: a node whose clock is beyond its `--max-clock-offset` reads stale, and it is seen.
 #[test]
 fn clocks_off_by_more_than_nodes_are_told_are_noticed() {
-    let mut cluster = Cluster::start(Layout::Three, Nemesis::None);
+    let mut cluster = Cluster::start(Layout::Three, Nemesis::Clock);
     for _ in 0..NOTICED_TRIES {
         let plan = plan(Nemesis::Behind, &[Workload::Append]);
         let (report, same) = run(&plan, cluster);

@@ -1,0 +1,64 @@
+//! A wall clock and time daemon that only the nodes of one test see.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+
+use tempfile::TempDir;
+use tests::Options;
+
+/// What `adjtimex` answers, in the order of `fake_kernel.c`.
+#[derive(Clone, Copy, Debug)]
+pub enum Daemon {
+    /// No error, however far off the clock is.
+    Timesyncd,
+    /// Not synchronized.
+    ChronyWithoutRtcsync,
+    /// The call is forbidden.
+    Container,
+    /// The error has grown for an hour.
+    Outage,
+}
+
+pub struct FakeKernel {
+    folder: TempDir,
+    state: File,
+}
+
+impl FakeKernel {
+    pub fn new(daemon: Daemon, offset_ms: i64) -> FakeKernel {
+        let folder = TempDir::new().expect("a temporary directory");
+        let [state, source, library] =
+            ["state", "kernel.c", "kernel.so"].map(|name| folder.path().join(name));
+        std::fs::write(&source, include_str!("fake_kernel.c")).expect("writable");
+        let compiled = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
+            .args([
+                "-shared",
+                "-fPIC",
+                "-Wall",
+                "-Werror",
+                &format!("-DSTATE_FILE={state:?}"),
+                "-o",
+            ])
+            .args([&library, &source])
+            .arg("-ldl")
+            .status();
+        assert!(compiled.expect("a C compiler").success());
+        let kernel = FakeKernel { folder, state: File::create(state).expect("writable") };
+        kernel.set(daemon, offset_ms);
+        kernel
+    }
+
+    pub fn set(&self, daemon: Daemon, offset_ms: i64) {
+        let state = [offset_ms * 1_000_000, daemon as i64].map(i64::to_ne_bytes);
+        self.state.write_all_at(state.as_flattened(), 0).expect("writable");
+    }
+
+    pub fn options(&self) -> Options {
+        let library = self.folder.path().join("kernel.so");
+        Options {
+            environment: vec![("LD_PRELOAD".into(), library.into())],
+            ..Options::adjudicators(2)
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The cluster version: holding, finalizing, and what a data directory says about it.
+
+use std::process::{Command, Output};
+
+use serde_json::Value;
+use tests::connect::{connect, rows};
+use tests::server::program;
+use tests::wait::poll;
+use tests::{Options, Server, forming};
+
+use crate::LIMIT;
+
+fn marker(node: &Server) -> Value {
+    let text = std::fs::read(node.data_directory().join("quorate.json")).expect("a marker");
+    serde_json::from_slice(&text).expect("JSON")
+}
+
+/// Restarts a node with a marker that names no cluster version.
+fn restart_at_version_1(node: &mut Server, format: u32) {
+    node.kill();
+    let mut marker = marker(node);
+    marker["format"] = format.into();
+    marker.as_object_mut().expect("an object").remove("cluster_version");
+    std::fs::write(node.data_directory().join("quorate.json"), marker.to_string())
+        .expect("writable");
+    node.restart();
+}
+
+fn cluster(node: &Server, verb: &str) -> Output {
+    let arguments = ["cluster", verb, "--wait", "2s", "--data-dir"];
+    Command::new(program()).args(arguments).arg(node.data_directory()).output().expect("runs")
+}
+
+fn wait_for(node: &Server, active: u32, pending: &str) {
+    let status = || forming::status(node)["cluster_version"].clone();
+    let fits = |status: &Value| {
+        status["active"] == active && status["pending"].to_string().contains(pending)
+    };
+    assert!(poll(LIMIT, || Some(status()).filter(fits)).is_some(), "{}", status());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lone_node_waits_and_a_hold_outlasts_restarts() {
+    const SHOW: &str = "SELECT active FROM sys.cluster_version";
+    let mut node = Server::start(Options::default().with(&["--qp-isolation", "process"]));
+    assert_eq!(rows(&connect(&node).await, SHOW).await, ["2"], "new clusters start at the latest");
+    restart_at_version_1(&mut node, 3);
+    wait_for(&node, 1, "finalizing in");
+    assert!(cluster(&node, "hold").status.success());
+    node.kill();
+    node.options_mut().more.push("--finalize-after=0s".to_owned());
+    node.restart();
+    wait_for(&node, 1, "held on node 1");
+    assert_eq!(marker(&node)["format"], 3);
+    let client = connect(&node).await;
+    assert_eq!(rows(&client, SHOW).await, ["1"]);
+    assert!(cluster(&node, "finalize").status.success());
+    assert_eq!(rows(&client, SHOW).await, ["2"]);
+    assert_eq!(marker(&node)["format"], 5);
+}
+
+#[test]
+fn a_cluster_finalizes_by_itself_once_every_node_agrees() {
+    let mut first = Server::start(Options::adjudicators(1).with(&["--finalize-after=never"]));
+    restart_at_version_1(&mut first, 3);
+    let eager = Options::default().with(&["--finalize-after=0s"]);
+    let mut others = forming::join(&first, vec![eager.clone(), eager.with(&["--role", "witness"])]);
+    forming::wait_formed(&first, 3);
+    others.iter().for_each(|node| wait_for(node, 1, "held on node 1"));
+    others[1].kill();
+    let refused = cluster(&first, "finalize");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is down"), "{refused:?}");
+    assert!(others.iter().chain([&first]).all(|node| marker(node)["format"] == 3));
+    others[1].restart();
+    first.kill();
+    first.options_mut().more = vec!["--finalize-after=1s".to_owned()];
+    first.restart();
+    others.iter().chain([&first]).for_each(|node| wait_for(node, 2, "null"));
+
+    // As if it had crashed after preparing, while another node is down too.
+    others[1].kill();
+    restart_at_version_1(&mut others[0], 5);
+    wait_for(&others[0], 2, "null");
+    let late = forming::join(&first, vec![Options::default().with(&["--finalize-after=never"])]);
+    assert_eq!(marker(&late[0])["cluster_version"], 2);
+}
