@@ -36,8 +36,8 @@ const PEER_EXPIRY: i64 = 7 * SECOND;
 const JUMP_LIMIT: i64 = 500 * MILLISECOND;
 /// A clock this far behind the wall clocks steps instead of slewing.
 const WALL_STEP: i64 = 100 * MILLISECOND;
-/// A clock this far behind another node's steps instead of slewing.
-const PEER_STEP: i64 = 2 * MILLISECOND;
+/// A clock this far behind another node's steps instead of slewing. Steps must be large enough for others to notice.
+const PEER_STEP: i64 = 20 * MILLISECOND;
 /// A clock this near the wall clocks is left alone.
 const DEAD_BAND: i64 = MILLISECOND / 20;
 /// The kernel's bound is considered only when measuring gives a worse one than this, as between regions.
@@ -171,8 +171,13 @@ impl Estimator {
         for peer in
             peers.iter().filter(|peer| self.source != Source::Wall || !self.can_follow(peer))
         {
-            bounds.low = bounds.low.min(peer.latest.high);
-            bounds.high = bounds.high.max(peer.earliest.low);
+            // Disjoint bounds mean that a step is under way. Cover the peer's until it is over.
+            if peer.latest.high < own.low {
+                bounds.low = bounds.low.min(peer.earliest.low);
+            }
+            if peer.earliest.low > own.high {
+                bounds.high = bounds.high.max(peer.latest.high);
+            }
         }
         let is_exact = self.is_loopback && self.peers.values().all(|peer| peer.shares_counter);
         self.is_settled = confirmed.is_some_and(|at| now - at < LEASE / 2)
@@ -270,13 +275,26 @@ impl Estimator {
             return (bounds, Some(sent));
         }
         if let (Some(measured), Some(walls)) = (measured, walls) {
-            let target = measured.middle().clamp(walls.low - DEAD_BAND, walls.high + DEAD_BAND);
-            let limit = drift((local.counter - self.calibration.at).min(SECOND), SLEW_PPM);
-            self.clock += (target - self.clock).clamp(-limit, limit);
+            self.slew(local.counter, measured, walls);
         }
         let sent = self
             .quorum(voters, peers, Bounds::exact(local.counter), |peer| Bounds::exact(peer.sent));
-        (median(self).unwrap_or(Bounds::exact(self.clock)), sent.map(|sent| sent.low))
+        // Without a majority the clock may drift ahead by less than the others would step for.
+        let alone = Bounds { low: self.clock - PEER_STEP, high: self.clock };
+        (median(self).unwrap_or(alone), sent.map(|sent| sent.low))
+    }
+
+    fn slew(&mut self, now: i64, median: Bounds, walls: Bounds) {
+        // The pull of the wall clocks is limited first, so that agreement takes priority.
+        let limit = drift((now - self.calibration.at).min(SECOND), SLEW_PPM);
+        let middle = median.middle();
+        let pull = middle.clamp(walls.low - DEAD_BAND, walls.high + DEAD_BAND) - middle;
+        self.clock += (middle + pull.clamp(-limit, limit) - self.clock).clamp(-limit, limit);
+        // Moving towards the median without crossing it changes no other node's bounds.
+        let nearest = self.clock.clamp(median.low - limit, median.high + limit);
+        if (nearest - self.clock).abs() <= PEER_STEP {
+            self.clock = nearest;
+        }
     }
 
     /// The error bound of this machine's wall clock, if there is one to rely on.

@@ -68,7 +68,7 @@ struct World {
 
 fn worlds(daemon: Daemon, delay: i64, declared: [Option<i64>; 4]) -> impl Iterator<Item = World> {
     let seed = std::env::var("SEED").ok().map(|seed| seed.parse::<u64>().expect("a number"));
-    seed.map_or(0..=15, |seed| seed..=seed).map(move |seed| {
+    seed.map_or(0..=63, |seed| seed..=seed).map(move |seed| {
         let mut random = StdRng::seed_from_u64(seed);
         let machine = |(node, declared)| Machine {
             estimator: Estimator::new(node, false, declared, 0),
