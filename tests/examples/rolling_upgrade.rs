@@ -1,56 +1,166 @@
-//! Replaces the program of three nodes one by one while clients write on all of them.
+//! Upgrades three nodes one by one under pgbench and bank transfers, rolls one back, and finalizes the cluster version.
 //!
 //! ```sh
 //! cargo build --release --package node
 //! QUORATE_BIN=$PWD/target/release/quorate cargo run --package tests --example rolling_upgrade -- OLD
 //! ```
 //!
-//! OLD is the program that the nodes run at first. Clients of other nodes must notice nothing, those of the node that is
-//! replaced connect once more, and nothing acknowledged may be lost.
+//! OLD is a release with an older cluster version. Clients of other nodes must notice nothing, those of the restarted node
+//! reconnect, and nothing acknowledged may be lost. After each step every node runs DDL, and uses a sequence and an advisory lock.
 
 #![expect(clippy::print_stdout, reason = "the figures are what it is for")]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tests::bank::{self, Load};
-use tests::{Options, forming};
+use tests::connect::{connect, rows, sqlstate};
+use tests::pgbench::{self, Pgbench};
+use tests::wait::{poll, poll_async};
+use tests::{Options, Server, command, forming};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const EXIT_DATA_DIRECTORY: i32 = 6;
+
+struct Cluster {
+    servers: Vec<Server>,
+    pgbenches: Vec<Pgbench>,
+    loads: Vec<Load>,
+    next_transfer: Arc<AtomicU64>,
+    transfers: Vec<i64>,
+    migrations: usize,
+}
 
 #[tokio::main]
 async fn main() {
-    let old = std::env::args_os().nth(1).map(PathBuf::from);
-    let old = old.expect("which program do the nodes run at first?");
-    let options = Options { program: Some(old), ..Options::adjudicators(4) };
-    let mut servers = forming::nodes(3, &options);
-    bank::create(&servers[0]).await.expect("the bank is made");
-    let next = Arc::new(AtomicU64::new(1));
-    let mut loads = Vec::new();
-    for server in &servers {
-        loads.push(Load::start(&[server], &next).await);
+    let old = std::env::args_os().nth(1).map(PathBuf::from).expect("usage: rolling_upgrade OLD");
+    let mut cluster = Cluster::start(&old).await;
+    for index in 0..cluster.servers.len() {
+        cluster.restart(index, None).await;
     }
-    let mut acknowledged = Vec::new();
-    for index in 0..servers.len() {
-        // These have seen the others' replacement, if there was one; the next see their own node's only.
-        let unharmed =
-            std::mem::replace(&mut loads[index], Load::start(&[&servers[index]], &next).await);
-        acknowledged.extend(unharmed.end_without_errors().await);
-        let begun = Instant::now();
-        servers[index].upgrade();
-        println!("node {}: ready again after {} ms", index + 1, begun.elapsed().as_millis());
-        let own = Load::start(&[&servers[index]], &next).await;
-        std::mem::replace(&mut loads[index], own).end(&mut acknowledged).await;
-        for load in &loads {
-            load.progress("after a node was replaced", &[&servers[index]]).await;
+    cluster.restart(0, Some(&old)).await;
+    assert!(!cluster.try_finalize(), "finalized although a node runs the old binary");
+    cluster.restart(0, None).await;
+    cluster.finalize().await;
+    let mut servers = cluster.verify().await;
+    servers[0].stop();
+    servers[0].options_mut().program = Some(old);
+    servers[0].spawn();
+    assert_eq!(servers[0].wait_exit().code(), Some(EXIT_DATA_DIRECTORY));
+    println!("the old binary refuses the finalized data directory");
+}
+
+impl Cluster {
+    async fn start(old: &Path) -> Cluster {
+        let options = Options {
+            program: Some(old.to_owned()),
+            environment: vec![("QUORATE_FINALIZE_AFTER".into(), "never".into())],
+            ..Options::adjudicators(4)
+        };
+        let servers = forming::nodes(3, &options);
+        bank::create(&servers[0]).await.expect("the bank is made");
+        pgbench::create_tables(&servers[0]);
+        execute(&servers[0], pgbench::ROWS).await;
+        execute(&servers[0], "create table migrated (id serial primary key)").await;
+        let next_transfer = Arc::new(AtomicU64::new(1));
+        let mut loads = Vec::new();
+        for server in &servers {
+            loads.push(Load::start(&[server], &next_transfer).await);
+        }
+        let pgbenches = servers.iter().map(Pgbench::start).collect();
+        let mut cluster = Cluster {
+            servers,
+            pgbenches,
+            loads,
+            next_transfer,
+            transfers: Vec::new(),
+            migrations: 0,
+        };
+        cluster.exercise().await;
+        cluster
+    }
+
+    /// Restarts a node with the old binary, or with the one under test.
+    async fn restart(&mut self, index: usize, old: Option<&Path>) {
+        // These clients have only seen restarts of other nodes.
+        let unharmed = self.replace_load(index).await;
+        self.transfers.extend(unharmed.end_without_errors().await);
+        let (server, begun) = (&mut self.servers[index], Instant::now());
+        assert!(server.stop().success());
+        server.options_mut().program = old.map(Path::to_owned);
+        server.restart();
+        let step = if old.is_some() { "rolled back" } else { "upgraded" };
+        println!("node {} {step}: ready after {} ms", index + 1, begun.elapsed().as_millis());
+        self.replace_load(index).await.end(&mut self.transfers).await;
+        self.exercise().await;
+    }
+
+    async fn replace_load(&mut self, index: usize) -> Load {
+        let load = Load::start(&[&self.servers[index]], &self.next_transfer).await;
+        std::mem::replace(&mut self.loads[index], load)
+    }
+
+    /// Every node must work with what the others have written, whichever binary they run.
+    async fn exercise(&mut self) {
+        for (index, server) in self.servers.iter().enumerate() {
+            self.migrations += 1;
+            let column = format!("c{}", self.migrations);
+            let migration = format!(
+                "select pg_advisory_xact_lock(1); alter table migrated add {column} int default 1;
+                 create index on migrated ({column}); insert into migrated default values"
+            );
+            execute(server, &migration).await;
+            self.loads[index].progress("during the upgrade", &[server]).await;
+            self.pgbenches[index].progress();
         }
     }
-    for load in loads {
-        acknowledged.extend(load.end_without_errors().await);
+
+    fn try_finalize(&self) -> bool {
+        command::run(&self.servers[1].data_directory(), &["cluster", "finalize"]).code == Some(0)
     }
-    for server in &servers {
-        let found = bank::violations(server, &acknowledged).await;
-        assert!(found.is_empty(), "{}", found.join("\n"));
+
+    async fn finalize(&mut self) {
+        let is_final = |server: &Server| {
+            let version = &forming::status(server)["cluster_version"];
+            !version["active"].is_null() && version["active"] == version["supported"]
+        };
+        assert!(!self.servers.iter().any(is_final), "finalized too early");
+        poll(TIMEOUT, || self.try_finalize().then_some(())).expect("the version is finalized");
+        poll(TIMEOUT, || self.servers.iter().all(is_final).then_some(())).expect("all learn of it");
+        println!("cluster version finalized");
+        self.exercise().await;
     }
-    println!("{} transfers acknowledged, none lost", acknowledged.len());
+
+    async fn verify(mut self) -> Vec<Server> {
+        for load in self.loads {
+            self.transfers.extend(load.end_without_errors().await);
+        }
+        let runs: Vec<_> = self.pgbenches.into_iter().flat_map(Pgbench::stop).collect();
+        for server in &self.servers {
+            let found = bank::violations(server, &self.transfers).await;
+            assert!(found.is_empty(), "{}", found.join("\n"));
+            pgbench::verify(server, &runs).await;
+            assert_eq!(rows(&connect(server).await, "table migrated").await.len(), self.migrations);
+            command::assert_intact(server);
+        }
+        println!(
+            "{} pgbench transactions, {} transfers and {} migrations acknowledged, none lost",
+            runs.iter().map(|run| run.acknowledged).sum::<u64>(),
+            self.transfers.len(),
+            self.migrations
+        );
+        self.servers
+    }
+}
+
+/// Retries after a serialization failure, as an application would.
+async fn execute(server: &Server, sql: &str) {
+    let client = connect(server).await;
+    let done = poll_async(TIMEOUT, || async {
+        let result = client.batch_execute(sql).await;
+        result.inspect_err(|error| assert_eq!(sqlstate(error), "40001", "{sql}: {error:?}")).ok()
+    });
+    done.await.expect("the statement commits");
 }

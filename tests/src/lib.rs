@@ -15,6 +15,9 @@
 //! | [`namespace`] | networks of their own, whose packets a test carries |
 //! | [`writers`] | clients that write a table while its definition changes, and know what must be in it |
 //! | [`changes`] | such changes, made under these clients, also through a kill |
+//! | [`golden`] | data directories of earlier releases, and the scripts that write and read them |
+//! | [`command`] | other subcommands of the program, run against a node |
+//! | [`pgbench`] | pgbench through restarts, and that all it counted is stored |
 //! | [`wait`] | polling with a deadline |
 //!
 //! `QUORATE_BIN` names the program; without it, cargo builds it. `QUORATE_TEST_URL=HOST:PORT` lets those tests that only
@@ -24,10 +27,13 @@
 
 pub mod bank;
 pub mod changes;
+pub mod command;
 pub mod connect;
 pub mod disk;
 pub mod forming;
+pub mod golden;
 pub mod namespace;
+pub mod pgbench;
 pub mod script;
 pub mod server;
 pub mod wait;

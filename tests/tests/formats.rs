@@ -1,28 +1,55 @@
-//! Files that an earlier program wrote are served by this one.
-//!
-//! `golden/format-3.tar.gz` is the data directory of `quorate start --insecure` after `golden/format-3.sql` and `kill -9`: marker,
-//! log, storage, catalog, keys and rows. It is never made anew; another format gets another archive.
+//! Data directories of earlier releases open whole and stay usable. `golden/README.md` describes the archives.
 //!
 //! Checks: D1
 
-use std::process::Command;
-
+use tests::command::{self, assert_intact};
 use tests::connect::{connect, rows};
-use tests::{Options, Server};
+use tests::{Options, Server, golden};
 
 #[tokio::test]
 async fn a_data_directory_of_format_3_is_read_and_written() {
-    let mut server = Server::start(Options::default());
-    server.kill();
-    let data = server.data_directory();
-    std::fs::remove_dir_all(&data).and_then(|()| std::fs::create_dir(&data)).expect("emptied");
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/format-3.tar.gz");
-    let unpacked = Command::new("tar").args(["-xzf", archive, "-C"]).arg(&data).status();
-    assert!(unpacked.expect("tar runs").success());
-    server.restart();
+    let server = golden::open("format-3", Options::default());
     let client = connect(&server).await;
     let one = r#"1|ONE|1.50|2020-02-29 12:00:00+00|{"a": [1]}|{x,y}|high|3"#;
     assert_eq!(rows(&client, "select * from high").await, [one]);
     let insert = "insert into kinds (name) values ('one'), ('two') on conflict do nothing returning name, id > 2";
     assert_eq!(rows(&client, insert).await, ["TWO|t"]);
+}
+
+#[tokio::test]
+async fn every_object_and_type_of_format_3_works_before_the_version_is_finalized() {
+    let server = golden::open("format-3-objects", Options::default());
+    works_as_in_the_release(server, &["objects-use"]).await;
+}
+
+#[tokio::test]
+async fn every_object_and_type_of_format_4_works_after_the_version_is_finalized() {
+    let server = golden::open("format-4-objects", Options::default());
+    finalize(&server);
+    works_as_in_the_release(server, &["homes-use", "objects-use"]).await;
+}
+
+fn finalize(server: &Server) {
+    let finished = command::run(&server.data_directory(), &["cluster", "finalize"]);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+}
+
+async fn works_as_in_the_release(mut server: Server, scripts: &[&str]) {
+    let checked = &assert_intact(&server)["checked"];
+    assert!(checked["storage_bytes"].as_u64() > Some(0), "the archive has an SSTable: {checked}");
+    for script in scripts {
+        let expected = std::fs::read_to_string(golden::path(&format!("{script}.out")));
+        let expected = expected.expect("the answers are recorded");
+        let found = golden::transcript(&server, script).await;
+        for (line, (found, expected)) in (1..).zip(found.lines().zip(expected.lines())) {
+            assert_eq!(found, expected, "line {line} of {script}.out");
+        }
+        assert_eq!(found, expected);
+    }
+    finalize(&server);
+    server.kill();
+    server.restart();
+    let later = rows(&connect(&server).await, "select * from shop.later order by 1").await;
+    assert_eq!(later, ["1|6", "3|0"]);
+    assert_intact(&server);
 }

@@ -1,0 +1,85 @@
+//! A flipped bit in storage shows in `/readyz`, the status and the exit codes.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use tests::command::{self, assert_intact, check};
+use tests::connect::{connect, failure, rows};
+use tests::server::{http_get, metric};
+use tests::{Options, Server, forming, golden};
+
+const EXIT_CORRUPT: Option<i32> = Some(8);
+
+fn files(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn size(path: &Path) -> u64 {
+    path.metadata().map_or(0, |metadata| metadata.len())
+}
+
+fn flip_bit(path: &Path, offset: u64) {
+    let file = File::options().read(true).write(true).open(path).expect("opened");
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, offset).expect("read");
+    file.write_all_at(&[byte[0] ^ 1], offset).expect("written");
+}
+
+fn largest_sstable(server: &Server) -> PathBuf {
+    let keyspaces = files(&server.data_directory().join("storage/keyspaces"));
+    let tables = keyspaces.flat_map(|keyspace| files(&keyspace.join("tables")));
+    tables.max_by_key(|path| size(path)).expect("the archive has an SSTable")
+}
+
+fn assert_reported(server: &Server) {
+    let status = command::run(&server.data_directory(), &["status", "--wait", "60s"]);
+    assert_eq!(status.code, EXIT_CORRUPT, "{status:?}");
+    assert_eq!(forming::status(server)["storage"]["condition"], "corrupt");
+    let (code, body) = http_get(server.http_address(), "/readyz").expect("answered");
+    assert!(code == 503 && body.contains("corrupt"), "{code} {body}");
+    assert_eq!(metric(server, "quorate_storage_corrupt"), Some(1.0));
+}
+
+#[tokio::test]
+async fn a_corrupt_block_keeps_the_node_unready_until_its_file_is_restored() {
+    let uncached = Options::default().with(&["--cache", "1MiB", "--row-cache", "0"]);
+    let mut server = golden::open("format-3-objects", uncached);
+    let table = largest_sstable(&server);
+    flip_bit(&table, size(&table) / 2);
+    let client = connect(&server).await;
+    assert_eq!(failure(&client, "select count(v) from filler").await, "XX001");
+    assert_reported(&server);
+    assert_eq!(rows(&client, "select count(*) from shop.customers").await, ["3"]);
+    server.kill();
+    server.spawn();
+    assert_reported(&server);
+
+    server.kill();
+    flip_bit(&table, size(&table) / 2);
+    server.restart();
+    assert_intact(&server);
+
+    // This time no query has met the block.
+    flip_bit(&table, size(&table) / 2);
+    let problems = &check(&server, &[])["problems"];
+    assert_eq!(problems[0]["object"], "storage files", "{problems:#}");
+    assert_eq!(problems[1]["object"], "table public.filler", "{problems:#}");
+    assert_reported(&server);
+}
+
+#[tokio::test]
+async fn a_node_whose_storage_is_too_corrupt_to_open_exits_with_8() {
+    const NEEDLE: &str = "needle";
+    let mut server = Server::start(Options::default());
+    rows(&connect(&server).await, &format!("create table t as select '{NEEDLE}' as v")).await;
+    server.stop();
+    let journal = files(&server.data_directory().join("storage"))
+        .find(|path| path.extension().is_some_and(|extension| extension == "jnl"))
+        .expect("the engine has a journal");
+    let bytes = std::fs::read(&journal).expect("read");
+    let offset = bytes.windows(NEEDLE.len()).position(|window| window == NEEDLE.as_bytes());
+    flip_bit(&journal, offset.expect("the row is in the journal") as u64);
+    server.spawn();
+    assert_eq!(server.wait_exit().code(), EXIT_CORRUPT);
+}
