@@ -3,6 +3,7 @@
 mod clocks;
 mod fake_kernel;
 mod open_files;
+mod outcome_retention;
 mod versions;
 
 /// For conditions that are expected to hold within seconds, on a machine that may be busy.
