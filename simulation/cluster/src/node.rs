@@ -48,6 +48,8 @@ const FLOOR_LIMIT: Duration = Duration::from_secs(3);
 /// As in the program.
 const COLLECT_PER_ROUND: u64 = 200_000;
 const LEADING_POLL: Duration = Duration::from_millis(2);
+const SMALL_BACKLOG_BYTES: usize = 1 << 10;
+const BACK_PRESSURE_PAUSE: Duration = Duration::from_millis(5);
 
 /// Up to where each node has made each journal durable in storage: journals are trimmed to the least.
 pub type Persisted = Arc<Mutex<BTreeMap<(u64, JournalId), Position>>>;
@@ -156,6 +158,17 @@ impl JournalSink for Watched {
         self.crossbar.deliver(journal, entries);
     }
 
+    fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
+        // No run fills the real backlog, so a third of them slow journals down at a tiny one.
+        let is_slow =
+            self.setup.plan.seed % 3 == 1 && self.crossbar.backlog_bytes() > SMALL_BACKLOG_BYTES;
+        if !is_slow {
+            return self.crossbar.back_pressure(journal);
+        }
+        self.setup.trace.mark("delivery held back");
+        Some(Box::pin(tokio::time::sleep(BACK_PRESSURE_PAUSE)))
+    }
+
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {
         let node = self.setup.node;
         let (from, to) = (from.0, to.0);
@@ -229,6 +242,9 @@ pub async fn open(setup: Setup, failed: Arc<OnceLock<String>>) -> Result<Arc<Nod
     let config = TransportConfig::new(CLUSTER, node, Security::Insecure);
     let sockets = Arc::new(NodeSockets { net: setup.net.clone(), node });
     let network = Network::start_over(config, sockets, services.clone());
+    // Relays hide partial partitions, which the protocol must also survive without them.
+    let relays = plan.seed % 4 < 2;
+    network.relay_when(move || relays);
     for other in plan.nodes().filter(|other| *other != node) {
         network.set_address(other, other.to_string());
     }
