@@ -35,6 +35,7 @@ use crate::node_view::View;
 use crate::open_files::{FileBudget, LimitedListener};
 use crate::processors::{self, Processors};
 use crate::record::{Locality, Role, Standing};
+use crate::roster::NotChanged;
 use crate::serving::{Ended, SqlAddress, SqlListener, Stops, bind, signals};
 use crate::space::SpaceGuard;
 use crate::{access, admin, bootstrap, certificates, copies, data_directory, serving};
@@ -46,6 +47,8 @@ const BUCKETS: &[f64] = &[
 ];
 /// Histogram samples are buffered until upkeep folds them into buckets.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
+
+const CATCH_UP_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs a node until it is told to stop or fails.
 pub async fn run(options: StartOptions) -> Result<(), Exit> {
@@ -262,7 +265,14 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
             Some(SqlListener { addresses, bound, open })
         }
     };
-    correct_book(&cluster, application).await?;
+    tokio::select! {
+        corrected = correct_book(&cluster, application) => corrected?,
+        exit = cluster.failed() => return Err(end_for_good(&cluster, &mut directory, exit)),
+        () = stops.wait() => {
+            cluster.shutdown().await;
+            return Ok(());
+        }
+    }
     tokio::spawn(cluster.quorum.clone().run());
     let mut told = false;
     let ready = || {
@@ -474,8 +484,18 @@ async fn correct_book(cluster: &LocalCluster, application: Application) -> Resul
     {
         own.locality = known.locality;
     }
-    let corrected = cluster.roster.correct(&own).await;
-    corrected.map_err(|reason| Exit::failure(format!("the address book: {reason}")))
+    loop {
+        match cluster.roster.correct(&own).await {
+            // This needs a current snapshot, and catching up takes as long as it takes.
+            Err(NotChanged::NotNow(reason)) if cluster.book.several() => {
+                tracing::warn!(reason, "not ready yet: catching up, or waiting for a quorum");
+                tokio::time::sleep(CATCH_UP_RETRY).await;
+            }
+            done => {
+                return done.map_err(|reason| Exit::failure(format!("the address book: {reason}")));
+            }
+        }
+    }
 }
 
 fn make_services(
