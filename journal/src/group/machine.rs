@@ -69,6 +69,8 @@ impl MachineState {
 /// What the machine and the journal's front share.
 pub(crate) struct MachineShared {
     marks: Mutex<Marks>,
+    /// The last entry of the durable snapshot; locked while one is written.
+    saved: tokio::sync::Mutex<Option<LogId>>,
     /// The state at the beginning of the latest term whose first entry was applied.
     pub leadership: watch::Sender<Option<Leadership>>,
 }
@@ -86,6 +88,17 @@ struct Marks {
 }
 
 impl MachineShared {
+    /// Makes a snapshot durable, unless a newer one is. Builders run beside the machine, which may have installed the leader's
+    /// snapshot meanwhile; the log is then purged up to that one.
+    async fn save(&self, log: &GroupLog, state: &MachineState) -> Result<(), io::Error> {
+        let mut saved = self.saved.lock().await;
+        if state.applied >= *saved {
+            log.save_snapshot(state.encode()?.into()).await?;
+            *saved = state.applied;
+        }
+        Ok(())
+    }
+
     /// The entries up to `position` are not needed any more. Returns the index that the log may be cut at, if a newer
     /// snapshot than before is possible.
     pub fn trim(&self, position: Position) -> Option<u64> {
@@ -165,8 +178,11 @@ impl Machine {
         if state.applied.is_some() {
             marks.add(&state, None);
         }
-        let shared =
-            MachineShared { marks: Mutex::new(marks), leadership: watch::Sender::new(None) };
+        let shared = MachineShared {
+            marks: Mutex::new(marks),
+            saved: tokio::sync::Mutex::new(state.applied),
+            leadership: watch::Sender::new(None),
+        };
         let feed = Feed::new(journal, log.clone(), sink, persisted);
         Ok(Machine { log, feed, begun: None, state, shared: Arc::new(shared) })
     }
@@ -284,7 +300,11 @@ impl RaftStateMachine<JournalTypes> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let state = self.shared.marks.lock().trimmable().cloned();
-        Builder { log: self.log.clone(), state: state.unwrap_or_else(|| self.state.clone()) }
+        Builder {
+            log: self.log.clone(),
+            shared: self.shared.clone(),
+            state: state.unwrap_or_else(|| self.state.clone()),
+        }
     }
 
     async fn install_snapshot(
@@ -295,7 +315,7 @@ impl RaftStateMachine<JournalTypes> for Machine {
         let mut state = MachineState::decode(&snapshot)?;
         state.applied = meta.last_log_id;
         state.membership = meta.last_membership.clone();
-        self.log.save_snapshot(state.encode()?.into()).await?;
+        self.shared.save(&self.log, &state).await?;
         self.feed.skip_to(state.position);
         {
             let marks = &mut *self.shared.marks.lock();
@@ -326,6 +346,7 @@ impl RaftStateMachine<JournalTypes> for Machine {
 
 /// Makes a snapshot durable.
 pub(crate) struct Builder {
+    shared: Arc<MachineShared>,
     log: GroupLog,
     state: MachineState,
 }
@@ -336,7 +357,7 @@ impl RaftSnapshotBuilder<JournalTypes> for Builder {
     async fn build_snapshot(
         &mut self,
     ) -> Result<Snapshot<CommittedLeader, u64, (), Vec<u8>>, io::Error> {
-        self.log.save_snapshot(self.state.encode()?.into()).await?;
+        self.shared.save(&self.log, &self.state).await?;
         self.state.snapshot()
     }
 }

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use openraft::StorageError;
+use openraft::storage::RaftStateMachine;
 use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{RaftSnapshotBuilder, StorageError};
 use protocol::JournalId;
 use protocol::journal::{JournalEntry, JournalSink, Position};
 use runtime::files::SimulatedFiles;
 
 use super::machine::Machine;
 use super::storage::GroupLog;
-use super::types::JournalTypes;
+use super::types::{JournalTypes, LogId};
 use crate::log::{Log, LogConfig};
 
 struct Nowhere;
@@ -37,15 +38,33 @@ impl StoreBuilder<JournalTypes, GroupLog, Machine> for Builder {
     }
 }
 
-#[test]
-fn the_log_passes_openrafts_storage_suite() {
+fn open_log() -> Log {
     let config = LogConfig {
         directory: "/log".into(),
         identity: 1,
         segment_bytes: 64 << 10,
         cache_bytes: 1000,
     };
-    let log = Log::open(Arc::new(SimulatedFiles::new()), config).expect("opens");
+    Log::open(Arc::new(SimulatedFiles::new()), config).expect("opens")
+}
+
+#[tokio::test]
+async fn a_late_snapshot_does_not_replace_one_installed_meanwhile() {
+    let stores = Builder { log: open_log(), next: AtomicU32::new(0) };
+    let ((), _, mut machine) = stores.build().await.expect("opens");
+    let mut late = machine.get_snapshot_builder().await;
+    let mut newer = late.build_snapshot().await.expect("built");
+    newer.meta.last_log_id = Some(LogId::new_term_index(1, 98));
+    machine.install_snapshot(&newer.meta, newer.snapshot).await.expect("installed");
+    late.build_snapshot().await.expect("built");
+    let current = machine.get_current_snapshot().await.expect("readable").expect("saved");
+    assert_eq!(current.meta.last_log_id, newer.meta.last_log_id);
+    stores.log.close();
+}
+
+#[test]
+fn the_log_passes_openrafts_storage_suite() {
+    let log = open_log();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let builder = Builder { log: log.clone(), next: AtomicU32::new(0) };
     runtime.block_on(Suite::test_all(builder)).expect("the suite passes");
