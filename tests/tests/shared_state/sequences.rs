@@ -31,14 +31,16 @@ async fn setval_restart_and_last_value_hold_on_all_nodes() {
         assert_eq!(failure(user, "insert into t default values").await, "40001");
         run(user, "rollback").await;
         assert_eq!(value(user, last).await, "1|f");
-        assert_eq!(value(user, "insert into t default values returning id").await, "1");
+        // An autocommit INSERT would draw another value each time its commit is retried.
+        let insert = "begin; insert into t default values returning id; rollback";
+        assert_eq!(value(user, insert).await, "1");
     }
 
-    run(&clients[2], "insert into t select from generate_series(1, 10)").await;
-    let ahead = "select last_value - (select max(id) from t) from t_id_seq";
-    assert_eq!(value(&clients[0], ahead).await, "0");
+    let draw = "select max(nextval('t_id_seq')) from generate_series(1, 10)";
+    assert_eq!(value(&clients[2], draw).await, "42");
+    assert_eq!(value(&clients[0], last).await, "42|t");
     servers[2].kill();
-    assert_eq!(value(&clients[0], ahead).await, "22", "the rest of the dead node's block");
+    assert_eq!(value(&clients[0], last).await, "64|t", "the end of the dead node's block");
 }
 
 #[tokio::test(flavor = "multi_thread")]
