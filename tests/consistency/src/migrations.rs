@@ -17,6 +17,8 @@ use self::model::{Model, ROWS};
 use crate::session::{Failure, Outcome, Row, Session, rows};
 
 const MIGRATION_GAP: Duration = Duration::from_millis(500);
+/// A migration may have to outlast a fault, or several.
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Writers pause for up to this long, so that their commits are not in step.
 const THINK_TIME_MS: u64 = 30;
 /// At least one migration must finish for so many seconds without faults.
@@ -93,7 +95,10 @@ impl Migrations {
             return self.write(session, random).await;
         }
         self.next_migration.set(None);
-        if self.migrate(session, random).await {
+        let usual = std::mem::replace(&mut session.timeout, MIGRATION_TIMEOUT);
+        let has_finished = self.migrate(session, random).await;
+        session.timeout = usual;
+        if has_finished {
             self.finished.update(|count| count + 1);
             self.longest.update(|longest| longest.max(begun.elapsed()));
             if matches!(self.kind, Migration::AlterType | Migration::BuildIndex) {
@@ -137,7 +142,10 @@ impl Migrations {
                 in_transaction(session, &script).await
             }
             Migration::AlterType => {
-                let to = if finished.is_multiple_of(2) { "bigint" } else { "int" };
+                // An attempt with an unknown outcome may have changed it, and a change to the same type does nothing.
+                let current = format!("select pg_typeof(v) from {table} limit 1");
+                let Some(current) = session.alone(&current).await.1 else { return false };
+                let to = if current == [[Some("integer".to_owned())]] { "bigint" } else { "int" };
                 autocommit(session, &format!("alter table {table} alter v type {to}")).await
             }
             Migration::BuildIndex => self.build_index(session, random).await,

@@ -49,6 +49,8 @@ pub struct Session {
     log: Log,
     /// Until then it tries to connect.
     pub until: Instant,
+    /// How long it waits for an answer.
+    pub timeout: Duration,
     pub committed: u64,
     connections: usize,
 }
@@ -70,6 +72,7 @@ impl Session {
             tokens,
             log,
             until,
+            timeout: PATIENCE,
             committed: 0,
             connections: 0,
         }
@@ -137,7 +140,7 @@ impl Session {
             client.batch_execute(begin).await?;
             body(&client).await
         };
-        let result = match tokio::time::timeout(PATIENCE, work).await {
+        let result = match tokio::time::timeout(self.timeout, work).await {
             Ok(Ok(result)) => result,
             // COMMIT was never sent: nothing can have happened.
             Ok(Err(failure)) => {
@@ -148,7 +151,8 @@ impl Session {
                     }
                     Failure::Given(_) => None,
                 };
-                let undone = tokio::time::timeout(PATIENCE, client.batch_execute("rollback")).await;
+                let undone =
+                    tokio::time::timeout(self.timeout, client.batch_execute("rollback")).await;
                 if matches!(undone, Ok(Ok(()))) {
                     self.connection = Some(client);
                 }
@@ -156,7 +160,7 @@ impl Session {
             }
             Err(_) => return (Outcome::Failed(None), None),
         };
-        let ended = tokio::time::timeout(PATIENCE, client.batch_execute("commit")).await;
+        let ended = tokio::time::timeout(self.timeout, client.batch_execute("commit")).await;
         (self.end(client, ended.ok()), Some(result))
     }
 
@@ -164,7 +168,7 @@ impl Session {
     pub async fn alone(&mut self, sql: &str) -> (Outcome, Option<Vec<Row>>) {
         let invoked = Instant::now();
         let client = self.connection.take().expect("only a connected session has transactions");
-        let (outcome, result) = match tokio::time::timeout(PATIENCE, rows(&client, sql)).await {
+        let (outcome, result) = match tokio::time::timeout(self.timeout, rows(&client, sql)).await {
             Ok(Ok(result)) => (self.end(client, Some(Ok(()))), Some(result)),
             Ok(Err(Failure::Server(error))) => (self.end(client, Some(Err(error))), None),
             Ok(Err(Failure::Given(_))) | Err(_) => (self.end(client, None), None),
