@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Nobody knows of the new rows before the definition names them, so they are written without any check for conflicts. That
-//! writers wait is a request in the definition, with a time after which it means nothing: what keeps rows from being
+//! writers wait is a table lock lease, which may expire: what keeps rows from being
 //! lost is the last step's check alone.
 //!
 //! Example with a crash: the node is killed while it copies. Started again, it begins anew with another place for the new
@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use catalog::{Catalog, Column, Descriptor, DescriptorChange, Relation, RelationKind};
@@ -36,7 +36,7 @@ use crate::conversion::Conversion;
 use crate::environment::StatementEnvironment;
 use crate::services::{CommitFailure, Services};
 use crate::settings::Settings;
-use crate::table_locks::read_id;
+use crate::table_locks::{Lease, read_id};
 use crate::work::{while_rewriting, write_descriptors};
 use crate::{ddl_conflicts, errors, identifiers};
 
@@ -47,7 +47,7 @@ const STEP_BYTES: usize = 2 << 20;
 const FEW_ROWS: usize = 500;
 /// Looks while writers go on. If they are faster, they are asked to wait all the same.
 const ROUNDS: usize = 12;
-/// How long writers are asked to wait: less than a client notices as a stall.
+/// How long the descriptor asks writers to wait. Nodes of the first release see this request, but not the lease.
 const WAIT_MICROSECONDS: i64 = 600_000;
 /// How often they are asked for no more than that. On a machine so busy that it was never enough they wait longer, twice as
 /// long each time, because the change would never come otherwise.
@@ -253,6 +253,7 @@ impl<'a> Rewrite<'a> {
                 break;
             }
         }
+        let _lease = self.lease_table().await?;
         for attempt in 0..TRIES {
             let longer = (attempt + 1).saturating_sub(SHORT_TRIES);
             self.ask_to_wait(WAIT_MICROSECONDS << longer).await?;
@@ -266,6 +267,18 @@ impl<'a> Rewrite<'a> {
             }
         }
         Err(Stop::Ended(State::failed(&errors::conflict())))
+    }
+
+    /// Makes writers wait for as long as the last catch-up and the switch take.
+    async fn lease_table(&self) -> Result<Lease, Stop> {
+        let services = &self.clerk.services;
+        let deadline = Instant::now() + services.config.transaction_age;
+        let lease = Lease::new(services, self.first_catalog.database, None, deadline);
+        while !lease.try_add(services, &[TableId(self.old.oid)].into()).await? {
+            tokio::time::sleep(PAUSE).await;
+            self.begin_transaction().await?;
+        }
+        Ok(lease)
     }
 
     /// All rows as of the first snapshot.

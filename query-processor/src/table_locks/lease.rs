@@ -111,11 +111,11 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// A lease without ids, renewed while `session` makes progress and at most until `deadline`.
+    /// A lease without ids, renewed until `deadline`; that of a session only while the session makes progress.
     pub fn new(
         services: &Arc<Services>,
         database: Oid,
-        session: Arc<LiveSession>,
+        session: Option<Arc<LiveSession>>,
         deadline: Instant,
     ) -> Lease {
         let (holder, waited) = (Uuid::new_v4(), Arc::new(AtomicBool::new(false)));
@@ -125,12 +125,14 @@ impl Lease {
         Arc::clone(&services).spawn(async move {
             let mut last_change = 0;
             while tokio::time::timeout(RENEWAL, &mut released).await.is_err() {
-                let activity = session.shown();
-                let ran = activity.state == "active" || activity.state_changed_at != last_change;
-                last_change = activity.state_changed_at;
-                let is_blocked = waited.swap(false, Ordering::Relaxed)
-                    || !services.advisory.blockers_of(activity.process_id).is_empty();
-                if ran && !is_blocked && Instant::now() < deadline {
+                let is_running = session.as_ref().is_none_or(|session| {
+                    let activity = session.shown();
+                    let changed_at = std::mem::replace(&mut last_change, activity.state_changed_at);
+                    (activity.state == "active" || activity.state_changed_at != changed_at)
+                        && services.advisory.blockers_of(activity.process_id).is_empty()
+                });
+                if !waited.swap(false, Ordering::Relaxed) && is_running && Instant::now() < deadline
+                {
                     let renew = |leases: &mut Leases| leases.renew(holder, services.now());
                     if let Err(error) = update(&services, database, renew).await {
                         tracing::debug!(%error, "could not renew a table lock lease");

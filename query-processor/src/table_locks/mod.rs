@@ -21,4 +21,5 @@ mod lease;
 mod session;
 
 pub use access::{TableAccess, TableLock, read_id, relation_of};
+pub use lease::Lease;
 pub use session::{LockRetry, Locked, Wait};

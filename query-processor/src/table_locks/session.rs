@@ -120,7 +120,7 @@ impl Session {
         let database = environment.catalog.database;
         let lease = transaction.tables.lease().unwrap_or_else(|| {
             let (session, deadline) = (Arc::clone(&self.live), environment.transaction_deadline);
-            Arc::new(Lease::new(services, database, session, deadline))
+            Arc::new(Lease::new(services, database, Some(session), deadline))
         });
         let mut poller = Poller::new(environment);
         loop {
