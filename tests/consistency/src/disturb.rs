@@ -121,6 +121,10 @@ pub fn disturb(
         }
         match outcome {
             Ok(true) => deeds.timeline.push(Fault { kind, from, to: begun.elapsed() }),
+            // A node that tore no write was killed instead, which may be all that a short run has time for.
+            Ok(false) if (nemesis, kind) == (Nemesis::Mixed, Nemesis::Torn) => {
+                deeds.timeline.push(Fault { kind: Nemesis::Kill, from, to: begun.elapsed() });
+            }
             Ok(false) => {}
             Err(finding) => deeds.findings.push(finding),
         }
