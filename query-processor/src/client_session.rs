@@ -228,7 +228,7 @@ impl Session {
                 Some((key, when)) if when.elapsed() < REPEATED_WITHIN => {
                     let id =
                         *id.insert(crate::deciding::new_commit_id(services.clock.now().latest));
-                    let taking = services.turns.take(&key, id, &[]);
+                    let taking = Box::pin(services.turns.take(&key, id, &[]));
                     tokio::time::timeout(REPEATED_PATIENCE, taking).await.ok().flatten()
                 }
                 _ => None,
@@ -239,7 +239,7 @@ impl Session {
                     block.age = Age::AtMost(Duration::from_millis(staleness));
                 }
             }
-            let snapshot = services.snapshot(block.age, last_commit);
+            let snapshot = std::pin::pin!(services.snapshot(block.age, last_commit));
             let tau_start = interruptible::wait(snapshot, || governor.check()).await??;
             let transaction = Arc::new(Transaction::new(
                 id,
@@ -264,7 +264,7 @@ impl Session {
         {
             // The snapshot is older than the lock. It stays if something was read that has changed since.
             transaction.refresh()?;
-            services.until_certain(transaction.tau_start()).await;
+            Box::pin(services.until_certain(transaction.tau_start())).await;
         }
         if let Some(catalog) = block.catalog.as_mut().filter(|_| block.age != Age::Now) {
             services.apply_present_access(catalog)?;
@@ -375,12 +375,12 @@ impl Session {
         }
         #[cfg(debug_assertions)]
         let text = self.live.text();
-        self.run_blocking(move || {
+        Box::pin(self.run_blocking(move || {
             #[cfg(debug_assertions)]
             crate::panic_sites::reach(&text, "step");
             let step = running.source.step(limit, sent)?;
             Ok((running, step))
-        })
+        }))
         .await
     }
 
@@ -598,7 +598,7 @@ impl Session {
                 prepared.columns = Some(columns);
             }
         } else {
-            prepared.columns = self.utility_columns(&statement).await?;
+            prepared.columns = Box::pin(self.utility_columns(&statement)).await?;
         }
         Ok(prepared)
     }

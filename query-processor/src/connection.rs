@@ -189,16 +189,17 @@ impl Session {
         if rests {
             self.tell_rest();
         }
-        if self.connection.flush().await.is_err() {
-            return Next::End;
-        }
-        self.handle.clear_cancel();
+        // Before the reply is sent: a client that has it must not find the session still active.
         let state = match self.status() {
             wire::TransactionStatus::Idle => "idle",
             wire::TransactionStatus::Transaction => "idle in transaction",
             wire::TransactionStatus::Error => "idle in transaction (aborted)",
         };
         self.live.became(state, self.services.now());
+        if self.connection.flush().await.is_err() {
+            return Next::End;
+        }
+        self.handle.clear_cancel();
         let in_transaction = self.block.is_some();
         let limit = self.idle_limit();
         let timeout = limit.as_ref().map(|(millis, _)| *millis);

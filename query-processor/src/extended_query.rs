@@ -342,7 +342,7 @@ impl Session {
         self.leave_at_hand(None);
         self.measure_utility(statement, &prepared.text);
         if let Statement::Copy(copy) = &**statement {
-            crate::copy::run(self, copy, &prepared.text).await?;
+            Box::pin(crate::copy::run(self, copy, &prepared.text)).await?;
             return Ok(None);
         }
         match Box::pin(self.utility(statement, &prepared.text)).await? {
@@ -351,13 +351,13 @@ impl Session {
                 Ok(None)
             }
             Answer::Rows { columns, rows, tag, counts } => {
-                let environment = self.environment().await?;
+                let environment = Box::pin(self.environment()).await?;
                 let formats = wire::expand_formats(formats, columns.len(), "result")?;
                 let source = Source::Rows { rows, tag, counts };
                 Ok(Some(Box::new(Running { columns, formats, environment, source })))
             }
             Answer::Planned { prepared, parameters } => {
-                self.start_planned(&prepared, parameters, formats).await.map(Some)
+                Box::pin(self.start_planned(&prepared, parameters, formats)).await.map(Some)
             }
         }
     }

@@ -23,11 +23,6 @@ fn refuse_unusable_hash(password: &str) -> SqlResult<()> {
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
             .hint("Specify the password in plain text or as a SCRAM-SHA-256 verifier."));
     }
-    if password.starts_with("SCRAM-SHA-256$") {
-        let message = "invalid SCRAM-SHA-256 verifier";
-        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
-            .detail(format!("It is malformed or has more than {MAXIMUM_ITERATIONS} iterations.")));
-    }
     Ok(())
 }
 

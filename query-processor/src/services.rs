@@ -319,7 +319,7 @@ impl Services {
         if self.storage.watermark() >= tau {
             return Ok(());
         }
-        match tokio::time::timeout(SNAPSHOT_PATIENCE, self.storage.wait_for(tau)).await {
+        match Box::pin(tokio::time::timeout(SNAPSHOT_PATIENCE, self.storage.wait_for(tau))).await {
             Ok(reached) => reached.map_err(errors::from_read),
             Err(_) => Err(errors::no_fresh_snapshot()),
         }

@@ -63,7 +63,7 @@ impl Session {
         let result = self.try_commit(&mut notified).await;
         match (&notified, &result) {
             (None, _) => {}
-            (Some(_), Ok(())) => self.deliver_notifications().await,
+            (Some(_), Ok(())) => Box::pin(self.deliver_notifications()).await,
             // After an unknown outcome they may still come.
             (Some(_), Err(error))
                 if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {}
@@ -156,7 +156,7 @@ impl Session {
         transaction.finish_statement();
         let deferred = transaction.take_deferred(|_| true);
         if !deferred.is_empty() {
-            let environment = self.environment().await?;
+            let environment = Box::pin(self.environment()).await?;
             self.run_blocking(move || {
                 deferred.iter().try_for_each(|check| executor::run_deferred(&*environment, check))
             })

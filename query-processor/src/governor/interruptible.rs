@@ -5,7 +5,7 @@
 //! | for a snapshot, or an internal commit such as a block of sequence values | 57014 |
 //! | for the client's commit, which cannot be withdrawn | 08007, unless it is decided within [`COMMIT_GRACE`] |
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -24,17 +24,16 @@ const COMMIT_GRACE: Duration = Duration::from_millis(600);
 
 /// Awaits `future` until `check` fails.
 pub async fn wait<T>(
-    future: impl Future<Output = T>,
+    mut future: impl Future<Output = T> + Unpin,
     check: impl Fn() -> SqlResult<()>,
 ) -> SqlResult<T> {
-    let mut future = pin!(future);
     // Most snapshots are ready at once, and need no timer.
-    let first = std::future::poll_fn(|context| Poll::Ready(future.as_mut().poll(context)));
+    let first = std::future::poll_fn(|context| Poll::Ready(Pin::new(&mut future).poll(context)));
     if let Poll::Ready(done) = first.await {
         return Ok(done);
     }
     loop {
-        match timeout(POLL_INTERVAL, &mut future).await {
+        match Box::pin(timeout(POLL_INTERVAL, &mut future)).await {
             Ok(done) => return Ok(done),
             Err(_) => check()?,
         }
@@ -52,7 +51,7 @@ pub async fn commit(
     };
     let unknown =
         CommitFailure::Unknown { attempt: None, reason: interrupt.fields().message.clone() };
-    timeout(COMMIT_GRACE, acknowledgement).await.unwrap_or(Err(unknown))
+    Box::pin(timeout(COMMIT_GRACE, acknowledgement)).await.unwrap_or(Err(unknown))
 }
 
 /// Fails if the statement that this thread is blocked for was interrupted.
@@ -73,7 +72,7 @@ pub fn block_on<T>(
     services: &Services,
     future: impl Future<Output = SqlResult<T>>,
 ) -> SqlResult<T> {
-    services.block_on(wait(future, check_thread))?
+    services.block_on(wait(pin!(future), check_thread))?
 }
 
 /// Locks a mutex whose holder may be waiting for a commit. That needs the runtime's workers, so none of them waits here.

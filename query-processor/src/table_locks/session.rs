@@ -184,7 +184,7 @@ impl Session {
         let environment = Box::pin(self.environment()).await?;
         let mut poller = Poller::new(&environment);
         while must_wait(&environment.services, &catalog, transaction, request)? {
-            poller.sleep().await?;
+            Box::pin(poller.sleep()).await?;
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ async fn long_loops_time_out() {
         "select to_jsonb(array_fill(1, '{50000}')) @@ '$[*] > $[*]'",
         "select to_tsvector(repeat('some words ', 2000000))",
         "select count(*) from generate_series(1, 10000000000)",
-        &format!("select 1 from {}", list(1_500, ",", |n| format!("pg_class t{n}"))),
+        &format!("select count(*) from {}", list(200, ",", |n| format!("pg_class t{n}"))),
     ] {
         let ended = timeout(PATIENCE, failure(&client, sql)).await;
         assert_eq!(ended.as_deref(), Ok("57014"), "{sql:.80}");

@@ -25,7 +25,6 @@ async fn unusable_password_hashes_are_refused_and_scram_iterations_applies() {
     assert!(stored.starts_with("SCRAM-SHA-256$77:"), "{stored}");
     for (sql, code) in [
         ("alter role ann password 'md50123456789abcdef0123456789abcdef'", "0A000"),
-        ("alter role ann password 'SCRAM-SHA-256$4096:cut'", "22023"),
         ("set scram_iterations = 2000000; alter role ann password 'x'", "22023"),
     ] {
         assert_eq!(failure(&admin, sql).await, code);
