@@ -78,8 +78,11 @@ pub fn descriptor_class(made: &Definition, object: Oid) -> ConflictClass {
 pub fn record(environment: &StatementEnvironment, made: &Definition) {
     let (catalog, transaction) = (&environment.catalog, &environment.transaction);
     transaction.tables.lock(table_locks(catalog, made));
-    check_objects(environment, &made.locks.dependencies, ConflictClass::KeyShare);
-    check_objects(environment, &made.locks.granted_roles, ConflictClass::Read);
+    depend_on(environment, &made.locks.dependencies);
+    // A range check, because a key keeps only one class and these already have a key share.
+    for key in made.locks.granted_roles.iter().copied().map(catalog::descriptor_key) {
+        transaction.guard(key.clone(), [&key[..], &[0]].concat().into());
+    }
     for change in &made.changes {
         let DescriptorChange::Put(Descriptor::Relation(new)) = change else { continue };
         let old = catalog.relation(new.oid);
@@ -97,13 +100,9 @@ pub fn record(environment: &StatementEnvironment, made: &Definition) {
     }
 }
 
-/// Checks the descriptor rows of `objects` at commit.
-pub fn check_objects(
-    environment: &StatementEnvironment,
-    objects: &BTreeSet<Oid>,
-    class: ConflictClass,
-) {
-    let catalog = &environment.catalog;
+/// Makes the commit conflict with a concurrent DROP or redefinition of `objects`.
+pub fn depend_on(environment: &StatementEnvironment, objects: &BTreeSet<Oid>) {
+    let (catalog, class) = (&environment.catalog, ConflictClass::KeyShare);
     for object in objects.iter().filter_map(|oid| catalog.descriptor(*oid)) {
         environment.transaction.check(Check { key: object.keys_in(catalog.database).0, class });
     }

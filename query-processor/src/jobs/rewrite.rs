@@ -495,7 +495,7 @@ impl<'a> Rewrite<'a> {
         let new = DescriptorChange::Put(Descriptor::Relation(Box::new((*self.new).clone())));
         let after = Arc::new(now.with_changes(&[new]));
         self.clerk.begin_over(self.reached, after).target(self.new.oid)?;
-        ddl_conflicts::check_objects(environment, &needed, ConflictClass::KeyShare);
+        ddl_conflicts::depend_on(environment, &needed);
         Ok(())
     }
 

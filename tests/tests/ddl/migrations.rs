@@ -149,6 +149,16 @@ async fn a_new_dependent_conflicts_with_drop_but_not_with_other_dependents() {
 }
 
 #[tokio::test]
+async fn concurrent_grants_cannot_form_a_membership_cycle() {
+    let server = Server::start(Options::default());
+    let (one, two) = (connect(&server).await, connect(&server).await);
+    run(&one, "create role a; create role b; create role c; grant b to c").await;
+    run(&one, "begin; grant a to b").await;
+    run(&two, "grant c to a").await;
+    assert_eq!(failure(&one, "commit").await, "40001");
+}
+
+#[tokio::test]
 async fn a_type_change_of_a_large_table_uses_the_time_zone_of_the_session() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
