@@ -1,0 +1,99 @@
+//! Moves a transaction's snapshot forward after it has waited for a hot key, an advisory lock or a table lock.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::FIRST_USER_TABLE;
+use protocol::transaction::{Check, ConflictClass};
+use types::SqlResult;
+
+use super::Transaction;
+use crate::advisory::HeldLock;
+use crate::buffered_write::BufferedWrite;
+use crate::errors;
+use crate::read_set::Comparison;
+
+impl Transaction {
+    /// Moves the snapshot to now, if nothing that the client has been told differs there. No statement runs meanwhile.
+    pub fn refresh(&self) -> SqlResult<Comparison> {
+        let inner = self.inner.lock();
+        let (before, after) = (self.tau_start(), self.storage.watermark());
+        if before == after {
+            return Ok(Comparison::Same);
+        }
+        if !inner.fresh.is_empty() || self.storage.catalog_changed_at() > before {
+            return Ok(Comparison::Unknown);
+        }
+        let hold = self.storage.hold(after);
+        let result =
+            inner.reads.compare(&*self.storage, before, after).map_err(errors::from_read)?;
+        if result == Comparison::Same {
+            *self.hold.lock() = hold;
+            self.tau_start.store(after.0, Ordering::Relaxed);
+        }
+        Ok(result)
+    }
+
+    /// Moves the snapshot to `tau`, at which the caller has validated all reads. The older snapshot pin covers it.
+    pub(crate) fn advance_snapshot(&self, tau: Timestamp) {
+        self.tau_start.fetch_max(tau.0, Ordering::Relaxed);
+    }
+
+    /// The keys read and the starts of the ranges read; `None` if not all were recorded.
+    pub(crate) fn recorded_reads(&self) -> Option<(Vec<Bytes>, Vec<Bytes>)> {
+        let inner = self.inner.lock();
+        let (keys, ranges) = inner.reads.recorded()?;
+        Some((keys.to_vec(), ranges.iter().map(|(start, _)| start.clone()).collect()))
+    }
+
+    /// Checks for the system rows that were written without being read. A delete conflicts with new dependents too.
+    pub(crate) fn checks_of_system_writes(&self) -> Vec<Check> {
+        let end = Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes());
+        let inner = self.inner.lock();
+        let written = inner.earlier.range(..end).filter(|(_, write)| write.class.is_some());
+        let check = |(key, write): (&Bytes, &BufferedWrite)| Check {
+            key: key.clone(),
+            class: write.value.as_ref().map_or(ConflictClass::Exclusive, |_| ConflictClass::Read),
+        };
+        written.map(check).collect()
+    }
+
+    /// Records reads from now on, so that the snapshot can move later.
+    pub(crate) fn track_reads(&self) {
+        self.inner.lock().reads.track();
+    }
+
+    /// Moves the snapshot to `tau` if all reads so far, open scans included, are the same there. The caller has checked
+    /// the catalog. DDL may depend on rows that it has not read through this transaction, and keeps its snapshot.
+    pub(crate) fn try_move_snapshot(&self, tau: Timestamp) -> SqlResult<bool> {
+        let inner = self.inner.lock();
+        if !inner.fresh.is_empty() || inner.schema.iter().any(|used| used.concerns_all_shards()) {
+            return Ok(false);
+        }
+        let compared = inner.reads.compare_all(&*self.storage, self.tau_start(), tau);
+        let is_same = compared.map_err(errors::from_read)? == Comparison::Same;
+        if is_same {
+            self.advance_snapshot(tau);
+        }
+        Ok(is_same)
+    }
+
+    /// An advisory lock was taken, for this transaction if `held`. Storage here has all commits of its earlier holders.
+    pub(crate) fn advisory_locked(&self, held: Option<HeldLock>) {
+        self.inner.lock().locks.extend(held);
+        self.lock_horizon.raise(self.storage.watermark());
+    }
+
+    /// LOCK TABLE has had its turn: the snapshot moves behind earlier holders if it can.
+    pub fn locked(&self, held: Option<HeldLock>) {
+        let mut inner = self.inner.lock();
+        inner.locks.extend(held);
+        inner.refreshes = true;
+    }
+
+    /// Whether LOCK TABLE has had a turn since this was asked last.
+    pub fn take_refreshes(&self) -> bool {
+        std::mem::take(&mut self.inner.lock().refreshes)
+    }
+}
