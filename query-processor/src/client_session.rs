@@ -217,8 +217,8 @@ impl Session {
         let reads_on =
             self.portals.iter().any(|(_, portal)| matches!(portal.state, PortalState::Running(_)));
         let begins = self.block.is_none();
-        let governor = self.governor.clone();
-        let block = self.ensure_block();
+        self.ensure_block();
+        let block = self.block.as_mut().expect("opened above");
         if block.begun.elapsed() >= age {
             return Err(errors::transaction_too_old(age));
         }
@@ -240,7 +240,8 @@ impl Session {
                 }
             }
             let snapshot = std::pin::pin!(services.snapshot(block.age, last_commit));
-            let tau_start = interruptible::wait(snapshot, || governor.check()).await??;
+            let tau_start =
+                interruptible::check_on_wake(snapshot, || self.governor.check()).await?;
             let transaction = Arc::new(Transaction::new(
                 id,
                 tau_start,

@@ -26,6 +26,7 @@ use uuid::Uuid;
 use crate::acknowledgement::{self, Acknowledgement};
 use crate::activity::LiveSession;
 use crate::advisory::AdvisoryLocks;
+use crate::governor::interruptible::POLL_INTERVAL;
 use crate::history::{Asked, History};
 use crate::identifiers::ObjectIdentifiers;
 use crate::jobs::Jobs;
@@ -319,10 +320,14 @@ impl Services {
         if self.storage.watermark() >= tau {
             return Ok(());
         }
-        match Box::pin(tokio::time::timeout(SNAPSHOT_PATIENCE, self.storage.wait_for(tau))).await {
-            Ok(reached) => reached.map_err(errors::from_read),
-            Err(_) => Err(errors::no_fresh_snapshot()),
+        // In steps, so that a session that waits here is woken to check for interrupts.
+        let mut reaching = self.storage.wait_for(tau);
+        for _ in 0..SNAPSHOT_PATIENCE.as_millis() / POLL_INTERVAL.as_millis() {
+            if let Ok(reached) = tokio::time::timeout(POLL_INTERVAL, &mut reaching).await {
+                return reached.map_err(errors::from_read);
+            }
         }
+        Err(errors::no_fresh_snapshot())
     }
 
     /// Waits until everything in a snapshot is certainly past, before a client is told of it.

@@ -6,7 +6,6 @@
 //! | for the client's commit, which cannot be withdrawn | 08007, unless it is decided within [`COMMIT_GRACE`] |
 
 use std::pin::{Pin, pin};
-use std::task::Poll;
 use std::time::Duration;
 
 use limits::Exceeded;
@@ -27,17 +26,27 @@ pub async fn wait<T>(
     mut future: impl Future<Output = T> + Unpin,
     check: impl Fn() -> SqlResult<()>,
 ) -> SqlResult<T> {
-    // Most snapshots are ready at once, and need no timer.
-    let first = std::future::poll_fn(|context| Poll::Ready(Pin::new(&mut future).poll(context)));
-    if let Poll::Ready(done) = first.await {
-        return Ok(done);
-    }
     loop {
         match Box::pin(timeout(POLL_INTERVAL, &mut future)).await {
             Ok(done) => return Ok(done),
             Err(_) => check()?,
         }
     }
+}
+
+/// As [`wait`], without the cost of a timer, for a future that wakes its task at least every [`POLL_INTERVAL`].
+pub fn check_on_wake<T>(
+    mut future: Pin<&mut impl Future<Output = SqlResult<T>>>,
+    check: impl Fn() -> SqlResult<()>,
+) -> impl Future<Output = SqlResult<T>> {
+    let mut was_woken = false;
+    std::future::poll_fn(move |context| {
+        let polled = future.as_mut().poll(context);
+        if polled.is_pending() && std::mem::replace(&mut was_woken, true) {
+            check()?;
+        }
+        polled
+    })
 }
 
 /// As [`wait`], for a commit that is under way.

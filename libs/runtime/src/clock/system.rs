@@ -3,6 +3,7 @@
 //! Until it is calibrated it follows the wall clock forward and keeps counting when the wall clock is set back. Once
 //! calibrated it ignores the wall clock and extrapolates cluster time from the hardware counter.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use super::{Clock, machine_time};
 const CATCH_UP_DIVISOR: u64 = 1_024;
 /// The anchor is rewritten in steps of this size, so that most readings do not write it.
 const ANCHOR_STEP_NANOS: u64 = 10_000;
+/// Suspending and resuming runs the raw counter for longer than this, so readings closer together span no suspend.
+const SUSPEND_CHECK_NANOS: i64 = 200_000;
 
 /// What another process of this machine needs to tell the same time.
 pub type ClockState = [u64; 8];
@@ -28,12 +31,14 @@ fn read(clock: ClockId) -> i64 {
 /// Nanoseconds since boot, including suspend. No time daemon steps or slews this counter.
 pub fn counter_nanos() -> i64 {
     static SUSPENDED: AtomicI64 = AtomicI64::new(0);
-    // Read in this order, the difference is never too large, so the largest one seen is the best.
-    let suspended = read(ClockId::Boottime) - read(ClockId::Monotonic);
-    if suspended > SUSPENDED.load(Ordering::Relaxed) {
-        SUSPENDED.fetch_max(suspended, Ordering::Relaxed);
+    thread_local!(static CHECKED_AT: Cell<i64> = const { Cell::new(0) });
+    let raw = read(ClockId::MonotonicRaw);
+    if (raw - CHECKED_AT.get()).abs() >= SUSPEND_CHECK_NANOS {
+        CHECKED_AT.set(raw);
+        // Read in this order, the difference is never too large, so the largest one seen is the best.
+        SUSPENDED.fetch_max(read(ClockId::Boottime) - read(ClockId::Monotonic), Ordering::Relaxed);
     }
-    read(ClockId::MonotonicRaw) + SUSPENDED.load(Ordering::Relaxed)
+    raw + SUSPENDED.load(Ordering::Relaxed)
 }
 
 fn slow_counter_nanos() -> u64 {
