@@ -14,14 +14,15 @@
 //! | SHARE | no writer, no other definition | shared |
 //! | SHARE ROW EXCLUSIVE, EXCLUSIVE, ACCESS EXCLUSIVE | no writer, no other definition | exclusive |
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::system::TABLE_PART;
-use catalog::{AdvisoryKey, Relation, RelationKind};
+use catalog::{AdvisoryKey, Catalog, Relation, RelationKind};
 use protocol::TableId;
 use protocol::transaction::SchemaUse;
 use syntax::ast::{LockMode, LockTable};
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::advisory::{Mode, Wanted};
 use crate::client_session::Session;
@@ -63,7 +64,7 @@ fn privileges(mode: LockMode) -> &'static str {
     }
 }
 
-fn check(environment: &StatementEnvironment, relation: &Relation, mode: LockMode) -> SqlResult<()> {
+fn check(catalog: &Catalog, role: Oid, relation: &Relation, mode: LockMode) -> SqlResult<()> {
     match relation.kind {
         RelationKind::Table | RelationKind::View | RelationKind::Virtual => {}
         RelationKind::VirtualView => {}
@@ -79,7 +80,6 @@ fn check(environment: &StatementEnvironment, relation: &Relation, mode: LockMode
             .detail(format!("This operation is not supported for {what}.")));
         }
     }
-    let (catalog, role) = (&environment.catalog, environment.current_role);
     let allowed = privileges(mode).chars().any(|privilege| {
         catalog::privileges::has_relation_privilege(catalog, role, relation, privilege, false)
     });
@@ -121,9 +121,10 @@ fn not_available(relation: &Relation) -> SqlError {
     SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message)
 }
 
-/// The relations that the statement names, and their partitions.
+/// The relations that the statement names, with the partitions of tables and the relations under views.
 fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Vec<Arc<Relation>>> {
-    let mut relations = Vec::new();
+    let (catalog, user) = (&environment.catalog, environment.current_role);
+    let (mut relations, mut views) = (Vec::new(), BTreeSet::new());
     for table in &lock.tables {
         let (schema, name) = (table.name.schema(), table.name.name());
         planner::CatalogView::check_schema_usage(environment, schema)?;
@@ -132,13 +133,23 @@ fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Ve
             let message = format!("relation \"{name}\" does not exist");
             return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
         };
-        check(environment, &relation, lock.mode)?;
-        // The tables under a view are checked by whoever writes them.
-        if relation.kind == RelationKind::Table {
-            let mut tree = definition::locks::partition_tree(&environment.catalog, &relation);
-            tree.truncate(if table.only { 1 } else { tree.len() });
-            relations
-                .extend(tree.iter().filter_map(|oid| environment.catalog.relation(*oid)).cloned());
+        let mut pending = vec![(relation, user, table.only)];
+        while let Some((relation, role, only)) = pending.pop() {
+            check(catalog, role, &relation, lock.mode)?;
+            if relation.kind == RelationKind::Table {
+                let mut tree = definition::locks::partition_tree(catalog, &relation);
+                tree.truncate(if only { 1 } else { tree.len() });
+                relations.extend(tree.iter().filter_map(|oid| catalog.relation(*oid)).cloned());
+            } else if let Some(view) = relation.view.as_ref().filter(|_| !relation.is_virtual())
+                && views.insert(relation.oid)
+            {
+                let role = if view.security_invoker { user } else { relation.owner };
+                let under = view.depends_on.iter().filter_map(|oid| catalog.relation(*oid));
+                let lockable = under
+                    .filter(|one| matches!(one.kind, RelationKind::Table | RelationKind::View));
+                pending.extend(lockable.map(|one| (Arc::clone(one), role, false)));
+                relations.push(relation);
+            }
         }
     }
     Ok(relations)

@@ -95,6 +95,7 @@ async fn an_idle_migration_loses_its_lease_and_then_conflicts_if_it_read_rows() 
         ),
         ("truncate t cascade; select from log", "insert into log select id from t", "40001"),
         ("lock table log", "insert into log values (1)", "40001"),
+        ("create view v as table t; lock table v", insert, "40001"),
         ("alter table t add m int", insert, "committed"),
     ];
     let server = Server::start(Options::default());
