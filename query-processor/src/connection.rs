@@ -113,6 +113,12 @@ impl Session {
             let frame = match self.connection.buffered_frame() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => {
+                    if let Err(error) =
+                        crate::governor::admit_input(self.connection.buffered_bytes())
+                    {
+                        self.send_error(&error, "");
+                        return self.close().await;
+                    }
                     let rests = self.at_boundary() && !skip_to_sync && !awaits_sync;
                     if rests && draining.load(Ordering::SeqCst) {
                         if self.connection.flush().await.is_err() {

@@ -129,6 +129,16 @@ impl Governor {
     }
 }
 
+/// Fails if a large, partly received message must not grow. The error is fatal, because the rest of it is never read.
+pub fn admit_input(buffered_bytes: usize) -> SqlResult<()> {
+    const LARGE_MESSAGE_BYTES: usize = 1 << 20;
+    let limit_bytes = limits::Budget::installed().node_bytes;
+    if buffered_bytes > LARGE_MESSAGE_BYTES && limits::node_bytes() / 9 * 8 > limit_bytes {
+        return Err(SqlError::from(Exceeded::NodeMemory { limit_bytes }).severity(Severity::Fatal));
+    }
+    Ok(())
+}
+
 /// Takes a commit request off the statement's charge. Other threads free it, so a statement that commits many times would
 /// otherwise stay charged for all that it wrote. The estimate errs on the high side.
 pub fn release_commit(request: &CommitRequest) {

@@ -80,3 +80,15 @@ async fn sessions_share_the_budget_of_the_node() {
         admitted.await.expect("there is room again");
     }
 }
+
+#[tokio::test]
+async fn partly_received_messages_count_against_the_budget_of_the_node() {
+    let server = Server::start(Options::default().with(&["--max-memory", "400MiB"]));
+    let message = tests::wire::frontend::message('Q', &vec![b' '; 60 << 20]);
+    let mut senders: Vec<_> = (0..12).map(|_| tests::wire::Wire::start(&server)).collect();
+    let sent = senders.iter_mut().map(|wire| wire.try_send(&message[..message.len() - 1]));
+    assert!(sent.flatten().count() >= 4, "messages within the budget are received");
+    let last = senders.last().expect("a sender");
+    assert!(last.has_answer(Duration::from_secs(20)), "the last sender is refused");
+    assert_eq!(rows(&connect(&server).await, "select 1").await, ["1"]);
+}
