@@ -1,7 +1,7 @@
 //! What a prepared point select costs above the storage's own `get`.
 #![allow(clippy::unwrap_used)]
 
-#[path = "../tests/support/mod.rs"]
+#[path = "../tests/executor/support/mod.rs"]
 mod support;
 
 use std::sync::Arc;

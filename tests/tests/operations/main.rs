@@ -1,9 +1,16 @@
-//! Nodes on ordinary machines: imperfect clocks, low open-file limits, upgrades.
+//! Operating a node: startup, crashes, disks, clocks, recycling, consistency checks and upgrades.
 
+mod check;
 mod clocks;
+mod crash;
+mod disk;
 mod fake_kernel;
+mod formats;
+mod isolation;
 mod open_files;
 mod outcome_retention;
+mod recycle;
+mod startup;
 mod versions;
 
 /// For conditions that are expected to hold within seconds, on a machine that may be busy.

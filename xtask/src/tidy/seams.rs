@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn tests_and_comments_may_name_it() {
-        assert!(found("storage/tests/model.rs", "thread::sleep(x);").is_empty());
+        assert!(found("storage/tests/storage/model.rs", "thread::sleep(x);").is_empty());
         assert!(found("storage/src/a.rs", "// process::exit(1)\n").is_empty());
         assert!(found("storage/src/a.rs", "#[cfg(test)]\nmod t { thread::sleep(x); }").is_empty());
     }

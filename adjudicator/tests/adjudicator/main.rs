@@ -1,0 +1,5 @@
+//! The adjudicator through its public interface.
+
+mod cluster;
+mod entries;
+mod snapshot_isolation;

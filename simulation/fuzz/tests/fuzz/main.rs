@@ -1,0 +1,4 @@
+//! Decoders and value parsers on random input.
+
+mod stored;
+mod values;

@@ -1,0 +1,5 @@
+//! Model checks of the commit protocol.
+
+mod exhaustive;
+mod mutations;
+mod random;

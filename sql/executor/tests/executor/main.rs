@@ -1,0 +1,10 @@
+//! Plans executed over in-memory tables.
+
+mod joins;
+mod modifications;
+mod parallel_scan;
+mod queries;
+mod spilling;
+mod sql;
+mod support;
+mod windows;

@@ -1,0 +1,6 @@
+//! MVCC storage through its public interface.
+
+mod contract;
+mod model;
+mod scattered;
+mod support;

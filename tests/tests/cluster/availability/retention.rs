@@ -1,0 +1,88 @@
+//! Neither a witness nor an absent node pins the log, and a node that was left behind recovers by itself.
+
+use tests::connect::{connect, rows};
+use tests::server::http_get;
+use tests::{Options, Server, forming};
+use tokio_postgres::Client;
+
+use super::{retry, until};
+
+const CONTENT: &str = "select count(*), sum(id), sum(octet_length(v)) from t";
+
+fn two_nodes_and_a_witness(flags: &[&str]) -> Vec<Server> {
+    let full = Options::adjudicators(2).with(flags);
+    forming::nodes_of(vec![full.clone(), full.clone(), full.with(&["--role", "witness"])], None)
+}
+
+fn has_first_segment(server: &Server) -> bool {
+    server.data_directory().join("journal/0000000000000001.log").exists()
+}
+
+/// Writes about so many megabytes, then small rows until the nodes have dropped their first log segment.
+async fn write_until_trimmed(client: &Client, megabytes: usize, servers: &[&Server]) {
+    assert!(servers.iter().all(|server| has_first_segment(server)));
+    for id in 0..megabytes + 3_000 {
+        let repeats = if id < megabytes { 1 << 15 } else { 1 };
+        retry(
+            client,
+            &format!(
+                "insert into t values ({id}, repeat(md5('x'), {repeats})) on conflict do nothing"
+            ),
+        )
+        .await;
+        if !servers.iter().any(|server| has_first_segment(server)) {
+            return;
+        }
+    }
+    panic!("the log is not trimmed");
+}
+
+fn readiness(server: &Server) -> (u16, String) {
+    http_get(server.http_address(), "/readyz").unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_does_not_pin_the_log() {
+    let mut servers = two_nodes_and_a_witness(&[]);
+    let client = connect(&servers[0]).await;
+    retry(&client, "create table if not exists t (id int primary key, v text)").await;
+    write_until_trimmed(&client, 10, &servers.iter().collect::<Vec<_>>()).await;
+    servers[2].kill();
+    servers[2].restart();
+    assert!(!servers[2].log().contains("copying"), "it had stored the positions it reported");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_left_behind_waits_for_a_copy_and_then_has_every_row() {
+    let servers = two_nodes_and_a_witness(&["--max-journal-retention", "1MiB"]);
+    let Ok([mut absent, mut source, mut witness]) = <[Server; 3]>::try_from(servers) else {
+        panic!("three nodes")
+    };
+    let client = connect(&source).await;
+    retry(&client, "create table if not exists t (id int primary key, v text)").await;
+    retry(&connect(&absent).await, "insert into t values (-1, 'stale') on conflict do nothing")
+        .await;
+    absent.kill();
+    retry(&client, "delete from t").await;
+    write_until_trimmed(&client, 76, &[&source, &witness]).await;
+    let expected = rows(&client, CONTENT).await;
+
+    // The witness makes a quorum, but has no rows to give.
+    source.kill();
+    absent.spawn();
+    until("it says what it waits for", || {
+        let (code, reason) = readiness(&absent);
+        assert_ne!(code, 200, "it would serve old rows");
+        reason.contains("resyncing") && absent.log().contains("no node could give a copy")
+    });
+    assert!(absent.stop().success());
+
+    // The source has rows to give, but no quorum until the copy is done.
+    witness.kill();
+    source.spawn();
+    absent.restart();
+    let client = connect(&absent).await;
+    retry(&client, CONTENT).await;
+    assert_eq!(rows(&client, CONTENT).await, expected);
+    retry(&client, "insert into t values (-2, 'it votes again') on conflict do nothing").await;
+}

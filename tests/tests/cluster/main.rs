@@ -1,0 +1,11 @@
+//! Clusters of several nodes: membership, failover and cluster-wide state.
+
+mod advisory;
+mod availability;
+mod counters;
+mod demo;
+mod homes;
+mod membership;
+mod readers;
+mod shared_state;
+mod three_nodes;

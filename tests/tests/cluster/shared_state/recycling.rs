@@ -1,0 +1,76 @@
+//! A session keeps all its state when its query processor is replaced.
+
+use tests::connect::{connect, failure, rows};
+use tests::server::metric;
+use tests::wait::poll;
+use tests::{Options, Server};
+
+use super::{TIMEOUT, isolated, run, value};
+
+const CLEANUPS: &str = "quorate_temporary_table_cleanups_total";
+
+/// Waits until the only session of the node has moved since this call.
+fn wait_for_move(server: &Server) {
+    let moves = || metric(server, "quorate_session_moves_total").unwrap_or(0.0);
+    let before = moves();
+    assert!(poll(TIMEOUT, || (moves() > before).then_some(())).is_some(), "the session stays");
+}
+
+async fn state_survives(options: Options) {
+    let server = Server::start(options.with(&["--qp-max-age", "1s"]));
+    let client = connect(&server).await;
+    run(
+        &client,
+        "create type mood as enum ('calm'); create table t (id int, m mood, j jsonb);
+         insert into t select g, 'calm', '[1]' from generate_series(1, 5) g;
+         create temp table own as select 1 as a; analyze own;
+         declare c scroll cursor with hold for select * from t order by id; move 2 in c;
+         declare replaced cursor with hold for select 'old';
+         declare closed cursor with hold for select 1",
+    )
+    .await;
+    run(
+        &client,
+        "close closed; close replaced; declare replaced cursor with hold for select 'new'",
+    )
+    .await;
+    let typed = client.prepare("select id from t where id = $1").await.expect("valid");
+    let first = rows(&client, "select setseed(0.5); select random(); select random()").await;
+    run(
+        &client,
+        "select setseed(0.5); select random(); delete from t; alter table t rename to away",
+    )
+    .await;
+    let described = "select name, prepare_time, parameter_types from pg_prepared_statements;
+                     select * from pg_cursors; select reltuples from pg_class where relname = 'own'";
+    let before = rows(&client, described).await;
+    wait_for_move(&server);
+
+    assert_eq!(rows(&client, described).await, before);
+    assert_eq!(value(&client, "select random()").await, first[2]);
+    assert_eq!(value(&client, "fetch c").await, "3|calm|[1]");
+    assert_eq!(value(&client, "fetch replaced").await, "new");
+    assert_eq!(failure(&client, "fetch closed").await, "34000");
+    run(&client, "alter table away rename to t; insert into t values (9)").await;
+    assert_eq!(client.query_one(&typed, &[&9]).await.expect("runs").get::<_, i32>(0), 9);
+    wait_for_move(&server);
+
+    assert_eq!(value(&client, "fetch prior from c").await, "2|calm|[1]");
+    wait_for_move(&server);
+    let observer = connect(&server).await;
+    let shown = "select query, state_change > query_start from pg_stat_activity where pid <> pg_backend_pid()";
+    assert_eq!(value(&observer, shown).await, "fetch prior from c|t");
+    assert_eq!(metric(&server, CLEANUPS), None, "a live session's temporary rows are discarded");
+    drop(client);
+    assert!(poll(TIMEOUT, || metric(&server, CLEANUPS)).is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn session_state_survives_recycling_within_the_node() {
+    state_survives(Options::default()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn session_state_survives_recycling_between_processes() {
+    state_survives(isolated()).await;
+}

@@ -1,0 +1,91 @@
+//! Exclusion constraints hold however many transactions insert at the same time.
+
+use tests::connect::{connect, rows, sqlstate};
+use tests::{Options, Server};
+
+const TABLE: &str = "create table b (room int, during int4range, by int, \
+                     exclude using gist (room with =, during with &&))";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_transactions_that_insert_overlapping_ranges_one_is_refused() {
+    let server = Server::start(Options::adjudicators(2));
+    let (first, second) = (connect(&server).await, connect(&server).await);
+    first.batch_execute(TABLE).await.expect("made");
+    // Each inserts without seeing what the other does. What begins where the second ends is no concern of it.
+    let pairs =
+        [("[1,5)", "[4,9)", false), ("[10,20)", "[12,13)", false), ("[31,32)", "[30,31)", true)];
+    for (one, other, both) in pairs {
+        for (client, range, by) in [(&first, one, "1"), (&second, other, "2")] {
+            let insert = format!("begin; insert into b values (1, '{range}', {by})");
+            client.batch_execute(&insert).await.expect("nothing is seen to conflict");
+        }
+        first.batch_execute("commit").await.expect("the first commits");
+        match second.batch_execute("commit").await {
+            Ok(()) => assert!(both, "{one} and {other} were both committed"),
+            Err(error) => assert!(!both && sqlstate(&error) == "40001", "{one} {other}: {error:?}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn many_clients_that_insert_at_random_never_leave_two_overlapping_rows() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(TABLE).await.expect("made");
+    let seed: u64 = std::env::var("SEED")
+        .map_or_else(|_| rand::random::<u32>().into(), |seed| seed.parse().expect("a number"));
+    let mut tasks = Vec::new();
+    for by in 0..6_u64 {
+        let client = connect(&server).await;
+        tasks.push(tokio::spawn(async move {
+            let mut state = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(by);
+            let mut made = 0;
+            for _ in 0..60 {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let (room, start, length) =
+                    (state >> 62, (state >> 33) % 200, 1 + (state >> 50) % 9);
+                let insert = format!(
+                    "insert into b values ({room}, int4range({start}, {}), {by})",
+                    start + length
+                );
+                match client.batch_execute(&insert).await {
+                    Ok(()) => made += 1,
+                    Err(error) => {
+                        let state = sqlstate(&error);
+                        assert!(["23P01", "40001"].contains(&state.as_str()), "{error:?}");
+                    }
+                }
+            }
+            made
+        }));
+    }
+    let mut made = 0;
+    for task in tasks {
+        made += task.await.expect("no client panics");
+    }
+    let replay = format!("SEED={seed} cargo test -p tests --test sql exclusion");
+    let overlaps = "select count(*) from b x join b y on x.room = y.room and x.during && y.during \
+                    and (x.during, x.by) <> (y.during, y.by)";
+    assert_eq!(rows(&client, overlaps).await, ["0"], "{replay}");
+    assert_eq!(rows(&client, "select count(*) from b").await, [made.to_string()], "{replay}");
+    assert!(made > 50, "only {made} rows: {replay}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_transactions_that_insert_one_deferrable_key_one_is_refused() {
+    let server = Server::start(Options::adjudicators(2));
+    let (first, second) = (connect(&server).await, connect(&server).await);
+    let table = "create table k (a int unique deferrable initially deferred, by int)";
+    first.batch_execute(table).await.expect("made");
+    for (one, other, both) in [(1, 1, false), (2, 3, true)] {
+        for (client, key, by) in [(&first, one, 1), (&second, other, 2)] {
+            let insert = format!("begin; insert into k values ({key}, {by})");
+            client.batch_execute(&insert).await.expect("nothing is seen to conflict");
+        }
+        first.batch_execute("commit").await.expect("the first commits");
+        match second.batch_execute("commit").await {
+            Ok(()) => assert!(both, "{one} and {other} were both committed"),
+            Err(error) => assert!(!both && sqlstate(&error) == "40001", "{one} {other}: {error:?}"),
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! SQL features, through a client connection.
+
+mod citext;
+mod collations;
+mod computed_columns;
+mod databases;
+mod dumps;
+mod exclusion;
+mod inverted;
+mod parallel;
+mod privileges;
+mod programs;
+mod row_security;
+mod statistics;
+mod temporary;
+mod usage;
+mod vectors;

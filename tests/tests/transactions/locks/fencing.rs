@@ -1,0 +1,45 @@
+//! A node that freezes cannot commit what the others have since ruled out.
+
+use rustix::process::Signal;
+use tests::connect::{connect, failure, rows};
+use tests::wait::poll_async;
+use tests::wire::{Wire, errors, frontend};
+use tests::{Options, forming};
+
+use super::outcome::final_status;
+use super::{TIMEOUT, run, value};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_node_loses_its_locks_and_its_queried_transactions() {
+    let servers = forming::nodes(3, &Options::adjudicators(1));
+    // A follower, so that no change of leader refuses the old snapshots anyway.
+    let leader = forming::leaders(&servers[0])[0] as usize;
+    let (frozen, other) = (&servers[leader % 3], connect(&servers[leader - 1]).await);
+    run(&other, "create table t (who text)").await;
+    let (idle, former, queried) =
+        (connect(frozen).await, connect(frozen).await, connect(frozen).await);
+    run(&idle, "select pg_advisory_lock(1)").await;
+    run(&former, "select pg_advisory_xact_lock(2)").await;
+    let mut committing = Wire::start(frozen);
+    committing.run("begin; select pg_advisory_xact_lock(3); insert into t values ('old holder')");
+    let xid =
+        value(&queried, "begin; insert into t values ('queried'); select txid_current()").await;
+    let status = format!("select txid_status({xid})");
+    assert_eq!(value(&other, &status).await, "in progress");
+
+    frozen.signal(Signal::STOP);
+    assert_eq!(final_status(&other, &status).await, "aborted");
+    run(&other, "select pg_advisory_lock(1), pg_advisory_lock(3)").await;
+    // It races the node's discovery that its lease is over.
+    committing.send(&frontend::query("commit"));
+    frozen.signal(Signal::CONT);
+
+    let refusal = errors(&committing.until('E'));
+    assert!(refusal.contains("40001") || refusal.contains("57P01"), "{refusal}");
+    let closed = || async { idle.is_closed().then_some(()) };
+    poll_async(TIMEOUT, closed).await.expect("a session that lost its lock ends");
+    run(&former, "select pg_advisory_xact_lock(2); insert into t values ('former holder')").await;
+    assert_eq!(failure(&queried, "commit").await, "40001");
+    assert_eq!(value(&queried, &status).await, "aborted");
+    assert_eq!(rows(&other, "table t").await, ["former holder"]);
+}

@@ -1,0 +1,13 @@
+//! Isolation, conflicts, locks, retries, and DDL beside concurrent transactions.
+
+mod between_sessions;
+mod blocks;
+mod contention;
+mod ddl;
+mod deltas;
+mod hermitage;
+mod locks;
+mod online_ddl;
+mod past_reads;
+mod retries;
+mod workloads;

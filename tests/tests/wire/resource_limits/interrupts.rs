@@ -1,0 +1,68 @@
+//! Long loops see `statement_timeout` and cancel requests, and do not block other connections.
+
+use std::time::Duration;
+
+use tests::connect::{connect, failure, rows};
+use tests::wait::poll_async;
+use tests::{Options, Server};
+use tokio::time::timeout;
+
+use super::list;
+
+/// Uninterrupted, the statements here run for much longer, or end without an error.
+const PATIENCE: Duration = Duration::from_secs(20);
+const SLOW_MATCH: &str = "select repeat('a', 5000000) like '%' || repeat('a', 500000) || 'b'";
+
+#[tokio::test]
+async fn long_loops_time_out() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create extension pgcrypto; create extension pg_trgm; set statement_timeout = 200";
+    client.batch_execute(setup).await.expect("setup");
+    for sql in [
+        SLOW_MATCH,
+        "select repeat('ab', 5000000) ~ '(.{1,200}a){1,20}c'",
+        "select regexp_match(repeat('aé', 5000000), '\\y(.{1,200}a){1,20}c')",
+        "select repeat('a', 1000000) ~ '(?=a*b)a'",
+        "select repeat('a', 3000000) ~ '(?=(.{1,200}a){1,20}c)'",
+        "select crypt('secret', gen_salt('bf', 16))",
+        "select word_similarity('ab', repeat('ab ', 200000))",
+        "select translate(repeat('a', 1000000), repeat('b', 1000000), '')",
+        "select sqrt(repeat('7', 130000)::numeric + g) from generate_series(1, 200) g",
+        "select array_fill(1, '{200000}') && array_fill(2, '{200000}')",
+        "select to_jsonb(array_fill(1, '{50000}')) @@ '$[*] > $[*]'",
+        "select to_tsvector(repeat('some words ', 2000000))",
+        "select count(*) from generate_series(1, 10000000000)",
+        &format!("select count(*) from {}", list(200, ",", |n| format!("pg_class t{n}"))),
+    ] {
+        let ended = timeout(PATIENCE, failure(&client, sql)).await;
+        assert_eq!(ended.as_deref(), Ok("57014"), "{sql:.80}");
+    }
+}
+
+#[tokio::test]
+async fn other_connections_are_served_during_a_long_statement_and_can_cancel_it() {
+    for isolation in [&[][..], &["--qp-isolation", "process"]] {
+        let server = Server::start(Options::default().with(isolation));
+        let slow = connect(&server).await;
+        let pid = rows(&slow, "select pg_backend_pid()").await.concat();
+        // Some of them share its thread.
+        let mut others = Vec::new();
+        for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
+            others.push(connect(&server).await);
+        }
+        let meanwhile = async {
+            let active =
+                format!("select 1 from pg_stat_activity where pid = {pid} and state = 'active'");
+            let running = poll_async(PATIENCE, || async { rows(&others[0], &active).await.pop() });
+            running.await.expect("the statement starts");
+            for other in &others {
+                assert_eq!(rows(other, "select 1").await, ["1"]);
+            }
+            rows(&others[0], &format!("select pg_cancel_backend({pid})")).await
+        };
+        let both = async { tokio::join!(failure(&slow, SLOW_MATCH), meanwhile) };
+        assert_eq!(timeout(PATIENCE, both).await.expect("nobody is blocked").0, "57014");
+        assert_eq!(rows(&slow, "select 1").await, ["1"]);
+    }
+}
