@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! libs ◀── sql ◀── query processor ─┐
-//!   ▲        coordinator ◀──────────┤
-//!   └──────────── other roles ◀─────┴── node, simulation
+//!   ▲                               ├── node, simulation
+//!   └── other roles ◀── membership, ┘
+//!                       archive
 //! ```
 //!
 //! A role never imports another role; they meet through the types and traits of `libs/protocol`. What a crate imports only
@@ -22,9 +23,9 @@ const DECISION: &str = "docs/decisions/2026-11-22-dependencies.md";
 enum Layer {
     Library,
     Engine,
-    /// The commit coordinator: a state machine over `libs` that two roles and the model drive.
-    Coordinator,
     Role,
+    /// Cluster-wide services on top of the roles: membership and backup.
+    Cluster,
     QueryProcessor,
     Client,
     Node,
@@ -39,7 +40,7 @@ enum Layer {
 
 fn layer(folder: &str) -> Option<Layer> {
     Some(match folder {
-        "query-processor/coordinator" => Layer::Coordinator,
+        "membership" | "archive" => Layer::Cluster,
         "query-processor" => Layer::QueryProcessor,
         "adjudicator" | "journal" | "crossbar" | "storage" | "supervisor" | "gateway" => {
             Layer::Role
@@ -60,13 +61,13 @@ fn layer(folder: &str) -> Option<Layer> {
 /// The whole rule, as a table: what may import what.
 fn may_import(importer: Layer, imported: Layer) -> bool {
     match importer {
-        Layer::Library | Layer::Coordinator | Layer::BlackBox => imported == Layer::Library,
+        Layer::Library | Layer::Role | Layer::BlackBox => imported == Layer::Library,
         // One way to connect serves all of them.
         Layer::Client => matches!(imported, Layer::Library | Layer::Client),
         Layer::Engine => matches!(imported, Layer::Library | Layer::Engine),
-        Layer::Role => matches!(imported, Layer::Library | Layer::Coordinator),
+        Layer::Cluster => matches!(imported, Layer::Library | Layer::Role),
         Layer::QueryProcessor => {
-            matches!(imported, Layer::Library | Layer::Engine | Layer::Coordinator)
+            matches!(imported, Layer::Library | Layer::Engine)
         }
         Layer::Node => {
             use Layer::{BlackBox, Chores, Consistency, Node, Simulation, Speed};
@@ -168,7 +169,7 @@ mod tests {
     #[test]
     fn roles_meet_only_in_libraries() {
         assert!(import("storage", "libs/protocol").is_empty());
-        assert!(import("adjudicator", "query-processor/coordinator").is_empty());
+        assert!(import("adjudicator", "libs/coordinator").is_empty());
         assert_eq!(import("storage", "journal"), ["a crate in storage must not know `it`"]);
         assert_eq!(import("gateway", "query-processor").len(), 1);
         assert_eq!(import("storage", "sql/planner").len(), 1);

@@ -1,0 +1,1 @@
+//! Continuous backup, point-in-time restore and clones on an object store.
