@@ -294,10 +294,10 @@ impl Adjudicator {
             || self.batch_bytes >= self.config.max_batch_bytes
             || self.waiting.len() >= self.config.max_waiting
         {
-            return Err(unavailable("too many commits are under way"));
+            return Err(unavailable("too many commits are in flight"));
         }
         if tau_start > now.latest.plus_nanos(self.config.max_ahead_nanos) {
-            return Err(unavailable("the snapshot is in this adjudicator's future"));
+            return Err(unavailable("the snapshot is ahead of the adjudicator's clock"));
         }
         Ok(())
     }
@@ -623,7 +623,7 @@ pub(crate) fn unavailable(reason: &str) -> Refusal {
 }
 
 pub(crate) fn unknown() -> Outcome {
-    Outcome::Unknown { reason: "leadership moved while the append was under way".to_owned() }
+    Outcome::Unknown { reason: "leadership moved during the append".to_owned() }
 }
 
 pub(crate) fn reply(outputs: &mut Vec<Output>, id: TransactionId, outcome: Outcome) {

@@ -237,7 +237,9 @@ impl Service for Ahead {
             Some(Notice::Promises { made, promises }) => {
                 self.take_promises(caller.node, made, promises);
             }
-            None => tracing::debug!(node = caller.node, "a promise ahead of another version"),
+            None => {
+                tracing::debug!(node = caller.node, "could not decode a closed timestamp update")
+            }
         }
     }
 }

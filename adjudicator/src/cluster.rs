@@ -235,7 +235,7 @@ impl Cluster {
         Box::pin(async move {
             let unavailable = |reason: &str| BumpError::Unavailable { reason: reason.to_owned() };
             if sent.is_err() {
-                return Err(unavailable("the adjudicator has too much to do"));
+                return Err(unavailable("the adjudicator is overloaded"));
             }
             match answer.await {
                 Ok(answer) => answer,
@@ -400,7 +400,7 @@ impl Commit for Cluster {
         let task = tokio::spawn(async move { Commitment::new(shared, request).run().await });
         Box::pin(async move {
             task.await.unwrap_or_else(|_| Outcome::Unknown {
-                reason: "the commit's coordinator has stopped".to_owned(),
+                reason: "the commit coordinator has stopped".to_owned(),
             })
         })
     }
@@ -454,7 +454,7 @@ impl Shared {
         question: Question,
     ) -> Result<Answer, NoAnswer> {
         let Some(elsewhere) = &self.elsewhere else {
-            return Err(NoAnswer::NotSent { reason: "this node is alone".to_owned() });
+            return Err(NoAnswer::NotSent { reason: "this node has no peers".to_owned() });
         };
         // A machine that has fallen silent would be waited for long after another has taken over.
         let replaced = async {
@@ -469,7 +469,7 @@ impl Shared {
         tokio::select! {
             biased;
             answer = elsewhere.ask(node, shard, question) => answer,
-            () = replaced => Err(NoAnswer::Unknown { reason: format!("node {node} leads no more") }),
+            () = replaced => Err(NoAnswer::Unknown { reason: format!("node {node} is no longer the leader") }),
         }
     }
 

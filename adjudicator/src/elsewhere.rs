@@ -77,7 +77,8 @@ pub trait Elsewhere: Send + Sync {
 /// The words of a refusal for want of leadership that leaves no trace; whoever asked may ask the next owner, or this one later.
 pub const NOT_LEADING: &str = "this node does not lead the journal";
 /// The same where the shard remembers the transaction: it has ended, and whoever asks again hears the same.
-pub(crate) const LEADERSHIP_LOST: &str = "a journal lost its leader before it took the transaction";
+pub(crate) const LEADERSHIP_LOST: &str =
+    "a journal lost its leader before it accepted the transaction";
 
 /// What a shard refuses for want of leadership ends the transaction at the one that leads it.
 pub(crate) fn ended_by_vote(refusal: Refusal) -> Refusal {

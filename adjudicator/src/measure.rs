@@ -30,13 +30,16 @@ impl Measure {
         describe_counter!("quorate_adjudicator_commits_total", "Commits made durable");
         describe_counter!("quorate_adjudicator_refusals_total", "Commits refused, by reason");
         describe_counter!("quorate_adjudicator_unknown_total", "Commits whose outcome is unknown");
-        describe_counter!("quorate_adjudicator_promises_total", "Promises made");
+        describe_counter!("quorate_adjudicator_promises_total", "Closed timestamps issued");
         describe_counter!("quorate_adjudicator_entries_total", "Entries appended");
-        describe_gauge!("quorate_adjudicator_memory_keys", "Keys in the conflict memory");
-        describe_gauge!("quorate_adjudicator_outcomes", "Transactions whose ends are remembered");
-        describe_gauge!("quorate_adjudicator_fences", "Transactions voted for and not settled");
+        describe_gauge!("quorate_adjudicator_memory_keys", "Keys tracked for conflict detection");
+        describe_gauge!("quorate_adjudicator_outcomes", "Transaction outcomes held in memory");
+        describe_gauge!("quorate_adjudicator_fences", "Prepared transactions not yet resolved");
         describe_gauge!("quorate_adjudicator_waiting", "Transactions waiting for a fence");
-        describe_gauge!("quorate_adjudicator_lead_seconds", "How far in the future commits lie");
+        describe_gauge!(
+            "quorate_adjudicator_lead_seconds",
+            "Lead of commit timestamps over the clock"
+        );
         let shard = shard.to_string();
         let refusals = |reason: &'static str| counter!("quorate_adjudicator_refusals_total", "shard" => shard.clone(), "reason" => reason);
         Measure {

@@ -40,7 +40,7 @@ impl Adjudicator {
         } else if at_least > at_most {
             Some(BumpError::TooFarAhead { at_most })
         } else if self.bumps.len() >= self.config.max_bumps {
-            Some(unavailable("too many wait for promises"))
+            Some(unavailable("too many closed timestamp requests"))
         } else {
             None
         };

@@ -43,11 +43,11 @@ fn encode(shard: ShardId, message: &impl Serialize) -> Result<Bytes, String> {
 
 fn decode<T: serde::de::DeserializeOwned>(mut bytes: Bytes) -> Result<(ShardId, T), String> {
     if bytes.len() < 5 {
-        return Err("not a shard's message".to_owned());
+        return Err("invalid shard message".to_owned());
     }
     match bytes.get_u8() {
         WIRE_VERSION => {}
-        version => return Err(format!("a shard's message of version {version}")),
+        version => return Err(format!("unsupported shard message version {version}")),
     }
     let shard = ShardId(bytes.get_u32_le());
     let message = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
@@ -122,7 +122,7 @@ impl Elsewhere for WireElsewhere {
         let route = Route { node, class: class(&body), service: SHARD_SERVICE };
         if let Err(error) = self.wire.notify(route, body) {
             // Lost, which the protocol allows.
-            tracing::debug!(node, %error, "a message to a shard was not sent");
+            tracing::debug!(node, %error, "could not send a shard message");
         }
     }
 }
@@ -159,7 +159,9 @@ impl Service for ShardService {
     fn notice(&self, caller: Caller, body: Bytes) {
         match decode::<ShardMessage>(body) {
             Ok((shard, message)) => self.cluster.take(shard, message),
-            Err(problem) => tracing::warn!(node = caller.node, problem, "a message to a shard"),
+            Err(problem) => {
+                tracing::warn!(node = caller.node, problem, "could not decode a shard message")
+            }
         }
     }
 }

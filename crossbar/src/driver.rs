@@ -285,7 +285,7 @@ impl Driver {
             }
             Err(error) => {
                 reached(Mark::PromiseRefused);
-                tracing::debug!(%error, "no promise");
+                tracing::debug!(%error, "could not obtain a closed timestamp");
                 self.resting.insert(journal);
             }
         }
@@ -346,7 +346,7 @@ impl Driver {
                 Err(ApplyError::Fatal { reason }) => return Err(reason),
                 Err(ApplyError::Retry { reason }) => {
                     if self.pause.is_none() {
-                        tracing::warn!(%reason, "a delivery was not taken; trying again");
+                        tracing::warn!(%reason, "could not apply a batch; retrying");
                     }
                     self.measure.retries.increment(1);
                     self.back_off();

@@ -16,14 +16,23 @@ pub struct Measure {
 
 impl Measure {
     pub fn new() -> Measure {
-        describe_counter!("quorate_crossbar_deliveries_total", "Batches handed to subscribers");
-        describe_counter!("quorate_crossbar_transactions_total", "Transactions handed on");
-        describe_counter!("quorate_crossbar_bumps_total", "Promises asked for");
-        describe_counter!("quorate_crossbar_bump_failures_total", "Promises refused");
-        describe_counter!("quorate_crossbar_apply_retries_total", "Deliveries offered again");
-        describe_gauge!("quorate_crossbar_backlog_bytes", "Delivered but not handed on");
-        describe_gauge!("quorate_crossbar_watermark_seconds", "Delivery is complete up to here");
-        describe_gauge!("quorate_crossbar_waiters", "Readers that wait for the watermark");
+        describe_counter!("quorate_crossbar_deliveries_total", "Batches delivered to subscribers");
+        describe_counter!(
+            "quorate_crossbar_transactions_total",
+            "Transactions delivered to subscribers"
+        );
+        describe_counter!("quorate_crossbar_bumps_total", "Closed timestamp requests");
+        describe_counter!(
+            "quorate_crossbar_bump_failures_total",
+            "Failed closed timestamp requests"
+        );
+        describe_counter!("quorate_crossbar_apply_retries_total", "Retried deliveries");
+        describe_gauge!("quorate_crossbar_backlog_bytes", "Bytes received but not yet delivered");
+        describe_gauge!(
+            "quorate_crossbar_watermark_seconds",
+            "Timestamp up to which delivery is complete"
+        );
+        describe_gauge!("quorate_crossbar_waiters", "Readers waiting for the watermark");
         Measure {
             deliveries: counter!("quorate_crossbar_deliveries_total"),
             transactions: counter!("quorate_crossbar_transactions_total"),

@@ -39,7 +39,7 @@ impl fmt::Display for MergeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             MergeError::UnknownJournal { journal } => {
-                write!(formatter, "journal {journal} is not known")
+                write!(formatter, "unknown journal {journal}")
             }
             MergeError::OutOfOrder { journal, last, position } => write!(
                 formatter,

@@ -21,7 +21,7 @@ impl fmt::Display for GatewayError {
                 write!(formatter, "the listener cannot be used: {error}")
             }
             GatewayError::Threads(error) => {
-                write!(formatter, "no threads for connections: {error}")
+                write!(formatter, "could not start connection threads: {error}")
             }
             GatewayError::NoTls => {
                 formatter.write_str("a gateway needs a TLS certificate unless it is insecure")

@@ -62,7 +62,7 @@ impl Peer {
         match (&mut self.plain, &mut self.stream) {
             (Some(plain), _) => Ok(plain),
             (_, Some(stream)) => Ok(&mut **stream),
-            (None, None) => Err(Ended::Silent("TLS did not start")),
+            (None, None) => Err(Ended::Silent("TLS handshake failed")),
         }
     }
 
@@ -122,14 +122,14 @@ impl Peer {
                 Ok(Packet::Startup(startup)) => return Ok(Wanted::Session(startup)),
                 Err(Malformed::Foreign(why)) => return Err(Ended::Silent(why)),
                 Err(_) if required && self.tls.is_none() => {
-                    return Err(Ended::Silent("a bad packet before TLS"));
+                    return Err(Ended::Silent("invalid packet before TLS"));
                 }
                 Err(Malformed::Refused(error)) => return Err(Ended::Fatal(error)),
                 Err(Malformed::TooOld(error)) => {
                     let mut output = bytes::BytesMut::new();
                     messages::error_before_version_3(&mut output, &error);
                     self.stream()?.write_all(&output).await?;
-                    return Err(Ended::Silent("a protocol older than 3.0"));
+                    return Err(Ended::Silent("protocol version older than 3.0"));
                 }
             }
         }
@@ -208,7 +208,7 @@ pub async fn read_body(stream: &mut dyn ByteStream, length: usize) -> Result<Vec
     let mut body = Vec::new();
     let limit = u64::try_from(length).unwrap_or(u64::MAX);
     if stream.take(limit).read_to_end(&mut body).await? < length {
-        return Err(Ended::Silent("closed within a message"));
+        return Err(Ended::Silent("closed in the middle of a message"));
     }
     Ok(body)
 }

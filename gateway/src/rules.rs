@@ -382,7 +382,7 @@ fn user(word: &Word) -> Result<Name, String> {
 
 fn other_name(word: &Word) -> Result<Meaning, String> {
     if word.text.starts_with('@') && !word.is_quoted {
-        return Err(format!("{} is not supported: write the names here", word.text));
+        return Err(format!("{} is not supported: list the names in the rule", word.text));
     }
     match word.text.strip_prefix('/') {
         Some(pattern) => match Regex::new(pattern) {
@@ -395,7 +395,7 @@ fn other_name(word: &Word) -> Result<Meaning, String> {
 
 fn address(text: &str) -> Result<IpAddr, String> {
     text.parse().map_err(|_| {
-        format!("\"{text}\" is no IP address; names of hosts and networks are not supported")
+        format!("\"{text}\" is not an IP address; host and network names are not supported")
     })
 }
 

@@ -68,9 +68,9 @@ fn lines_are_read_as_postgresql_reads_them() {
         ("host all all all ldap", "authentication method \"ldap\" is not supported"),
         (
             "host all all samehost trust",
-            "\"samehost\" is no IP address; names of hosts and networks are not supported",
+            "\"samehost\" is not an IP address; host and network names are not supported",
         ),
-        ("host @names all all trust", "@names is not supported: write the names here"),
+        ("host @names all all trust", "@names is not supported: list the names in the rule"),
         ("include more.conf", "include is not supported: write all rules into one file"),
     ] {
         assert_eq!(shown(line), expected, "{line}");

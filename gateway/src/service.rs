@@ -160,7 +160,7 @@ impl Gateway {
         if !shared.admission.wait_until_empty(limit).await {
             shared.registry.stop_all(StopReason::Terminate);
             if !shared.admission.wait_until_empty(TERMINATE_GRACE).await {
-                tracing::warn!(sessions = self.sessions(), "sessions are cut off");
+                tracing::warn!(sessions = self.sessions(), "closing the remaining sessions");
             }
         }
         shared.phase.send_replace(Phase::Over);
@@ -171,7 +171,7 @@ impl Gateway {
 fn offer(identity: &TlsIdentity) -> TlsOffer {
     let mut scram = ScramServerAuth::new();
     if let Err(error) = scram.configure_certificate(&identity.certificate_pem) {
-        tracing::warn!(%error, "the certificate allows no channel binding");
+        tracing::warn!(%error, "the certificate does not support channel binding");
     }
     TlsOffer { acceptor: TlsAcceptor::from(Arc::clone(&identity.server)), scram }
 }
@@ -204,7 +204,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
             .threads
             .spawn(stream, move |stream| connection(serving, stream, visit, candidate));
         if let Err(error) = spawned {
-            tracing::warn!(%address, %error, "a connection cannot be served");
+            tracing::warn!(%address, %error, "could not serve a connection");
         }
     }
 }
@@ -259,7 +259,7 @@ async fn connection(shared: Arc<Shared>, stream: TcpStream, visit: Visit, candid
         Err(_) => {
             metrics::counter!("quorate_authentication_failures_total", "reason" => "timeout")
                 .increment(1);
-            tracing::debug!(address = %visit.address, "no authentication in time");
+            tracing::debug!(address = %visit.address, "authentication timed out");
         }
     }
 }
@@ -306,11 +306,11 @@ async fn open(shared: &Shared, stream: TcpStream, visit: Visit) -> Option<Admitt
 /// Tells the client why, and closes.
 async fn refuse(peer: &mut Peer, address: SocketAddr, mut output: BytesMut, ended: Ended) {
     let error = match ended {
-        Ended::Io(error) => return tracing::debug!(%address, %error, "the connection broke"),
-        Ended::Silent(why) => return tracing::debug!(%address, why, "the connection is refused"),
+        Ended::Io(error) => return tracing::debug!(%address, %error, "connection lost"),
+        Ended::Silent(why) => return tracing::debug!(%address, why, "connection rejected"),
         Ended::Fatal(error) => error.severity(Severity::Fatal),
     };
-    tracing::info!(%address, sqlstate = error.sqlstate(), "the connection is refused");
+    tracing::info!(%address, sqlstate = error.sqlstate(), "connection rejected");
     let reason = match error.sqlstate() {
         sqlstate::INVALID_PASSWORD => "password",
         sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => "role",

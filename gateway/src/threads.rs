@@ -71,7 +71,7 @@ impl ConnectionThreads {
             let _counted = counted;
             match tokio::net::TcpStream::from_std(stream) {
                 Ok(stream) => serve(stream).await,
-                Err(error) => tracing::warn!(%error, "a connection cannot be served"),
+                Err(error) => tracing::warn!(%error, "could not serve a connection"),
             }
         });
         Ok(())

@@ -32,7 +32,7 @@ impl fmt::Display for OpenError {
             }
             OpenError::Newer { file, version, supported } => write!(
                 formatter,
-                "{} has format version {version}, this program knows up to {supported}; start the newer program",
+                "{} has format version {version}, but this binary supports up to {supported}; start a newer binary",
                 file.display()
             ),
             OpenError::Corrupt { file, offset, problem } => write!(

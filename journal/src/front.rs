@@ -228,7 +228,7 @@ impl Submitter {
         }
         if let Err(fatal) = write.await {
             // The callback was dropped: the caller hears that the outcome is unknown.
-            tracing::debug!(%fatal, "an append met a group that has stopped");
+            tracing::debug!(%fatal, "append to a stopped Raft group");
         }
     }
 }

@@ -127,7 +127,7 @@ impl Shared {
 
     /// Stops the log: whatever waits and whatever comes fails.
     pub fn poison(&self, failure: LogFailure) {
-        tracing::error!(%failure, "the log has stopped; nothing more is acknowledged");
+        tracing::error!(%failure, "the WAL has stopped; no further commits are acknowledged");
         let queue = {
             let mut state = self.state.lock();
             state.failure = Some(failure.clone());
@@ -183,7 +183,7 @@ impl Log {
             .map_err(OpenError::files(&directory, "create the directory"))?;
         let recovered = recovery::recover(&*files, &directory, config.identity)?;
         if recovered.torn {
-            tracing::info!("what a crash left unfinished at the log's end was cut");
+            tracing::info!("truncated a torn write at the end of the WAL");
         }
         Self::begin(files, config, recovered, pace)
     }
@@ -459,7 +459,9 @@ impl Log {
                         offset: slot.offset,
                         payload_bytes: slot.payload_bytes,
                     },
-                    (None, None) => return Err(io::Error::other("an entry's segment is gone")),
+                    (None, None) => {
+                        return Err(io::Error::other("the entry's log segment is missing"));
+                    }
                 });
             }
         }

@@ -43,7 +43,7 @@ impl fmt::Display for MembershipError {
                 write!(formatter, "no journal {journal} on this node")
             }
             MembershipError::NotLeader { leader: Some(leader) } => {
-                write!(formatter, "node {leader} leads the journal; ask there")
+                write!(formatter, "the journal's leader is node {leader}; send the request there")
             }
             MembershipError::NotLeader { leader: None } => {
                 formatter.write_str("the journal has no leader now; try again")
@@ -63,7 +63,7 @@ impl fmt::Display for MembershipError {
             MembershipError::Behind { node, lacks } => {
                 write!(
                     formatter,
-                    "node {node} lacks {lacks} entries still; wait until it has caught up"
+                    "node {node} lags by {lacks} entries; wait until it has caught up"
                 )
             }
             MembershipError::LastVoter { node } => {
@@ -233,7 +233,7 @@ impl Node {
                 Ordering::Greater => {
                     let gone = gone.len();
                     return refuse(format!(
-                        "{gone} of the {all} voters of journal {journal} may have had commits that no other has"
+                        "{gone} of the {all} voters of journal {journal} may have held the only copy of some commits"
                     ));
                 }
             }

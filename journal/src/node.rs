@@ -328,7 +328,7 @@ async fn follow_membership(
         return;
     }
     let reason = match &raft.metrics().borrow_watched().running_state {
-        Ok(()) => "it ended".to_owned(),
+        Ok(()) => "the Raft task exited".to_owned(),
         Err(fatal) => fatal.to_string(),
     };
     log.stop(LogFailure::Consensus { journal: journal.0, reason });

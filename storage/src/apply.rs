@@ -132,7 +132,7 @@ impl<'a> BatchBuilder<'a> {
 
     fn fold(&mut self, addition: &'a Addition, tau: Timestamp) -> Result<(), EngineError> {
         let corrupt = |why: &dyn std::fmt::Display| {
-            EngineError::Corrupt(format!("an addition at {tau} meets {why}"))
+            EngineError::Corrupt(format!("a delta at {tau} found {why}"))
         };
         let old = self.newest(&addition.key)?.ok_or_else(|| corrupt(&"no row"))?;
         let row = old.value.as_ref().ok_or_else(|| corrupt(&"a deleted row"))?;
@@ -222,5 +222,5 @@ impl<'a> BatchBuilder<'a> {
 }
 
 fn out_of_order(tau: Timestamp, stored: Timestamp) -> EngineError {
-    EngineError::Corrupt(format!("a version at {tau} is older than what is stored, from {stored}"))
+    EngineError::Corrupt(format!("a version at {tau} is older than the stored version at {stored}"))
 }

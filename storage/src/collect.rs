@@ -123,7 +123,7 @@ pub fn collect_outcomes(
     let removed = queue.take(engine, until, &mut batch, |record, batch| {
         let ids = record.chunks_exact(16);
         if !ids.remainder().is_empty() {
-            return Err(EngineError::Corrupt("a record of outcomes".to_owned()));
+            return Err(EngineError::Corrupt("invalid outcome record".to_owned()));
         }
         let mut removed = 0;
         for id in ids {

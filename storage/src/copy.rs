@@ -56,7 +56,7 @@ impl Storage {
 fn put(chunk: &mut Vec<u8>, space: Space, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
     let length = |bytes: &[u8]| {
         let length = u32::try_from(bytes.len());
-        length.map_err(|_| EngineError::Corrupt("a pair of 4 GiB".to_owned()))
+        length.map_err(|_| EngineError::Corrupt("key or value exceeds 4 GiB".to_owned()))
     };
     chunk.push(space as u8);
     chunk.extend_from_slice(&length(key)?.to_le_bytes());
@@ -102,7 +102,7 @@ impl CopyOut {
 
 /// Takes a chunk of a copy into an engine.
 pub fn copy_in(engine: &dyn KvEngine, mut chunk: &[u8]) -> Result<(), EngineError> {
-    let broken = || EngineError::Corrupt("a chunk of a copy makes no sense".to_owned());
+    let broken = || EngineError::Corrupt("invalid snapshot chunk".to_owned());
     let mut batch = WriteBatch::new();
     while !chunk.is_empty() {
         let (header, rest) = chunk.split_at_checked(PAIR_HEADER_BYTES).ok_or_else(broken)?;

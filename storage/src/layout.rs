@@ -141,7 +141,7 @@ pub fn encode_timestamp(tau: Timestamp) -> [u8; TAU_BYTES] {
 pub fn decode_timestamp(bytes: &[u8]) -> Result<Timestamp, EngineError> {
     timestamp_at(bytes, 0)
         .filter(|_| bytes.len() == TAU_BYTES)
-        .ok_or_else(|| corrupt("a timestamp of a wrong length"))
+        .ok_or_else(|| corrupt("invalid timestamp length"))
 }
 
 /// Something to be collected.
@@ -167,7 +167,7 @@ pub fn encode_garbage(is_tombstone: bool, key: &[u8], tau: Timestamp, record: &m
 
 /// The pieces of a `Garbage` record.
 pub fn decode_garbage(record: &[u8]) -> Result<Vec<Garbage>, EngineError> {
-    let broken = || corrupt("a garbage record");
+    let broken = || corrupt("invalid garbage collection record");
     let mut pieces = Vec::new();
     let mut at = 0;
     while at < record.len() {
@@ -213,7 +213,7 @@ impl Applied {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Applied, EngineError> {
-        let broken = || corrupt("the record of what is applied");
+        let broken = || corrupt("invalid applied-position record");
         if bytes.first() != Some(&FORMAT) {
             return Err(corrupt("written by another version of the storage layout"));
         }

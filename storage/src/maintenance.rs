@@ -98,7 +98,7 @@ fn run(storage: &Storage, events: &impl MaintenanceEvents) {
     // What was applied since the last round; if it fails the journals still have it.
     match storage.persist() {
         Ok(applied) => events.durable(&applied),
-        Err(error) => tracing::error!(%error, "storage was not made durable at the end"),
+        Err(error) => tracing::error!(%error, "could not flush storage at shutdown"),
     }
 }
 

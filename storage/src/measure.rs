@@ -19,15 +19,21 @@ pub struct Measure {
 impl Measure {
     pub fn new() -> Measure {
         describe_counter!("quorate_storage_applied_transactions_total", "Transactions applied");
-        describe_counter!("quorate_storage_written_bytes_total", "Bytes given to the engine");
+        describe_counter!("quorate_storage_written_bytes_total", "Bytes written to the engine");
         describe_counter!("quorate_storage_read_bytes_total", "Bytes of rows read");
         describe_counter!("quorate_storage_collected_versions_total", "Old versions collected");
-        describe_counter!("quorate_storage_refused_writes_total", "Batches a full disk refused");
-        describe_counter!("quorate_storage_persists_total", "Times storage was made durable");
+        describe_counter!(
+            "quorate_storage_refused_writes_total",
+            "Batches refused because the disk was full"
+        );
+        describe_counter!("quorate_storage_persists_total", "Storage flushes to disk");
         describe_gauge!("quorate_storage_size_bytes", "Bytes in use");
-        describe_gauge!("quorate_storage_watermark_seconds", "Everything up to here is applied");
-        describe_gauge!("quorate_storage_horizon_seconds", "Reads below this are refused");
-        describe_gauge!("quorate_storage_holds", "Snapshots kept from collection");
+        describe_gauge!(
+            "quorate_storage_watermark_seconds",
+            "Timestamp up to which all commits are applied"
+        );
+        describe_gauge!("quorate_storage_horizon_seconds", "Oldest readable timestamp");
+        describe_gauge!("quorate_storage_holds", "Snapshot pins that delay garbage collection");
         Measure {
             applied_transactions: counter!("quorate_storage_applied_transactions_total"),
             written_bytes: counter!("quorate_storage_written_bytes_total"),

@@ -174,9 +174,15 @@ impl Drop for Writing<'_> {
 
 impl RowCache {
     pub fn new(options: RowCacheOptions) -> RowCache {
-        describe_gauge!("quorate_storage_row_cache_bytes", "Bytes of rows kept in memory");
-        describe_counter!("quorate_storage_row_cache_spans_total", "Stretches of rows kept");
-        describe_counter!("quorate_storage_row_cache_dropped_total", "Stretches of rows let go");
+        describe_gauge!("quorate_storage_row_cache_bytes", "Bytes in the row cache");
+        describe_counter!(
+            "quorate_storage_row_cache_spans_total",
+            "Key ranges loaded into the row cache"
+        );
+        describe_counter!(
+            "quorate_storage_row_cache_dropped_total",
+            "Key ranges dropped from the row cache"
+        );
         RowCache {
             options,
             sequence: AtomicU64::new(0),

@@ -95,7 +95,7 @@ impl Storage {
                 let request = ScanRequest { start, end, tau, direction, filter, limit: None };
                 Page::read(self, request, rows as usize).map(Found::Page)
             }
-            _ => Err(ReadError::Unreachable(format!("the share of the one asked is {own}"))),
+            _ => Err(ReadError::Unreachable(format!("the replica holds only storage shard {own}"))),
         }
     }
 }
@@ -112,13 +112,14 @@ impl Candidates {
     }
 
     fn divide(&mut self, share: Share) -> Result<Vec<(u32, Share)>, ReadError> {
-        let nobody = || ReadError::Unreachable("the cluster has none".to_owned());
+        let nobody =
+            || ReadError::Unreachable("the cluster has no replica of these rows".to_owned());
         share.divide(&self.holders).ok_or_else(|| self.failure.take().unwrap_or_else(nobody))
     }
 
     fn strike(&mut self, node: u32, answer: Result<Found, ReadError>) {
         self.holders.retain(|(holder, _)| *holder != node);
-        let unfit = || ReadError::Engine(format!("node {node} answers another question"));
+        let unfit = || ReadError::Engine(format!("unexpected response from node {node}"));
         self.failure = Some(answer.err().unwrap_or_else(unfit));
     }
 }

@@ -74,7 +74,7 @@ impl Fleet {
                 members.push(member);
                 self.members.store(Arc::new(members));
             }
-            Err(reason) => tracing::error!(reason, "no further query processor could be started"),
+            Err(reason) => tracing::error!(reason, "could not start an additional query processor"),
         }
     }
 

@@ -185,7 +185,7 @@ impl Supervisor {
                     let message = match starting.await {
                         Ok(processor) => Message::Started(id, processor),
                         Err(reason) => {
-                            tracing::error!(reason, "a query processor could not be started");
+                            tracing::error!(reason, "could not start a query processor");
                             Message::Input(Input::StartFailed(id))
                         }
                     };

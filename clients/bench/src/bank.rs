@@ -176,11 +176,11 @@ pub(crate) fn check_ledger(
     let mut violations = Vec::new();
     let present: HashSet<i64> = entries.iter().map(|entry| entry.id).collect();
     for id in acknowledged.difference(&present) {
-        violations.push(format!("transfer {id} was acknowledged, but the ledger lacks it"));
+        violations.push(format!("transfer {id} was acknowledged, but is not in the ledger"));
     }
     for id in &present {
         if !acknowledged.contains(id) && !unknown.contains(id) {
-            violations.push(format!("transfer {id} failed, but the ledger has it"));
+            violations.push(format!("transfer {id} failed, but is in the ledger"));
         }
     }
     if present.len() != entries.len() {
@@ -200,13 +200,13 @@ pub(crate) fn check_ledger(
         match found.get(account) {
             Some(other) if other == balance => {}
             Some(other) => violations.push(format!(
-                "account {account} holds {other}, but by the ledger it must be {balance}"
+                "account {account} holds {other}, expected {balance} from the ledger"
             )),
-            None => violations.push(format!("account {account} is gone")),
+            None => violations.push(format!("account {account} is missing")),
         }
     }
     for account in found.keys().filter(|account| !expected.contains_key(account)) {
-        violations.push(format!("account {account} came from nowhere"));
+        violations.push(format!("unexpected account {account}"));
     }
     violations.sort();
     if violations.len() > VIOLATIONS_SHOWN {
@@ -251,8 +251,8 @@ mod tests {
         assert!(check(&end, &entries, &[1, 2]).contains("2 was acknowledged"));
         assert!(check(&end, &entries, &[]).contains("1 failed"));
         assert!(check(&[(0, 5), (1, 10)], &entries, &[1]).contains("account 1 holds 10"));
-        assert!(check(&[(0, 5)], &entries, &[1]).contains("account 1 is gone"));
-        assert!(check(&[(0, 5), (1, 15), (2, 0)], &entries, &[1]).contains("from nowhere"));
+        assert!(check(&[(0, 5)], &entries, &[1]).contains("account 1 is missing"));
+        assert!(check(&[(0, 5), (1, 15), (2, 0)], &entries, &[1]).contains("unexpected account"));
         let doubled = [entries[0], entries[0]];
         assert!(check(&[(0, 0), (1, 20)], &doubled, &[1]).contains("2 rows for 1"));
     }

@@ -150,8 +150,8 @@ fn wrong_sum(counter: Counter, before: i64, after: i64, answers: Answers) -> Opt
     let most = least + answers.unknown.cast_signed();
     (!(least..=most).contains(&after)).then(|| {
         format!(
-            "{} holds {after}, but from {before} and {} acknowledged and {} unknown additions it must hold \
-             {least} to {most}",
+            "{} holds {after}; from {before}, with {} acknowledged and {} unknown increments, \
+             expected {least} to {most}",
             counter.table(),
             answers.committed,
             answers.unknown

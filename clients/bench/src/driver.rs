@@ -82,7 +82,7 @@ async fn connect(
         let is_missing = error.code() == Some(&tokio_postgres::error::SqlState::UNDEFINED_TABLE);
         if is_missing {
             BenchError::NotInitialized(format!(
-                "the tables are not there; make them with: quorate bench {} init",
+                "the tables do not exist; create them with: quorate bench {} init",
                 workload.name()
             ))
         } else {
@@ -265,8 +265,8 @@ async fn baseline(
     let totals = bank::totals(&session.client).await.map_err(while_doing("reading totals"))?;
     if totals.0 != bank.accounts.cast_signed() {
         return Err(BenchError::NotInitialized(format!(
-            "there are {} accounts and not {}; say --accounts {0}, or begin anew with: \
-             quorate bench bank init --accounts {1}",
+            "found {} accounts, expected {}; pass --accounts {0}, or reload with: quorate bench \
+             bank init --accounts {1}",
             totals.0, bank.accounts
         )));
     }
@@ -301,7 +301,7 @@ async fn watch(run: Arc<Run>, expected: (i64, i64)) -> (u64, Vec<String>) {
 fn total_violation(when: &str, expected: (i64, i64), found: (i64, i64)) -> Option<String> {
     (expected != found).then(|| {
         format!(
-            "{when} {} accounts held {}, but {} accounts with {} it must be",
+            "{when} {} accounts held {}, expected {} accounts with {}",
             found.0, found.1, expected.0, expected.1
         )
     })

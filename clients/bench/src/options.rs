@@ -22,7 +22,7 @@ pub enum WorkloadName {
     Tpcb,
     /// The five transactions of TPC-C; --check verifies its consistency conditions
     Tpcc,
-    /// Additions to one row, plain and as a counter (merge = delta), in alternating rounds
+    /// Increments of one row, plain and with merge = delta, in alternating rounds
     Counter,
     /// Clients in every region, on rows of their own and of other regions
     MultiRegion,
@@ -44,7 +44,7 @@ pub enum Action {
 pub enum Distribution {
     /// Every key is as likely as any other
     Uniform,
-    /// Few keys are hot; --theta says how much
+    /// A few keys are hot; --theta sets the skew
     Zipf,
 }
 
@@ -57,7 +57,7 @@ Examples:
   Half reads, half writes on a hot key set, at a fixed rate:
     quorate bench kv --init --read-percent 50 --distribution zipf --rate 2000
 
-  What a cluster is like from each of its regions, with a picture:
+  Latency from each region, with a plot:
     quorate bench multi-region --init --rate 300 --foreign-percent 20 --plot regions.svg
 
   TPC-C with ten warehouses, its conditions verified before and after:
@@ -67,22 +67,22 @@ Examples:
     quorate bench tpcb --init --url postgresql://admin@db1:5432/postgres \\
       --ca-file ca.pem --json > result.json";
 
-/// Measure a server, and verify what it promised
+/// Run a benchmark and verify its results
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct BenchOptions {
-    /// What to run
+    /// Workload to run
     #[arg(value_enum)]
     pub workload: WorkloadName,
-    /// What to do with it
+    /// Action to perform
     #[arg(value_enum, default_value_t = Action::Run)]
     pub action: Action,
 
-    /// Connection URL; sslmode and sslrootcert are honoured, several hosts share the clients.
-    /// multi-region: one for each region [default: a node of each region that the cluster has]
+    /// Connection URL; supports sslmode and sslrootcert, and spreads clients over multiple hosts.
+    /// multi-region: one URL per region [default: one node in each of the cluster's regions]
     #[arg(long, env = "QUORATE_URL", hide_env_values = true, help_heading = "Connection")]
     pub url: Vec<String>,
-    /// Host name or address, or several divided by commas [default: localhost]
+    /// Comma-separated host names or addresses [default: localhost]
     #[arg(long, env = "QUORATE_HOST", conflicts_with = "url", help_heading = "Connection")]
     pub host: Option<String>,
     /// Port [default: 5432]
@@ -91,20 +91,20 @@ pub struct BenchOptions {
     /// Role [default: admin]
     #[arg(long, env = "QUORATE_USER", help_heading = "Connection")]
     pub user: Option<String>,
-    /// Password; better given in the environment
+    /// Password; prefer the environment variable
     #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true, help_heading = "Connection")]
     pub password: Option<String>,
     /// Database [default: postgres]
     #[arg(long, env = "QUORATE_DATABASE", help_heading = "Connection")]
     pub database: Option<String>,
-    /// PEM file of the authority that signed the server's certificate
+    /// PEM file of the CA that signed the server's certificate
     #[arg(long, env = "QUORATE_CA_FILE", value_name = "FILE", help_heading = "Connection")]
     pub ca_file: Option<PathBuf>,
     /// Do not verify the server's certificate
     #[arg(long, conflicts_with = "ca_file", help_heading = "Connection")]
     pub insecure: bool,
 
-    /// Sessions that work at the same time
+    /// Number of concurrent sessions
     #[arg(short = 'c', long, default_value_t = 8, value_name = "N", help_heading = "Load")]
     pub clients: usize,
     /// How long to measure: 500ms, 30s, 5m, 1h
@@ -115,20 +115,20 @@ pub struct BenchOptions {
     #[arg(long, default_value = "1s", value_parser = parse_duration, value_name = "TIME",
           help_heading = "Load")]
     pub warmup: Duration,
-    /// Open loop: begin N transactions a second, and measure from when each was due
+    /// Open loop: start N transactions per second, measuring latency from the scheduled start
     #[arg(short = 'R', long, value_name = "N", value_parser = parse_rate, help_heading = "Load")]
     pub rate: Option<f64>,
-    /// How often a transaction is tried when it conflicts, the first time included
+    /// Maximum attempts per transaction on conflict, including the first
     #[arg(long, default_value_t = 10, value_name = "N", help_heading = "Load")]
     pub max_tries: u32,
-    /// Seed of the random choices; the same seed makes the same choices
+    /// Random seed, for a repeatable workload
     #[arg(long, value_name = "N", help_heading = "Load")]
     pub seed: Option<u64>,
     /// Create and fill the tables before the run
     #[arg(long, visible_alias = "load", help_heading = "Load")]
     pub init: bool,
 
-    /// kv: number of keys; multi-region: of each region
+    /// kv: number of keys; multi-region: keys per region
     #[arg(long, default_value_t = 10_000, value_name = "N", help_heading = "Workload")]
     pub keys: u64,
     /// kv, multi-region: percentage of transactions that read
@@ -151,7 +151,7 @@ pub struct BenchOptions {
     /// bank: number of accounts
     #[arg(long, default_value_t = 1_000, value_name = "N", help_heading = "Workload")]
     pub accounts: u64,
-    /// bank: what each account holds at first
+    /// bank: initial balance of each account
     #[arg(long, default_value_t = 1_000, value_name = "N", help_heading = "Workload")]
     pub balance: i64,
     /// tpcb: number of branches, each with 10 tellers and 100,000 accounts
@@ -160,25 +160,25 @@ pub struct BenchOptions {
     /// tpcc: number of warehouses, each with its stock, ten districts and their customers
     #[arg(long, default_value_t = 1, value_name = "N", help_heading = "Workload")]
     pub warehouses: u32,
-    /// tpcc, when loading: number of items; fewer than the standard's make the load smaller
+    /// tpcc load: number of items; lower it for a smaller data set
     #[arg(long, default_value_t = FULL_ITEMS, value_name = "N", help_heading = "Workload")]
     pub items: u32,
-    /// tpcc, when loading: customers of each district, likewise
+    /// tpcc load: customers per district
     #[arg(long, default_value_t = FULL_CUSTOMERS, value_name = "N", help_heading = "Workload")]
     pub customers: u32,
-    /// tpcc: clients wait as long as an operator would type and think
+    /// tpcc: use keying and think times
     #[arg(long, conflicts_with = "rate", help_heading = "Workload")]
     pub think: bool,
-    /// counter: rounds of each kind, which --duration is the length of
+    /// counter: rounds per column kind, each lasting --duration
     #[arg(long, default_value_t = 3, value_name = "N", help_heading = "Workload")]
     pub rounds: u32,
 
-    /// Check after the run. bank: every acknowledged transfer is there, none that failed, and every
-    /// balance is what the ledger says. tpcb: the four sums agree. tpcc: the consistency conditions
-    /// 3.3.2.1 to 3.3.2.12, before the run too. counter and multi-region always check their sums
+    /// Verify after the run. bank: the ledger has every acknowledged transfer and no failed one, and
+    /// matches the balances. tpcb: the four sums agree. tpcc: consistency conditions 3.3.2.1 to
+    /// 3.3.2.12, also before the run. counter and multi-region always verify their sums
     #[arg(long, visible_alias = "check", help_heading = "Report")]
     pub verify: bool,
-    /// multi-region: draw the latencies of each region into a file (SVG)
+    /// multi-region: plot each region's latencies to an SVG file
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     pub plot: Option<PathBuf>,
     /// Print the report as JSON
@@ -210,23 +210,23 @@ impl BenchOptions {
             return refuse("--clients must be between 1 and 4000");
         }
         if self.duration.is_zero() {
-            return refuse("--duration must be longer than nothing");
+            return refuse("--duration must be greater than zero");
         }
         if self.max_tries == 0 {
             return refuse("--max-tries must be at least 1");
         }
         if !(self.theta > 0.0 && self.theta < 1.0) {
-            return refuse("--theta must lie between 0 and 1");
+            return refuse("--theta must be between 0 and 1");
         }
         if self.keys == 0 || self.keys > 1_000_000_000 {
             return refuse("--keys must be between 1 and 1000000000");
         }
         let is_regional = self.workload == WorkloadName::MultiRegion;
         if is_regional && !(2..=1_000_000).contains(&self.keys) {
-            return refuse("--keys of a region must be between 2 and 1000000");
+            return refuse("--keys per region must be between 2 and 1000000");
         }
         if !is_regional && (self.url.len() > 1 || self.plot.is_some()) {
-            return refuse("several --url, and --plot, are for multi-region");
+            return refuse("--plot and multiple --url values apply only to multi-region");
         }
         if self.value_size > 1_000_000 {
             return refuse("--value-size must be at most 1000000");
@@ -253,16 +253,16 @@ impl BenchOptions {
             return refuse("--customers must be between 10 and 3000, and a multiple of 10");
         }
         if self.think && self.workload != WorkloadName::Tpcc {
-            return refuse("--think is for tpcc");
+            return refuse("--think applies only to tpcc");
         }
         if self.rounds == 0 || self.rounds > 1_000 {
             return refuse("--rounds must be between 1 and 1000");
         }
         if self.action == Action::Check && self.workload != WorkloadName::Tpcc {
-            return refuse("check is for tpcc; the others are checked by a run with --verify");
+            return refuse("check applies only to tpcc; run other workloads with --verify");
         }
         if self.verify && self.workload == WorkloadName::Kv {
-            return refuse("--verify is not for kv, which has nothing that must hold");
+            return refuse("--verify does not apply to kv, which has no invariant");
         }
         Ok(())
     }
@@ -272,7 +272,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     let number = text.strip_suffix("/s").unwrap_or(text);
     match number.parse::<f64>() {
         Ok(rate) if rate > 0.0 && rate <= 1_000_000.0 => Ok(rate),
-        _ => Err("a rate is a number above 0 and up to 1000000".to_owned()),
+        _ => Err("the rate must be above 0 and at most 1000000".to_owned()),
     }
 }
 

@@ -233,8 +233,8 @@ pub(crate) async fn run(options: &BenchOptions) -> Result<RegionsReport, BenchEr
     let before = totals(&session.client).await?;
     if before.len() < count {
         return Err(BenchError::NotInitialized(format!(
-            "there are rows of {} regions and not of {count}; make them with: \
-             quorate bench multi-region init",
+            "found rows for {} regions, expected {count}; reload with: quorate bench \
+             multi-region init",
             before.len()
         )));
     }
@@ -302,7 +302,7 @@ fn check(before: &[Total], after: &[Total], answers: Answers) -> Vec<String> {
     let most = least + 2 * answers.unknown.cast_signed();
     if !(least..=most).contains(&found) {
         violations.push(format!(
-            "{found} changes of rows, but {} acknowledged and {} unknown writes make {least} to {most}",
+            "found {found} row changes; with {} acknowledged and {} unknown writes, expected {least} to {most}",
             answers.changed, answers.unknown
         ));
     }
@@ -324,8 +324,8 @@ impl RegionsReport {
         for RegionReport { region, report } in &self.regions {
             let tries = (report.committed + report.conflicts).max(1) as f64;
             lines.push(format!(
-                "{region:22} {:.1}/s, {:.2} % of tries conflicted, {} repeated, {} gave up, {} unknown, \
-                 {} not begun",
+                "{region:22} {:.1}/s, {:.2} % of attempts conflicted, {} retries, {} gave up, \
+                 {} unknown, {} not started",
                 report.committed_per_second,
                 100.0 * report.conflicts as f64 / tries,
                 report.retries,
@@ -337,7 +337,7 @@ impl RegionsReport {
                 lines.push(format!("{region:22} error {code}: {number}"));
             }
         }
-        let verdict = if self.violations.is_empty() { "everything holds" } else { "VIOLATED" };
+        let verdict = if self.violations.is_empty() { "all checks passed" } else { "VIOLATED" };
         lines.push(format!("\n{verdict} ({} checks)", self.checks));
         lines.extend(self.violations.iter().map(|violation| format!("  {violation}")));
         lines.join("\n") + "\n"

@@ -104,7 +104,7 @@ pub struct CheckReport {
 
 impl CheckReport {
     fn text(&self) -> String {
-        let verdict = if self.violations.is_empty() { "everything holds" } else { "VIOLATED" };
+        let verdict = if self.violations.is_empty() { "all checks passed" } else { "VIOLATED" };
         let mut lines = vec![format!("{verdict} ({} checks)", self.checks)];
         lines.extend(self.violations.iter().map(|violation| format!("  {violation}")));
         lines.join("\n") + "\n"
@@ -170,12 +170,12 @@ impl Report {
         if let Some(rate) = self.new_orders_per_minute {
             line("tpmC", format!("{rate:.1}"));
         }
-        line("conflicts", format!("{} ({} tries repeated)", self.conflicts, self.retries));
+        line("conflicts", format!("{} ({} retries)", self.conflicts, self.retries));
         line("gave up", self.gave_up.to_string());
         line("unknown outcomes", self.unknown_outcomes.to_string());
         line("reconnects", self.reconnects.to_string());
         if self.rate.is_some() {
-            line("not begun", self.not_begun.to_string());
+            line("not started", self.not_begun.to_string());
         }
         for (code, count) in &self.errors_by_sqlstate {
             line(&format!("error {code}"), count.to_string());
@@ -201,7 +201,7 @@ impl Report {
         if self.invariant_checks > 0 || self.verified {
             lines.push(String::new());
             let verdict = match (self.is_sound(), self.verified) {
-                (true, true) => "verified: everything holds",
+                (true, true) => "verified: all checks passed",
                 (true, false) => "the invariant held",
                 (false, _) => "VIOLATED",
             };
@@ -263,10 +263,10 @@ mod tests {
     #[test]
     fn the_text_says_whether_all_holds() {
         let text = report(Vec::new()).text();
-        assert!(text.contains("verified: everything holds (3 checks)"), "{text}");
+        assert!(text.contains("verified: all checks passed (3 checks)"), "{text}");
         assert!(text.contains("error 23505        2"), "{text}");
-        let broken = report(vec!["account 1 is gone".to_owned()]);
+        let broken = report(vec!["account 1 is missing".to_owned()]);
         assert!(!broken.is_sound());
-        assert!(broken.text().ends_with("VIOLATED (3 checks)\n  account 1 is gone\n"));
+        assert!(broken.text().ends_with("VIOLATED (3 checks)\n  account 1 is missing\n"));
     }
 }

@@ -127,7 +127,7 @@ impl Tpcc {
             Ok(row) => row,
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
                 return Err(BenchError::NotInitialized(
-                    "the tables are not there; make them with: quorate bench tpcc init".to_owned(),
+                    "the tables do not exist; create them with: quorate bench tpcc init".to_owned(),
                 ));
             }
             Err(error) => return Err(while_doing("reading the scale")(error)),

@@ -11,8 +11,8 @@ const HELP: &str = "\
 General
   \\q                 quit
   \\?                 this help
-  \\conninfo          which server, database and role, and whether the connection is encrypted
-  \\c [DATABASE]      connect to another database, or anew
+  \\conninfo          show the server, database, role and encryption
+  \\c [DATABASE]      connect to another database, or reconnect
   \\i FILE            run the statements of a file
 Display
   \\x                 turn expanded display on or off

@@ -325,7 +325,7 @@ async fn open_transport(target: &Target, host: &str, port: u16) -> Result<Transp
             Ok(Transport::plain(stream))
         } else {
             Err(ConnectError::Tls(format!(
-                "server at {host}:{port} does not offer TLS; to go on without it add sslmode=disable"
+                "server at {host}:{port} does not offer TLS; to connect without it add sslmode=disable"
             )))
         };
     }

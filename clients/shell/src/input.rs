@@ -47,7 +47,7 @@ pub(crate) async fn run_file(runner: &mut Runner, path: &Path) -> Result<Flow, S
     }
     if runner.include_depth == MAXIMUM_INCLUDE_DEPTH {
         return Err(ShellError::Options(format!(
-            "{}: files include each other more than {MAXIMUM_INCLUDE_DEPTH} deep",
+            "{}: includes are nested more than {MAXIMUM_INCLUDE_DEPTH} deep",
             path.display()
         )));
     }

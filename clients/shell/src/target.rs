@@ -39,7 +39,7 @@ impl Target {
             Some(url) => {
                 if options.host.is_some() || options.port.is_some() {
                     return Err(ConnectError::Options(
-                        "a host or port cannot be given beside a URL".to_owned(),
+                        "a host or port cannot be combined with a URL".to_owned(),
                     ));
                 }
                 parse_url(url)?

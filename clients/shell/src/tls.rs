@@ -80,7 +80,7 @@ fn read_roots(authority: Option<&Path>) -> Result<RootCertStore, ConnectError> {
         roots.add(certificate).map_err(|error| unreadable(error.to_string()))?;
     }
     if roots.is_empty() {
-        return Err(unreadable("it holds no certificate".to_owned()));
+        return Err(unreadable("the file contains no certificate".to_owned()));
     }
     Ok(roots)
 }

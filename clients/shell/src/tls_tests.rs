@@ -87,5 +87,5 @@ fn a_missing_or_empty_authority_is_told() {
     assert!(client_configuration(Verification::Full, Some(&path)).is_err());
     std::fs::write(&path, "").expect("a file");
     let error = client_configuration(Verification::Full, Some(&path)).expect_err("empty");
-    assert!(error.to_string().contains("holds no certificate"));
+    assert!(error.to_string().contains("contains no certificate"));
 }

@@ -55,7 +55,7 @@ impl MachineState {
             Some((&SNAPSHOT_VERSION, rest)) => {
                 postcard::from_bytes(rest).map_err(|error| damaged(error.to_string()))
             }
-            _ => Err(damaged("a snapshot of an unknown version".into())),
+            _ => Err(damaged("unsupported snapshot version".into())),
         }
     }
 

@@ -126,7 +126,7 @@ impl Receiver {
     ) -> Result<GroupResponse, TransportError> {
         let failed = |reason: String| TransportError { reason };
         let raft = self.groups.lock().get(&journal).cloned();
-        let raft = raft.ok_or_else(|| failed(format!("no journal {journal} here")))?;
+        let raft = raft.ok_or_else(|| failed(format!("no journal {journal} on this node")))?;
         match request {
             GroupRequest::Append(mut request) => {
                 self.make_room(&mut request).await?;
@@ -213,7 +213,7 @@ impl Transport for InProcessTransport {
             match receiver {
                 Some(receiver) => {
                     let answer = tokio::time::timeout(timeout, receiver.receive(journal, request));
-                    let late = |_| TransportError { reason: "no answer in time".to_owned() };
+                    let late = |_| TransportError { reason: "the request timed out".to_owned() };
                     answer.await.map_err(late)?
                 }
                 None => Err(TransportError { reason: format!("node {target} is not connected") }),
@@ -291,7 +291,7 @@ impl GroupPeer {
 }
 
 fn unexpected() -> Unreachable<JournalTypes> {
-    Unreachable::from_string("the answer does not belong to the request")
+    Unreachable::from_string("the response does not match the request")
 }
 
 impl RaftNetworkV2<JournalTypes> for GroupPeer {

@@ -73,7 +73,7 @@ impl Proposal {
     fn decode(encoded: Bytes) -> Result<Proposal, String> {
         match encoded.get(..2) {
             Some([PAYLOAD_VERSION, NORMAL]) => {}
-            _ => return Err("not an entry of a known version".into()),
+            _ => return Err("unsupported entry version".into()),
         }
         let entry = postcard::from_bytes(&encoded[2..]).map_err(|error| error.to_string())?;
         Ok(Proposal { entry: Arc::new(entry), encoded, room: None })

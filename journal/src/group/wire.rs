@@ -51,11 +51,11 @@ fn header(journal: JournalId) -> BytesMut {
 
 fn take_header(bytes: &mut Bytes) -> Result<JournalId, String> {
     if bytes.len() < 5 {
-        return Err("not a journal's message".to_owned());
+        return Err("invalid journal message".to_owned());
     }
     match bytes.get_u8() {
         WIRE_VERSION => Ok(JournalId(bytes.get_u32_le())),
-        version => Err(format!("a journal's message of version {version}")),
+        version => Err(format!("unsupported journal message version {version}")),
     }
 }
 
@@ -228,7 +228,7 @@ impl Service for JournalService {
                 Err(reason) => Err(reason),
             };
             if let Err(reason) = ended {
-                tracing::debug!(node = caller.node, reason, "a stream of appends ended");
+                tracing::debug!(node = caller.node, reason, "append stream ended");
             }
         })
     }
@@ -240,7 +240,7 @@ async fn take_appends(
     stream: WireStream,
 ) -> Result<(), String> {
     let raft = receiver.groups.lock().get(&journal).cloned();
-    let raft = raft.ok_or_else(|| format!("no journal {journal} here"))?;
+    let raft = raft.ok_or_else(|| format!("no journal {journal} on this node"))?;
     let WireStream { mut sender, receiver: messages } = stream;
     let early = receiver.early.clone();
     // What cannot be read or has no room ends the stream; the leader opens another later.

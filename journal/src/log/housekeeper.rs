@@ -92,7 +92,7 @@ fn finish(shared: &Shared, result: io::Result<Spare>) {
             space.spare.replace(spare)
         }
         Err(error) => {
-            tracing::warn!(%error, "no log segment could be prepared");
+            tracing::warn!(%error, "could not preallocate a WAL segment");
             space.problem = Some(Arc::new(error));
             None
         }
@@ -135,7 +135,7 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
         Err(error) => {
             let error: io::Error = error;
             // Removed at the next trimming after a restart; the order must be kept, so the others wait too.
-            tracing::warn!(%error, sequence, "an obsolete log segment could not be removed");
+            tracing::warn!(%error, sequence, "could not remove an obsolete WAL segment");
             shared.state.lock().obsolete.clear();
         }
     }

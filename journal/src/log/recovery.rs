@@ -67,7 +67,7 @@ pub(crate) fn recover(
         } else {
             return Err(OpenError::Foreign {
                 file: directory.join(name),
-                found: "the name is not one that the log uses".into(),
+                found: "unexpected file name".into(),
             });
         }
     }
@@ -238,7 +238,7 @@ fn replay(
             if !fits {
                 let expected = next.max(purged_next);
                 let (found, group) = (id.index, header.group);
-                return Err(format!("entry {found} of group {group} where {expected} belongs"));
+                return Err(format!("found entry {found} of group {group}, expected {expected}"));
             }
             if group.slots.is_empty() {
                 group.first = id.index;
@@ -261,7 +261,7 @@ fn replay(
         }
         Kind::Vote => {
             let vote = StoredVote::decode(id.term, payload);
-            group.metadata.vote = Some(vote.ok_or("a vote that cannot be read")?);
+            group.metadata.vote = Some(vote.ok_or("unreadable vote record")?);
         }
         Kind::Purged => {
             while !group.slots.is_empty() && group.first <= id.index {

@@ -16,10 +16,10 @@ pub enum EncodingError {
 impl fmt::Display for EncodingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            EncodingError::Truncated => f.write_str("encoded value ends too early"),
+            EncodingError::Truncated => f.write_str("encoded value is truncated"),
             EncodingError::Corrupt(what) => write!(f, "encoded value is corrupt: {what}"),
             EncodingError::UnknownVersion(version) => {
-                write!(f, "row format {version} is not known")
+                write!(f, "unknown row format {version}")
             }
             EncodingError::WrongType => f.write_str("value does not have the type of its column"),
             EncodingError::Unsupported(oid) => write!(f, "type {oid} cannot be in a key"),

@@ -53,9 +53,11 @@ pub enum BumpError {
 impl fmt::Display for BumpError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BumpError::Unavailable { reason } => write!(formatter, "no promise now: {reason}"),
+            BumpError::Unavailable { reason } => {
+                write!(formatter, "closed timestamp unavailable: {reason}")
+            }
             BumpError::TooFarAhead { at_most } => {
-                write!(formatter, "no promise can be made beyond {at_most} now")
+                write!(formatter, "cannot close timestamps beyond {at_most} yet")
             }
             BumpError::UnknownJournal => formatter.write_str("no such journal"),
         }

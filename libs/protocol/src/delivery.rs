@@ -96,7 +96,9 @@ pub enum ReachError {
 impl fmt::Display for ReachError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ReachError::Overloaded => formatter.write_str("too many readers wait for delivery"),
+            ReachError::Overloaded => {
+                formatter.write_str("too many readers are waiting for the watermark")
+            }
             ReachError::Stopped { reason } => write!(formatter, "delivery has stopped: {reason}"),
         }
     }

@@ -31,7 +31,7 @@ impl fmt::Display for ReadError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ReadError::TooOld { oldest } => {
-                write!(formatter, "versions before {oldest} are collected")
+                write!(formatter, "versions before {oldest} have been garbage collected")
             }
             ReadError::NotYet { watermark } => {
                 write!(formatter, "replica is complete up to {watermark} only")
@@ -40,7 +40,7 @@ impl fmt::Display for ReadError {
             ReadError::Corrupt(what) => write!(formatter, "storage is corrupt: {what}"),
             ReadError::Engine(what) => write!(formatter, "storage engine: {what}"),
             ReadError::Unreachable(why) => {
-                write!(formatter, "no node that has the rows answers ({why}); see quorate node ls")
+                write!(formatter, "no storage replica is reachable ({why}); see quorate node ls")
             }
         }
     }

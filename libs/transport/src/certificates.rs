@@ -166,7 +166,7 @@ fn read(files: &CertificateFiles) -> Result<Configs, OpenError> {
             CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         match read {
             Ok(read) if read.is_empty() => {
-                Err(unusable(file, "it holds no certificate".to_owned()))
+                Err(unusable(file, "the file contains no certificate".to_owned()))
             }
             Ok(read) => Ok(read),
             Err(error) => Err(unusable(file, error.to_string())),

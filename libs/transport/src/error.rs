@@ -41,12 +41,14 @@ impl fmt::Display for Refusal {
                 write!(formatter, "no address is known for node {node}")
             }
             Refusal::NotConnected { reason } => write!(formatter, "not connected: {reason}"),
-            Refusal::Overloaded => formatter.write_str("too many messages wait"),
+            Refusal::Overloaded => formatter.write_str("the send queue is full"),
             Refusal::TooLarge { bytes, max } => {
-                write!(formatter, "a message of {bytes} bytes is larger than the {max} allowed")
+                write!(formatter, "message size {bytes} exceeds the limit of {max} bytes")
             }
             Refusal::Deadline => formatter.write_str("the deadline passed before it was sent"),
-            Refusal::NoService { service } => write!(formatter, "no service {service} there"),
+            Refusal::NoService { service } => {
+                write!(formatter, "the peer has no service {service}")
+            }
             Refusal::Closed => formatter.write_str("the transport is closed"),
         }
     }
@@ -89,7 +91,7 @@ impl fmt::Display for OpenError {
             OpenError::NotLoopback { address } => {
                 write!(
                     formatter,
-                    "without TLS nodes talk over loopback addresses only, not over {address}"
+                    "without TLS, nodes can use only loopback addresses, not {address}"
                 )
             }
             OpenError::Bind { address, error } => {

@@ -96,10 +96,10 @@ impl std::fmt::Display for FrameError {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             FrameError::TooLarge { bytes, max } => {
-                write!(formatter, "a frame of {bytes} bytes, {max} are allowed")
+                write!(formatter, "frame size {bytes} exceeds the limit of {max} bytes")
             }
-            FrameError::Malformed { kind } => write!(formatter, "a malformed frame of kind {kind}"),
-            FrameError::UnknownKind { kind } => write!(formatter, "a frame of unknown kind {kind}"),
+            FrameError::Malformed { kind } => write!(formatter, "malformed frame of kind {kind}"),
+            FrameError::UnknownKind { kind } => write!(formatter, "unknown frame kind {kind}"),
         }
     }
 }

@@ -47,13 +47,13 @@ impl fmt::Display for Failure {
             Failure::Broken(reason) => formatter.write_str(reason),
             Failure::Certificate(reason) => write!(
                 formatter,
-                "{reason}: one side does not trust the other's certificate; all nodes need certificates of one authority \
-                 (quorate cert create-node)"
+                "{reason}: one side does not trust the other's certificate; all nodes need \
+                 certificates from the same CA (quorate cert create-node)"
             ),
             // Whoever knocks does not know at whose door.
-            Failure::TurnedAway { by: 0, reason, .. } => write!(formatter, "turned away: {reason}"),
+            Failure::TurnedAway { by: 0, reason, .. } => write!(formatter, "rejected: {reason}"),
             Failure::TurnedAway { by, reason, .. } => {
-                write!(formatter, "turned away by node {by}: {reason}")
+                write!(formatter, "rejected by node {by}: {reason}")
             }
         }
     }
@@ -200,7 +200,7 @@ async fn greet(
                 && matches!(config.security, Security::Tls(_))
                 && !certificate.is_some_and(|certificate| is_of_node(&certificate, there)) =>
         {
-            Err(Failure::Broken(format!("the certificate is not that of node {there}")))
+            Err(Failure::Broken(format!("the certificate does not belong to node {there}")))
         }
         Some(Answer::Welcome { version, node: there })
             if (there == node || is_stranger)
@@ -218,7 +218,7 @@ async fn greet(
             }
             Err(Failure::TurnedAway { code, by: node, reason })
         }
-        None => Err(Failure::Broken(format!("node {node}: the answer is no hello"))),
+        None => Err(Failure::Broken(format!("node {node}: invalid handshake response"))),
     }
 }
 
@@ -226,7 +226,7 @@ async fn greet(
 fn on_loopback(stream: TcpStream) -> Result<TcpStream, String> {
     match is_loopback(&stream) {
         Ok(true) => Ok(stream),
-        Ok(false) => Err("without TLS nodes talk over loopback addresses only".to_owned()),
+        Ok(false) => Err("without TLS, nodes can use only loopback addresses".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -250,7 +250,7 @@ pub(crate) async fn accept(
     };
     match tokio::time::timeout(config.handshake_timeout, welcoming).await {
         Ok(introduced) => introduced,
-        Err(_) => Err("the handshake took too long".to_owned()),
+        Err(_) => Err("the handshake timed out".to_owned()),
     }
 }
 
@@ -279,12 +279,12 @@ async fn hear(
 ) -> Result<Introduced, String> {
     let failed = |error: io::Error| error.to_string();
     let hello = read_message(&mut *io).await.map_err(failed)?;
-    let hello = Hello::decode(&hello).ok_or("not a hello of this protocol")?;
+    let hello = Hello::decode(&hello).ok_or("invalid handshake message")?;
     let mut answer = config.identity.judge(&hello);
     if matches!(config.security, Security::Tls(_))
         && !certificate.is_some_and(|certificate| is_of_node(&certificate, hello.from))
     {
-        let reason = format!("the certificate is not that of node {}", hello.from);
+        let reason = format!("the certificate does not belong to node {}", hello.from);
         answer = Answer::TurnedAway { code: TurnedAway::Certificate, reason };
     }
     if matches!(answer, Answer::Welcome { .. })

@@ -177,13 +177,13 @@ impl Identity {
             return away(TurnedAway::Node, reason);
         }
         if hello.from == self.node {
-            let reason = format!("node {} is here already", self.node);
+            let reason = format!("node id {} is already in use", self.node);
             return away(TurnedAway::Node, reason);
         }
         let version = self.newest.min(hello.newest);
         if version < self.oldest || version < hello.oldest {
             let reason = format!(
-                "it speaks versions {} to {}, this node {} to {}",
+                "the peer supports protocol versions {} to {}, this node {} to {}",
                 hello.oldest, hello.newest, self.oldest, self.newest
             );
             return away(TurnedAway::Version, reason);

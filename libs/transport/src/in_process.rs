@@ -81,7 +81,7 @@ impl Transport for InProcessNode {
             let work = service?.request(caller, body);
             match tokio::time::timeout(timeout, work).await {
                 Ok(answer) => answer.map_err(|reason| CallError::Failed { reason }),
-                Err(_) => Err(CallError::Unknown { reason: "no answer in time".to_owned() }),
+                Err(_) => Err(CallError::Unknown { reason: "the request timed out".to_owned() }),
             }
         })
     }

@@ -194,7 +194,7 @@ impl Link {
     /// Sends a small frame; a peer that does not even take those loses the connection.
     pub fn send_urgent(&self, frame: &Frame) {
         if self.outbox.push_urgent(frame) == Err(NotTaken::Full) {
-            self.close("the peer takes nothing");
+            self.close("the peer has stopped reading");
         }
     }
 
@@ -307,7 +307,7 @@ impl Link {
                 match tokio::time::timeout(self.pace.write_timeout, writer.write_all(piece)).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => return format!("writing failed: {error}"),
-                    Err(_) => return "the peer takes nothing".to_owned(),
+                    Err(_) => return "the peer has stopped reading".to_owned(),
                 }
             }
             // TLS keeps what it could not write.
@@ -333,14 +333,17 @@ impl Link {
                     Ok(Some(frame)) => {
                         if let Err(problem) = self.take(frame) {
                             return format!(
-                                "node {} broke the protocol: {problem}",
+                                "protocol violation by node {}: {problem}",
                                 self.caller.node
                             );
                         }
                     }
                     Ok(None) => break,
                     Err(problem) => {
-                        return format!("node {} broke the protocol: {problem}", self.caller.node);
+                        return format!(
+                            "protocol violation by node {}: {problem}",
+                            self.caller.node
+                        );
                     }
                 }
             }
@@ -366,7 +369,7 @@ impl Link {
                     silences += 1;
                     if silences >= SILENCES_MAX {
                         reached(Mark::PeerSilent);
-                        return "no sign of life from the peer".to_owned();
+                        return "keep-alive timed out".to_owned();
                     }
                     self.send_urgent(&Frame::Ping { id: u64::from(silences) });
                 }
@@ -380,7 +383,7 @@ impl Link {
         }
         match frame {
             Frame::Request { .. } | Frame::Notice { .. } | Frame::Open { .. } if self.is_dialer => {
-                return Err("only the dialer asks");
+                return Err("request from the accepting side");
             }
             Frame::Request { id, service, timeout_ms, body } => {
                 self.serve(id, service, timeout_ms, body);
@@ -409,7 +412,7 @@ impl Link {
                 let stream = self.streams.lock().get(&id).cloned();
                 // A message to a stream that this side has reset may still have been under way.
                 if stream.is_some_and(|stream| !stream.received(body)) {
-                    return Err("more of a stream than its window allows");
+                    return Err("stream window exceeded");
                 }
             }
             Frame::End { id } => {
@@ -453,12 +456,12 @@ impl Link {
             let work = service.request(link.caller, body);
             let answer = match tokio::time::timeout(timeout, work).await {
                 Ok(Ok(body)) if body.len() > link.body_bytes_max() => {
-                    failure(FailureCode::Failed, "the answer is too large".to_owned())
+                    failure(FailureCode::Failed, "the response is too large".to_owned())
                 }
                 Ok(Ok(body)) => Frame::Response { id, body },
                 Ok(Err(reason)) => failure(FailureCode::Failed, reason),
                 Err(_) => {
-                    failure(FailureCode::Deadline, "the time was over at the peer".to_owned())
+                    failure(FailureCode::Deadline, "the deadline expired at the peer".to_owned())
                 }
             };
             link.outbox.push_waiting(&answer).await;
@@ -468,7 +471,7 @@ impl Link {
 
     fn accept_stream(self: &Arc<Link>, id: u64, number: u16, body: Bytes) {
         let Some(service) = self.services.get(number) else {
-            let reason = format!("no service {number} there");
+            let reason = format!("the peer has no service {number}");
             return self.send_urgent(&Frame::Reset { id, reason });
         };
         let Some(stream) = self.add_stream(id) else {

@@ -98,7 +98,7 @@ pub async fn knock(
         Ok(answer) => answer.map_err(|error| error.to_string()),
         Err(_) => Err(format!("{address} did not answer in time")),
     };
-    link.close("the question is answered");
+    link.close("the request has completed");
     answer.map(|answer| (node, answer)).map_err(|reason| Unheard { reason, is_final: false })
 }
 
@@ -245,10 +245,10 @@ impl Network {
     pub fn close(&self) {
         self.inner.closing.send_replace(true);
         for peer in self.inner.peers.lock().values() {
-            peer.close("the node is closing");
+            peer.close("the node is shutting down");
         }
         for links in self.inner.accepted.lock().values() {
-            links.iter().for_each(|link| link.close("the node is closing"));
+            links.iter().for_each(|link| link.close("the node is shutting down"));
         }
     }
 }
@@ -276,7 +276,7 @@ impl Inner {
             let (stream, from) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "a node's connection could not be accepted");
+                    tracing::warn!(%error, "could not accept a node connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -291,7 +291,7 @@ impl Inner {
                 drop(handshake);
                 match introduced {
                     Ok(introduced) => inner.serve(introduced).await,
-                    Err(reason) => tracing::info!(%from, reason, "a connection was turned away"),
+                    Err(reason) => tracing::info!(%from, reason, "rejected a node connection"),
                 }
                 drop(connection);
             });
@@ -389,7 +389,7 @@ impl Transport for Network {
             match tokio::time::timeout(timeout, all).await {
                 Ok(answer) => answer,
                 Err(_) if sent.load(std::sync::atomic::Ordering::Relaxed) => {
-                    Err(CallError::Unknown { reason: "no answer in time".to_owned() })
+                    Err(CallError::Unknown { reason: "the request timed out".to_owned() })
                 }
                 Err(_) => Err(Refusal::Deadline.into()),
             }

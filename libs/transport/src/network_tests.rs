@@ -332,7 +332,7 @@ async fn strangers_are_turned_away_with_the_reason() {
     };
     // Node 1's certificate, but it says it is node 3.
     let told = reason(start(config(3, Security::Tls(store.clone()))).await.0, two.clone()).await;
-    assert!(told.contains("not that of node 3"), "{told}");
+    assert!(told.contains("does not belong to node 3"), "{told}");
     // Another authority.
     let (other, _c) = self::authority().store(1);
     let told = reason(start(config(1, Security::Tls(other))).await.0, two.clone()).await;
@@ -446,7 +446,7 @@ async fn a_stranger_is_heard_by_one_service_if_the_authority_knows_it() {
     let foreign = stranger(Security::Tls(store));
     let distrusted = crate::knock(&foreign, &address, who.clone(), SECOND).await;
     let distrusted = distrusted.expect_err("another authority");
-    assert!(distrusted.is_final && distrusted.reason.contains("one authority"), "{distrusted:?}");
+    assert!(distrusted.is_final && distrusted.reason.contains("the same CA"), "{distrusted:?}");
     let (store, _files) = ours.store(8);
     let posing = crate::knock(&stranger(Security::Tls(store)), &address, who, SECOND).await;
     assert!(posing.expect_err("the name does not fit").reason.contains("certificate"));

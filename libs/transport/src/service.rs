@@ -66,7 +66,7 @@ pub trait Service: Send + Sync {
     /// Answers a request; the future is dropped when the request's time is over. `Err` is told to the caller.
     fn request(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let _ = (caller, body);
-        Box::pin(async { Err("this service takes no requests".to_owned()) })
+        Box::pin(async { Err("this service does not accept requests".to_owned()) })
     }
 
     /// Takes a message that needs no answer. Runs on the connection's task: must not block or take long.

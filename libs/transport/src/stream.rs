@@ -157,9 +157,9 @@ impl StreamSender {
         let ended = |reason: &str| StreamEnded { reason: reason.to_owned() };
         let (link, shared) = match &mut self.way {
             Way::Calls(Some(sender)) => {
-                return sender.send(body).await.map_err(|_| ended("the receiver has gone"));
+                return sender.send(body).await.map_err(|_| ended("the receiver was closed"));
             }
-            Way::Calls(None) => return Err(ended("it was finished")),
+            Way::Calls(None) => return Err(ended("already finished")),
             Way::Link { link, shared } => (link, shared),
         };
         if body.len() > link.body_bytes_max() {
@@ -205,7 +205,7 @@ impl Drop for StreamSender {
         if let Way::Link { link, shared } = &self.way
             && !shared.sender_done.swap(true, Ordering::AcqRel)
         {
-            link.reset_stream(shared, "the sender gave up");
+            link.reset_stream(shared, "the sender aborted");
         }
     }
 }
@@ -220,7 +220,7 @@ impl StreamReceiver {
             Source::Calls(receiver) => Ok(receiver.recv().await),
             Source::Link { link, shared, events, taken } => {
                 let event = events.recv().await.unwrap_or_else(|| {
-                    Err(StreamEnded { reason: "the connection has gone".to_owned() })
+                    Err(StreamEnded { reason: "the connection was lost".to_owned() })
                 });
                 if let Ok(Some(body)) = &event {
                     *taken += cost(body);
@@ -249,7 +249,7 @@ impl Drop for StreamReceiver {
         if let Source::Link { link, shared, .. } = &self.source
             && !shared.receiver_done.swap(true, Ordering::AcqRel)
         {
-            link.reset_stream(shared, "the receiver has gone");
+            link.reset_stream(shared, "the receiver was closed");
         }
     }
 }

@@ -99,9 +99,8 @@ fn encode(value: &Datum) -> Vec<u8> {
 }
 
 fn decode(mut bytes: &[u8]) -> SqlResult<Datum> {
-    encoding::read_datum(&mut bytes).map_err(|_| {
-        SqlError::new(sqlstate::DATA_CORRUPTED, "the bound of a partition cannot be read")
-    })
+    encoding::read_datum(&mut bytes)
+        .map_err(|_| SqlError::new(sqlstate::DATA_CORRUPTED, "could not read a partition bound"))
 }
 
 impl Bound {

@@ -444,10 +444,12 @@ impl Run<'_> {
                 return Err(invalid("only ordered-set aggregates can be hypothetical"));
             }
             Some(_) if attributes.hypothetical => {
-                return Err(unsupported("hypothetical-set aggregates cannot be defined"));
+                return Err(unsupported(
+                    "user-defined hypothetical-set aggregates are not supported",
+                ));
             }
             Some(_) if arguments.iter().any(|argument| argument.mode == 'v') => {
-                return Err(unsupported("a variadic ordered-set aggregate cannot be defined"));
+                return Err(unsupported("variadic ordered-set aggregates are not supported"));
             }
             _ => {}
         }

@@ -126,7 +126,7 @@ impl Run<'_> {
             }
             AlterTableAction::AlterColumn { column, action } => {
                 let ColumnSelector::Name(name) = column else {
-                    return Err(unsupported("columns are altered by name"));
+                    return Err(unsupported("the column must be specified by name"));
                 };
                 self.alter_column(table, &name.name, action)
             }

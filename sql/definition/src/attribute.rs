@@ -87,7 +87,7 @@ impl Run<'_> {
                 collations.extend(collation.map(|known| (name.clone(), known)));
                 fields[place] = (name.clone(), ty.oid, ty.modifier);
             }
-            _ => return Err(unsupported("this action is not for types")),
+            _ => return Err(unsupported("this action cannot be applied to a type")),
         }
         Ok(())
     }

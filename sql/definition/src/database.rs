@@ -134,7 +134,7 @@ fn check_locale(setting: &str, name: &str) -> SqlResult<()> {
         return Ok(());
     }
     Err(error(sqlstate::WRONG_OBJECT_TYPE, format!("invalid {setting} locale name: \"{name}\""))
-        .hint("Databases have the locale C.UTF-8; COLLATE sorts by the rules of a language."))
+        .hint("Databases use the locale C.UTF-8. Use COLLATE for language-specific ordering."))
 }
 
 /// What CREATE DATABASE says.
@@ -171,7 +171,9 @@ fn read_options(options: &[OptionItem]) -> SqlResult<Wanted<'_>> {
             "connection_limit" => wanted.made.connection_limit = connection_limit(option)?,
             "locale_provider" => match value {
                 None | Some("libc") => {}
-                Some("icu") => return Err(unsupported("a database has no ICU locale")),
+                Some("icu") => {
+                    return Err(unsupported("ICU locales are not supported for databases"));
+                }
                 Some(other) => {
                     let message = format!("unrecognized locale provider: {other}");
                     return Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message));

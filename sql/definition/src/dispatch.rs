@@ -163,7 +163,7 @@ pub(crate) fn run(run: &mut Run<'_>, statement: &Statement) -> SqlResult<()> {
         Statement::RefreshMaterializedView(refresh) => run.refresh(refresh),
         other => Err(match unsupported_name(other) {
             Some(name) => unsupported(format!("{name} is not supported")),
-            None => error(sqlstate::INTERNAL_ERROR, "this statement is no definition"),
+            None => error(sqlstate::INTERNAL_ERROR, "not a DDL statement"),
         }),
     }
 }

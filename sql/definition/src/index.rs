@@ -142,7 +142,9 @@ impl Run<'_> {
                     ));
                 }
                 if ty.oid == 0 {
-                    return Err(unsupported("the type of the index expression is not known"));
+                    return Err(unsupported(
+                        "could not determine the type of the index expression",
+                    ));
                 }
                 let name = match &expr {
                     Expr::Function(_) | Expr::Coalesce { .. } | Expr::NullIf(_) => name_of(&expr),

@@ -163,7 +163,7 @@ impl Run<'_> {
             catalog::privileges::check_routine(&self.catalog, self.role(), routine)?;
         }
         if found.kind != FunctionKind::Scalar {
-            let message = "only functions of one value can be operators here";
+            let message = "operators support only scalar functions";
             return Err(unsupported(message));
         }
         Ok((found.oid, found.result))

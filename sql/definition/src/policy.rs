@@ -75,7 +75,7 @@ impl Run<'_> {
         }
         // It would be stored, and the table is not.
         if self.catalog.relation(table).is_some_and(|relation| relation.is_temporary()) {
-            return Err(unsupported("temporary tables have no row-level security"));
+            return Err(unsupported("row-level security is not supported on temporary tables"));
         }
         let oid = self.allocate()?;
         Ok(RowSecurity { oid, table, enabled: false, forced: false, policies: Vec::new() })

@@ -153,7 +153,7 @@ impl Run<'_> {
             None => 0,
         };
         if functions::collations::of_icu(collation).is_some() {
-            return Err(unsupported("ranges of text are ordered by bytes only"));
+            return Err(unsupported("text ranges support only byte-order collations"));
         }
         let difference = match &attributes.difference {
             Some(function) => self.difference(function, subtype)?,

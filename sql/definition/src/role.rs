@@ -544,7 +544,7 @@ impl Run<'_> {
         let mut available = AVAILABLE_EXTENSIONS.iter();
         let Some((_, version, comment)) = available.find(|(known, ..)| known == name) else {
             return Err(unsupported(format!("extension \"{name}\" is not available"))
-                .detail(format!("Extension \"{name}\" is not among those that are built in."))
+                .detail(format!("Extension \"{name}\" is not built in."))
                 .hint("The extension must first be installed on the system where PostgreSQL is running."));
         };
         if !self.is_superuser() && !self.administers_database() {

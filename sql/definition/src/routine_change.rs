@@ -263,10 +263,9 @@ impl Run<'_> {
     }
 
     fn routine_schema(&self, routine: &Routine) -> SqlResult<Arc<Schema>> {
-        self.catalog
-            .schema(routine.schema)
-            .cloned()
-            .ok_or_else(|| error(sqlstate::INVALID_SCHEMA_NAME, "the function's schema is gone"))
+        self.catalog.schema(routine.schema).cloned().ok_or_else(|| {
+            error(sqlstate::INVALID_SCHEMA_NAME, "the function's schema does not exist")
+        })
     }
 
     /// The routine is found elsewhere from now on, also by what uses it.

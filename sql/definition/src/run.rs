@@ -84,7 +84,7 @@ impl<'a> Run<'a> {
     pub fn allocate_index_id(&self, table: &mut Relation) -> SqlResult<u16> {
         let id = self.context.allocate_index_id(table)?;
         table.next_index = id.checked_add(1).ok_or_else(|| {
-            error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the table has had too many indexes")
+            error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the table has run out of index ids")
         })?;
         Ok(id)
     }
@@ -99,7 +99,7 @@ impl<'a> Run<'a> {
         match home {
             None => Ok(TableId(number)),
             Some(home) => homed_table(home, number).ok_or_else(|| {
-                let message = "no number is left for the rows of a table with a home region";
+                let message = "out of table ids for tables with a home region";
                 error(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
             }),
         }
@@ -109,20 +109,20 @@ impl<'a> Run<'a> {
     pub fn home(&self, relation: &Relation) -> SqlResult<Option<u32>> {
         let Some(region) = home_region(relation) else { return Ok(None) };
         if relation.is_temporary() {
-            let message = "a temporary table has no home region";
+            let message = "a temporary table cannot have a home region";
             return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
         let regions = self.context.home_regions();
         let place = regions.iter().position(|known| known == region);
         let place = place.and_then(|place| u32::try_from(place).ok());
         place.map(Some).ok_or_else(|| {
-            let message = format!("region \"{region}\" is no home for tables");
+            let message = format!("region \"{region}\" is not a home region");
             let failure = error(sqlstate::INVALID_PARAMETER_VALUE, message);
             match regions.is_empty() {
                 true => failure.hint(
-                    "Homes are named when a cluster is founded: quorate start --home-regions.",
+                    "Home regions are set when the cluster is created: quorate start --home-regions.",
                 ),
-                false => failure.hint(format!("Homes are: {}.", regions.join(", "))),
+                false => failure.hint(format!("Available home regions: {}.", regions.join(", "))),
             }
         })
     }

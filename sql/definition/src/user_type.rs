@@ -50,8 +50,10 @@ impl Run<'_> {
         let name = self.collation(collation, type_oid)?;
         let known = name.as_deref().and_then(functions::collations::by_name);
         if known.is_some_and(|known| functions::collations::of_icu(known).is_some()) {
-            return Err(unsupported("collations of ICU are not supported for parts of types")
-                .at(collation.map_or(0, |collation| collation.location)));
+            return Err(unsupported(
+                "ICU collations are not supported for domains or composite types",
+            )
+            .at(collation.map_or(0, |collation| collation.location)));
         }
         Ok(name)
     }
@@ -432,7 +434,7 @@ fn add_label(
     if Some(position) == low || Some(position) == high {
         return Err(error(
             sqlstate::PROGRAM_LIMIT_EXCEEDED,
-            "there is no room for another label at that place",
+            "no sort position is left for an enum label at that position",
         ));
     }
     labels.insert(index, (value.to_owned(), position));

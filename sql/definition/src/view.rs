@@ -294,10 +294,10 @@ impl Run<'_> {
     pub fn select_into(&mut self, query: &Query) -> SqlResult<()> {
         let mut query = query.clone();
         let QueryBody::Select(select) = &mut query.body else {
-            return Err(error(sqlstate::SYNTAX_ERROR, "this is no SELECT INTO"));
+            return Err(error(sqlstate::SYNTAX_ERROR, "not a SELECT INTO statement"));
         };
         let Some(into) = select.into.take() else {
-            return Err(error(sqlstate::SYNTAX_ERROR, "this is no SELECT INTO"));
+            return Err(error(sqlstate::SYNTAX_ERROR, "not a SELECT INTO statement"));
         };
         let location = into.name.location;
         self.create_table_as(&CreateTableAs {
@@ -372,6 +372,6 @@ fn recursive_query(create: &CreateView) -> SqlResult<Query> {
     let parsed = syntax::parse(&text).ok().and_then(|mut statements| statements.pop());
     match parsed.map(|parsed| parsed.statement) {
         Some(Statement::Query(query)) => Ok(*query),
-        _ => Err(error(sqlstate::INTERNAL_ERROR, "a recursive view's query is not one")),
+        _ => Err(error(sqlstate::INTERNAL_ERROR, "invalid query for a recursive view")),
     }
 }

@@ -96,7 +96,7 @@ pub trait Environment: EvalContext {
     /// The centres of an approximate index on vectors, by its position in the relation. They never change.
     fn vector_lists(&self, codec: &RowCodec, position: usize) -> SqlResult<Arc<Lists>> {
         let index = codec.index(position)?;
-        let class = index.vector.ok_or_else(|| internal("not an index on vectors"))?;
+        let class = index.vector.ok_or_else(|| internal("not a vector index"))?;
         let prefix = prefix(codec.relation().table_id, index.number);
         Lists::read(class, &prefix, |request| self.scan_latest(request)).map(Arc::new)
     }

@@ -60,7 +60,7 @@ impl ModifyState {
                     Operator::Update(update) => run.update(update)?,
                     Operator::Delete(delete) => run.delete(delete)?,
                     Operator::Merge(merge) => run.merge(merge)?,
-                    _ => return Err(internal("an operator was handed the plan of another")),
+                    _ => return Err(internal("plan node does not match its operator")),
                 }
                 context.count_affected(run.affected);
                 run.buffer.finish()?;
@@ -221,9 +221,9 @@ impl<'a> Run<'a> {
                  duplicate constrained values.",
             ));
         }
-        let value = env
-            .get_latest(&key)?
-            .ok_or_else(|| SqlError::new(sqlstate::INDEX_CORRUPTED, "a conflicting row is gone"))?;
+        let value = env.get_latest(&key)?.ok_or_else(|| {
+            SqlError::new(sqlstate::INDEX_CORRUPTED, "the conflicting row was not found")
+        })?;
         let writer = place.writer();
         let old = place.whole(writer.codec().decode(&value)?);
         let mut both = old.clone();

@@ -208,7 +208,7 @@ impl Node {
                 simple::lock_rows(node, input, tables, context)
             }
             (State::Modify(state), operator) => state.next(operator, context),
-            _ => Err(internal("an operator was handed the plan of another")),
+            _ => Err(internal("plan node does not match its operator")),
         }
     }
 

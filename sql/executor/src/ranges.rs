@@ -65,7 +65,7 @@ pub fn scan_ranges(
             _ => Vec::new(),
         });
     }
-    let index = index.ok_or_else(|| internal("a range of a table without primary key"))?;
+    let index = index.ok_or_else(|| internal("range scan on a table without a primary key"))?;
     let mut ranges = Vec::with_capacity(scan.ranges.len());
     for range in &scan.ranges {
         index_range(range, codec, index, row, scope, &mut ranges)?;
@@ -173,7 +173,7 @@ fn index_range(
     let column = index
         .columns
         .get(range.equal.len())
-        .ok_or_else(|| internal("a bound behind the index's columns"))?;
+        .ok_or_else(|| internal("scan bound has more columns than the index"))?;
     let Some((low, high)) = bounds(range, row, scope)? else {
         return Ok(());
     };

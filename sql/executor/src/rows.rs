@@ -129,7 +129,7 @@ impl RowCodec {
 
     /// By position in `relation.indexes`.
     pub fn index(&self, position: usize) -> SqlResult<&IndexCodec> {
-        self.indexes.get(position).ok_or_else(|| internal("the plan names an index that is gone"))
+        self.indexes.get(position).ok_or_else(|| internal("the plan refers to a missing index"))
     }
 
     pub fn indexes(&self) -> &[IndexCodec] {
@@ -226,7 +226,7 @@ impl RowCodec {
             return Ok(self.missing.get(column).cloned().unwrap_or_default());
         }
         let type_oid =
-            *self.types.get(column).ok_or_else(|| internal("the plan names a column too many"))?;
+            *self.types.get(column).ok_or_else(|| internal("plan column is out of range"))?;
         Ok(view.get(column, type_oid)?)
     }
 
@@ -436,7 +436,7 @@ pub fn suffix_of(row_key: &[u8]) -> SqlResult<&[u8]> {
 
 /// Cuts an entry's value into the row's suffix and the INCLUDE columns.
 pub fn split_entry(value: &[u8]) -> SqlResult<(&[u8], &[u8])> {
-    let corrupt = || SqlError::new(sqlstate::INDEX_CORRUPTED, "index entry ends too early");
+    let corrupt = || SqlError::new(sqlstate::INDEX_CORRUPTED, "index entry is truncated");
     let (length, rest) = value.split_first_chunk::<2>().ok_or_else(corrupt)?;
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length))).ok_or_else(corrupt)
 }

@@ -169,7 +169,7 @@ impl SpillReader {
 }
 
 fn truncated() -> SqlError {
-    SqlError::new(sqlstate::DATA_CORRUPTED, "temporary file ends too early")
+    SqlError::new(sqlstate::DATA_CORRUPTED, "temporary file is truncated")
 }
 
 /// Rows cut by hash into [`PARTITIONS`] files, each made when its first row comes.

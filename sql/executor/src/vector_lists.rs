@@ -174,7 +174,7 @@ impl Lists {
                 if dimensions != lists.dimensions || dimensions * 4 != row.value.len() {
                     return Err(SqlError::new(
                         sqlstate::INDEX_CORRUPTED,
-                        "the centres of an index on vectors have different lengths",
+                        "vector index centroids have different dimensions",
                     ));
                 }
             }

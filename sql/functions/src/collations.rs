@@ -116,7 +116,7 @@ fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
 }
 
 fn parsed(locale: &str) -> SqlResult<Locale> {
-    locale.parse().map_err(|_| unusable(locale, "it is no locale"))
+    locale.parse().map_err(|_| unusable(locale, "invalid locale"))
 }
 
 fn unusable(locale: &str, why: &str) -> SqlError {
@@ -143,7 +143,7 @@ fn key(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
 fn value(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let key = bytes(arguments, 0)?;
     let own = key.iter().position(|byte| *byte == 0).map(|end| &key[end + 1..]);
-    let broken = || SqlError::new(sqlstate::INTERNAL_ERROR, "a sort key holds no string");
+    let broken = || SqlError::new(sqlstate::INTERNAL_ERROR, "sort key does not contain a string");
     std::str::from_utf8(own.ok_or_else(broken)?).map(Datum::text).map_err(|_| broken())
 }
 

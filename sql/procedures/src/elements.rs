@@ -97,7 +97,7 @@ impl Interpreter<'_> {
         if element == 0 {
             return Err(error(
                 sqlstate::DATATYPE_MISMATCH,
-                "cannot subscript a value that is no array in an assignment",
+                "cannot assign to a subscript of a non-array value",
             ));
         }
         let value = self.host.coerce(value, given.oid, SqlType::new(element))?;

@@ -253,9 +253,9 @@ fn guarded<T>(action: impl FnOnce() -> Result<T, EngineError>) -> Result<T, Engi
 fn translate(error: fjall::Error) -> EngineError {
     match &error {
         fjall::Error::Locked => EngineError::Locked,
-        fjall::Error::Poisoned => {
-            EngineError::Fatal("an earlier write failed and the engine takes no more".to_owned())
-        }
+        fjall::Error::Poisoned => EngineError::Fatal(
+            "the engine rejects writes after an earlier write failure".to_owned(),
+        ),
         // A truncated file, or a damaged length in one.
         fjall::Error::Io(io) | fjall::Error::Storage(fjall::LsmError::Io(io))
             if matches!(io.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) =>

@@ -10,7 +10,7 @@ const BETWEEN_REGIONS: Duration = Duration::from_millis(15);
 /// The clusters that workloads run on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Layout {
-    /// One node alone.
+    /// A single node.
     One,
     /// Three nodes in three zones of one region.
     Three,

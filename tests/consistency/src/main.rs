@@ -13,46 +13,46 @@ use consistency::verdict::name;
 use consistency::{Layout, Nemesis, Wiring, Workload, bad_days};
 
 #[derive(Parser)]
-#[command(name = "consistency", about = "Workloads against real nodes under faults, judged")]
+#[command(name = "consistency", about = "Check the consistency of real nodes under faults")]
 struct Arguments {
-    /// The faults that last, each with the reaction that it must have: bank and append on three nodes, 20 s each.
+    /// Run the failure scenarios: bank and append on three nodes, 20 s under each long-lasting fault.
     #[arg(long, conflicts_with = "nodes")]
     bad_days: bool,
-    /// Bad days behind proxies on loopback, also where network namespaces can be had.
+    /// Run the failure scenarios behind loopback proxies even if network namespaces are available.
     #[arg(long, requires = "bad_days")]
     loopback: bool,
-    /// Only these; otherwise all.
+    /// Workloads to run; all by default.
     #[arg(long, value_delimiter = ',')]
     workloads: Vec<Workload>,
-    /// Only these; otherwise all that the nodes allow.
+    /// Faults to inject; by default all that the layout supports.
     #[arg(long, value_delimiter = ',')]
     nemeses: Vec<Nemesis>,
-    /// On these, at the same time.
+    /// Cluster layouts to test, concurrently.
     #[arg(long, value_delimiter = ',', default_value = "three,regions")]
     #[arg(default_value_if("bad_days", "true", "three"))]
     layouts: Vec<Layout>,
-    /// Each workload has a run of its own; otherwise all of them run at once.
+    /// Run each workload separately instead of all at once.
     #[arg(long)]
     apart: bool,
-    /// Of each run.
+    /// Duration of each run.
     #[arg(long, default_value_t = 60, default_value_if("bad_days", "true", "20"))]
     seconds: u64,
-    /// Of each workload.
+    /// Clients per workload.
     #[arg(long, default_value_t = 4)]
     clients: usize,
-    /// Seconds between two faults, beyond the fraction of one that there is anyway.
+    /// Extra seconds between faults.
     #[arg(long, default_value_t = 0)]
     pause: u64,
-    /// Replays the random choices of the driver; what a fault hits is up to the machine.
+    /// Seed for the driver's choices; fault timing still depends on the machine.
     #[arg(long)]
     seed: Option<u64>,
-    /// Nodes of one cluster that run already and trust role `admin`; their processes are left alone.
+    /// Use these running nodes, which must trust role `admin`; no process faults are injected.
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<SocketAddr>,
-    /// For the report, and what is kept of runs that are not valid.
+    /// Output directory for the report and for the artifacts of failed runs.
     #[arg(long, default_value = "target/blackbox")]
     folder: PathBuf,
-    /// Keeps the histories of valid runs as well, in the form that Elle reads.
+    /// Also keep the histories of valid runs, in Elle's format.
     #[arg(long)]
     histories: bool,
 }

@@ -17,63 +17,63 @@ const UNEQUAL_BOUNDS_MS: [u64; 3] = [25, 1, 25];
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Nemesis {
-    /// Healthy nodes: most bugs need no fault.
+    /// No faults.
     None,
-    /// `kill -9` and a new start.
+    /// `kill -9` and restart.
     Kill,
-    /// A write is done in part, the process ends at the next.
+    /// A partial write, followed by a crash.
     Torn,
-    /// SIGTERM and a new start.
+    /// SIGTERM and restart.
     Terminate,
     /// SIGSTOP for up to two seconds.
     Pause,
     /// Query processors are replaced every second.
     Recycle,
-    /// The same with processes, of which some are killed.
+    /// Query processor processes are replaced every second, and some are killed.
     Storm,
-    /// Query processors are replaced by those of another program file.
+    /// Query processors are upgraded to another binary.
     Upgrade,
-    /// One node after the other is drained, ended, started and taken back.
+    /// Each node in turn is drained, restarted and undrained.
     Rolling,
-    /// Nodes leave for good, some of them dead already, and new ones take their places.
+    /// Live and dead nodes are decommissioned and replaced.
     Members,
-    /// Connections are reset, half of them after their answers were held back.
+    /// Connections are reset, half of them after their responses were delayed.
     Cut,
-    /// Requests or answers are held back.
+    /// Requests or responses are delayed.
     Stall,
     /// Statements are cancelled at random.
     Cancel,
-    /// One node and the others do not hear of each other for some seconds.
+    /// One node is partitioned from the others for a few seconds.
     Part,
-    /// One node hears the others and is not heard, or the other way round.
+    /// One node is partitioned in one direction.
     OneWay,
-    /// Two nodes do not hear of each other, and the rest hears both.
+    /// Two nodes are partitioned from each other, but not from the rest.
     Bridge,
-    /// The ways between nodes take up to 150 ms more, each its own time.
+    /// Each link gets up to 150 ms of extra latency.
     Slow,
-    /// Up to a fifth of what nodes send each other is lost and sent again.
+    /// Up to 20% of the traffic between nodes is lost and retransmitted.
     Loss,
-    /// Clocks jump, within what nodes are told of them.
+    /// Clocks jump within `--max-clock-offset`.
     Clock,
-    /// Syncs take up to two seconds.
+    /// fsync takes up to two seconds.
     SlowDisk,
-    /// Syncs fail, and the node has to end.
+    /// fsync fails, and the node must exit.
     FailingDisk,
     /// A disk has little space left, or none.
     FullDisk,
-    /// Many of them in turn.
+    /// Many kinds of faults in turn.
     Mixed,
     /// Nodes have unequal clock bounds, and each clock jumps within its own.
     ClockBounds,
     /// The link between two leaders is cut until writes have resumed.
     Link,
-    /// The same in one direction.
+    /// The link between two leaders is cut in one direction.
     OneWayLink,
     /// Unequal clock bounds throughout; cut links, kills and long pauses in turn.
     MixedLinks,
     /// A node comes back with an earlier copy of its directory.
     OldData,
-    /// A node of another cluster stands at a member's address, and is told to join.
+    /// A node of another cluster takes a member's address and tries to join.
     Stranger,
     /// A node comes back with an empty directory, and is replaced.
     WipedDisk,
@@ -83,18 +83,18 @@ pub enum Nemesis {
     LongPause,
     /// Nine of ten packets from and to one node are lost.
     HeavyLoss,
-    /// No sync of one node returns for six seconds or more.
+    /// fsync hangs on one node for six seconds or more.
     StalledDisk,
-    /// Clocks drift apart, within what nodes are told of them.
+    /// Clocks drift within `--max-clock-offset`.
     ClockDrift,
     /// A node's clock jumps by an hour.
     ClockJump,
-    /// More nodes join than journals have votes, and leave again.
+    /// More nodes join than journals have voters, and leave again.
     Surplus,
     /// All nodes but one are killed, and come back.
     NoQuorum,
-    /// One node hears late and its clock is behind by more than it is told: stale reads must follow, and be noticed. Shows
-    /// that checks are not blind; no promise holds under it.
+    /// One node has delayed input and a clock that lags beyond its bound. A negative control: the checkers must
+    /// detect the stale reads.
     #[value(skip)]
     Behind,
 }

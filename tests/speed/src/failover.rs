@@ -41,10 +41,10 @@ const FIGURES: [&str; 4] =
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// How often each loss happens.
+    /// Rounds per failure type.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(i64).range(1..=ROUNDS_MAX))]
     rounds: i64,
-    /// Only these losses.
+    /// Failure types to measure.
     #[arg(long, value_delimiter = ',', default_value = "node,zone,region")]
     only: Vec<Loss>,
     /// SIGSTOP instead of SIGKILL: no connection is reset, as when a machine loses power.

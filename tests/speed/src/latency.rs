@@ -31,10 +31,10 @@ const CASES: [(usize, usize, &str); 4] =
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// How long each figure is measured.
+    /// Duration of each measurement.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Only these parts.
+    /// Parts to measure.
     #[arg(long, value_delimiter = ',', default_value = "zones,regions")]
     only: Vec<Part>,
 }

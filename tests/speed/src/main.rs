@@ -35,7 +35,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 struct Arguments {
     #[command(subcommand)]
     measurement: Measurement,
-    /// Where nodes keep their data; has to be on a real disk.
+    /// Directory for node data; must be on a real disk.
     #[arg(long, global = true, default_value_os_t = std::env::temp_dir())]
     folder: PathBuf,
     /// One JSON document instead of a table.
@@ -47,7 +47,7 @@ struct Arguments {
 enum Measurement {
     /// Commits and reads of one client, across zones and across regions.
     Latency(latency::Options),
-    /// How long nothing is served after the leading node, zone or region is lost.
+    /// Downtime after the leading node, zone or region fails.
     Failover(failover::Options),
     /// Disjoint writes with 1, 2 and 4 adjudicator shards.
     Shards(shards::Options),

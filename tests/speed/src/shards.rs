@@ -27,16 +27,16 @@ const WARM_UP: Duration = Duration::from_millis(300);
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// How often each case runs.
+    /// Rounds per case.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// Length of one run.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Clients for each shard; four times as many where the total is the same.
+    /// Clients per shard; the constant-load cases use four times this number in total.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(i64).range(1..=CLIENTS_MAX))]
     clients: i64,
-    /// Three nodes instead of one; processor time is that of all.
+    /// Use three nodes instead of one, and sum their CPU time.
     #[arg(long)]
     replicated: bool,
 }

@@ -127,7 +127,7 @@ async fn rules_decide_who_is_let_in_and_are_read_again_while_sessions_go_on() {
         rows(&admin, shown).await,
         [
             "1|1|host|trust|",
-            "|2|||\"nowhere\" is no IP address; names of hosts and networks are not supported"
+            "|2|||\"nowhere\" is not an IP address; host and network names are not supported"
         ]
     );
     assert!(attempt(&server, "mallory", Some("shop"), None).await.starts_with("28000"));

@@ -150,8 +150,8 @@ impl Dialer {
             () = self.stay_connected() => {}
             _ = closing.wait_for(|closing| *closing) => {}
         }
-        self.peer.close("the node is closing");
-        self.peer.state.send_replace(State::Down("the node is closing".to_owned()));
+        self.peer.close("the node is shutting down");
+        self.peer.state.send_replace(State::Down("the node is shutting down".to_owned()));
     }
 
     async fn stay_connected(&self) {
@@ -165,7 +165,7 @@ impl Dialer {
             let connected = Instant::now();
             let reason = self.serve(dialed, &mut certificates).await;
             let (node, class) = (self.peer.node, self.peer.class.name());
-            tracing::debug!(node, class, reason, "a connection ended");
+            tracing::debug!(node, class, reason, "node connection closed");
             self.peer.state.send_replace(State::Connecting);
             let was_stable = connected.elapsed() >= self.network.config.backoff_max;
             recent_ends = if was_stable { 1 } else { recent_ends.saturating_add(1) };

@@ -128,7 +128,7 @@ impl Service for RelayService {
         let network = self.0.upgrade();
         Box::pin(async move {
             if let Some(target) = decode(&body) {
-                let network = network.ok_or("the node is closing")?;
+                let network = network.ok_or("the node is shutting down")?;
                 probe(&network, target, Bytes::new()).await.ok_or("no direct link")?;
             }
             Ok(Bytes::new())

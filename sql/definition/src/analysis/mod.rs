@@ -278,19 +278,19 @@ impl Run<'_> {
     /// Reads a stored expression.
     pub fn stored_expression(&self, text: &str) -> SqlResult<Expr> {
         syntax::parse_expression(text).map_err(|failure| {
-            error(sqlstate::DATA_CORRUPTED, format!("a stored expression is broken: {failure}"))
+            error(sqlstate::DATA_CORRUPTED, format!("invalid stored expression: {failure}"))
         })
     }
 
     /// Reads a stored query.
     pub fn stored_query(&self, text: &str) -> SqlResult<syntax::ast::Query> {
         let broken = |message: String| {
-            error(sqlstate::DATA_CORRUPTED, format!("a stored query is broken: {message}"))
+            error(sqlstate::DATA_CORRUPTED, format!("invalid stored query: {message}"))
         };
         let mut statements = syntax::parse(text).map_err(|failure| broken(failure.to_string()))?;
         match statements.pop().map(|parsed| parsed.statement) {
             Some(syntax::ast::Statement::Query(query)) => Ok(*query),
-            _ => Err(broken("it is no query".to_owned())),
+            _ => Err(broken("not a query".to_owned())),
         }
     }
 }

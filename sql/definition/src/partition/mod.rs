@@ -125,7 +125,7 @@ impl Run<'_> {
                     ast::ConstraintKind::Check(expr) => ast::ConstraintKind::Check(expr.clone()),
                     _ => {
                         return Err(unsupported(
-                            "this option of a partition's column is not supported",
+                            "this column option is not supported for partitions",
                         ));
                     }
                 };

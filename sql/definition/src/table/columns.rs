@@ -358,7 +358,7 @@ impl Run<'_> {
             {
                 Err(error(
                     sqlstate::FEATURE_NOT_SUPPORTED,
-                    "collations of ICU are not supported by type citext",
+                    "ICU collations are not supported by type citext",
                 )
                 .at(collation.location))
             }

@@ -63,7 +63,7 @@ impl Run<'_> {
             ast::ConstraintKind::Exclude(exclude) => {
                 self.add_exclusion(table, constraint, exclude, is_new)
             }
-            _ => Err(error(sqlstate::SYNTAX_ERROR, "this is no table constraint")),
+            _ => Err(error(sqlstate::SYNTAX_ERROR, "not a table constraint")),
         }
     }
 

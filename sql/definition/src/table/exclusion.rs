@@ -32,7 +32,7 @@ impl Run<'_> {
             return Err(unsupported(message).at(constraint.location));
         }
         if !exclude.including.is_empty() {
-            return Err(unsupported("included columns of exclusion constraints are not supported"));
+            return Err(unsupported("INCLUDE is not supported for exclusion constraints"));
         }
         if exclude.elements.len() > MAXIMUM_INDEX_COLUMNS {
             return Err(too_many_index_columns());

@@ -46,7 +46,7 @@ fn place(codec: &RowCodec, exclusion: &Exclusion, values: &[Datum]) -> SqlResult
     for (value, column) in values.iter().zip(&index.columns).take(exclusion.equal) {
         key::encode_column(value, column, &mut start)?;
     }
-    let whole = || prefix_end(&start).ok_or_else(|| internal("an index has no end"));
+    let whole = || prefix_end(&start).ok_or_else(|| internal("index range has no upper bound"));
     if !exclusion.is_ordered {
         let end = whole()?;
         return Ok(Some(Place { start: start.into(), end: end.into(), last_decides: false }));

@@ -65,7 +65,7 @@ pub struct ParentChange {
 fn foreign_key(kind: &ConstraintKind) -> SqlResult<&ForeignKey> {
     match kind {
         ConstraintKind::ForeignKey(key) => Ok(key),
-        _ => Err(internal("a foreign key is another constraint")),
+        _ => Err(internal("constraint is not a foreign key")),
     }
 }
 
@@ -241,7 +241,7 @@ fn run_action(
                 || key.delete_set_columns.contains(&number);
             let slot = new
                 .get_mut(column)
-                .ok_or_else(|| internal("a foreign key names a column too many"))?;
+                .ok_or_else(|| internal("foreign key column is out of range"))?;
             let definition = &target.relation.columns[column];
             match (action, &change.new) {
                 (ReferentialAction::Cascade, Some(values)) => {
@@ -295,7 +295,7 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
         .outgoing
         .iter()
         .find(|outgoing| outgoing.constraint.oid == change.key.constraint.oid)
-        .ok_or_else(|| internal("a foreign key is not known to its child"))?;
+        .ok_or_else(|| internal("foreign key not found on the referencing table"))?;
     for (row_key, row) in find_children(env, change, None)? {
         let values = outgoing
             .columns
@@ -442,7 +442,7 @@ fn find_children(
     }
     let (range, through_index) = child_range(&codec, change, &wanted)?;
     let KeyRange::Range { start, end } = range else {
-        return Err(internal("a range of children is a point"));
+        return Err(internal("expected a key range for referencing rows"));
     };
     let mut cursor = env.scan_latest(ReadRequest {
         start,
@@ -502,8 +502,8 @@ fn child_range(
         };
         key_encoding::encode_column(value, column, &mut start)?;
     }
-    let end =
-        protocol::key::prefix_end(&start).ok_or_else(|| internal("a key prefix has no end"))?;
+    let end = protocol::key::prefix_end(&start)
+        .ok_or_else(|| internal("key prefix has no upper bound"))?;
     Ok((KeyRange::Range { start: start.into(), end: end.into() }, !index.primary))
 }
 

@@ -235,7 +235,7 @@ impl TriggerQueue {
         self.bytes +=
             waiting.old.as_ref().map_or(0, row_bytes) + waiting.new.as_ref().map_or(0, row_bytes);
         if self.rows > MAXIMUM_WAITING_ROWS || self.bytes > MAXIMUM_WAITING_BYTES {
-            return Err(SqlError::new("54000", "too many rows wait for triggers of one statement")
+            return Err(SqlError::new("54000", "too many pending trigger events in one statement")
                 .hint("Change fewer rows at a time."));
         }
         self.group(relation, event, columns).rows.push(waiting);

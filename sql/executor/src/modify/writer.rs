@@ -483,7 +483,7 @@ impl<'a> TableWriter<'a> {
             .indexes
             .iter()
             .position(|index| index.primary)
-            .ok_or_else(|| internal("two rows have one row id"))?;
+            .ok_or_else(|| internal("duplicate row id"))?;
         let values = self.codec.index_values(position, row)?;
         let relation = &self.target.relation;
         Err(errors::duplicate(self.env, relation, &relation.indexes[position], &values)?)

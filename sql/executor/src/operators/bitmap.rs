@@ -187,7 +187,7 @@ impl Reader<'_> {
 
     /// The rows of the entries whose keys start so, at least so many if there are.
     fn posting(&mut self, start: Bytes, wanted: usize) -> SqlResult<Posting> {
-        let end = prefix_end(&start).ok_or_else(|| internal("an index entry without end"))?;
+        let end = prefix_end(&start).ok_or_else(|| internal("index entry has no upper bound"))?;
         let mut cursor = self.context.scan(ReadRequest {
             start,
             end: end.into(),

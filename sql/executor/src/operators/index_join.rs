@@ -187,7 +187,7 @@ fn combine(
             JoinKind::Anti if !matched => output.push(left),
             JoinKind::Semi | JoinKind::Anti => {}
             JoinKind::Right | JoinKind::Full | JoinKind::NullAwareAnti => {
-                return Err(internal("an index join of this kind"));
+                return Err(internal("unsupported join type for an index join"));
             }
         }
     }

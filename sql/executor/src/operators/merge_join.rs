@@ -48,7 +48,7 @@ impl MergeJoinState {
 
     pub fn next(&mut self, join: &MergeJoin, context: &Context) -> SqlResult<Option<Batch>> {
         if join.kind == JoinKind::NullAwareAnti {
-            return Err(internal("a merge join of this kind"));
+            return Err(internal("unsupported join type for a merge join"));
         }
         let mut output: Batch = self.pending.by_ref().take(BATCH_ROWS).collect();
         while output.len() < BATCH_ROWS && !self.left_is_done {

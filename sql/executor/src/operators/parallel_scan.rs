@@ -311,7 +311,7 @@ impl Shared {
                 Ok((Some(batch), bytes, more))
             };
             let read = catch_unwind(AssertUnwindSafe(|| limits::catch(read)));
-            let read = read.unwrap_or_else(|_| Err(internal("reading rows panicked")));
+            let read = read.unwrap_or_else(|_| Err(internal("a parallel scan worker panicked")));
             let mut state = part.lock();
             let more = match read {
                 Ok((batch, bytes, more)) => {

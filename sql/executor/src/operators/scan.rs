@@ -353,7 +353,7 @@ fn begin_search(
         Some(offset) => count(offset)?.unwrap_or(0),
         None => 0,
     };
-    let position = scan.index.ok_or_else(|| internal("a search without index"))?;
+    let position = scan.index.ok_or_else(|| internal("index search has no index"))?;
     let class = codec.index(position)?.vector;
     let query = evaluate(&nearest.query, &[], &scope)?;
     let (Some(limit), Some(class), Datum::Vector(vector)) = (limit, class, query) else {
@@ -389,7 +389,7 @@ impl Search {
                     return Ok(false);
                 };
                 self.least = self.least.saturating_sub(1);
-                let position = scan.index.ok_or_else(|| internal("a search without index"))?;
+                let position = scan.index.ok_or_else(|| internal("index search has no index"))?;
                 let index = prefix(codec.relation().table_id, codec.index(position)?.number);
                 let (start, end) = list_range(&index, list);
                 let direction = Direction::Ascending;
@@ -471,7 +471,7 @@ fn read_entries(
 
 /// What an index-only scan yields for an entry.
 pub(crate) fn entry_row(scan: &Scan, codec: &RowCodec, entry: &StoredRow) -> SqlResult<Row> {
-    let position = scan.index.ok_or_else(|| internal("an index-only scan without index"))?;
+    let position = scan.index.ok_or_else(|| internal("index-only scan has no index"))?;
     scan.columns
         .iter()
         .map(|column| match column {
@@ -502,7 +502,7 @@ pub(crate) fn fetch_rows(
         values.push(value.ok_or_else(|| {
             SqlError::new(
                 sqlstate::INDEX_CORRUPTED,
-                format!("an index of \"{}\" names a row that is not there", codec.relation().name),
+                format!("an index of \"{}\" refers to a missing row", codec.relation().name),
             )
         })?);
     }

@@ -159,7 +159,7 @@ pub fn partition_hash(key: &[Datum]) -> SqlResult<u64> {
             value => hash_value(value, SEED)?.ok_or_else(|| {
                 SqlError::new(
                     sqlstate::FEATURE_NOT_SUPPORTED,
-                    "values of this type cannot be a partition key by hash",
+                    "hash partitioning is not supported for this type",
                 )
             })?,
         };

@@ -258,8 +258,8 @@ impl Binder<'_> {
         };
         if keys.iter().zip(&order_by).any(by_key) && (call.within_group || call.distinct) {
             return Err(super::unsupported(
-                "DISTINCT and WITHIN GROUP are not supported together with ORDER BY under a \
-                 collation of ICU",
+                "DISTINCT and WITHIN GROUP are not supported together with ORDER BY under an \
+                 ICU collation",
                 location,
             ));
         }

@@ -43,7 +43,7 @@ impl Binder<'_> {
         let base = functions::type_catalog::base_type(self.catalog.types(), ty);
         if base == oid::CITEXT && collations::of_icu(collation).is_some() {
             return Err(unsupported(
-                "collations of ICU are not supported by type citext",
+                "ICU collations are not supported by type citext",
                 collate.location,
             ));
         }
@@ -168,7 +168,11 @@ impl Binder<'_> {
                 let right = keys.pop().unwrap_or_else(|| constant(Datum::Null, oid::BYTEA));
                 return match self.operator(name, keys.pop(), right, location)? {
                     Expr::Call(call) => Ok(*call),
-                    _ => Err(error(sqlstate::INTERNAL_ERROR, "keys compare by a call", location)),
+                    _ => Err(error(
+                        sqlstate::INTERNAL_ERROR,
+                        "sort key comparison is not a function call",
+                        location,
+                    )),
                 };
             }
         }

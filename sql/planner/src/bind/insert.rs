@@ -128,7 +128,7 @@ impl Binder<'_> {
                         let (assignments, extra) = self.assignments(relation, &below, stored)?;
                         if !extra.is_empty() {
                             return Err(unsupported(
-                                "a subquery of several columns is not supported in ON CONFLICT",
+                                "multi-column subqueries are not supported in ON CONFLICT",
                                 conflict.location,
                             ));
                         }

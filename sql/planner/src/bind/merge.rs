@@ -89,7 +89,7 @@ impl Binder<'_> {
                     self.writes_columns(relation.oid, Access::Update, &written);
                     if !extra.is_empty() {
                         return Err(unsupported(
-                            "a subquery of several columns is not supported in MERGE",
+                            "multi-column subqueries are not supported in MERGE",
                             clause.location,
                         ));
                     }

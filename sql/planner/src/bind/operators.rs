@@ -234,7 +234,11 @@ impl Binder<'_> {
                 let Call { function, mut arguments, .. } = *call;
                 match (arguments.pop(), arguments.pop()) {
                     (Some(right), Some(left)) => Ok((left, right, function)),
-                    _ => Err(error(sqlstate::INTERNAL_ERROR, "equality has two sides", location)),
+                    _ => Err(error(
+                        sqlstate::INTERNAL_ERROR,
+                        "equality requires two operands",
+                        location,
+                    )),
                 }
             }
             _ => Err(super::unsupported("rows cannot be compared here", location)),

@@ -133,7 +133,7 @@ impl Binder<'_> {
         let location = location_of(argument);
         let bound = self.expr(argument)?;
         if !walk::all_columns(&bound, &|_| false) {
-            return Err(unsupported("a sample's size cannot depend on columns", location));
+            return Err(unsupported("TABLESAMPLE arguments cannot refer to columns", location));
         }
         self.coerce(bound, target, location)
     }

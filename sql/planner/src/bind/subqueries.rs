@@ -164,7 +164,7 @@ impl Binder<'_> {
             let (Some(right), Some(left)) = (arguments.pop(), arguments.pop()) else {
                 return Err(error(
                     sqlstate::INTERNAL_ERROR,
-                    "a comparison has two sides",
+                    "a comparison requires two operands",
                     location,
                 ));
             };

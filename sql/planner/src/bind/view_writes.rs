@@ -161,7 +161,7 @@ impl Binder<'_> {
         alias: Option<&ast::Alias>,
     ) -> SqlResult<(Logical, Item)> {
         let Some(definition) = &view.view else {
-            return Err(error(sqlstate::INTERNAL_ERROR, "a view without query", 0));
+            return Err(error(sqlstate::INTERNAL_ERROR, "view has no query", 0));
         };
         let query = self.view_query(view, definition, None)?;
         let first = self.columns.add_table(view);
@@ -199,7 +199,7 @@ impl Binder<'_> {
             }
             let text = current.view.as_ref().map_or("", |view| view.query.as_str());
             let ast::Statement::Query(mut query) = parse_one(text)? else {
-                return Err(error(sqlstate::INTERNAL_ERROR, "a view's text is no query", 0));
+                return Err(error(sqlstate::INTERNAL_ERROR, "view definition is not a query", 0));
             };
             while let ast::QueryBody::Nested(inner) = query.body {
                 query = inner;

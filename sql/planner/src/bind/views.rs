@@ -22,7 +22,7 @@ impl Binder<'_> {
         self.reads_rows(relation);
         let statement = parse_one(&view.query)?;
         let ast::Statement::Query(query) = statement else {
-            return Err(error(sqlstate::INTERNAL_ERROR, "a view's text is no query", 0));
+            return Err(error(sqlstate::INTERNAL_ERROR, "view definition is not a query", 0));
         };
         let owner = if view.security_invoker { self.check_as } else { Some(relation.owner) };
         let mut bound = self.stored_text(|binder| binder.apart(&query, owner, lock))?;
@@ -41,7 +41,7 @@ impl Binder<'_> {
             relation.oid
         );
         let ast::Statement::Query(query) = parse_one(&text)? else {
-            return Err(error(sqlstate::INTERNAL_ERROR, "a sequence's text is no query", 0));
+            return Err(error(sqlstate::INTERNAL_ERROR, "sequence definition is not a query", 0));
         };
         self.apart(&query, self.check_as, None)
     }

@@ -97,7 +97,7 @@ impl Planner<'_> {
             let (Some(right), Some(left)) = (inputs.pop(), inputs.pop()) else {
                 return Err(types::SqlError::new(
                     types::sqlstate::INTERNAL_ERROR,
-                    "a set operation has two sides",
+                    "a set operation requires two inputs",
                 ));
             };
             estimate.rows = left.estimate.rows;

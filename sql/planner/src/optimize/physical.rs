@@ -365,7 +365,7 @@ impl<'a> Planner<'a> {
             Some((_, access)) => self.scan(&table, access, need),
             None => Err(types::SqlError::new(
                 types::sqlstate::INTERNAL_ERROR,
-                "a table without any way to read it",
+                "no access path for a table",
             )),
         }
     }
