@@ -1,4 +1,4 @@
-//! The conflict classes of DESIGN 4.1, as a table.
+//! The conflict classes of `docs/commit-protocol.md`, as a table.
 
 use protocol::transaction::ConflictClass;
 

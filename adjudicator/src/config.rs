@@ -1,6 +1,6 @@
 //! Bounds and durations of one adjudicator, and the switch by which tests break it on purpose.
 
-/// Transactions may be this old (DESIGN 8): 5 minutes.
+/// Transactions may be this old (`docs/limits.md`): 5 minutes.
 pub const TRANSACTION_AGE_NANOS: u64 = 5 * 60 * 1_000_000_000;
 /// Conflicts are remembered a little longer than anybody can ask for them.
 pub const MEMORY_AGE_NANOS: u64 = TRANSACTION_AGE_NANOS + 60 * 1_000_000_000;
@@ -30,7 +30,7 @@ const _: () = assert!(MEMORY_AGE_NANOS > TRANSACTION_AGE_NANOS);
 pub struct Config {
     pub stride_nanos: u64,
     pub minimum_room_nanos: u64,
-    /// How far commits lie in the future so that promises arrive before readers need them (DESIGN 3), until
+    /// How far commits lie in the future so that promises arrive before readers need them (`docs/commit-protocol.md`), until
     /// [`Input::Ahead`](crate::Input::Ahead) says otherwise.
     pub lead_nanos: u64,
     pub max_ahead_nanos: u64,

@@ -1,4 +1,4 @@
-//! Promises and the ceiling over them (DESIGN 4.3).
+//! Promises and the ceiling over them (`docs/commit-protocol.md`).
 //!
 //! Upholds: I2, F2
 //!

@@ -7,7 +7,7 @@ use protocol::transaction::OUTCOME_RETENTION_NANOS;
 
 use crate::row_cache::RowCacheOptions;
 
-/// How old a transaction may get: 5 minutes (DESIGN section 8).
+/// How old a transaction may get: 5 minutes (`docs/limits.md`).
 pub const TRANSACTION_AGE_NANOS: u64 = 300 * 1_000_000_000;
 /// Added to it, for reads that a transaction started just before its end.
 pub const RETENTION_MARGIN_NANOS: u64 = 30 * 1_000_000_000;

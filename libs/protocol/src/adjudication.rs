@@ -1,4 +1,4 @@
-//! What query processors and adjudicators say to each other, and adjudicators among themselves (DESIGN 4.4).
+//! What query processors and adjudicators say to each other, and adjudicators among themselves (`docs/commit-protocol.md`).
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ pub trait Commit: Send + Sync {
         self.commit(request)
     }
 
-    /// What became of a transaction (DESIGN 4.6).
+    /// What became of a transaction (`docs/commit-protocol.md`).
     fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus>;
 }
 

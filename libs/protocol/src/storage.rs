@@ -123,7 +123,7 @@ pub trait ScanCursor: Send {
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError>;
 }
 
-/// Reads as of a timestamp. Properties I1 and I2 of DESIGN section 9 rest on it.
+/// Reads as of a timestamp. Properties I1 and I2 of `docs/properties.md` rest on it.
 pub trait ReadStorage: Send + Sync {
     /// Everything committed at or before this is here, and nothing will ever be committed at or before it again.
     fn watermark(&self) -> Timestamp;

@@ -12,7 +12,7 @@ pub const SECOND: u64 = 1_000_000_000;
 /// How transactions get their snapshot and when they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Of several nodes (DESIGN 3): `tau_start` is the clock's latest, reads wait for the watermark, a commit is told
+    /// Of several nodes (`docs/commit-protocol.md`): `tau_start` is the clock's latest, reads wait for the watermark, a commit is told
     /// once the clock's earliest is past it.
     Clock,
     /// Of one process: `tau_start` is the watermark, a commit is told once it is applied.

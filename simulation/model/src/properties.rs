@@ -8,7 +8,7 @@ use protocol::transaction::{CommitRequest, ConflictClass, Outcome, Refusal};
 
 use crate::world::World;
 
-/// The properties of DESIGN 9 that the model checks.
+/// The properties of `docs/properties.md` that the model checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Property {
     /// What was acknowledged is in a journal.

@@ -83,7 +83,7 @@ fn forgotten_outcomes_are_caught_as_double_commit() {
     );
 }
 
-/// The counter-example to DESIGN 4.4 as it was first written: a successor that refuses a repeated request because it is
+/// The counter-example to the multi-shard commit as it was first written: a successor that refuses a repeated request because it is
 /// below its floor must not take down the fences of a transaction that its predecessor has committed.
 #[test]
 fn abandonment_without_authority_is_caught_as_lost_update() {
