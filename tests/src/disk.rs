@@ -30,13 +30,7 @@ impl Disk {
             .arg(folder.path())
             .stderr(Stdio::null())
             .status();
-        match mounted {
-            Ok(status) if status.success() => Some(Disk { folder }),
-            _ => {
-                println!("not run: a file system can be mounted by root only");
-                None
-            }
-        }
+        mounted.is_ok_and(|status| status.success()).then(|| Disk { folder })
     }
 
     pub fn path(&self) -> &Path {

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::namespace::Namespace;
+pub use crate::ports::free_address;
 use crate::wait::poll;
 
 /// A first start makes keys and a catalog, and the machine may be busy with other tests.
@@ -356,12 +357,6 @@ fn build() -> PathBuf {
         message["executable"].as_str().filter(|_| is_it).map(PathBuf::from)
     });
     program.expect("cargo says where the program is")
-}
-
-/// An address on this machine that nobody listens on.
-pub fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    listener.local_addr().expect("a bound socket has an address")
 }
 
 /// A small HTTP/1.1 GET: status and body.

@@ -1,9 +1,7 @@
-//! Check, test and ci: which commands they run, and in which order.
-//!
-//! Cheap steps come first, so that a missing space is not found after half an hour of tests.
+//! Running cargo and other commands from the workspace root, and building the `quorate` binary.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Instant;
 
 use crate::tidy;
@@ -30,29 +28,6 @@ pub fn cargo() -> Command {
     command
 }
 
-pub fn check() -> Result<(), String> {
-    tidy()?;
-    step(cargo().args(["fmt", "--all", "--check"]))?;
-    step(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))
-}
-
-pub fn test() -> Result<(), String> {
-    // Black-box tests find the program by this variable; without it each would ask cargo.
-    let program = match std::env::var_os("QUORATE_BIN") {
-        Some(program) => PathBuf::from(program),
-        None => debug_program()?,
-    };
-    let mut tests = cargo();
-    if has_nextest() {
-        tests.args(["nextest", "run", "--workspace", "--no-fail-fast"]);
-    } else {
-        // Benches are no tests: `--all-targets` would run them.
-        tests.args(["test", "--workspace", "--tests", "--no-fail-fast"]);
-    }
-    step(tests.env("QUORATE_BIN", program))?;
-    step(cargo().args(["test", "--workspace", "--doc"]))
-}
-
 /// The test that holds the pages to the tables writes them when it is told to.
 pub fn docs_sql() -> Result<(), String> {
     let mut tests = cargo();
@@ -72,39 +47,15 @@ pub fn tidy() -> Result<(), String> {
     }
 }
 
-pub fn ci() -> Result<(), String> {
-    check()?;
-    test()?;
-    black_box()
-}
-
-/// The scripts that talk to the real program from outside. They find it by the variable `QUORATE_BIN`.
-///
-/// Without that variable it is the program that the tests used. An optimized one would take as long to build as all tests take
-/// to run; that it builds is checked, because it differs: it has no panic sites and refuses the simulation's features.
-fn black_box() -> Result<(), String> {
-    let script = root().join("tests/run");
-    if !script.exists() {
-        println!("tests/run does not exist: no black-box tests");
-        return Ok(());
-    }
-    step(cargo().args(["check", "--bin", "quorate", "--release"]))?;
-    let program = match std::env::var_os("QUORATE_BIN") {
-        Some(program) => PathBuf::from(program),
-        None => debug_program()?,
-    };
-    step(Command::new(&script).current_dir(root()).env("QUORATE_BIN", program))
-}
-
 /// Builds the program with optimizations, and says where it is.
 pub fn release_program() -> Result<PathBuf, String> {
     build_program(&["--release"])
 }
 
-/// Builds the program as tests use it, and says where it is. With the features that the whole workspace asks of its
-/// libraries, as the tests have them: otherwise a third of the libraries would be built twice.
+/// Builds the binary as tests use it, and returns its path. Naming a test selects the features that the tests ask of
+/// their libraries; otherwise those libraries, and every crate above them, would be built twice.
 pub fn debug_program() -> Result<PathBuf, String> {
-    build_program(&["--workspace"])
+    build_program(&["--workspace", "--test", "statements"])
 }
 
 fn build_program(options: &[&str]) -> Result<PathBuf, String> {
@@ -119,14 +70,8 @@ pub fn target_folder() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
-fn has_nextest() -> bool {
-    let mut probe = cargo();
-    probe.args(["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null());
-    probe.status().is_ok_and(|status| status.success())
-}
-
 /// Runs one command with its output shown, and fails when it fails.
-fn step(command: &mut Command) -> Result<(), String> {
+pub fn step(command: &mut Command) -> Result<(), String> {
     let settings = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
     let words = settings
         .map(|(name, value)| format!("{}={}", name.display(), value.display()))
@@ -139,6 +84,6 @@ fn step(command: &mut Command) -> Result<(), String> {
     if !status.success() {
         return Err(format!("{shown}: {status}"));
     }
-    eprintln!("── done in {:.1} s", begun.elapsed().as_secs_f64());
+    eprintln!("── {:.1} s: {shown}", begun.elapsed().as_secs_f64());
     Ok(())
 }

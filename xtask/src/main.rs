@@ -5,6 +5,7 @@
 
 mod blackbox;
 mod chores;
+mod ci;
 mod diff_postgres;
 mod peers;
 mod simulate;
@@ -17,7 +18,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(name = "cargo xtask", about = "The chores of the project")]
+#[command(name = "cargo xtask", about = "Build, test and benchmark tasks")]
 struct Arguments {
     #[command(subcommand)]
     chore: Chore,
@@ -25,15 +26,15 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// Formatting, lints and the house rules; runs no test.
+    /// Check formatting, lints and project rules, without running tests.
     Check,
     /// Unit, integration and documentation tests of all crates.
     Test,
-    /// The house rules alone: headers, sizes, directions, words, properties, links, seams.
+    /// Check project rules: file headers and sizes, dependencies, wording and links.
     Tidy,
-    /// All that continuous integration runs: check, test, and the black-box tests.
+    /// Install what the tests need, then run every check and test.
     Ci,
-    /// Writes the pages of docs/sql anew, from the tables that the code uses. The tests say when they are out of date.
+    /// Regenerate the SQL reference in docs/sql.
     DocsSql,
     /// The same statements on PostgreSQL 16 and on Quorate, and where the answers differ.
     DiffPostgres(diff_postgres::Options),
@@ -64,10 +65,10 @@ enum Bench {
 
 fn main() -> ExitCode {
     let result = match Arguments::parse().chore {
-        Chore::Check => chores::check(),
-        Chore::Test => chores::test(),
+        Chore::Check => ci::check(),
+        Chore::Test => ci::test(),
         Chore::Tidy => chores::tidy(),
-        Chore::Ci => chores::ci(),
+        Chore::Ci => ci::all(),
         Chore::DocsSql => chores::docs_sql(),
         Chore::DiffPostgres(options) => diff_postgres::run(&options),
         Chore::Sim(options) => simulate::run(&options),

@@ -1,5 +1,4 @@
-//! Disks that are full or cannot be written, as file systems of their own. Mounting one needs root: without it these
-//! tests say so and end.
+//! Disks that are full or cannot be written, as file systems of their own.
 //!
 //! Checks: D1 on a full disk, A1 (a refused commit did not happen).
 
@@ -9,14 +8,20 @@ use std::time::Duration;
 use tests::connect::{connect, failure, rows, sqlstate};
 use tests::disk::Disk;
 use tests::server::start_command;
+use tests::setup::as_root;
 use tests::wait::poll_async;
 use tests::{Options, Server};
 
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
-#[tokio::test]
-async fn a_full_disk_stops_writes_keeps_reads_and_recovers() {
-    let Some(disk) = Disk::mount(600) else { return };
+#[test]
+fn a_full_disk_stops_writes_keeps_reads_and_recovers() {
+    as_root(fill_and_free_the_disk);
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn fill_and_free_the_disk() {
+    let disk = Disk::mount(600).expect("a tmpfs can be mounted");
     let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
     let mut server = Server::start(options.with(&["--disk-reserve", "128MiB"]));
     let client = connect(&server).await;
@@ -65,7 +70,11 @@ async fn a_full_disk_stops_writes_keeps_reads_and_recovers() {
 
 #[test]
 fn a_disk_that_cannot_be_written_is_named() {
-    let Some(disk) = Disk::mount(64) else { return };
+    as_root(start_on_a_read_only_disk);
+}
+
+fn start_on_a_read_only_disk() {
+    let disk = Disk::mount(64).expect("a tmpfs can be mounted");
     disk.make_read_only();
     let output = start_command(&disk.path().join("data"))
         .arg("--insecure")

@@ -1,6 +1,6 @@
 //! The two servers that are compared: those given by their addresses, or ones of our own.
 //!
-//! `tests/postgres-programs` finds PostgreSQL 16, or installs it below the target folder once. It runs as another user than
+//! `tests/setup` finds PostgreSQL 16, or installs it once. It runs as another user than
 //! root, as it insists to.
 
 use std::fs;
@@ -117,10 +117,10 @@ fn start_postgres(folder: &Path, processes: &mut Vec<Server>) -> Result<Address,
 
 /// The folder of PostgreSQL's programs, installed on first use.
 fn programs() -> Result<PathBuf, String> {
-    let mut find = Command::new(chores::root().join("tests/postgres-programs"));
+    let mut find = Command::new(chores::root().join("tests/setup"));
     // What it says while it installs is for the person who waits.
-    find.arg("16").arg(chores::target_folder()).stderr(Stdio::inherit());
-    let answer = output(&mut find, "tests/postgres-programs")?;
+    find.args(["--path", "postgres-16"]).stderr(Stdio::inherit());
+    let answer = output(&mut find, "tests/setup")?;
     Ok(PathBuf::from(answer.trim()))
 }
 

@@ -204,9 +204,9 @@ mod tests {
 
     #[test]
     fn packets_are_blocked_lost_delayed_and_reset_as_the_ways_say() {
-        match Network::try_namespaces() {
-            Ok(()) => std::thread::spawn(turn_each_switch).join().expect("the switch obeys"),
-            Err(error) => eprintln!("not run: no network namespaces: {error}"),
-        }
+        ::tests::setup::as_root(|| {
+            Network::try_namespaces().expect("network namespaces can be created");
+            std::thread::spawn(turn_each_switch).join().expect("the switch obeys");
+        });
     }
 }

@@ -128,13 +128,8 @@ async fn serial(client: &Client, order: &[&str]) -> Option<Vec<String>> {
     Some(state)
 }
 
-/// pg_dump of PostgreSQL 16, installed into the target directory if the machine has none.
 fn find_pg_dump() -> String {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/postgres-programs");
-    let found =
-        Command::new(script).args(["16", env!("CARGO_TARGET_TMPDIR")]).output().expect(script);
-    assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
-    format!("{}/pg_dump", String::from_utf8_lossy(&found.stdout).trim())
+    tests::setup::folder_of("postgres-16").join("pg_dump").display().to_string()
 }
 
 fn assert_dump_works(pg_dump: &str, server: &Server) {

@@ -1,0 +1,32 @@
+//! What tests need from the machine: other programs and root privileges. A test that cannot get them fails.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+/// The folder of an item of `tests/setup`, which installs it on first use.
+pub fn folder_of(item: &str) -> PathBuf {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/setup");
+    let found = Command::new(script).args(["--path", item]).output().expect(script);
+    assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
+    String::from_utf8_lossy(&found.stdout).trim().into()
+}
+
+/// Runs the body of a test as root. For another user it runs the calling test again in a user and mount namespace.
+pub fn as_root(body: impl FnOnce()) {
+    if rustix::process::geteuid().is_root() {
+        return body();
+    }
+    let thread = std::thread::current();
+    let test = thread.name().expect("the harness names each thread after its test");
+    let output = Command::new("unshare")
+        .args(["--map-root-user", "--mount"])
+        .arg(std::env::current_exe().expect("the test binary"))
+        .args(["--exact", test])
+        .output()
+        .expect("unshare is installed");
+    let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && printed.contains(" 1 passed"),
+        "this test needs root or unprivileged user namespaces:\n{printed}"
+    );
+}
