@@ -222,6 +222,11 @@ pub struct Relation {
     /// their place. In microseconds since 2000-01-01 UTC; a request, on which nothing relies.
     pub writers_wait_until: i64,
     pub marks: Marks,
+    pub inheritance: crate::inheritance::Inheritance,
+    /// The composite type of a typed table, or 0.
+    pub of_type: Oid,
+    /// `ALTER INDEX … SET STATISTICS`: index, column number and target.
+    pub index_statistics: Vec<(Oid, AttributeNumber, i32)>,
 }
 
 /// What is said of a relation and changes nothing about how its rows are kept.

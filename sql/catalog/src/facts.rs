@@ -86,6 +86,9 @@ fn parse_relation(line: &str, schema: Oid) -> Option<Relation> {
         partitions: Vec::new(),
         writers_wait_until: 0,
         marks: crate::Marks::default(),
+        inheritance: crate::inheritance::Inheritance::default(),
+        of_type: 0,
+        index_statistics: Vec::new(),
     })
 }
 

@@ -11,6 +11,7 @@ mod deparse;
 pub mod descriptor;
 mod facts;
 mod information_schema;
+pub mod inheritance;
 pub mod names;
 pub mod objects;
 pub mod operators;

@@ -89,6 +89,8 @@ pub struct Catalog {
     /// Row type → relation.
     row_types: HashMap<Oid, Oid>,
     table_ids: HashMap<TableId, Oid>,
+    /// Parent and child of each `INHERITS` link.
+    inheritance_links: BTreeSet<(Oid, Oid)>,
     /// What is in the temporary schema.
     temporary: BTreeSet<Oid>,
     pub(crate) present_access: PresentAccess,
@@ -296,6 +298,12 @@ impl Catalog {
             self.array_elements.remove(&relation.array_type_oid);
             self.row_types.remove(&relation.type_oid);
             self.table_ids.remove(&relation.table_id);
+            for parent in &relation.inheritance.parents {
+                self.inheritance_links.remove(&(*parent, oid));
+                if let Some(parent) = self.relations.get_mut(parent) {
+                    Arc::make_mut(parent).inheritance.children.0.remove(&oid);
+                }
+            }
             for index in &relation.indexes {
                 self.index_names.remove(&(relation.schema, index.name.clone()));
                 self.index_owners.remove(&index.oid);
@@ -361,7 +369,8 @@ impl Catalog {
                 self.routine_names.entry(routine.name.clone()).or_default().push(routine.oid);
                 self.routines.insert(routine.oid, Arc::from(routine));
             }
-            Descriptor::Relation(relation) => {
+            Descriptor::Relation(mut relation) => {
+                self.link_inheritance(&mut relation);
                 let name = (relation.schema, relation.name.clone());
                 self.relation_names.insert(name, relation.oid);
                 if relation.type_oid != 0 {
@@ -377,6 +386,19 @@ impl Catalog {
                     self.index_owners.insert(index.oid, relation.oid);
                 }
                 self.relations.insert(relation.oid, Arc::from(relation));
+            }
+        }
+    }
+
+    /// Derives the relation's children, and adds it to those of its parents.
+    fn link_inheritance(&mut self, relation: &mut Relation) {
+        let oid = relation.oid;
+        let links = self.inheritance_links.range((oid, 0)..=(oid, Oid::MAX));
+        relation.inheritance.children.0 = links.map(|link| link.1).collect();
+        for parent in &relation.inheritance.parents {
+            self.inheritance_links.insert((*parent, oid));
+            if let Some(parent) = self.relations.get_mut(parent) {
+                Arc::make_mut(parent).inheritance.children.0.insert(oid);
             }
         }
     }

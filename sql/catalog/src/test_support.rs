@@ -54,5 +54,8 @@ pub fn table(oid: Oid, name: &str, columns: Vec<Column>) -> Relation {
         partitions: Vec::new(),
         writers_wait_until: 0,
         marks: crate::Marks::default(),
+        inheritance: crate::inheritance::Inheritance::default(),
+        of_type: 0,
+        index_statistics: Vec::new(),
     }
 }

@@ -34,6 +34,16 @@ pub trait DefinitionContext: CatalogView {
         Vec::new()
     }
 
+    /// Refuses a feature whose stored form nodes older than `version` would misread.
+    fn require_version(&self, _version: protocol::ClusterVersion, _feature: &str) -> SqlResult<()> {
+        Ok(())
+    }
+
+    /// The value of an expression without columns; `None` if the context cannot run expressions.
+    fn evaluate(&self, _expr: &planner::expression::Expr) -> SqlResult<Option<types::Datum>> {
+        Ok(None)
+    }
+
     /// The catalog of another database.
     fn catalog_of(&self, database: Oid) -> SqlResult<Arc<Catalog>>;
 

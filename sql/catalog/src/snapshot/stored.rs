@@ -110,7 +110,9 @@ impl Catalog {
         let mut dependents: HashMap<Oid, Vec<Oid>> = HashMap::new();
         for relation in self.relations() {
             let policies = gaps.names.get(&key_in(self.database, name_key(b'p', relation.oid, "")));
-            for needed in needs(relation).chain(policies.copied()) {
+            // Any unreadable object may be an inheritance child.
+            let child = gaps.unreadable.first().filter(|_| relation.inheritance.had_children);
+            for needed in needs(relation).chain(policies.copied()).chain(child.copied()) {
                 dependents.entry(needed).or_default().push(relation.oid);
             }
         }

@@ -113,6 +113,9 @@ fn table(
         partitions: Vec::new(),
         writers_wait_until: 0,
         marks: catalog::Marks::default(),
+        inheritance: catalog::inheritance::Inheritance::default(),
+        of_type: 0,
+        index_statistics: Vec::new(),
     }
 }
 

@@ -554,6 +554,9 @@ pub fn table(oid: Oid, name: &str, columns: Vec<Column>, indexes: Vec<Index>) ->
         partitions: Vec::new(),
         writers_wait_until: 0,
         marks: catalog::Marks::default(),
+        inheritance: catalog::inheritance::Inheritance::default(),
+        of_type: 0,
+        index_statistics: Vec::new(),
     }
 }
 
