@@ -23,6 +23,7 @@ pub mod oid;
 pub mod range;
 pub mod sqlstate;
 pub mod text_search;
+pub mod tid;
 pub mod vector;
 
 pub use datum::{Array, ArrayDimension, Datum, Interval, Row};

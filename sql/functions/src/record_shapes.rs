@@ -12,33 +12,51 @@ use types::{Oid, SqlType};
 /// Lists of names kept; fields of further ones are called `f1`, `f2` …
 const MAX_SHAPES: usize = 1 << 16;
 
-type Names = Arc<[String]>;
+/// Field names, and their types if these are known.
+type Shape = Arc<(Vec<String>, Option<Vec<SqlType>>)>;
 
 #[derive(Default)]
 struct Shapes {
-    numbers: HashMap<Names, i32>,
-    names: Vec<Names>,
+    numbers: HashMap<Shape, i32>,
+    by_number: Vec<Shape>,
 }
 
 static SHAPES: LazyLock<RwLock<Shapes>> = LazyLock::new(RwLock::default);
 
 /// The type of rows whose fields have these names.
 pub fn row_type(names: Vec<String>) -> SqlType {
-    let names: Names = names.into();
+    intern(Arc::new((names, None)))
+}
+
+/// The type of rows whose fields have these names and types.
+pub fn typed_row(fields: impl IntoIterator<Item = (String, SqlType)>) -> SqlType {
+    let (names, types): (Vec<String>, Vec<SqlType>) = fields.into_iter().unzip();
+    intern(Arc::new((names, Some(types))))
+}
+
+/// The fields of a type that [`typed_row`] made.
+pub fn fields(ty: SqlType) -> Option<Vec<(String, SqlType)>> {
+    let number = identifier(ty).checked_sub(FIRST_RECORD_SHAPE)?;
+    let shape = Arc::clone(SHAPES.read().ok()?.by_number.get(number as usize)?);
+    let types = shape.1.clone()?;
+    Some(shape.0.iter().cloned().zip(types).collect())
+}
+
+fn intern(shape: Shape) -> SqlType {
     let unnamed = SqlType::new(RECORD);
     if let Ok(shapes) = SHAPES.read()
-        && let Some(number) = shapes.numbers.get(&names)
+        && let Some(number) = shapes.numbers.get(&shape)
     {
         return SqlType::with_modifier(RECORD, *number);
     }
     let Ok(mut shapes) = SHAPES.write() else { return unnamed };
-    if shapes.names.len() >= MAX_SHAPES {
+    if shapes.by_number.len() >= MAX_SHAPES {
         return unnamed;
     }
-    let next = shapes.names.len() as i32;
-    let number = *shapes.numbers.entry(Arc::clone(&names)).or_insert(next);
+    let next = shapes.by_number.len() as i32;
+    let number = *shapes.numbers.entry(Arc::clone(&shape)).or_insert(next);
     if number == next {
-        shapes.names.push(names);
+        shapes.by_number.push(shape);
     }
     SqlType::with_modifier(RECORD, number)
 }
@@ -55,7 +73,7 @@ pub fn identifier(ty: SqlType) -> Oid {
 pub fn names(type_oid: Oid) -> Option<Vec<String>> {
     let number = type_oid.checked_sub(FIRST_RECORD_SHAPE)?;
     let shapes = SHAPES.read().ok()?;
-    shapes.names.get(number as usize).map(|names| names.to_vec())
+    shapes.by_number.get(number as usize).map(|shape| shape.0.clone())
 }
 
 #[cfg(test)]

@@ -69,6 +69,7 @@ pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut)
             out.put_slice(value.as_bytes());
         }
         Datum::Citext(value) => out.put_slice(value.as_bytes()),
+        Datum::Bytea(value) if type_oid == oid::TID => out.put_uint(crate::tid::external(value), 6),
         Datum::Bytea(value) => out.put_slice(value),
         Datum::Char(value) => out.put_u8(*value),
         Datum::Oid(value) => out.put_u32(*value),
@@ -96,7 +97,10 @@ pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut)
             let nulls = array.elements.iter().any(Datum::is_null);
             out.put_i32(array.dimensions.len() as i32);
             out.put_i32(nulls.into());
-            out.put_u32(array.element);
+            out.put_u32(match array.element {
+                oid::FIRST_RECORD_SHAPE.. => oid::RECORD,
+                element => element,
+            });
             for dimension in &array.dimensions {
                 out.put_i32(dimension.length);
                 out.put_i32(dimension.lower);
@@ -375,6 +379,11 @@ fn receive_value(
         }
         oid::BYTEA => Datum::Bytea(std::mem::take(&mut reader.0).into()),
         oid::CHAR => Datum::Char(reader.array::<1>()?[0]),
+        oid::TID => {
+            let block = u64::from(u32::from_be_bytes(reader.array()?));
+            let offset = u64::from(u16::from_be_bytes(reader.array()?));
+            crate::tid::literal((block << 16) | offset)
+        }
         oid::UUID => Datum::Uuid(Arc::new(Uuid::from_bytes(reader.array()?))),
         oid::OID
         | oid::XID

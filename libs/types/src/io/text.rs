@@ -67,6 +67,7 @@ pub fn input(
         }
         oid::CHAR => Datum::Char(parse_char(text)),
         oid::BYTEA => Datum::Bytea(parse_bytea(text)?.into()),
+        oid::TID => crate::tid::parse(text)?,
         oid::UUID => Datum::Uuid(Arc::new(parse_uuid(text)?)),
         oid::JSON => {
             json::validate(text)?;
@@ -292,6 +293,7 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
             let _ = write!(out, "{value}");
         }
         Datum::Text(value) | Datum::Citext(value) => out.push_str(value),
+        Datum::Bytea(value) if type_oid == oid::TID => crate::tid::write(value, out),
         Datum::Bytea(value) => write_bytea(value, formats.bytea_format, out),
         Datum::Char(0) => {}
         Datum::Char(value) if value.is_ascii() => out.push((*value).into()),
