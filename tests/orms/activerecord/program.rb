@@ -121,7 +121,7 @@ def use_models
   check Item.find_by(name: 'i1').price == 500, 'upsert_all'
   item = Item.create!(maker: maker, name: 'one', price: 1.5, during: Date.new(2024, 1, 1)..Date.new(2024, 2, 1), lasting: 3.hours, raw: "\x00\xff".b)
   item.reload
-  check item.during == (Date.new(2024, 1, 1)...Date.new(2024, 2, 2)) && item.lasting == 3.hours && item.raw == "\x00\xff".b, 'values there and back'
+  check item.during == (Date.new(2024, 1, 1)...Date.new(2024, 2, 2)) && item.lasting == 3.hours && item.raw == "\x00\xff".b, 'values round-trip'
   check Item.where("'77' = any(tags)").where("details -> 'n' -> 'list' ->> 0 = '77'").pluck(:name) == ['i77'], 'arrays and JSON'
   check Item.joins(:maker).group('makers.name').having('count(*) > 1').sum(:price).keys == ['Mill'], 'groups'
   check Item.includes(:maker).dear.order(price: :desc).limit(2).map(&:price) == [500, 199], 'scopes'
@@ -151,7 +151,7 @@ def transact(item)
   refused(ActiveRecord::NotNullViolation) { Maker.insert!({ created_at: Time.now, updated_at: Time.now }) }
   refused(ActiveRecord::ValueTooLong) { Item.find(item.id).update!(name: 'x' * 81) }
   Item.transaction(isolation: :serializable) { Item.count }
-  did 'nested transactions, locks, version columns, refusals as Rails names them'
+  did 'nested transactions, locks, version columns, error classes'
 end
 
 ActiveRecord::Base.establish_connection(ARGV.fetch(0))

@@ -69,14 +69,14 @@ def migrations():
     old = Product.objects.get()
     assert (old.title, old.active, old.price, old.loud) == ("before", False, Decimal("1.250"), "BEFORE")
     assert old.maker.name == "Old"
-    did("migrate: auth, admin, contenttypes, sessions, sites, redirects, flatpages and an own application")
+    did("migrate: auth, admin, contenttypes, sessions, sites, redirects, flatpages and a custom application")
     did("further migrations rename a model, fields and an index, alter types, add, fill and remove columns")
     command("migrate", "shop", "0001", verbosity=0)
     with connection.cursor() as cursor:
         cursor.execute("select name, obsolete, price from shop_product")
         assert cursor.fetchall() == [("before", True, Decimal("1.25"))]
     command("migrate", verbosity=0)
-    did("they are undone and done again")
+    did("reverted and reapplied")
     command("createcachetable")
     cache.set("key", {"a": 1}, 60)
     assert cache.get("key") == {"a": 1} and cache.get("other") is None
@@ -144,7 +144,7 @@ def models_of_many_kinds():
     seven.tags.set(tags[:3])
     seven.similar.add(products[1], products[2])
     assert seven.tags.count() == 3 and products[1].similar.get() == seven
-    did("values of every field there and back: decimal, JSON, arrays, bytes, intervals, addresses, generated columns")
+    did("values of every field round-trip: decimal, JSON, arrays, bytes, intervals, addresses, generated columns")
 
     refused("product_of_maker", lambda: Product.objects.create(title="p7", maker=maker, active=False))
     refused("product_price_positive", lambda: Product.objects.create(title="minus", maker=maker, price=-1))
@@ -153,7 +153,7 @@ def models_of_many_kinds():
         Product.objects.create(title="none", maker_id=uuid.uuid4()),
         connection.check_constraints(),
     ))
-    did("unique, partial unique, check and deferred foreign keys refuse what they should")
+    did("unique, partial unique, check and deferred foreign keys are enforced")
 
     Tag.objects.bulk_create([Tag(name="t1"), Tag(name="new")], ignore_conflicts=True)
     Tag.objects.bulk_create(

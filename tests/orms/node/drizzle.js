@@ -58,7 +58,7 @@ async function main(url) {
   }, { isolationLevel: 'repeatable read' });
   assert.strictEqual(await db.$count(schema.maker), 2);
   await refused('23514', db.insert(schema.item).values({ makerId: maker.id, title: 'x', price: '-1' }));
-  did('nested transactions, locks, refusals by SQLSTATE');
+  did('nested transactions, locks, error codes');
   await pool.end();
 }
 

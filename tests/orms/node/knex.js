@@ -121,7 +121,7 @@ async function main(url) {
   let streamed = 0;
   for await (const row of knex('item').select('id').stream()) streamed += row ? 1 : 0;
   assert.strictEqual(streamed, 500);
-  did('batches, upserts, JSON paths, joins, common tables, windows');
+  did('batches, upserts, JSON paths, joins, CTEs, windows');
   await knex.transaction(async (outer) => {
     await outer('producer').insert({ name: 'outer' });
     await refused('23505', outer.transaction((inner) => inner('producer').insert({ name: 'outer' })));
@@ -131,7 +131,7 @@ async function main(url) {
   assert.ok(await knex('producer').where({ name: 'outer' }).first());
   await refused('23514', knex('item').insert({ maker_id: maker.id, name: 'x', price: -1 }));
   await refused('23503', knex('item').insert({ maker_id: 0, name: 'x' }));
-  did('nested transactions, FOR UPDATE, refusals by SQLSTATE');
+  did('nested transactions, FOR UPDATE, error codes');
   await knex.schema.refreshMaterializedView('counted');
   assert.deepStrictEqual(await knex('counted'), [{ n: '500' }]);
   await knex.migrate.rollback(undefined, true);

@@ -95,7 +95,7 @@ async function main(url) {
   await transaction.commit().execute();
   assert.strictEqual((await db.selectFrom('maker').select('name').execute()).length, 2);
   await refused('23514', db.insertInto('item').values({ maker_id: maker.id, name: 'x', price: -1 }).execute());
-  did('transactions, savepoints, locks, refusals by SQLSTATE');
+  did('transactions, savepoints, locks, error codes');
   await db.destroy();
 }
 

@@ -90,7 +90,7 @@ async function main(url) {
   });
   assert.ok(await makers.findOneBy({ name: 'outer' }));
   await refused('23514', items.save({ title: 'x', price: -1, maker }));
-  did('nested transactions, locks, refusals by SQLSTATE');
+  did('nested transactions, locks, error codes');
   await source.dropDatabase();
   await source.destroy();
 }

@@ -53,7 +53,7 @@ db.commit()
 row = cursor.execute("select price, day, made, raw, flag, key, note, weight from item where id = ?", 7).fetchone()
 assert tuple(row)[:4] == (*values, b"\0\xff"), row
 assert (row.flag in ("0", False), str(row.key).lower(), row.note, row.weight) == (True, str(key), "Grüße", 1.75), row
-did("statements with parameters in rows; numbers, dates, bytes, texts there and back")
+did("parameter arrays; numbers, dates, bytes, texts round-trip")
 
 names = [table.table_name for table in cursor.tables(schema="public", tableType="TABLE").fetchall()]
 assert names == ["item", "maker"], names
@@ -70,7 +70,7 @@ assert cursor.execute("{call twice(?)}", 21).fetchone()[0] == 42
 assert cursor.execute("select {fn ucase('a')}, {d '2024-02-29'}").fetchone()[0] == "A"
 portions = connect(UseDeclareFetch=1, Fetch=50)
 assert len(portions.execute("select * from item order by id").fetchall()) == 300
-did("called functions, escapes of ODBC, rows in portions")
+did("called functions, ODBC escapes, batched fetches")
 
 cursor.execute("insert into maker (name) values ('gone')")
 db.rollback()
@@ -93,4 +93,4 @@ for protocol in ("7.4-0", "7.4-1", "7.4-2"):
     else:
         careful.rollback()
 assert [kept.name for kept in cursor.execute("select name from maker where name like 'after%'")] == ["after 7.4-2"]
-did("transactions, refusals by SQLSTATE, statements undone by themselves")
+did("transactions, error codes, statement-level rollback")

@@ -89,4 +89,4 @@ refused('42P01', fn () => $db->query('select * from nowhere'));
 refused('22P02', fn () => $db->prepare('select ?::int')->execute(['x']));
 $kept = $connect([PDO::ATTR_PERSISTENT => true]);
 check($kept->query('select 1')->fetchColumn() === 1, 'a persistent connection');
-did('transactions, savepoints, refusals by SQLSTATE, persistent connections');
+did('transactions, savepoints, error codes, persistent connections');

@@ -24,7 +24,7 @@ async function main(url) {
   const [item] = maker.items;
   assert.ok(item.price.equals('1.5') && item.count === 2n ** 60n && item.made instanceof Date && item.raw[1] === 255);
   assert.deepStrictEqual([maker.mood, item.tags, item.details], ['happy', ['x'], { n: [1, 2] }]);
-  did('nested creation; decimals, big integers, JSON, arrays, bytes, enums, times there and back');
+  did('nested creation; decimals, big integers, JSON, arrays, bytes, enums, times round-trip');
 
   const many = Array.from({ length: 300 }, (_, n) => ({ title: `t${n}`, price: n, makerId: maker.id, tags: [`${n}`] }));
   assert.strictEqual((await db.item.createMany({ data: [...many, many[0]], skipDuplicates: true })).count, 300);
@@ -59,7 +59,7 @@ async function main(url) {
   assert.deepStrictEqual(raw, [{ n: 6, list: ['a', 'b'] }]);
   await db.maker.delete({ where: { id: maker.id } });
   assert.strictEqual(await db.item.count(), 0);
-  did('interactive and batched transactions, refusals as Prisma names them, raw queries, cascades');
+  did('interactive and batched transactions, error classes, raw queries, cascades');
   await db.$disconnect();
 }
 

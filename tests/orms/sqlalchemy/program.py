@@ -131,7 +131,7 @@ def reflection(engine):
         found.drop_all(connection)
         found.create_all(connection)
         assert differences(connection, wanted) == []
-    did("tables made again from what was reflected show no difference")
+    did("tables recreated from reflection show no difference")
 
 
 def rows(engine):

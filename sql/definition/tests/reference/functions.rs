@@ -13,11 +13,11 @@ const KINDS: &[(FunctionKind, &str, &str)] = &[
     (
         FunctionKind::Aggregate,
         "Aggregates",
-        "All but those of WITHIN GROUP can be window functions too, with any frame.",
+        "All except ordered-set aggregates also work as window functions.",
     ),
-    (FunctionKind::Window, "Window functions", "They need OVER."),
-    (FunctionKind::SetReturning, "Functions that return rows", "In FROM and in select lists."),
-    (FunctionKind::Scalar, "Functions of values", "Operators and casts have pages of their own."),
+    (FunctionKind::Window, "Window functions", "These require OVER."),
+    (FunctionKind::SetReturning, "Set-returning functions", "Allowed in FROM and select lists."),
+    (FunctionKind::Scalar, "Scalar functions", "Operators and casts are listed separately."),
 ];
 
 fn signature(function: &FunctionDef) -> String {
@@ -54,8 +54,8 @@ fn signature(function: &FunctionDef) -> String {
 pub fn page() -> String {
     let mut text = String::from(
         "# Functions\n\n\
-         All built-in functions with what they take and return, as in PostgreSQL 16's `pg_proc`. Missing here means: the call\n\
-         is refused with 42883. `CREATE FUNCTION` adds more in SQL and PL/pgSQL.\n",
+         Signatures of the built-in functions. Calling an unknown function fails with 42883.\n\
+         `CREATE FUNCTION` adds more in SQL and PL/pgSQL.\n",
     );
     // What stands behind an operator or a cast, or reads and writes a type, is not for calling.
     let mut inner: BTreeSet<types::Oid> = all_operators().map(|one| one.function).collect();
@@ -71,7 +71,7 @@ pub fn page() -> String {
         }
         let _ = write!(
             text,
-            "\n## {title}\n\n{remark} {} names.\n\n| name | takes → returns |\n| --- | --- |\n",
+            "\n## {title}\n\n{remark} {} names.\n\n| name | arguments → result |\n| --- | --- |\n",
             by_name.len()
         );
         for (name, signatures) in by_name {

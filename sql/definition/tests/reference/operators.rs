@@ -10,7 +10,7 @@ use super::{code, type_name};
 pub fn page() -> String {
     let mut text = String::from(
         "# Operators\n\n\
-         Left side, right side and result of each. Further pairs of types work where a side is cast implicitly\n\
+         Operand and result types of the built-in operators. Other types work through implicit casts\n\
          (see [types](types.md)).\n\n| operator | left, right → result |\n| --- | --- |\n",
     );
     let mut by_name: BTreeMap<&str, Vec<String>> = BTreeMap::new();

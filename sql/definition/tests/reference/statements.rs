@@ -72,14 +72,14 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("CREATE TABLE AS", "CREATE TABLE copied AS SELECT 1 AS a"),
             ("ALTER TABLE", "ALTER TABLE items ADD COLUMN added int"),
             ("CREATE INDEX", "CREATE UNIQUE INDEX by_name ON items (name, price)"),
-            ("CREATE INDEX, of expressions", "CREATE INDEX by_lower ON items (lower(name))"),
-            ("CREATE INDEX, of some rows", "CREATE INDEX dear ON items (price) WHERE price > 100"),
+            ("CREATE INDEX, expressions", "CREATE INDEX by_lower ON items (lower(name))"),
+            ("CREATE INDEX, partial", "CREATE INDEX dear ON items (price) WHERE price > 100"),
             (
                 "CREATE INDEX, GIN",
                 "CREATE INDEX words ON items USING gin (to_tsvector('simple', name))",
             ),
             ("REINDEX", "REINDEX TABLE items"),
-            ("CLUSTER (nothing to do)", "CLUSTER items"),
+            ("CLUSTER (no effect)", "CLUSTER items"),
             ("CREATE VIEW", "CREATE VIEW cheap AS SELECT id FROM items WHERE price < 1"),
             (
                 "CREATE MATERIALIZED VIEW",
@@ -157,11 +157,11 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
-        "Upkeep",
+        "Maintenance",
         &[
             ("EXPLAIN", "EXPLAIN (ANALYZE) SELECT 1"),
             ("VACUUM, ANALYZE", "ANALYZE items"),
-            ("CHECKPOINT (nothing to do)", "CHECKPOINT"),
+            ("CHECKPOINT (no effect)", "CHECKPOINT"),
             ("ALTER SYSTEM", "ALTER SYSTEM SET work_mem = '1MB'"),
             ("AWS IAM GRANT, AWS IAM REVOKE", "AWS IAM GRANT reader TO 'arn:aws:iam::1:role/r'"),
         ],
@@ -200,8 +200,8 @@ pub fn page() -> String {
     let mut kinds = BTreeSet::new();
     let mut text = String::from(
         "# Statements\n\n\
-         An example of each statement that the grammar knows, and whether it is run. What is refused is read by the grammar and\n\
-         answered with 0A000. What differs where both run: [differences](../postgres-differences.md).\n",
+         Each statement that the parser accepts, with an example. Refused statements fail with 0A000.\n\
+         For supported ones, see also the [differences](../postgres-differences.md).\n",
     );
     for (heading, examples) in EXAMPLES {
         let _ =

@@ -16,14 +16,14 @@ const CATEGORIES: &[(char, &str)] = &[
     ('S', "Strings"),
     ('B', "Booleans"),
     ('D', "Dates and times"),
-    ('T', "Time spans"),
+    ('T', "Intervals"),
     ('U', "Others"),
     ('V', "Bit strings"),
     ('I', "Network addresses"),
     ('R', "Ranges"),
     ('G', "Geometry"),
     ('X', "Unknown"),
-    ('Z', "For the catalogs"),
+    ('Z', "Internal types"),
 ];
 
 /// Where `source` goes in each context.
@@ -41,9 +41,9 @@ fn targets(context: CastContext) -> BTreeMap<Oid, Vec<String>> {
 pub fn page() -> String {
     let mut text = String::from(
         "# Types\n\n\
-         Columns, parameters and expressions can have these types, and arrays of all that show one. Enums, composite types\n\
-         and domains are made with `CREATE TYPE` and `CREATE DOMAIN`. \"Compares\" says whether the type has `=` and `<`, and\n\
-         so can be sorted, grouped and be a key; casts to and from strings always exist.\n",
+         The built-in types. `CREATE TYPE` and `CREATE DOMAIN` add enums, composites, ranges and domains.\n\
+         The *compares* column shows whether a type has its own `=` and `<` operators. Casts to and from strings\n\
+         always exist. XML and geometric types appear in the catalog but are not supported.\n",
     );
     let implicit = targets(CastContext::Implicit);
     let assignment = targets(CastContext::Assignment);
@@ -92,6 +92,6 @@ pub fn page() -> String {
         .filter(|info| info.typtype == 'p' && info.category != 'A')
         .map(|info| code(&type_name(info.oid)))
         .collect();
-    let _ = writeln!(text, "\n## In signatures only\n\n{}", pseudo.join(", "));
+    let _ = writeln!(text, "\n## Pseudo-types\n\n{}", pseudo.join(", "));
     text
 }

@@ -30,7 +30,9 @@ struct Maker {
     name: String,
 }
 
-#[derive(Insertable, Identifiable, Queryable, Selectable, Associations, AsChangeset, Debug, Clone)]
+#[derive(
+    Insertable, Identifiable, Queryable, Selectable, Associations, AsChangeset, Debug, Clone,
+)]
 #[diesel(belongs_to(Maker))]
 struct Item {
     id: Uuid,
@@ -82,7 +84,10 @@ fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         .order(items::price.desc())
         .select((Item::as_select(), makers::name))
         .load(db)?;
-    assert_eq!(found.iter().map(|(item, _)| item.price.to_string()).collect::<Vec<_>>(), ["1000", "7"]);
+    assert_eq!(
+        found.iter().map(|(item, _)| item.price.to_string()).collect::<Vec<_>>(),
+        ["1000", "7"]
+    );
     let (number, total): (i64, Option<BigDecimal>) =
         items::table.select((count_star(), sum(items::price))).first(db)?;
     assert_eq!((number, total), (300, Some(BigDecimal::from(45_850))));
@@ -91,7 +96,9 @@ fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
 
     let undone: Result<(), Error> = db.transaction(|db| {
         diesel::insert_into(makers::table).values(makers::name.eq("outer")).execute(db)?;
-        let again = db.transaction(|db| diesel::insert_into(makers::table).values(makers::name.eq("outer")).execute(db));
+        let again = db.transaction(|db| {
+            diesel::insert_into(makers::table).values(makers::name.eq("outer")).execute(db)
+        });
         assert!(matches!(again, Err(Error::DatabaseError(DatabaseErrorKind::UniqueViolation, _))));
         makers::table.select(makers::id).for_update().skip_locked().load::<i32>(db)?;
         Err(Error::RollbackTransaction)
@@ -100,6 +107,6 @@ fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     assert_eq!(makers::table.select(makers::name).load::<String>(db)?, [maker.name]);
     let mut serial = db.build_transaction().serializable().read_only().deferrable();
     serial.run(|db| makers::table.count().get_result::<i64>(db))?;
-    did("nested transactions, locks, refusals as diesel names them");
+    did("nested transactions, locks, error classes");
     Ok(())
 }

@@ -71,7 +71,11 @@ struct First;
 #[async_trait::async_trait]
 impl MigrationTrait for First {
     async fn up(&self, manager: &SchemaManager) -> Result<(), DbErr> {
-        let maker = Table::create().table(maker::Entity).col(pk_auto(maker::Column::Id)).col(string_uniq(maker::Column::Name)).take();
+        let maker = Table::create()
+            .table(maker::Entity)
+            .col(pk_auto(maker::Column::Id))
+            .col(string_uniq(maker::Column::Name))
+            .take();
         manager.create_table(maker).await?;
         let key = ForeignKey::create()
             .from(item::Entity, item::Column::MakerId)
@@ -87,9 +91,16 @@ impl MigrationTrait for First {
             .foreign_key(&mut key.clone())
             .take();
         manager.create_table(item).await?;
-        let price = Table::alter().table(item::Entity).modify_column(sea_query::ColumnDef::new(item::Column::Price).big_integer()).take();
+        let price = Table::alter()
+            .table(item::Entity)
+            .modify_column(sea_query::ColumnDef::new(item::Column::Price).big_integer())
+            .take();
         manager.alter_table(price).await?;
-        let index = Index::create().name("item_by_price").table(item::Entity).col(item::Column::Price).take();
+        let index = Index::create()
+            .name("item_by_price")
+            .table(item::Entity)
+            .col(item::Column::Price)
+            .take();
         manager.create_index(index).await
     }
 
@@ -124,7 +135,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     assert!(manager.has_index("item", "item_by_price").await?);
     did("migrations: up, refresh, fresh; tables, columns, indexes are found");
 
-    let maker = maker::ActiveModel { name: Set("m".to_owned()), ..Default::default() }.insert(&db).await?;
+    let maker =
+        maker::ActiveModel { name: Set("m".to_owned()), ..Default::default() }.insert(&db).await?;
     let new = |n: i64| item::ActiveModel {
         maker_id: Set(maker.id),
         price: Set(n),
@@ -132,7 +144,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ..Default::default()
     };
     item::Entity::insert_many((0..300).map(new)).exec(&db).await?;
-    let upsert = OnConflict::column(maker::Column::Name).update_column(maker::Column::Name).to_owned();
+    let upsert =
+        OnConflict::column(maker::Column::Name).update_column(maker::Column::Name).to_owned();
     let again = maker::ActiveModel { name: Set("m".to_owned()), ..Default::default() };
     maker::Entity::insert(again).on_conflict(upsert).exec(&db).await?;
     let found = item::Entity::find()
@@ -155,13 +168,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let outer = db.begin().await?;
     let inner = outer.begin().await?;
-    let refused = maker::ActiveModel { name: Set("m".to_owned()), ..Default::default() }.insert(&inner).await;
+    let refused =
+        maker::ActiveModel { name: Set("m".to_owned()), ..Default::default() }.insert(&inner).await;
     assert!(matches!(refused.unwrap_err().sql_err(), Some(SqlErr::UniqueConstraintViolation(_))));
     inner.rollback().await?;
     item::Entity::find().lock_exclusive().one(&outer).await?;
     maker::Entity::delete_by_id(maker.id).exec(&outer).await?;
     outer.commit().await?;
     assert_eq!(item::Entity::find().count(&db).await?, 0);
-    did("nested transactions, locks, refusals, cascades");
+    did("nested transactions, locks, errors, cascades");
     Ok(())
 }

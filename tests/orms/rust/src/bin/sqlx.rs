@@ -39,18 +39,20 @@ async fn main() -> Outcome {
     migrations.run(&pool).await?;
     migrations.run(&pool).await?;
     migrations.undo(&pool, 0).await?;
-    let left: i64 = sqlx::query_scalar("select count(*) from pg_tables where schemaname = 'public'")
-        .fetch_one(&pool)
-        .await?;
+    let left: i64 =
+        sqlx::query_scalar("select count(*) from pg_tables where schemaname = 'public'")
+            .fetch_one(&pool)
+            .await?;
     assert_eq!(left, 1, "the list of migrations alone");
     migrations.run(&pool).await?;
     did("migrations under their advisory lock: up, down, up");
 
-    let maker: i32 = sqlx::query_scalar("insert into maker (name, feels) values ($1, $2) returning id")
-        .bind("m")
-        .bind(Mood::Sad)
-        .fetch_one(&pool)
-        .await?;
+    let maker: i32 =
+        sqlx::query_scalar("insert into maker (name, feels) values ($1, $2) returning id")
+            .bind("m")
+            .bind(Mood::Sad)
+            .fetch_one(&pool)
+            .await?;
     let prices: Vec<BigDecimal> = (0..500).map(BigDecimal::from).collect();
     let added = sqlx::query("insert into item (maker_id, price, details, tags) select $1, p, $2, $3 from unnest($4::numeric[]) p")
         .bind(maker)
@@ -60,15 +62,20 @@ async fn main() -> Outcome {
         .execute(&pool)
         .await?;
     assert_eq!(added.rows_affected(), 500);
-    let dear: Vec<Item> = sqlx::query_as("select price, details, tags from item where price > $1 order by price desc")
-        .bind(BigDecimal::from(497))
-        .fetch_all(&pool)
-        .await?;
+    let dear: Vec<Item> = sqlx::query_as(
+        "select price, details, tags from item where price > $1 order by price desc",
+    )
+    .bind(BigDecimal::from(497))
+    .fetch_all(&pool)
+    .await?;
     assert_eq!(dear.iter().map(|item| item.price.to_string()).collect::<Vec<_>>(), ["499", "498"]);
-    assert_eq!((dear[0].tags.len(), dear[0].details.as_ref().map(|list| list.0.len())), (2, Some(2)));
+    assert_eq!(
+        (dear[0].tags.len(), dear[0].details.as_ref().map(|list| list.0.len())),
+        (2, Some(2))
+    );
     let feels: Mood = sqlx::query_scalar("select feels from maker").fetch_one(&pool).await?;
     assert_eq!(feels, Mood::Sad);
-    did("enums, decimals, JSON, arrays there and back in binary form; unnest of parameters");
+    did("enums, decimals, JSON, arrays round-trip in binary form; unnest of parameters");
 
     let mut connection = pool.acquire().await?;
     let mut outer = connection.begin().await?;
@@ -88,6 +95,6 @@ async fn main() -> Outcome {
     let row = connection.fetch_one("select count(*), gen_random_uuid() from maker").await?;
     assert_eq!(row.get::<i64, _>(0), 3);
     assert_ne!(row.get::<Uuid, _>(1), Uuid::nil());
-    did("nested transactions, COPY, notifications, refusals by SQLSTATE");
+    did("nested transactions, COPY, notifications, error codes");
     Ok(())
 }
