@@ -12,37 +12,33 @@ use crate::request::Omission;
 /// and an older conflicting transaction within one vote's time, which 20,000 seeds did not bring together. The model
 /// check finds it by trying everything.
 pub const ALL: [(&str, &str, Mutant); 25] = [
-    ("M1, M7", "an append is told as durable before it is", Mutant::AcknowledgeBeforeQuorum),
+    ("M1, M7", "append acknowledged before it is durable", Mutant::AcknowledgeBeforeQuorum),
     (
         "M1",
-        "a commit is told before its append is durable",
+        "commit acknowledged before it is durable",
         Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
     ),
     ("M2", "written keys are not checked", Mutant::Adjudicator(Mutation::SkipWriteCheck)),
     (
         "M3",
-        "promises are made over appends under way",
+        "closed timestamps ignore pending appends",
         Mutant::Adjudicator(Mutation::PromiseOverInFlight),
     ),
-    ("M3", "votes hold no keys", Mutant::Adjudicator(Mutation::DropFence)),
+    ("M3", "votes set no fences", Mutant::Adjudicator(Mutation::DropFence)),
     ("M4", "a new leader forgets the floor", Mutant::Adjudicator(Mutation::ForgetFloor)),
     (
         "M5",
         "a lost go-ahead counts as an abandoned transaction",
         Mutant::Adjudicator(Mutation::TrustLostGoAhead),
     ),
-    ("M5", "commits above what votes are good for", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
+    ("M5", "commits exceed tau_max", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
     ("M6", "replicas do not wait for the last journal", Mutant::IgnoreOneJournal),
     ("M8", "keys of unique names are not adjudicated", Mutant::Request(Omission::UniqueKeys)),
     ("M9", "adjudicators forget what they decided", Mutant::Adjudicator(Mutation::ForgetOutcomes)),
     ("M10", "a deposed leader's appends get through", Mutant::FencedLeaderAppends),
     ("M11", "timestamps are issued twice", Mutant::Adjudicator(Mutation::ReuseTimestamp)),
     ("M14", "an unknown commit is sent again as a new one", Mutant::RetryUnknown),
-    (
-        "M15",
-        "requests do not say which definitions they depend on",
-        Mutant::Request(Omission::Definitions),
-    ),
+    ("M15", "requests omit schema dependencies", Mutant::Request(Omission::Definitions)),
     ("M16", "a replica that comes back skips an entry", Mutant::SkipAfterRestart),
     ("M17", "read-only transactions use an old snapshot", Mutant::CachedSnapshot),
     ("M18", "journals are merged by arrival", Mutant::MergeByArrival),
@@ -55,16 +51,16 @@ pub const ALL: [(&str, &str, Mutant); 25] = [
     ("delta", "what is applied survives a crash and the watermark does not", Mutant::ApplyAgain),
     (
         "F2",
-        "promises go beyond the durable ceiling",
+        "closed timestamps exceed the ceiling",
         Mutant::Adjudicator(Mutation::PromiseAboveCeiling),
     ),
     (
         "F2",
-        "commits go below what was promised ahead of time",
+        "commits fall below a pushed closed timestamp",
         Mutant::Adjudicator(Mutation::ForgetPromisedAhead),
     ),
-    ("L1", "a commit is told before its time", Mutant::TellEarly),
-    ("L1", "a read-only transaction is told before its snapshot is past", Mutant::TellReadersEarly),
+    ("L1", "commit wait is skipped", Mutant::TellEarly),
+    ("L1", "snapshot wait is skipped", Mutant::TellReadersEarly),
 ];
 
 /// One line of the table.
@@ -105,7 +101,7 @@ pub fn line(
 /// The table in Markdown.
 pub fn markdown(lines: &[Line]) -> String {
     let mut text = String::from(
-        "| test plan | what is broken | noticed after seeds | runs that noticed | by (runs) |\n| --- | --- | --- | --- | --- |\n",
+        "| id | mutation | seeds to first detection | detecting runs | checkers (runs) |\n| --- | --- | --- | --- | --- |\n",
     );
     for line in lines {
         let first = line.first.map_or("never".to_owned(), |first| first.to_string());

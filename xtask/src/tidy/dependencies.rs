@@ -16,7 +16,7 @@ use super::{Finding, SourceFile};
 use crate::chores;
 
 const RULE: &str = "dependency";
-const DECISION: &str = "docs/decisions/2026-11-22-dependencies.md";
+const DECISION: &str = "docs/decisions/dependencies.md";
 
 /// What a crate is, by its folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
