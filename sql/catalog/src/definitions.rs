@@ -318,6 +318,9 @@ fn exclude(scope: &Scope<'_>, relation: &Relation, exclusion: &Exclusion, pretty
         })
         .collect();
     let mut out = format!("EXCLUDE USING {} ({})", index.method, elements.join(", "));
+    if !index.include.is_empty() {
+        out.push_str(&format!(" INCLUDE ({})", column_names(relation, &index.include)));
+    }
     if let Some(predicate) = &index.predicate {
         out.push_str(&format!(" WHERE ({})", expression(scope, Some(relation), predicate, pretty)));
     }

@@ -7,6 +7,7 @@
 pub mod errors;
 pub mod exclusion;
 pub mod foreign_keys;
+mod inheritance;
 mod instead;
 pub mod partitions;
 pub mod triggers;
@@ -445,7 +446,7 @@ fn delete_row(writers: &Writers<'_>, key: &Bytes, old: &[Datum]) -> SqlResult<bo
         return Ok(false);
     }
     place.writer().delete(key, &own)?;
-    writers.changed(Event::Delete, Some(old), None)?;
+    writers.changed_in(&place, Event::Delete, Some(old), None)?;
     Ok(true)
 }
 

@@ -88,7 +88,11 @@ pub(super) fn call(
             above.last().map_or(Datum::Null, |root| Datum::Oid(*root))
         }
         "pg_relation_filenode" => match catalog.relation(object) {
-            Some(relation) if relation.kind == RelationKind::Table => Datum::Oid(object),
+            Some(relation)
+                if relation.kind == RelationKind::Table && !relation.is_partitioned() =>
+            {
+                Datum::Oid(crate::pg_catalog::classes::file_node(relation))
+            }
             _ => Datum::Null,
         },
         "pg_relation_filepath" => Datum::Null,

@@ -48,6 +48,16 @@ pub fn relation_letter(kind: RelationKind) -> char {
     }
 }
 
+/// `relfilenode`: where the rows are, which TRUNCATE and rewrites change.
+pub fn file_node(relation: &Relation) -> Oid {
+    match relation.kind {
+        RelationKind::View | RelationKind::VirtualView => 0,
+        RelationKind::Table if relation.is_partitioned() => 0,
+        RelationKind::Table | RelationKind::MaterializedView => relation.table_id.0,
+        RelationKind::Sequence | RelationKind::Virtual => relation.oid,
+    }
+}
+
 fn persistence(relation: &Relation) -> Datum {
     letter(match relation.marks.unlogged {
         _ if relation.is_temporary() => 't',
@@ -126,10 +136,10 @@ fn relation_row(scope: &Scope<'_>, relation: &Relation) -> Row {
         text(&relation.name),
         Datum::Oid(relation.schema),
         Datum::Oid(relation.type_oid),
-        Datum::Oid(0),
+        Datum::Oid(relation.of_type),
         Datum::Oid(relation.owner),
         Datum::Oid(if (is_table || stored) && !relation.is_partitioned() { HEAP } else { 0 }),
-        Datum::Oid(if is_view || relation.is_partitioned() { 0 } else { relation.oid }),
+        Datum::Oid(file_node(relation)),
         Datum::Oid(0),
         pages(bytes),
         Datum::Float4(if is_view { 0.0 } else { estimate as f32 }),
@@ -143,7 +153,7 @@ fn relation_row(scope: &Scope<'_>, relation: &Relation) -> Row {
         int2(checks.count()),
         Datum::Bool(is_view || relation.kind == RelationKind::MaterializedView),
         Datum::Bool(has_foreign_keys(relation) || !relation.triggers.is_empty()),
-        Datum::Bool(!relation.partitions.is_empty()),
+        Datum::Bool(relation.has_children() || relation.inheritance.had_children),
         Datum::Bool(security.is_some_and(|security| security.enabled)),
         Datum::Bool(security.is_some_and(|security| security.forced)),
         Datum::Bool(!relation.marks.unpopulated),
@@ -170,6 +180,8 @@ fn index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
         .partition
         .as_ref()
         .is_some_and(|of| of.indexes.iter().any(|(own, _)| *own == index.oid));
+    let mut partitions = relation.partitions.iter().filter_map(|oid| scope.catalog.relation(*oid));
+    let has_parts = partitions.any(|partition| partition.child_object(index.oid).is_some());
     vec![
         Datum::Oid(index.oid),
         text(&index.name),
@@ -178,7 +190,7 @@ fn index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
         Datum::Oid(0),
         Datum::Oid(relation.owner),
         Datum::Oid(access_method(index)),
-        Datum::Oid(index.oid),
+        Datum::Oid(if relation.is_partitioned() { 0 } else { index.oid }),
         Datum::Oid(0),
         pages(bytes),
         Datum::Float4(scope.context.estimated_rows(relation.oid).max(0.0) as f32),
@@ -192,7 +204,7 @@ fn index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
         Datum::Int2(0),
         Datum::Bool(false),
         Datum::Bool(false),
-        Datum::Bool(false),
+        Datum::Bool(has_parts),
         Datum::Bool(false),
         Datum::Bool(false),
         Datum::Bool(true),
@@ -281,6 +293,7 @@ pub fn column_collation(catalog: &Catalog, column: &Column) -> Oid {
 fn attribute_row(scope: &Scope<'_>, relation: Oid, column: &Column) -> Row {
     let catalog = scope.catalog;
     let (length, by_value, align, storage) = type_layout(catalog, column.type_oid);
+    let table = catalog.relation(relation).filter(|_| !column.dropped);
     let name = if column.dropped {
         format!("........pg.dropped.{}........", column.number)
     } else {
@@ -313,8 +326,8 @@ fn attribute_row(scope: &Scope<'_>, relation: Oid, column: &Column) -> Row {
             _ => no_letter(),
         },
         Datum::Bool(column.dropped),
-        Datum::Bool(true),
-        Datum::Int2(0),
+        Datum::Bool(table.is_none_or(|table| table.is_local_column(column))),
+        int2(table.map_or(0, |table| catalog.column_parents(table, &column.name).len())),
         Datum::Int2(column.statistics_target.map_or(-1, |target| target as i16)),
         Datum::Oid(column_collation(catalog, column)),
         opt_acl(catalog, column.grants.as_ref()),
@@ -339,7 +352,10 @@ pub fn index_attributes(relation: &Relation, index: &Index) -> Vec<Column> {
         }
         IndexKey::Expression { sql, type_oid, modifier } => {
             let name = unused_name(&expression_name(sql), &mut taken);
-            plain_column(number, &name, *type_oid, *modifier)
+            let mut targets = relation.index_statistics.iter();
+            let target = targets.find(|known| (known.0, known.1) == (index.oid, number));
+            let statistics_target = target.map(|known| known.2);
+            Column { statistics_target, ..plain_column(number, &name, *type_oid, *modifier) }
         }
     };
     let include: Vec<IndexKey> =

@@ -144,9 +144,7 @@ fn constraint_row(scope: &Scope<'_>, relation: &Relation, constraint: &Constrain
     let action = |pick: fn(&ForeignKey) -> ReferentialAction| {
         letter(foreign.map_or(' ', |key| action_letter(pick(key))))
     };
-    let of_parent = relation.partition.as_ref().and_then(|of| {
-        of.inherited.iter().find(|(own, _)| *own == constraint.oid).map(|(_, parent)| *parent)
-    });
+    let of_parent = relation.parent_object(constraint.oid);
     let is_check = matches!(constraint.kind, ConstraintKind::Check { .. });
     let operators =
         || foreign.map_or(Datum::Null, |key| equality_operators(scope, relation, &key.columns));
@@ -170,8 +168,8 @@ fn constraint_row(scope: &Scope<'_>, relation: &Relation, constraint: &Constrain
             Some(key) if key.match_full => 'f',
             Some(_) => 's',
         }),
-        Datum::Bool(of_parent.is_none()),
-        Datum::Int2(i16::from(of_parent.is_some())),
+        Datum::Bool(relation.is_local_constraint(constraint.oid)),
+        Datum::Int2(scope.catalog.constraint_parents(relation, constraint).len() as i16),
         Datum::Bool(parts.no_inherit && (is_check || of_parent.is_none())),
         parts.key,
         foreign.map_or(Datum::Null, |key| int2_array(&key.parent_columns)),

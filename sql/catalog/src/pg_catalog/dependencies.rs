@@ -147,6 +147,10 @@ fn of_relation(scope: &Scope<'_>, relation: &Relation, rows: &mut Vec<Row>) {
         let on = (CLASS_CATALOG, owner, number.into());
         rows.push(dependency(own, on, if is_identity { 'i' } else { 'a' }));
     }
+    for parent in &relation.inheritance.parents {
+        rows.push(dependency(own, (CLASS_CATALOG, *parent, 0), 'n'));
+    }
+    on_type(own, relation.of_type, rows);
     if let Some(partition) = &relation.partition {
         rows.push(dependency(own, (CLASS_CATALOG, partition.parent, 0), 'a'));
         of_partition(relation, partition, rows);

@@ -13,13 +13,14 @@ use crate::scope::{Scope, collation_oid, int2_vector, letter, oid_vector, type_c
 
 pub fn pg_inherits(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    let inherits = |own: Oid, parent: Oid| {
-        vec![Datum::Oid(own), Datum::Oid(parent), Datum::Int4(1), Datum::Bool(false)]
+    let inherits = |own: Oid, parent: Oid, position: i32| {
+        vec![Datum::Oid(own), Datum::Oid(parent), Datum::Int4(position), Datum::Bool(false)]
     };
     for relation in scope.user_relations() {
+        let parents = relation.parents().zip(1..);
+        rows.extend(parents.map(|(parent, position)| inherits(relation.oid, parent, position)));
         if let Some(partition) = &relation.partition {
-            rows.push(inherits(relation.oid, partition.parent));
-            rows.extend(partition.indexes.iter().map(|(own, parent)| inherits(*own, *parent)));
+            rows.extend(partition.indexes.iter().map(|(own, parent)| inherits(*own, *parent, 1)));
         }
     }
     rows

@@ -3,7 +3,7 @@
 //! While a statement writes rows, what its foreign keys demand is queued; it is done when the
 //! statement's own work is. First the actions on children (CASCADE, SET NULL, SET DEFAULT), which
 //! may queue more, then the checks: each new child has its parent, no child is left without.
-//! RESTRICT does not wait. A child's check also marks the parent's key, so that a concurrent
+//! RESTRICT is never deferred. A child's check also marks the parent's key, so that a concurrent
 //! transaction cannot take it away.
 
 use std::cell::RefCell;
@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{ConstraintKind, ForeignKey, ReferentialAction, Relation};
+use catalog::{Column, ConstraintKind, ForeignKey, ReferentialAction, Relation};
 use encoding::key as key_encoding;
 use planner::plan::{IncomingKey, OutgoingKey};
 use protocol::key::prefix;
@@ -125,19 +125,13 @@ impl EventQueue {
     }
 
     /// A parent row was deleted or its key changed.
-    pub(super) fn parent_changed(
-        &mut self,
-        env: &dyn Environment,
-        change: ParentChange,
-    ) -> SqlResult<()> {
-        if action_of(&change)? == ReferentialAction::Restrict {
-            return match find_children(env, &change, Some(1))?.is_empty() {
-                true => Ok(()),
-                false => Err(still_referenced(env, &change)?),
-            };
-        }
+    pub(super) fn parent_changed(&mut self, change: ParentChange) {
         self.changes.push_back(change);
-        Ok(())
+    }
+
+    /// Whether rows written earlier may still wait for a check of this foreign key.
+    pub(super) fn may_be_pending(&self, env: &dyn Environment, key: &catalog::Constraint) -> bool {
+        is_deferred(env, key) || key.validated && self.parents.contains_key(&key.oid)
     }
 }
 
@@ -195,7 +189,10 @@ fn run_action(
     change: ParentChange,
 ) -> SqlResult<()> {
     let action = action_of(&change)?;
-    if action == ReferentialAction::NoAction || action == ReferentialAction::Restrict {
+    if action == ReferentialAction::Restrict {
+        return require_no_children(env, &change);
+    }
+    if action == ReferentialAction::NoAction {
         queue.borrow_mut().last.push(change);
         return Ok(());
     }
@@ -245,7 +242,8 @@ fn run_action(
             let definition = &target.relation.columns[column];
             match (action, &change.new) {
                 (ReferentialAction::Cascade, Some(values)) => {
-                    *slot = convert(&values[place], definition.type_oid).unwrap_or_default();
+                    let source = &change.parent.columns[change.key.columns[place]];
+                    *slot = assigned(env, &values[place], source, definition)?;
                 }
                 (ReferentialAction::SetNull, _) if is_set => *slot = Datum::Null,
                 (ReferentialAction::SetDefault, _) if is_set => {
@@ -259,6 +257,9 @@ fn run_action(
             }
         }
         let Some(mut new) = writer.before_update(&old, new)? else { continue };
+        if !writer.belongs(&new)? && move_child(env, queue, &change, &row_key, (&old, &new))? {
+            continue;
+        }
         writer.complete(&mut new)?;
         writer.update(&row_key, &old, &new)?;
     }
@@ -267,6 +268,61 @@ fn run_action(
         queue.borrow_mut().last.push(change);
     }
     Ok(())
+}
+
+/// A cascaded key as an assignment to the referencing column leaves it.
+fn assigned(
+    env: &dyn Environment,
+    value: &Datum,
+    source: &Column,
+    target: &Column,
+) -> SqlResult<Datum> {
+    if (source.type_oid, source.modifier) == (target.type_oid, target.modifier) {
+        return Ok(value.clone());
+    }
+    let (from, to) = (source.type_oid, target.type_oid);
+    match functions::find_cast(
+        &functions::BuiltinTypes,
+        from,
+        to,
+        functions::CastContext::Assignment,
+    ) {
+        Some(path) if from.max(to) < oid::FIRST_USER_OID => {
+            functions::apply_cast(env, &path, value, target.modifier, false)
+        }
+        _ if value.is_null() => Ok(Datum::Null),
+        // Input functions know domains.
+        _ => {
+            let text = functions::input_output::output(env, from, value)?;
+            functions::input_output::input(env, to, &text, target.modifier)
+        }
+    }
+}
+
+/// Moves a changed row within the partitioned table that declares the foreign key; `false` if the partition declares it.
+fn move_child(
+    env: &dyn Environment,
+    queue: &RefCell<EventQueue>,
+    change: &ParentChange,
+    row_key: &Bytes,
+    (old, new): (&Row, &Row),
+) -> SqlResult<bool> {
+    let root = env.target(named_child(env, &change.key)?.oid)?;
+    let scope = move || Scope::detached(env, &[], &[]);
+    let Some(writers) = partitions::PartitionWriters::new(env, scope, &root, queue) else {
+        return Ok(false);
+    };
+    let from = writers.of_key(row_key)?;
+    let rows = (from.layout.to_table(old.clone()), from.layout.to_table(new.clone()));
+    writers.move_row(&from, row_key, rows, &|_| Ok(()))?;
+    Ok(true)
+}
+
+fn require_no_children(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> {
+    match find_children(env, change, Some(1))?.is_empty() {
+        true => Ok(()),
+        false => Err(still_referenced(env, change)?),
+    }
 }
 
 fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> {
@@ -285,10 +341,7 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
         }
     }
     if !is_deferred(env, &change.key.constraint) {
-        return match find_children(env, change, Some(1))?.is_empty() {
-            true => Ok(()),
-            false => Err(still_referenced(env, change)?),
-        };
+        return require_no_children(env, change);
     }
     let target = env.target(change.key.child.oid)?;
     let outgoing = target

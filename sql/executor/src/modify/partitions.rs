@@ -15,6 +15,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use super::errors;
 use super::foreign_keys::EventQueue;
+use super::inheritance::ChildWriters;
 use super::triggers::Event;
 use super::writer::{Held, TableWriter};
 use crate::context::internal;
@@ -63,6 +64,14 @@ impl Layout {
         if self.is_same { row } else { Self::picked(&self.to_table, &row) }
     }
 
+    /// The child's row `stored` with the values that its parent's `row` has for the inherited columns.
+    fn overlay(&self, stored: &[Datum], row: &[Datum]) -> Row {
+        let pairs = self.from_table.iter().zip(stored);
+        pairs
+            .map(|(place, own)| place.and_then(|place| row.get(place)).unwrap_or(own).clone())
+            .collect()
+    }
+
     fn as_in_table<'r>(&self, row: &'r Row) -> Cow<'r, [Datum]> {
         match self.is_same {
             true => Cow::Borrowed(row),
@@ -79,7 +88,12 @@ pub struct Leaf<'a> {
     indexes: Vec<Option<usize>>,
 }
 
-impl Leaf<'_> {
+impl<'a> Leaf<'a> {
+    /// An inheritance child of `table`, with which it shares no index.
+    pub(super) fn of_child(table: &Relation, writer: TableWriter<'a>) -> Leaf<'a> {
+        Leaf { layout: Layout::new(table, writer.relation()), writer, indexes: Vec::new() }
+    }
+
     fn complete(&self, row: &mut Row, allowed: Allowed<'_>) -> SqlResult<()> {
         self.writer.complete_if(row, |row| allowed(&self.layout.as_in_table(row)))
     }
@@ -268,16 +282,19 @@ pub fn part_of(
     Ok(partition.indexes.iter().position(|index| index.oid == current))
 }
 
-/// All that a statement writes to: one table, or the partitions of one.
+/// All that a statement writes to: one table with its inheritance children, or the partitions of one.
 pub struct Writers<'a> {
     pub table: TableWriter<'a>,
     partitions: Option<PartitionWriters<'a>>,
+    children: Option<ChildWriters<'a>>,
 }
 
 /// Where one row is written.
 pub enum Place<'w, 'a> {
     Table(&'w TableWriter<'a>),
     Partition(Rc<Leaf<'a>>),
+    /// An inheritance child, and the stored row for the columns that the parent lacks.
+    Child(Rc<Leaf<'a>>, Row),
 }
 
 impl<'a> Writers<'a> {
@@ -288,8 +305,11 @@ impl<'a> Writers<'a> {
         events: &'a RefCell<EventQueue>,
     ) -> SqlResult<Writers<'a>> {
         let table = TableWriter::new(env, scope(), Held::Borrowed(target), events)?;
-        let partitions = PartitionWriters::new(env, scope, target, events);
-        Ok(Writers { table, partitions })
+        let (partitions, children) = match target.relation.inheritance.children().is_empty() {
+            true => (PartitionWriters::new(env, scope, target, events), None),
+            false => (None, Some(ChildWriters::new(env, scope, target, events))),
+        };
+        Ok(Writers { table, partitions, children })
     }
 
     /// Where a new row goes.
@@ -302,9 +322,13 @@ impl<'a> Writers<'a> {
 
     /// Where a stored row is.
     pub fn of_key(&self, key: &Bytes) -> SqlResult<Place<'_, 'a>> {
-        match &self.partitions {
-            Some(partitions) => partitions.of_key(key).map(Place::Partition),
-            None => Ok(Place::Table(&self.table)),
+        let is_own = || protocol::key::table_of(key) == Some(self.table.relation().table_id);
+        match (&self.partitions, &self.children) {
+            (Some(partitions), _) => partitions.of_key(key).map(Place::Partition),
+            (None, Some(children)) if !is_own() => {
+                children.of_key(key).map(|(child, stored)| Place::Child(child, stored))
+            }
+            (None, _) => Ok(Place::Table(&self.table)),
         }
     }
 
@@ -318,6 +342,10 @@ impl<'a> Writers<'a> {
         additions: &[usize],
         allowed: Allowed<'_>,
     ) -> SqlResult<Option<Row>> {
+        let is_named = matches!(place, Place::Table(_));
+        if !is_named {
+            place.writer().assigns_as(&self.table);
+        }
         let own_old = place.own_view(old);
         let Some(mut new) = place.writer().before_update(&own_old, place.own(new))? else {
             return Ok(None);
@@ -331,12 +359,28 @@ impl<'a> Writers<'a> {
         }
         let writer = place.writer();
         place.complete(&mut new, allowed)?;
-        if !writer.add(key, &own_old, &new, additions)? {
+        if !(is_named && writer.add(key, &own_old, &new, additions)?) {
             writer.update(key, &own_old, &new)?;
         }
         let new = place.whole(new);
-        self.changed(Event::Update, Some(old), Some(&new))?;
+        self.changed_in(place, Event::Update, Some(old), Some(&new))?;
         Ok(Some(new))
+    }
+
+    /// The named table's transition tables include the rows of its partitions and children.
+    pub fn changed_in(
+        &self,
+        place: &Place<'_, 'a>,
+        event: Event,
+        old: Option<&[Datum]>,
+        new: Option<&Row>,
+    ) -> SqlResult<()> {
+        match place {
+            Place::Table(_) => Ok(()),
+            Place::Partition(_) | Place::Child(..) => {
+                self.table.capture_transition(event, old, new)
+            }
+        }
     }
 
     /// Statement triggers of a partitioned table may want to see rows of its partitions.
@@ -352,7 +396,7 @@ impl<'a> Place<'_, 'a> {
     pub fn writer(&self) -> &TableWriter<'a> {
         match self {
             Place::Table(writer) => writer,
-            Place::Partition(leaf) => &leaf.writer,
+            Place::Partition(leaf) | Place::Child(leaf, _) => &leaf.writer,
         }
     }
 
@@ -360,7 +404,7 @@ impl<'a> Place<'_, 'a> {
     pub fn complete(&self, row: &mut Row, allowed: Allowed<'_>) -> SqlResult<()> {
         match self {
             Place::Table(writer) => writer.complete_if(row, |row| allowed(row)),
-            Place::Partition(leaf) => leaf.complete(row, allowed),
+            Place::Partition(leaf) | Place::Child(leaf, _) => leaf.complete(row, allowed),
         }
     }
 
@@ -369,6 +413,7 @@ impl<'a> Place<'_, 'a> {
         match self {
             Place::Table(_) => row,
             Place::Partition(leaf) => leaf.layout.to_partition(row),
+            Place::Child(child, stored) => child.layout.overlay(stored, &row),
         }
     }
 
@@ -377,6 +422,7 @@ impl<'a> Place<'_, 'a> {
         match self {
             Place::Table(_) => Cow::Borrowed(row),
             Place::Partition(leaf) => Cow::Owned(leaf.layout.to_partition(row.to_vec())),
+            Place::Child(child, stored) => Cow::Owned(child.layout.overlay(stored, row)),
         }
     }
 
@@ -384,7 +430,7 @@ impl<'a> Place<'_, 'a> {
     pub fn whole(&self, row: Row) -> Row {
         match self {
             Place::Table(_) => row,
-            Place::Partition(leaf) => leaf.layout.to_table(row),
+            Place::Partition(leaf) | Place::Child(leaf, _) => leaf.layout.to_table(row),
         }
     }
 
@@ -392,7 +438,7 @@ impl<'a> Place<'_, 'a> {
     pub fn indexes(&self, of_table: &[usize]) -> Vec<usize> {
         match self {
             Place::Table(_) => of_table.to_vec(),
-            Place::Partition(leaf) => leaf.indexes(of_table),
+            Place::Partition(leaf) | Place::Child(leaf, _) => leaf.indexes(of_table),
         }
     }
 }

@@ -62,6 +62,8 @@ pub struct Firing<'a> {
 
 /// A row that was changed.
 struct Waiting {
+    /// The row belongs to a descendant: it is in the transition tables, but fires no row trigger here.
+    is_inherited: bool,
     old: Option<Row>,
     new: Option<Row>,
 }
@@ -73,6 +75,8 @@ struct Group {
     /// Columns that UPDATE set, 1-based.
     columns: Vec<i16>,
     rows: Vec<Waiting>,
+    /// The statement names this table. Statement triggers of its descendants do not fire.
+    is_named: bool,
 }
 
 /// What waits for the end of the statement.
@@ -202,6 +206,7 @@ impl TriggerQueue {
                 event,
                 columns: columns.to_vec(),
                 rows: Vec::new(),
+                is_named: false,
             });
             self.groups.len() - 1
         });
@@ -211,7 +216,7 @@ impl TriggerQueue {
     /// The statement does this to the table, if perhaps to no row.
     pub fn statement(&mut self, relation: &Arc<Relation>, event: Event, columns: &[i16]) {
         if any(relation, event) {
-            self.group(relation, event, columns);
+            self.group(relation, event, columns).is_named = true;
         }
     }
 
@@ -230,7 +235,8 @@ impl TriggerQueue {
         if !after {
             return Ok(());
         }
-        let waiting = Waiting { old: old.map(<[_]>::to_vec), new: new.cloned() };
+        let waiting =
+            Waiting { is_inherited: false, old: old.map(<[_]>::to_vec), new: new.cloned() };
         self.rows += 1;
         self.bytes +=
             waiting.old.as_ref().map_or(0, row_bytes) + waiting.new.as_ref().map_or(0, row_bytes);
@@ -239,6 +245,24 @@ impl TriggerQueue {
                 .hint("Change fewer rows at a time."));
         }
         self.group(relation, event, columns).rows.push(waiting);
+        Ok(())
+    }
+
+    /// A row of a partition or an inheritance child was changed; it has the columns of `relation` here.
+    pub fn inherited_row(
+        &mut self,
+        relation: &Arc<Relation>,
+        event: Event,
+        columns: &[i16],
+        (old, new): (Option<&[types::Datum]>, Option<&Row>),
+    ) -> SqlResult<()> {
+        let before = self.rows;
+        self.row(relation, event, columns, old, new)?;
+        if self.rows > before
+            && let Some(added) = self.group(relation, event, columns).rows.last_mut()
+        {
+            added.is_inherited = true;
+        }
         Ok(())
     }
 
@@ -264,7 +288,7 @@ impl TriggerQueue {
 pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<()> {
     let mut statements = Vec::new();
     for group in &queue.groups {
-        let Group { relation, event, columns, rows } = group;
+        let Group { relation, event, columns, rows, is_named } = group;
         let all = |row: bool| wanted(relation, *event, columns, false, row);
         let gathered = |names: fn(&Trigger) -> bool, pick: fn(&Waiting) -> Option<&Row>| {
             let named = all(true).chain(all(false)).any(names);
@@ -282,7 +306,7 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
             old_rows: Arc::clone(&old_rows),
             new_rows: Arc::clone(&new_rows),
         };
-        for waiting in rows {
+        for waiting in rows.iter().filter(|waiting| !waiting.is_inherited) {
             for trigger in all(true) {
                 env.check_interrupts()?;
                 let deferrable = trigger.constraint && trigger.deferrable;
@@ -293,7 +317,7 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
                 env.fire_trigger(&fired(firing(trigger), waiting))?;
             }
         }
-        statements.extend(all(false).map(firing));
+        statements.extend(all(false).filter(|_| *is_named).map(firing));
     }
     // Those of the statement come after those of all its rows.
     for firing in &statements {

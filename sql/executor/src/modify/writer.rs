@@ -189,6 +189,32 @@ impl<'a> TableWriter<'a> {
         self.events.borrow_mut().triggers.row(relation, event, &columns, old, new)
     }
 
+    /// Adds a descendant's row to this table's transition tables.
+    pub(super) fn capture_transition(
+        &self,
+        event: Event,
+        old: Option<&[Datum]>,
+        new: Option<&Row>,
+    ) -> SqlResult<()> {
+        let (relation, columns) = (&self.target.relation, self.assigned.borrow());
+        self.events.borrow_mut().triggers.inherited_row(relation, event, &columns, (old, new))
+    }
+
+    /// Tells `UPDATE OF` triggers which columns the statement sets through an ancestor.
+    pub(super) fn assigns_as(&self, ancestor: &TableWriter<'_>) {
+        if self.relation().triggers.is_empty() {
+            return;
+        }
+        let own = |number: &i16| {
+            Some(
+                self.relation()
+                    .column(&ancestor.relation().column_by_number(*number)?.name)?
+                    .number,
+            )
+        };
+        *self.assigned.borrow_mut() = ancestor.assigned.borrow().iter().filter_map(own).collect();
+    }
+
     /// Computes generated columns, then looks at NOT NULL and CHECK.
     pub fn complete(&self, row: &mut Row) -> SqlResult<()> {
         self.complete_if(row, |_| Ok(()))
@@ -293,7 +319,7 @@ impl<'a> TableWriter<'a> {
             let after = self.entries(position, new, &new_key)?;
             self.change_entries(position, before, after)?;
         }
-        self.queue_outgoing(Some((&changed, old)), new, &new_key)?;
+        self.queue_outgoing(Some((&changed, key)), new, &new_key)?;
         self.queue_incoming(old, Some((new, &changed)))?;
         self.queue_triggers(Event::Update, Some(old), Some(new))?;
         Ok(new_key)
@@ -384,7 +410,8 @@ impl<'a> TableWriter<'a> {
                 None => None,
             };
             let is_same = |old: Row| old.iter().zip(&values).all(|(a, b)| identical(a, b));
-            if old_values.is_some_and(is_same) {
+            let loses_pending_check = exclusion.deferrable && !before.contains(&key);
+            if old_values.is_some_and(is_same) && !loses_pending_check {
                 continue;
             }
             let (env, codec) = (self.env, &self.codec);
@@ -611,13 +638,15 @@ impl<'a> TableWriter<'a> {
 
     fn queue_outgoing(
         &self,
-        before: Option<(&[bool], &[Datum])>,
+        before: Option<(&[bool], &Bytes)>,
         row: &Row,
         row_key: &Bytes,
     ) -> SqlResult<()> {
         for key in &self.outgoing {
-            let changed = before.is_none_or(|(changed, _)| {
-                key.columns.iter().any(|&column| changed.get(column) == Some(&true))
+            let changed = before.is_none_or(|(changed, old_key)| {
+                // A pending check names the row by its old key, and would find nothing there.
+                old_key != row_key && self.events.borrow().may_be_pending(self.env, &key.constraint)
+                    || key.columns.iter().any(|&column| changed.get(column) == Some(&true))
             });
             if changed {
                 let mut events = self.events.borrow_mut();
@@ -652,7 +681,7 @@ impl<'a> TableWriter<'a> {
                 old: old_values,
                 new: new_values,
             };
-            self.events.borrow_mut().parent_changed(self.env, change)?;
+            self.events.borrow_mut().parent_changed(change);
         }
         Ok(())
     }

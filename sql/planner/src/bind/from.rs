@@ -27,13 +27,14 @@ pub struct Source {
     pub columns: Vec<ScopeColumn>,
 }
 
-/// `ONLY t`: a partitioned table itself has no rows.
+/// `ONLY t`: a partitioned table itself has no rows, and an inheritance parent is the first input.
 pub fn without_partitions(input: &mut Logical) {
     if let Logical::SetOperation(operation) = input
         && let Some(partitions) = &mut operation.partitions
     {
-        operation.inputs.clear();
-        partitions.ways.clear();
+        let own = usize::from(partitions.levels.is_empty());
+        operation.inputs.truncate(own);
+        partitions.ways.truncate(own);
     }
 }
 
@@ -219,7 +220,7 @@ impl Binder<'_> {
             scalar: false,
             may_be_missing: false,
         };
-        if relation.is_partitioned() {
+        if relation.is_partitioned() || relation.has_children() {
             return Ok((self.read_partitions(&relation, &name, first)?, item));
         }
         let table = Table { relation, alias: name, first, filter: Vec::new(), guarded: false };

@@ -1,4 +1,5 @@
-//! Partitioned tables: read as all their partitions, and written to through them.
+//! Partitioned tables: read as all their partitions, and written to through them. An inheritance parent is read the
+//! same way, as itself and all of its descendants.
 
 use std::sync::Arc;
 
@@ -98,7 +99,17 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// All rows of a partitioned table, as columns from `first` on.
+    /// An inheritance parent, then each descendant once.
+    fn gather_inheritors(&self, table: &Relation, tree: &mut Tree) {
+        catalog::inheritance::closure(table.oid, |oid| {
+            let Some(member) = self.catalog.relation_by_oid(oid) else { return Vec::new() };
+            tree.ways.push(Vec::new());
+            tree.leaves.push(Arc::clone(&member));
+            member.children().collect()
+        });
+    }
+
+    /// All rows of a partitioned table or an inheritance parent, as columns from `first` on.
     pub fn read_partitions(
         &mut self,
         table: &Arc<Relation>,
@@ -106,7 +117,10 @@ impl Binder<'_> {
         first: ColumnId,
     ) -> SqlResult<Logical> {
         let mut tree = Tree::default();
-        self.gather(table, table, &[], &mut tree)?;
+        match table.is_partitioned() {
+            true => self.gather(table, table, &[], &mut tree)?,
+            false => self.gather_inheritors(table, &mut tree),
+        }
         for expr in tree.levels.iter_mut().flat_map(|level| &mut level.key) {
             walk::replace(expr, &mut |part| match part {
                 Expr::Column { index, ty } => Some(Expr::Column { index: index + first, ty: *ty }),
@@ -151,7 +165,15 @@ impl Binder<'_> {
                 columns.push(id);
                 continue;
             }
-            let own = leaf.column(&column.name).ok_or_else(|| gone(table))?;
+            // Another session's ALTER TABLE does not reach this session's temporary child.
+            let own = leaf.column(&column.name).filter(|own| own.type_oid == column.type_oid);
+            let own = own.ok_or_else(|| {
+                let message = format!(
+                    "table \"{}\" does not match column \"{}\" of its parent \"{}\"",
+                    leaf.name, column.name, table.name
+                );
+                SqlError::new(sqlstate::INVALID_COLUMN_DEFINITION, message)
+            })?;
             columns.push(first + own.number as usize - 1);
         }
         columns.extend([first + leaf.columns.len(), first + leaf.columns.len() + 1]);

@@ -439,7 +439,11 @@ impl Binder<'_> {
             && let Some(sequence) = column.owned_sequence
         {
             let sequence = constant(Datum::Oid(sequence), oid::REGCLASS);
-            let next = self.call_by_name("nextval", vec![sequence], 0)?;
+            let mut next = self.call_by_name("nextval", vec![sequence], 0)?;
+            if let Expr::Call(call) = &mut next {
+                // An argument that SQL cannot pass: the privilege on the table is enough.
+                call.arguments.push(constant(Datum::Bool(true), oid::BOOL));
+            }
             return self.assign(next, ty, &column.name, 0);
         }
         let null = constant(Datum::Null, oid::UNKNOWN);
