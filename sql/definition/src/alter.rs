@@ -11,27 +11,33 @@ use crate::Work;
 use crate::dependents::Object;
 use crate::names::{Found, undefined_relation, written};
 use crate::rename::{type_word, wrong_kind};
-use crate::run::{Run, error, home_region, unsupported, without_place};
+use crate::run::{Run, error, home_region, unsupported};
 use crate::sequence::option_text;
 use crate::storage_parameters;
+use crate::table::columns::refuse_system_column;
 use crate::table::constraints::undefined_column;
+use crate::table::typed::require_untyped;
 
 impl Run<'_> {
     pub fn alter_table(&mut self, alter: &AlterTable) -> SqlResult<()> {
         self.tag(&format!("ALTER {}", type_word(alter.object_type).to_uppercase()));
         if alter.object_type == ObjectType::Type {
-            return self.alter_attributes(alter);
+            self.alter_attributes(alter)?;
+            return self.alter_typed_tables(alter);
         }
         let name = &alter.relation.name;
         let relation = match self.find(name) {
             Ok(Some(Found::Relation(relation))) => relation,
-            Ok(Some(Found::Index(table, index))) if alter.object_type == ObjectType::Index => {
-                return self.alter_index(&table, index, &alter.actions);
+            Ok(Some(Found::Index(table, index)))
+                if matches!(alter.object_type, ObjectType::Index | ObjectType::Table) =>
+            {
+                let mut actions = alter.actions.iter();
+                return actions.try_for_each(|action| self.alter_index(table.oid, index, action));
             }
             Ok(Some(Found::Index(..))) => {
                 return Err(error(
                     sqlstate::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not a table", name.name()),
+                    format!("\"{}\" is not a {}", name.name(), type_word(alter.object_type)),
                 ));
             }
             Ok(None) | Err(_) if alter.if_exists => {
@@ -50,64 +56,22 @@ impl Run<'_> {
         }
         self.require_relation_owner(&relation)?;
         let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
-        actions.sort_by_key(|action| turn(action));
-        for action in actions {
-            let before = self.known_relation(relation.oid)?;
-            self.require_alterable(&before, action, alter.relation.only)?;
-            self.alter_action(relation.oid, action)?;
-            self.alter_partitions(&before, action, alter.relation.only)?;
+        let converted: Vec<String> = alter.actions.iter().flat_map(using_columns).collect();
+        actions.sort_by_key(|action| match action {
+            // USING reads the old row, so such a column is dropped after the type changes.
+            AlterTableAction::DropColumn { name, .. } if converted.contains(name) => (1, 1),
+            _ => (turn(action), 0),
+        });
+        for action in &actions {
+            require_untyped(&relation, action)?;
+            self.alter_hierarchy(relation.oid, action, alter.relation.only)?;
         }
-        self.changes_definition(relation.oid, false);
-        Ok(())
-    }
-
-    fn alter_index(
-        &mut self,
-        table: &Relation,
-        index: Oid,
-        actions: &[AlterTableAction],
-    ) -> SqlResult<()> {
-        self.require_relation_owner(table)?;
-        for action in actions {
-            if let AlterTableAction::AttachPartition { partition, bound: None } = action {
-                let table = self.known_relation(table.oid)?;
-                self.attach_index(&table, index, partition)?;
-                continue;
-            }
-            let options = match action {
-                AlterTableAction::SetOptions(options) => option_text(options),
-                AlterTableAction::ResetOptions(_) => Vec::new(),
-                _ => return Err(unsupported("this form of ALTER INDEX is not supported")),
-            };
-            self.alter(table.oid, |table| {
-                for known in table.indexes.iter_mut().filter(|known| known.oid == index) {
-                    known.options.clone_from(&options);
-                }
-            })?;
-        }
-        Ok(())
+        actions.iter().try_for_each(|action| self.recheck_foreign_keys(relation.oid, action))
     }
 
     pub fn alter_action(&mut self, oid: Oid, action: &AlterTableAction) -> SqlResult<()> {
         let mut table = (*self.known_relation(oid)?).clone();
-        let needs_table = matches!(
-            action,
-            AlterTableAction::AddColumn { .. }
-                | AlterTableAction::DropColumn { .. }
-                | AlterTableAction::AddConstraint(_)
-                | AlterTableAction::DropConstraint { .. }
-                | AlterTableAction::AlterConstraint { .. }
-                | AlterTableAction::ValidateConstraint(_)
-        );
-        if needs_table && table.kind != RelationKind::Table {
-            let what = match action {
-                AlterTableAction::AddColumn { .. } => "ADD COLUMN",
-                AlterTableAction::DropColumn { .. } => "DROP COLUMN",
-                AlterTableAction::AddConstraint(_) => "ADD CONSTRAINT",
-                AlterTableAction::DropConstraint { .. } => "DROP CONSTRAINT",
-                AlterTableAction::AlterConstraint { .. } => "ALTER CONSTRAINT",
-                _ => "VALIDATE CONSTRAINT",
-            };
+        if let Some(what) = table_action(action).filter(|_| table.kind != RelationKind::Table) {
             return Err(error(
                 sqlstate::WRONG_OBJECT_TYPE,
                 format!("ALTER action {what} cannot be performed on relation \"{}\"", table.name),
@@ -196,9 +160,14 @@ impl Run<'_> {
             }
             AlterTableAction::SetLogged(logged) => {
                 self.require_alike(&table, *logged)?;
-                self.alter(oid, |table| table.marks.unlogged = !logged)
+                let mut all = self.owned_sequences(oid).into_iter().chain([oid]);
+                all.try_for_each(|oid| self.alter(oid, |one| one.marks.unlogged = !logged))
             }
-            AlterTableAction::SetWithoutOids | AlterTableAction::NotOfType => Ok(()),
+            AlterTableAction::SetWithoutOids => Ok(()),
+            AlterTableAction::NotOfType => self.alter(oid, |table| table.of_type = 0),
+            AlterTableAction::SetAccessMethod(method) => {
+                crate::table::require_heap(method.as_deref())
+            }
             AlterTableAction::RowSecurity(mode) => self.set_row_security(&table, *mode),
             AlterTableAction::ReplicaIdentity(identity) => {
                 let identity = replica_identity(&table, identity)?;
@@ -214,29 +183,20 @@ impl Run<'_> {
                 sqlstate::UNDEFINED_OBJECT,
                 format!("rule \"{name}\" for relation \"{}\" does not exist", table.name),
             )),
-            AlterTableAction::Inherit { remove: false, .. } => {
-                Err(unsupported("table inheritance is not supported")
-                    .hint("Partitioned tables are: CREATE TABLE ... PARTITION BY."))
-            }
-            AlterTableAction::Inherit { parent, remove: true } => {
-                let parent = self.relation(parent).map_err(without_place)?;
-                let message = format!(
-                    "relation \"{}\" is not a parent of relation \"{}\"",
-                    parent.name, table.name
-                );
-                Err(error(sqlstate::UNDEFINED_TABLE, message))
-            }
-            AlterTableAction::OfType(name) => {
-                self.resolve_type(&mut name.clone()).map_err(without_place)?;
-                Err(unsupported("typed tables are not supported"))
-            }
+            AlterTableAction::Inherit { parent, remove: false } => self.add_parent(table, parent),
+            AlterTableAction::Inherit { parent, remove: true } => self.remove_parent(table, parent),
+            AlterTableAction::OfType(name) => self.set_table_type(&table, name),
             AlterTableAction::AttachPartition { partition, bound } => {
                 self.attach_partition(&table, partition, bound.as_ref())
             }
             AlterTableAction::DetachPartition { partition, finalize, .. } => {
                 self.detach_partition(&table, partition, *finalize)
             }
-            _ => Err(unsupported("this form of ALTER TABLE is not supported")),
+            AlterTableAction::AddAttribute { .. }
+            | AlterTableAction::DropAttribute { .. }
+            | AlterTableAction::AlterAttribute { .. } => {
+                Err(unsupported("only composite types have attributes"))
+            }
         }
     }
 
@@ -297,6 +257,7 @@ impl Run<'_> {
         behavior: DropBehavior,
     ) -> SqlResult<()> {
         let Some(column) = table.column(name) else {
+            refuse_system_column(name, "drop")?;
             let failure = undefined_column(name, &table.name);
             if !if_exists {
                 return Err(failure);
@@ -365,6 +326,33 @@ impl Run<'_> {
     }
 }
 
+/// The name of an action that only tables allow.
+fn table_action(action: &AlterTableAction) -> Option<&'static str> {
+    Some(match action {
+        AlterTableAction::AddColumn { .. } => "ADD COLUMN",
+        AlterTableAction::DropColumn { .. } => "DROP COLUMN",
+        AlterTableAction::AddConstraint(_) => "ADD CONSTRAINT",
+        AlterTableAction::DropConstraint { .. } => "DROP CONSTRAINT",
+        AlterTableAction::AlterConstraint { .. } => "ALTER CONSTRAINT",
+        AlterTableAction::ValidateConstraint(_) => "VALIDATE CONSTRAINT",
+        AlterTableAction::Inherit { remove: false, .. } => "INHERIT",
+        AlterTableAction::Inherit { remove: true, .. } => "NO INHERIT",
+        AlterTableAction::OfType(_) => "OF",
+        _ => return None,
+    })
+}
+
+/// The columns that the USING clause of a type change reads.
+fn using_columns(action: &AlterTableAction) -> Vec<String> {
+    match action {
+        AlterTableAction::AlterColumn {
+            action: AlterColumnAction::SetType { using: Some(using), .. },
+            ..
+        } => crate::walk::columns_of(using).into_iter().collect(),
+        _ => Vec::new(),
+    }
+}
+
 /// PostgreSQL's order: what goes, new types, new columns, what is said of columns, keys, the rest.
 fn turn(action: &AlterTableAction) -> u8 {
     match action {
@@ -375,7 +363,8 @@ fn turn(action: &AlterTableAction) -> u8 {
             | AlterColumnAction::DropExpression { .. }
             | AlterColumnAction::DropIdentity { .. } => 0,
             AlterColumnAction::SetType { .. } => 1,
-            AlterColumnAction::SetDefault(_) => 5,
+            AlterColumnAction::SetDefault(_) | AlterColumnAction::AddIdentity { .. } => 5,
+            AlterColumnAction::SetIdentity { .. } => 6,
             _ => 3,
         },
         AlterTableAction::AddColumn { .. } => 2,

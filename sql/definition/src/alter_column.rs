@@ -11,9 +11,8 @@ use crate::column_options;
 use crate::dependents::Object;
 use crate::run::{Run, error, unsupported};
 use crate::sequence::is_identity;
-use crate::table::columns::storage_letter;
+use crate::table::columns::{refuse_system_column, require_identity_type, storage_letter};
 use crate::table::constraints::{require_stored, undefined_column};
-use crate::table::push_column;
 
 /// The most values and buckets that ANALYZE keeps of a column, as in PostgreSQL.
 const MAXIMUM_TARGET: i32 = 10_000;
@@ -36,8 +35,9 @@ impl Run<'_> {
             return Err(error(sqlstate::DUPLICATE_COLUMN, message));
         }
         let old = table.clone();
-        let new = self.column_definition(&table, definition, true)?;
-        push_column(&mut table, &new)?;
+        let new = self.column_definition(&table, definition)?;
+        self.require_not_member_of_itself(&table, new.column.type_oid)?;
+        table.columns.push(new.column.clone());
         self.complete_column(&mut table, &new)?;
         let place = table.columns.len() - 1;
         let (text, ty, not_null, number) = {
@@ -146,6 +146,7 @@ impl Run<'_> {
         let Some(place) =
             table.columns.iter().position(|column| !column.dropped && column.name == name)
         else {
+            refuse_system_column(name, "alter")?;
             return Err(undefined_column(name, &table.name));
         };
         let is_view = matches!(table.kind, RelationKind::View);
@@ -243,11 +244,7 @@ impl Run<'_> {
                 column.default = None;
             }
             AlterColumnAction::SetStatistics(target) => {
-                column.statistics_target = target.map(|target| target.min(MAXIMUM_TARGET));
-                if target.is_some_and(|target| target > MAXIMUM_TARGET) {
-                    let message = format!("lowering statistics target to {MAXIMUM_TARGET}");
-                    self.warning(sqlstate::INVALID_PARAMETER_VALUE, message);
-                }
+                column.statistics_target = self.statistics_target_of(*target)?;
             }
             AlterColumnAction::SetStorage(storage) => {
                 let letter = storage_letter(storage)?;
@@ -269,6 +266,7 @@ impl Run<'_> {
             }
             AlterColumnAction::ResetOptions(options) => column_options::reset(column, options),
             AlterColumnAction::AddIdentity { always, options } => {
+                require_identity_type(column.type_oid)?;
                 if !column.not_null {
                     return not_ready(format!(
                         "{of} must be declared NOT NULL before identity can be added"
@@ -321,6 +319,19 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// The stored form of `SET STATISTICS`.
+    pub fn statistics_target_of(&mut self, target: Option<i32>) -> SqlResult<Option<i32>> {
+        if let Some(target @ ..-1) = target {
+            let message = format!("statistics target {target} is too low");
+            return Err(error(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+        if target.is_some_and(|target| target > MAXIMUM_TARGET) {
+            let message = format!("lowering statistics target to {MAXIMUM_TARGET}");
+            self.warning(sqlstate::INVALID_PARAMETER_VALUE, message);
+        }
+        Ok(target.map(|target| target.min(MAXIMUM_TARGET)))
+    }
+
     /// Fails if something was made for the column's type as it is.
     pub fn require_retypable(&self, table: &Relation, column: &Column) -> SqlResult<()> {
         if let Some(number) = self.generated_from(table, column)?.first().copied() {
@@ -366,11 +377,14 @@ impl Run<'_> {
         let new = self.column_type(&mut type_name.clone(), &column.name)?;
         let before = SqlType::with_modifier(column.type_oid, column.modifier);
         self.require_retypable(&table, &column)?;
+        self.require_not_member_of_itself(&table, new.oid)?;
+        self.require_row_type_unstored(&table)?;
         let types = &self.catalog;
         let transform = match using {
             Some(expr) => {
                 let mut expr = expr.clone();
-                let mut analysis = Analysis::over(self, Clause::Transform, &table);
+                let old_row = self.before_rewrite(table.oid).unwrap_or(&table);
+                let mut analysis = Analysis::over(self, Clause::Transform, old_row);
                 let given = analysis.expression(&mut expr)?;
                 analysis
                     .require_assignable(&expr, given, new, |target, _| {
@@ -412,11 +426,8 @@ impl Run<'_> {
         if column.merges_deltas() {
             column_options::require_counter(&Column { type_oid: new.oid, ..column.clone() })?;
         }
-        if is_identity(&column) && !matches!(new.oid, oid::INT2 | oid::INT4 | oid::INT8) {
-            return Err(error(
-                sqlstate::INVALID_PARAMETER_VALUE,
-                "identity column type must be smallint, integer, or bigint",
-            ));
+        if is_identity(&column) {
+            require_identity_type(new.oid)?;
         }
         if let Some(default) = column.default.as_ref().filter(|_| column.generated == Generated::No)
         {
@@ -460,12 +471,6 @@ impl Run<'_> {
                 .filter_map(|constraint| match &constraint.kind {
                     ConstraintKind::Check { columns, .. } if columns.contains(&column.number) => {
                         Some(Work::ValidateCheck { table: table.oid, constraint: constraint.oid })
-                    }
-                    ConstraintKind::ForeignKey(key) if key.columns.contains(&column.number) => {
-                        Some(Work::ValidateForeignKey {
-                            table: table.oid,
-                            constraint: constraint.oid,
-                        })
                     }
                     _ => None,
                 })

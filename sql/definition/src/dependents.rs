@@ -199,45 +199,8 @@ impl Run<'_> {
         }
     }
 
-    /// What partitions have from their table goes with it, and they themselves.
-    fn in_partitions(&self, object: Object) -> SqlResult<Vec<Dependent>> {
-        let table = match object {
-            Object::Relation(table) => Some(table),
-            part => part.table(),
-        };
-        let Some(table) = table.and_then(|table| self.catalog.relation(table)) else {
-            return Ok(Vec::new());
-        };
-        let mut found = Vec::new();
-        for partition in table.partitions.iter().filter_map(|oid| self.catalog.relation(*oid)) {
-            let Some(of) = &partition.partition else { continue };
-            let own = |made: &[(Oid, Oid)], of_parent: Oid| {
-                made.iter().find(|(_, known)| *known == of_parent).map(|(own, _)| *own)
-            };
-            let oid = partition.oid;
-            found.extend(match object {
-                Object::Relation(_) => Some(Object::Relation(oid)),
-                Object::Column(_, number) => table
-                    .column_by_number(number)
-                    .and_then(|column| partition.column(&column.name))
-                    .map(|column| Object::Column(oid, column.number)),
-                Object::Index(_, index) => {
-                    own(&of.indexes, index).map(|index| Object::Index(oid, index))
-                }
-                Object::Constraint(_, constraint) => {
-                    own(&of.inherited, constraint).map(|own| Object::Constraint(oid, own))
-                }
-                Object::Trigger(_, trigger) => {
-                    own(&of.inherited, trigger).map(|own| Object::Trigger(oid, own))
-                }
-                _ => None,
-            });
-        }
-        Ok(found.into_iter().map(|object| (object, true)).collect())
-    }
-
     pub fn dependents(&self, object: Object) -> SqlResult<Vec<Dependent>> {
-        let mut found = self.in_partitions(object)?;
+        let mut found = self.hierarchy_dependents(object)?;
         found.extend(self.own_dependents(object)?);
         Ok(found)
     }

@@ -103,6 +103,10 @@ pub fn execute(statement: &Statement, context: &dyn DefinitionContext) -> SqlRes
     let mut definition = Run::new(context);
     run(&mut definition, statement)?;
     let Run { catalog, mut done, resolved, .. } = definition;
+    // A validation may read through any index or partition that the statement fills, so all of those come first.
+    done.work.sort_by_key(|work| {
+        matches!(work, crate::Work::ValidateForeignKey { .. } | crate::Work::ValidateCheck { .. })
+    });
     done.locks = Locks::of(statement, (context.catalog(), &catalog), &done, resolved.into_inner());
     Ok(done)
 }

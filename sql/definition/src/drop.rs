@@ -1,11 +1,9 @@
-//! DROP, and TRUNCATE with what refers to it.
+//! DROP.
 
 use std::collections::BTreeMap;
 
-use catalog::{
-    Column, ConstraintKind, DescriptorChange, Generated, Relation, RelationKind, UserTypeKind,
-};
-use syntax::ast::{DropBehavior, DropObjects, ObjectName, ObjectReference, ObjectType, Truncate};
+use catalog::{Column, ConstraintKind, DescriptorChange, Generated, UserTypeKind};
+use syntax::ast::{DropBehavior, DropObjects, ObjectName, ObjectReference, ObjectType};
 use types::{Oid, SqlResult, sqlstate};
 
 use crate::Work;
@@ -13,7 +11,7 @@ use crate::comment::name_in;
 use crate::dependents::Object;
 use crate::names::{Found, is_system_schema, kind_word, written};
 use crate::rename::{tag_word, type_word, wrong_kind};
-use crate::run::{Run, error, unsupported, without_place};
+use crate::run::{Run, error};
 use crate::table::constraints::constraint_index;
 
 /// How many dependents a message lists.
@@ -39,9 +37,9 @@ impl Run<'_> {
                 ObjectType::Function
                 | ObjectType::Procedure
                 | ObjectType::Routine
-                | ObjectType::Aggregate => self.routine_target(drop, object)?,
-                ObjectType::Operator => self.operator_target(drop, object)?,
-                ObjectType::Cast => self.cast_target(drop, object)?,
+                | ObjectType::Aggregate => self.if_exists(drop, object, Self::routine_target)?,
+                ObjectType::Operator => self.if_exists(drop, object, Self::operator_target)?,
+                ObjectType::Cast => self.if_exists(drop, object, Self::cast_target)?,
                 ObjectType::Trigger => self.trigger_target(drop, object)?,
                 ObjectType::Policy => self.policy_target(drop, object)?,
                 ObjectType::Statistics => self.statistics_target(drop, &name_in(object)?)?,
@@ -57,6 +55,22 @@ impl Run<'_> {
             }
         }
         self.drop_all(targets, drop.behavior)
+    }
+
+    /// IF EXISTS also skips an object whose schema or argument type does not exist.
+    fn if_exists(
+        &mut self,
+        drop: &DropObjects,
+        object: &ObjectReference,
+        find: impl Fn(&mut Self, &DropObjects, &ObjectReference) -> SqlResult<Option<Object>>,
+    ) -> SqlResult<Option<Object>> {
+        let absent = [sqlstate::UNDEFINED_OBJECT, sqlstate::INVALID_SCHEMA_NAME];
+        match find(self, drop, object) {
+            Err(failure) if drop.if_exists && absent.contains(&failure.sqlstate()) => {
+                self.missing(drop, failure.message().to_owned(), absent[0]).map(|()| None)
+            }
+            found => found,
+        }
     }
 
     fn missing(
@@ -284,7 +298,10 @@ impl Run<'_> {
         let mut asked: Vec<(Object, Object)> = Vec::new();
         for found in &reached {
             let goes_with = found.object.table().map(Object::Relation);
+            let goes_with_column = matches!(found.object,
+                Object::Default(table, number) if all.contains(&Object::Column(table, number)));
             if let Some(on) = found.on
+                && !goes_with_column
                 && !found.is_automatic
                 && !targets.contains(&found.object)
                 && !goes_with.is_some_and(|table| all.contains(&table))
@@ -481,6 +498,9 @@ impl Run<'_> {
             of.indexes.retain(|(own, _)| !gone(*own));
             of.inherited.retain(|(own, _)| !gone(*own));
         }
+        table.inheritance.columns.retain(|own| !parts.contains(&Object::Column(oid, *own)));
+        table.inheritance.checks.retain(|own| !parts.contains(&Object::Constraint(oid, *own)));
+        table.index_statistics.retain(|(index, ..)| !indexes.contains(index));
         let loses_primary = old.primary_key().is_some_and(|key| indexes.contains(&key.oid));
         table.indexes.retain(|index| !indexes.contains(&index.oid));
         let catalog = &self.catalog;
@@ -521,99 +541,6 @@ impl Run<'_> {
             }
         }
         Ok(())
-    }
-
-    pub fn truncate(&mut self, truncate: &Truncate) -> SqlResult<()> {
-        self.tag("TRUNCATE TABLE");
-        let mut tables: Vec<Oid> = Vec::new();
-        for name in &truncate.tables {
-            let relation = self.relation(&name.name).map_err(without_place)?;
-            if relation.kind != RelationKind::Table {
-                return Err(error(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not a table", relation.name),
-                ));
-            }
-            self.require_truncate(&relation)?;
-            if name.only && relation.is_partitioned() {
-                return Err(error(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    "cannot truncate only a partitioned table",
-                )
-                .hint(
-                    "Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions \
-                     directly.",
-                ));
-            }
-            if !tables.contains(&relation.oid) {
-                tables.push(relation.oid);
-            }
-        }
-        let mut next = 0;
-        while let Some(table) = tables.get(next).copied() {
-            next += 1;
-            let relation = self.known_relation(table)?;
-            tables.extend(
-                relation
-                    .partitions
-                    .iter()
-                    .filter(|oid| !tables.contains(oid))
-                    .copied()
-                    .collect::<Vec<_>>(),
-            );
-            for child in relation.referenced_by.clone() {
-                if tables.contains(&child) {
-                    continue;
-                }
-                let child = self.known_relation(child)?;
-                if truncate.behavior == DropBehavior::Restrict {
-                    return Err(unsupported(
-                        "cannot truncate a table referenced in a foreign key constraint",
-                    )
-                    .detail(format!("Table \"{}\" references \"{}\".", child.name, relation.name))
-                    .hint(format!(
-                        "Truncate table \"{}\" at the same time, or use TRUNCATE ... CASCADE.",
-                        child.name
-                    )));
-                }
-                self.notice(
-                    sqlstate::SUCCESSFUL_COMPLETION,
-                    format!("truncate cascades to table \"{}\"", child.name),
-                );
-                self.require_truncate(&child)?;
-                tables.push(child.oid);
-            }
-        }
-        for table in tables {
-            self.replace_rows(table)?;
-            if truncate.restart_identity {
-                let owned: Vec<Oid> = self
-                    .catalog
-                    .relations()
-                    .filter(|relation| {
-                        relation.sequence.as_ref().is_some_and(|sequence| {
-                            sequence.owned_by.is_some_and(|(owner, _)| owner == table)
-                        })
-                    })
-                    .map(|relation| relation.oid)
-                    .collect();
-                for sequence in owned {
-                    let restart = [syntax::ast::SequenceOption::Restart(None)];
-                    self.set_sequence_options(sequence, &restart)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn require_truncate(&self, relation: &Relation) -> SqlResult<()> {
-        if self.has_privilege(relation.grants.as_deref(), relation.owner, 'D', self.role()) {
-            return Ok(());
-        }
-        Err(error(
-            sqlstate::INSUFFICIENT_PRIVILEGE,
-            format!("permission denied for table {}", relation.name),
-        ))
     }
 }
 

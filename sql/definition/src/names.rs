@@ -121,7 +121,8 @@ impl Run<'_> {
 
     /// The search path with the implicit `pg_temp` and `pg_catalog`.
     pub fn path(&self) -> Vec<Oid> {
-        self.catalog.complete_path(&self.context.search_path())
+        let first = self.new_schema.iter().map(|(schema, _)| *schema);
+        self.catalog.complete_path(&first.chain(self.context.search_path()).collect::<Vec<_>>())
     }
 
     fn find_in(&self, schema: Oid, name: &str) -> Option<Found> {

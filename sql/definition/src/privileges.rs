@@ -4,12 +4,12 @@ use catalog::{PUBLIC, Relation, Schema, UserType};
 use syntax::ast::RoleName;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use crate::names::{is_system_schema, kind_word};
+use crate::names::kind_word;
 use crate::run::{Run, error};
 
 impl Run<'_> {
     pub fn role(&self) -> Oid {
-        self.context.current_role()
+        self.new_schema.map_or(self.context.current_role(), |(_, owner)| owner)
     }
 
     pub fn is_superuser(&self) -> bool {
@@ -26,7 +26,7 @@ impl Run<'_> {
     }
 
     pub fn require_relation_owner(&self, relation: &Relation) -> SqlResult<()> {
-        if is_system_schema(relation.schema) {
+        if relation.is_virtual() {
             return Err(error(
                 sqlstate::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied: \"{}\" is a system catalog", relation.name),

@@ -44,6 +44,9 @@ impl Run<'_> {
                 }
                 self.rebuild_all(Some(schema.oid))
             }
+            (_, Some(name)) if name.name() != self.context.database_name() && !reindex.system => {
+                Err(crate::run::unsupported("can only reindex the currently open database"))
+            }
             // System catalogs are computed and have no indexes.
             _ if reindex.system => Ok(()),
             _ => self.rebuild_all(None),

@@ -9,6 +9,7 @@ use crate::comment::name_in;
 use crate::names::{Found, undefined_relation, written};
 use crate::owned::pass_on;
 use crate::run::{Run, error, unsupported};
+use crate::table::columns::{SYSTEM_COLUMNS, refuse_system_column};
 use crate::table::constraints::{constraint_index, undefined_column};
 use crate::type_names::undefined_type;
 
@@ -119,17 +120,13 @@ impl Run<'_> {
                 };
                 self.require_relation_owner(&relation)?;
                 let part = rename.part.as_ref().map_or("", |part| part.name.as_str());
-                if rename.object_type == ObjectType::Column {
-                    if relation.partition.is_some() && relation.column(part).is_some() {
-                        return Err(error(
-                            sqlstate::INVALID_TABLE_DEFINITION,
-                            format!("cannot rename inherited column \"{part}\""),
-                        ));
-                    }
-                    self.rename_column(&relation, part, new)
-                } else {
-                    self.rename_constraint(&relation, part, new)
+                if rename.object_type == ObjectType::Constraint {
+                    return self.rename_constraints(&relation, part, rename);
                 }
+                if relation.of_type != 0 {
+                    return crate::inheritance::wrong_type("cannot rename column of typed table");
+                }
+                self.rename_columns(&relation, part, rename)
             }
             ObjectType::Schema => self.rename_schema(name_in(&rename.object)?.name(), new),
             ObjectType::Role => {
@@ -167,6 +164,9 @@ impl Run<'_> {
                     of.clone_from(new);
                 }
                 self.put_type(user_type);
+                for table in self.tables_following(&name, rename.behavior)? {
+                    self.rename_columns(&*self.known_relation(table)?, part, rename)?;
+                }
                 Ok(())
             }
             routine if is_routine(routine) => self.rename_routine(rename),
@@ -203,7 +203,7 @@ impl Run<'_> {
         match found {
             None => self.no_such_relation(name, rename.if_exists),
             Some(Found::Relation(relation)) => {
-                if rename.object_type != ObjectType::Table {
+                if !matches!(rename.object_type, ObjectType::Table | ObjectType::Index) {
                     wrong_kind(rename.object_type, &relation)?;
                 }
                 self.require_relation_owner(&relation)?;
@@ -241,8 +241,54 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Renames a column in a table and its descendants.
+    fn rename_columns(
+        &mut self,
+        root: &Relation,
+        old: &str,
+        rename: &RenameObject,
+    ) -> SqlResult<()> {
+        let parents = |table: &Relation| self.catalog.column_parents(table, old);
+        for oid in
+            self.renamed_together(root, &format!("column \"{old}\""), rename.only, parents)?
+        {
+            self.rename_column(&*self.known_relation(oid)?, old, &rename.new_name)?;
+        }
+        Ok(())
+    }
+
+    /// Renames a constraint, and the descendants' copies of a check.
+    fn rename_constraints(
+        &mut self,
+        root: &Relation,
+        old: &str,
+        rename: &RenameObject,
+    ) -> SqlResult<()> {
+        if !root.constraint(old).is_some_and(catalog::Constraint::is_inheritable_check) {
+            return self.rename_constraint(root, old, &rename.new_name);
+        }
+        let parents = |table: &Relation| {
+            let own = table.constraint(old);
+            own.map(|own| self.catalog.constraint_parents(table, own)).unwrap_or_default()
+        };
+        for oid in
+            self.renamed_together(root, &format!("constraint \"{old}\""), rename.only, parents)?
+        {
+            let table = self.known_relation(oid)?;
+            if table.constraint(old).is_some() {
+                self.rename_constraint(&table, old, &rename.new_name)?;
+            }
+        }
+        Ok(())
+    }
+
     fn rename_column(&mut self, relation: &Relation, old: &str, new: &str) -> SqlResult<()> {
+        if relation.kind == RelationKind::Table && SYSTEM_COLUMNS.contains(&new) {
+            let message = format!("column name \"{new}\" conflicts with a system column name");
+            return Err(error(sqlstate::DUPLICATE_COLUMN, message));
+        }
         if relation.column(old).is_none() {
+            refuse_system_column(old, "rename")?;
             return Err(error(
                 sqlstate::UNDEFINED_COLUMN,
                 format!("column \"{old}\" does not exist"),
@@ -255,12 +301,7 @@ impl Run<'_> {
             ));
         }
         self.changes_definition(relation.oid, false);
-        self.rename_column_in_texts(relation.oid, old, new)?;
-        for partition in relation.partitions.clone() {
-            let partition = self.known_relation(partition)?;
-            self.rename_column(&partition, old, new)?;
-        }
-        Ok(())
+        self.rename_column_in_texts(relation.oid, old, new)
     }
 
     fn rename_constraint(&mut self, relation: &Relation, old: &str, new: &str) -> SqlResult<()> {
@@ -361,12 +402,7 @@ impl Run<'_> {
                 format!("permission denied for schema {}", schema.name),
             ));
         }
-        let mut owned = vec![oid];
-        owned.extend(self.catalog.relations().filter_map(|relation| {
-            let (table, _) = relation.sequence.as_ref()?.owned_by?;
-            (table == oid).then_some(relation.oid)
-        }));
-        for relation in owned {
+        for relation in [oid].into_iter().chain(self.owned_sequences(oid)) {
             self.alter(relation, |relation| {
                 let old = relation.owner;
                 pass_on(&mut relation.grants, old, owner);
@@ -485,14 +521,14 @@ impl Run<'_> {
             (table == relation.oid).then(|| other.clone())
         }));
         for relation in moved {
-            let taken = self.catalog.relation_name_taken(schema.oid, &relation.name);
-            if taken {
+            let mut names =
+                [&relation.name].into_iter().chain(relation.indexes.iter().map(|of| &of.name));
+            if let Some(name) =
+                names.find(|name| self.catalog.relation_name_taken(schema.oid, name))
+            {
                 return Err(error(
                     sqlstate::DUPLICATE_TABLE,
-                    format!(
-                        "relation \"{}\" already exists in schema \"{}\"",
-                        relation.name, schema.name
-                    ),
+                    format!("relation \"{name}\" already exists in schema \"{}\"", schema.name),
                 ));
             }
             let old = self.schema_name(relation.schema);

@@ -60,12 +60,19 @@ impl Run<'_> {
             grants: None,
             comment: None,
         };
+        let oid = schema.oid;
         self.put(Descriptor::Schema(schema));
-        for element in &create.elements {
-            let mut element = element.clone();
-            place_in(&mut element, &name)?;
-            crate::dispatch::run(self, &element)?;
-        }
+        let mut elements = create.elements.clone();
+        elements.iter_mut().try_for_each(|element| place_in(element, &name))?;
+        elements.sort_by_key(|element| match element {
+            Statement::CreateSequence(_) => 0,
+            Statement::CreateTable(_) => 1,
+            Statement::CreateView(_) => 2,
+            _ => 3,
+        });
+        self.new_schema = Some((oid, owner));
+        elements.iter().try_for_each(|element| crate::dispatch::run(self, element))?;
+        self.new_schema = None;
         self.tag("CREATE SCHEMA");
         Ok(())
     }
@@ -596,6 +603,7 @@ fn place_in(statement: &mut Statement, schema: &str) -> SqlResult<()> {
         Statement::CreateView(create) => place(&mut create.name),
         Statement::CreateSequence(create) => place(&mut create.name),
         Statement::CreateIndex(create) => place(&mut create.table.name),
+        Statement::CreateTrigger(create) => place(&mut create.table),
         _ => Ok(()),
     }
 }

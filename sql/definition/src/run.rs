@@ -18,6 +18,8 @@ pub(crate) struct Run<'a> {
     pub context: &'a dyn DefinitionContext,
     pub catalog: Catalog,
     pub done: Definition,
+    /// While CREATE SCHEMA runs its elements: the schema, which is searched first, and its owner, who runs them.
+    pub new_schema: Option<(Oid, Oid)>,
     in_stored_text: Cell<bool>,
     /// The objects that analyzed expressions and queries name.
     pub resolved: RefCell<BTreeSet<Oid>>,
@@ -53,6 +55,7 @@ impl<'a> Run<'a> {
             context,
             catalog,
             done: Definition::default(),
+            new_schema: None,
             in_stored_text: Cell::new(false),
             resolved: RefCell::default(),
         }

@@ -22,6 +22,7 @@ struct Chosen {
     cycle: Option<bool>,
     owned_by: Option<ObjectName>,
     name: Option<ObjectName>,
+    logged: Option<bool>,
 }
 
 fn invalid<T>(message: impl Into<String>) -> SqlResult<T> {
@@ -83,7 +84,7 @@ impl Run<'_> {
                 SequenceOption::Cycle(cycle) => once(&mut chosen.cycle, *cycle)?,
                 SequenceOption::OwnedBy(name) => once(&mut chosen.owned_by, name.clone())?,
                 SequenceOption::SequenceName(name) => once(&mut chosen.name, name.clone())?,
-                SequenceOption::Logged(_) => {}
+                SequenceOption::Logged(logged) => once(&mut chosen.logged, *logged)?,
             }
         }
         Ok(chosen)
@@ -154,6 +155,7 @@ impl Run<'_> {
         if let Some(sequence) = &mut relation.sequence {
             sequence.owned_by = Some((table.oid, number));
         }
+        relation.marks.unlogged = chosen.logged.map_or(table.marks.unlogged, |logged| !logged);
         self.put_relation(relation.clone());
         Ok(relation)
     }
@@ -172,11 +174,26 @@ impl Run<'_> {
         self.require_free(schema, name)?;
         let chosen = self.chosen(&create.options, false)?;
         let mut relation = self.built_sequence(schema, name, self.role(), &chosen)?;
+        relation.marks = crate::table::marks(create.persistence);
         if let Some(owner) = &chosen.owned_by {
             self.set_owned_by(&mut relation, owner)?;
         }
+        let oid = relation.oid;
         self.put_relation(relation);
-        Ok(())
+        match chosen.restart.flatten() {
+            Some(next) => {
+                self.set_sequence_options(oid, &[SequenceOption::Restart(Some(next.to_string()))])
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The sequences that belong to columns of the table.
+    pub fn owned_sequences(&self, table: Oid) -> Vec<Oid> {
+        let owned = self.catalog.relations().filter_map(|relation| {
+            (relation.sequence.as_ref()?.owned_by?.0 == table).then_some(relation.oid)
+        });
+        owned.collect()
     }
 
     fn set_owned_by(&mut self, relation: &mut Relation, owner: &ObjectName) -> SqlResult<()> {
@@ -190,7 +207,7 @@ impl Run<'_> {
             let mut parts = owner.parts.clone();
             let column = parts.pop().unwrap_or_default();
             let table = self.relation(&ObjectName { parts, location: owner.location })?;
-            if table.kind != RelationKind::Table && table.kind != RelationKind::View {
+            if matches!(table.kind, RelationKind::Sequence | RelationKind::MaterializedView) {
                 return Err(error(
                     sqlstate::WRONG_OBJECT_TYPE,
                     format!("sequence cannot be owned by relation \"{}\"", table.name),
@@ -267,6 +284,7 @@ impl Run<'_> {
         if let Some(owner) = &chosen.owned_by {
             self.set_owned_by(&mut relation, owner)?;
         }
+        relation.marks.unlogged = chosen.logged.map_or(relation.marks.unlogged, |logged| !logged);
         let Some(descriptor) = &mut relation.sequence else {
             return Ok(());
         };
@@ -317,6 +335,7 @@ fn fill(sequence: &mut Sequence, chosen: &Chosen, is_new: bool, type_name: &str)
     match chosen.maximum {
         Some(Some(maximum)) => sequence.maximum = maximum,
         None if keeps_maximum => {}
+        None if retyped => sequence.maximum = high,
         _ => sequence.maximum = if ascending { high } else { -1 },
     }
     if sequence.maximum < low || sequence.maximum > high {
@@ -329,6 +348,7 @@ fn fill(sequence: &mut Sequence, chosen: &Chosen, is_new: bool, type_name: &str)
     match chosen.minimum {
         Some(Some(minimum)) => sequence.minimum = minimum,
         None if keeps_minimum => {}
+        None if retyped => sequence.minimum = low,
         _ => sequence.minimum = if ascending { 1 } else { low },
     }
     if sequence.minimum < low || sequence.minimum > high {

@@ -56,7 +56,13 @@ const OF_VIEWS: &[(&str, Domain)] = &[
 
 /// The parameters as text, if a table (or a view) may have them.
 pub(crate) fn checked(options: &[OptionItem], is_view: bool) -> SqlResult<Vec<(String, String)>> {
-    let texts = option_text(options);
+    for option in options.iter().filter(|option| option.name == "oids") {
+        if crate::attributes::flag_of(option)? {
+            return Err(crate::run::unsupported("tables declared WITH OIDS are not supported"));
+        }
+    }
+    let mut texts = option_text(options);
+    texts.retain(|(name, _)| name != "oids");
     for (name, value) in &texts {
         check(if is_view { OF_VIEWS } else { OF_TABLES }, name, value)?;
     }

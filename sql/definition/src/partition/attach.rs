@@ -1,11 +1,12 @@
 //! `ATTACH PARTITION` and `DETACH PARTITION`.
 
-use catalog::{ConstraintKind, Relation, RelationKind};
+use catalog::{Relation, RelationKind};
 use syntax::ast::{ObjectName, PartitionBound};
 use types::{Oid, SqlResult, sqlstate};
 
 use super::bounds::not_partition;
 use crate::Work;
+use crate::inheritance::{require_attachable, wrong_type};
 use crate::run::{Run, error, unsupported};
 
 impl Run<'_> {
@@ -37,10 +38,16 @@ impl Run<'_> {
             let message = format!("\"{}\" is already a partition", table.name);
             return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
         }
-        if self.is_below(parent, table.oid) {
-            return Err(error(sqlstate::DUPLICATE_TABLE, "circular inheritance not allowed")
-                .detail(format!("\"{}\" is already a child of \"{}\".", parent.name, table.name)));
+        if table.of_type != 0 {
+            return wrong_type("cannot attach a typed table as partition");
         }
+        if !table.inheritance.parents.is_empty() {
+            return wrong_type("cannot attach inheritance child as partition");
+        }
+        if !table.inheritance.children().is_empty() {
+            return wrong_type("cannot attach inheritance parent as partition");
+        }
+        self.require_no_cycle(parent, &table)?;
         if table.is_temporary() != parent.is_temporary() {
             let (kind, of) = match parent.is_temporary() {
                 true => ("permanent", "temporary"),
@@ -52,72 +59,13 @@ impl Run<'_> {
             );
             return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
         }
-        self.require_columns(parent, &table)?;
+        require_attachable(parent, &table)?;
         let before = table.clone();
         self.changes_definition(table.oid, true);
         self.become_partition(parent, &mut table, bound, false)?;
         self.put_relation(table);
+        self.pass_on(&before)?;
         self.work(Work::ValidatePartition { table: before.oid, is_default: false });
-        self.pass_on(&before)
-    }
-
-    fn is_below(&self, table: &Relation, above: Oid) -> bool {
-        let mut current = Some(table.oid);
-        while let Some(oid) = current {
-            if oid == above {
-                return true;
-            }
-            let relation = self.catalog.relation(oid);
-            current = relation.and_then(|known| known.partition.as_ref()).map(|of| of.parent);
-        }
-        false
-    }
-
-    /// A partition has the columns of its table, in whatever order.
-    fn require_columns(&self, parent: &Relation, table: &Relation) -> SqlResult<()> {
-        let mismatch = |message: String| Err(error(sqlstate::DATATYPE_MISMATCH, message));
-        if let Some(extra) = table.live_columns().find(|own| parent.column(&own.name).is_none()) {
-            return Err(error(
-                sqlstate::DATATYPE_MISMATCH,
-                format!(
-                    "table \"{}\" contains column \"{}\" not found in parent \"{}\"",
-                    table.name, extra.name, parent.name
-                ),
-            )
-            .detail("The new partition may contain only the columns present in parent."));
-        }
-        for column in parent.live_columns() {
-            let name = &column.name;
-            let Some(own) = table.column(name) else {
-                return mismatch(format!("child table is missing column \"{name}\""));
-            };
-            if (own.type_oid, own.modifier) != (column.type_oid, column.modifier) {
-                return mismatch(format!(
-                    "child table \"{}\" has different type for column \"{name}\"",
-                    table.name
-                ));
-            }
-            if own.collation != column.collation {
-                return Err(error(
-                    sqlstate::COLLATION_MISMATCH,
-                    format!(
-                        "child table \"{}\" has different collation for column \"{name}\"",
-                        table.name
-                    ),
-                ));
-            }
-            if column.not_null && !own.not_null {
-                return mismatch(format!(
-                    "column \"{name}\" in child table must be marked NOT NULL"
-                ));
-            }
-            if column.is_generated() != own.is_generated() {
-                let must = if column.is_generated() { "must" } else { "must not" };
-                return mismatch(format!(
-                    "column \"{name}\" in child table {must} be a generated column"
-                ));
-            }
-        }
         Ok(())
     }
 
@@ -145,28 +93,28 @@ impl Run<'_> {
         }
         let inherited = table.partition.take().map(|of| of.inherited).unwrap_or_default();
         let is_inherited = |oid: Oid| inherited.iter().any(|(own, _)| *own == oid);
-        // Constraints and indexes stay; triggers were only lent.
-        table.triggers.retain(|trigger| !is_inherited(trigger.oid));
+        let triggers = table.triggers.iter().map(|trigger| trigger.oid);
+        let triggers: Vec<Oid> = triggers.filter(|oid| is_inherited(*oid)).collect();
         let oid = table.oid;
         self.changes_definition(oid, false);
         self.put_relation(table);
+        self.drop_lent_triggers(oid, &triggers)?;
         self.changes_definition(parent.oid, false);
         self.alter(parent.oid, |parent| parent.partitions.retain(|known| *known != oid))?;
         // Nobody may refer to a row that leaves.
-        for child in parent.referenced_by.clone() {
-            let Some(child) = self.catalog.relation(child).cloned() else { continue };
-            for constraint in &child.constraints {
-                if matches!(&constraint.kind, ConstraintKind::ForeignKey(key) if key.parent == parent.oid)
-                {
-                    self.changes_definition(child.oid, true);
-                    self.work(Work::ValidateForeignKey {
-                        table: child.oid,
-                        constraint: constraint.oid,
-                    });
-                }
+        for (child, key) in self.catalog.foreign_keys_into(parent.oid) {
+            self.changes_definition(child.oid, true);
+            if child.is_local_constraint(key.oid) {
+                self.work(Work::ValidateForeignKey { table: child.oid, constraint: key.oid });
             }
         }
         Ok(())
+    }
+
+    /// A detached table keeps constraints and indexes, but not the parent's triggers, nor do its own partitions.
+    fn drop_lent_triggers(&mut self, table: Oid, triggers: &[Oid]) -> SqlResult<()> {
+        let triggers = triggers.iter().map(|oid| crate::dependents::Object::Trigger(table, *oid));
+        self.drop_all(triggers.collect(), syntax::ast::DropBehavior::Restrict)
     }
 }
 

@@ -53,16 +53,15 @@ impl Run<'_> {
         let (key, ty, collation) = match &element.expr {
             Expr::ColumnRef(reference) if reference.fields.len() == 1 && !reference.star => {
                 let name = &reference.fields[0];
+                if crate::table::columns::SYSTEM_COLUMNS.contains(&name.as_str()) {
+                    let message = format!("cannot use system column \"{name}\" in partition key");
+                    return Err(error(INVALID, message).at(element.location));
+                }
                 let column = table.column(name).ok_or_else(|| {
                     let message =
                         format!("column \"{name}\" named in partition key does not exist");
                     error(sqlstate::UNDEFINED_COLUMN, message).at(element.location)
                 })?;
-                if column.is_generated() {
-                    return Err(error(INVALID, "cannot use generated column in partition key")
-                        .detail(format!("Column \"{name}\" is a generated column."))
-                        .at(element.location));
-                }
                 (IndexKey::Column(column.number), column.type_oid, column.collation.clone())
             }
             expr => {
@@ -82,6 +81,15 @@ impl Run<'_> {
                 (key, ty.oid, None)
             }
         };
+        if let Some(generated) = crate::walk::columns_of(&element.expr)
+            .iter()
+            .find(|name| table.column(name).is_some_and(catalog::Column::is_generated))
+        {
+            return Err(error(INVALID, "cannot use generated column in partition key")
+                .detail(format!("Column \"{generated}\" is a generated column."))
+                .at(element.location));
+        }
+        self.require_storable(ty, "partition key")?;
         self.require_partition_type(ty, strategy)?;
         let own = self.collation(element.collation.as_ref(), ty)?;
         let collation = own.or(collation);
@@ -132,7 +140,11 @@ impl Run<'_> {
         let location = planner::bind::location_of(expr);
         if !crate::walk::columns_of(expr).is_empty() {
             let message = "cannot use column reference in partition bound expression";
-            return Err(error(sqlstate::INVALID_COLUMN_REFERENCE, message).at(location));
+            return Err(unsupported(message).at(location));
+        }
+        let subquery = || Err(unsupported("cannot use subquery in partition bound").at(location));
+        if matches!(expr, Expr::Subquery(_)) {
+            return subquery();
         }
         let nowhere = Arc::new(crate::sequence::new_relation(
             0,
@@ -161,16 +173,11 @@ impl Run<'_> {
         })?;
         match bound {
             BoundExpr::Constant { value, .. } => Ok(value),
-            _ => {
-                // What folding left failed, or is known only when it runs.
-                let text = expr.to_string();
-                let written = text.trim_matches('\'').replace("''", "'");
-                functions::input_output::input(
-                    self.context.evaluation(),
-                    ty.oid,
-                    &written,
-                    ty.modifier,
-                )
+            other if planner::walk::has_subplan(&other) => subquery(),
+            other => {
+                let value = self.context.evaluate(&other)?;
+                value
+                    .ok_or_else(|| unsupported("a partition bound must be a constant").at(location))
             }
         }
     }

@@ -2,20 +2,17 @@
 
 mod attach;
 mod bounds;
-mod recursion;
+mod indexes;
 
 use std::collections::BTreeMap;
 
 use catalog::partitions::Partition;
-use catalog::{
-    AttributeNumber, Column, Constraint, ConstraintKind, Generated, Index, IndexKey, Relation,
-};
+use catalog::{AttributeNumber, Column, Constraint, ConstraintKind, Generated, IndexKey, Relation};
 use syntax::ast::{self, CreateTable, PartitionBound, TableElement};
 use types::{Oid, SqlResult, sqlstate};
 
 use crate::Work;
 use crate::run::{Run, error, unsupported};
-use crate::table::constraints::{constraint_index, undefined_column};
 
 /// Why a partition gets something from its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,14 +27,14 @@ pub(crate) enum Reason {
 /// The numbers that the parent's columns have in a partition.
 type Numbers = BTreeMap<AttributeNumber, AttributeNumber>;
 
-fn numbers(parent: &Relation, partition: &Relation) -> Numbers {
+pub(crate) fn numbers(parent: &Relation, partition: &Relation) -> Numbers {
     let shared = parent
         .live_columns()
         .filter_map(|column| Some((column.number, partition.column(&column.name)?.number)));
     shared.collect()
 }
 
-fn renumbered(columns: &[AttributeNumber], numbers: &Numbers) -> Vec<AttributeNumber> {
+pub(crate) fn renumbered(columns: &[AttributeNumber], numbers: &Numbers) -> Vec<AttributeNumber> {
     columns.iter().filter_map(|number| numbers.get(number)).copied().collect()
 }
 
@@ -71,13 +68,13 @@ impl Run<'_> {
         }
     }
 
-    /// What the list after `PARTITION OF parent` says: options of inherited columns, and more constraints.
+    /// What the list after `PARTITION OF parent` or `OF type` says: options of the given columns, and more constraints.
     pub fn partition_elements(
         &mut self,
         table: &mut Relation,
         elements: &[TableElement],
     ) -> SqlResult<Vec<ast::Constraint>> {
-        let mut constraints = Vec::new();
+        let (mut constraints, mut seen) = (Vec::new(), std::collections::BTreeSet::new());
         for element in elements {
             let column = match element {
                 TableElement::Constraint(constraint) => {
@@ -97,12 +94,24 @@ impl Run<'_> {
                 let message = format!("column \"{}\" does not exist", column.name);
                 return Err(error(sqlstate::UNDEFINED_COLUMN, message));
             };
+            if !seen.insert(place) {
+                let message = format!("column \"{}\" specified more than once", column.name);
+                return Err(error(sqlstate::DUPLICATE_COLUMN, message));
+            }
             for constraint in &column.constraints {
                 let names = vec![column.name.clone()];
                 let kind = match &constraint.kind {
                     ast::ConstraintKind::Default(expr) => {
                         let of = table.columns[place].clone();
+                        self.require_overridable(&of, Generated::No)?;
                         table.columns[place].default = self.default_text(&of, expr)?.0;
+                        continue;
+                    }
+                    ast::ConstraintKind::Generated { expr, stored: true } if table.of_type == 0 => {
+                        let of = table.columns[place].clone();
+                        self.require_overridable(&of, Generated::Stored)?;
+                        table.columns[place].default =
+                            Some(self.generation_text(table, &of, expr)?);
                         continue;
                     }
                     ast::ConstraintKind::Null => continue,
@@ -153,16 +162,7 @@ impl Run<'_> {
             inherited: Vec::new(),
         });
         let reason = if is_new { Reason::New } else { Reason::Attached };
-        for constraint in &parent.constraints {
-            self.inherit_constraint(parent, table, constraint, reason)?;
-        }
-        // Each index of the table has its part here: one that is there already, or a new one.
-        for index in &parent.indexes {
-            self.inherit_index(parent, table, index, is_new)?;
-        }
-        for trigger in &parent.triggers {
-            self.inherit_trigger(parent, table, trigger)?;
-        }
+        self.inherit_objects(parent, table, reason)?;
         let oid = table.oid;
         self.changes_definition(parent.oid, false);
         self.alter(parent.oid, |parent| parent.partitions.push(oid))?;
@@ -174,130 +174,86 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Checks and foreign keys; keys come with their indexes.
-    pub(super) fn inherit_constraint(
+    /// Gives a partition the constraints, indexes and row triggers of `parent`.
+    pub fn inherit_objects(
         &mut self,
         parent: &Relation,
         table: &mut Relation,
-        constraint: &Constraint,
         reason: Reason,
     ) -> SqlResult<()> {
-        let numbers = numbers(parent, table);
-        let own = table.constraints.iter().find(|known| known.name == constraint.name).cloned();
-        let mismatch = |message: String| Err(error(sqlstate::DATATYPE_MISMATCH, message));
-        let made = match (&constraint.kind, own) {
-            (ConstraintKind::Check { sql, .. }, Some(own)) => match &own.kind {
-                ConstraintKind::Check { sql: known, .. } if known == sql => own.oid,
-                _ => {
-                    return mismatch(format!(
-                        "child table \"{}\" has different definition for check constraint \"{}\"",
-                        table.name, constraint.name
-                    ));
+        for constraint in &parent.constraints {
+            match (&constraint.kind, table.constraint(&constraint.name).map(|own| own.oid)) {
+                (ConstraintKind::Check { .. }, Some(own)) if reason == Reason::Attached => {
+                    note(table, own, constraint.oid);
                 }
-            },
-            (ConstraintKind::Check { .. }, None) if reason == Reason::Attached => {
-                let name = &constraint.name;
-                return mismatch(format!("child table is missing constraint \"{name}\""));
-            }
-            (ConstraintKind::Check { sql, columns, no_inherit }, None) => {
-                let columns = renumbered(columns, &numbers);
-                let (sql, no_inherit) = (sql.clone(), *no_inherit);
-                let kind = ConstraintKind::Check { sql, columns, no_inherit };
-                self.push_inherited(table, constraint, kind)?
-            }
-            (ConstraintKind::ForeignKey(key), own) => {
-                let columns = renumbered(&key.columns, &numbers);
-                let same = own.filter(|own| {
-                    matches!(&own.kind, ConstraintKind::ForeignKey(known)
-                        if known.columns == columns && known.parent == key.parent)
-                });
-                match same {
-                    Some(own) => own.oid,
-                    None => self.inherit_foreign_key(table, constraint, key, &numbers, reason)?,
+                (ConstraintKind::Check { .. }, _) => {
+                    let validated = constraint.validated || reason == Reason::New;
+                    self.inherit_check(
+                        parent,
+                        table,
+                        &Constraint { validated, ..constraint.clone() },
+                    )?;
                 }
+                (ConstraintKind::ForeignKey(key), _) => {
+                    let numbers = numbers(parent, table);
+                    let key = catalog::ForeignKey {
+                        columns: renumbered(&key.columns, &numbers),
+                        delete_set_columns: renumbered(&key.delete_set_columns, &numbers),
+                        ..key.clone()
+                    };
+                    let own = self.inherit_foreign_key(table, constraint, key, reason)?;
+                    note(table, own, constraint.oid);
+                }
+                // These come with their indexes.
+                (
+                    ConstraintKind::PrimaryKey { .. }
+                    | ConstraintKind::Unique { .. }
+                    | ConstraintKind::Exclude(_),
+                    _,
+                ) => {}
             }
-            _ => return Ok(()),
-        };
-        note(table, made, constraint.oid);
-        Ok(())
+        }
+        for index in &parent.indexes {
+            self.inherit_index(parent, table, index, reason)?;
+        }
+        parent.triggers.iter().try_for_each(|trigger| self.inherit_trigger(parent, table, trigger))
     }
 
-    fn push_inherited(
-        &mut self,
-        table: &mut Relation,
-        constraint: &Constraint,
-        kind: ConstraintKind,
-    ) -> SqlResult<Oid> {
-        let oid = self.allocate()?;
-        table.constraints.push(Constraint { oid, kind, comment: None, ..constraint.clone() });
-        Ok(oid)
-    }
-
+    /// An equal foreign key that the partition already has under any name, or a new one.
     fn inherit_foreign_key(
         &mut self,
         table: &mut Relation,
         constraint: &Constraint,
-        key: &catalog::ForeignKey,
-        numbers: &Numbers,
+        key: catalog::ForeignKey,
         reason: Reason,
     ) -> SqlResult<Oid> {
-        let own = catalog::ForeignKey {
-            columns: renumbered(&key.columns, numbers),
-            delete_set_columns: renumbered(&key.delete_set_columns, numbers),
-            ..key.clone()
-        };
-        let oid = self.push_inherited(table, constraint, ConstraintKind::ForeignKey(own))?;
-        let child = table.oid;
-        if key.parent != child {
-            self.changes_definition(key.parent, reason != Reason::New);
-            self.alter(key.parent, |parent| {
-                if !parent.referenced_by.contains(&child) {
-                    parent.referenced_by.push(child);
-                }
-            })?;
+        let referenced = self.known_relation(key.parent)?;
+        let columns = key.columns.iter().filter_map(|number| table.column_by_number(*number));
+        let columns: Vec<String> = columns.map(|column| column.name.clone()).collect();
+        let kind = ConstraintKind::ForeignKey(key);
+        let timing = |of: &Constraint| (of.deferrable, of.initially_deferred);
+        let existing = table.constraints.iter().find(|own| {
+            own.kind == kind
+                && timing(own) == timing(constraint)
+                && (own.validated || !constraint.validated)
+                && table.is_local_constraint(own.oid)
+        });
+        if let Some(own) = existing {
+            return Ok(own.oid);
         }
-        // A key added to the whole table is looked at there.
+        let name = match table.constraint(&constraint.name) {
+            Some(_) => self.choose_constraint_name(table, &crate::names::joined(&columns), "fkey"),
+            None => constraint.name.clone(),
+        };
+        let oid = self.allocate()?;
+        table.constraints.push(Constraint { oid, name, kind, comment: None, ..constraint.clone() });
+        let is_self = referenced.oid == table.oid;
+        self.note_reference(table, &referenced, is_self, reason != Reason::New)?;
+        // A key added to the whole table is validated there.
         if reason == Reason::Attached && constraint.validated {
-            self.work(Work::ValidateForeignKey { table: child, constraint: oid });
+            self.work(Work::ValidateForeignKey { table: table.oid, constraint: oid });
         }
         Ok(oid)
-    }
-
-    pub(super) fn inherit_index(
-        &mut self,
-        parent: &Relation,
-        table: &mut Relation,
-        index: &Index,
-        is_new: bool,
-    ) -> SqlResult<()> {
-        let numbers = numbers(parent, table);
-        let wanted = renumbered_index(index, &numbers);
-        let constraint =
-            parent.constraints.iter().find(|known| constraint_index(known) == Some(index.oid));
-        let taken: Vec<Oid> =
-            table.partition.iter().flat_map(|own| &own.indexes).map(|pair| pair.0).collect();
-        let behind = |table: &Relation, index: Oid| {
-            let behind =
-                table.constraints.iter().find(|known| constraint_index(known) == Some(index));
-            behind.map(|constraint| constraint.oid)
-        };
-        let fitting = table.indexes.iter().find(|own| {
-            !taken.contains(&own.oid)
-                && is_same_index(own, &wanted)
-                && (constraint.is_none() || behind(table, own.oid).is_some())
-        });
-        let own = match fitting {
-            Some(own) => own.oid,
-            None => self.add_inherited_index(table, wanted, constraint.cloned(), is_new)?,
-        };
-        let made = behind(table, own);
-        if let Some(partition) = &mut table.partition {
-            partition.indexes.push((own, index.oid));
-        }
-        if let (Some(made), Some(constraint)) = (made, constraint) {
-            note(table, made, constraint.oid);
-        }
-        Ok(())
     }
 
     pub(super) fn inherit_trigger(
@@ -376,11 +332,6 @@ impl Run<'_> {
         }
         Ok(names)
     }
-
-    /// A column that a partition must have, by its parent's name for it.
-    pub(super) fn own_column<'t>(&self, table: &'t Relation, name: &str) -> SqlResult<&'t Column> {
-        table.column(name).ok_or_else(|| undefined_column(name, &table.name))
-    }
 }
 
 /// The partition's object was made for the parent's.
@@ -388,26 +339,4 @@ fn note(table: &mut Relation, own: Oid, of_parent: Oid) {
     if let Some(partition) = &mut table.partition {
         partition.inherited.push((own, of_parent));
     }
-}
-
-fn renumbered_index(index: &Index, numbers: &Numbers) -> Index {
-    let mut index = index.clone();
-    for column in &mut index.columns {
-        if let IndexKey::Column(number) = &mut column.key {
-            *number = numbers.get(number).copied().unwrap_or(*number);
-        }
-    }
-    index.include = renumbered(&index.include, numbers);
-    index.comment = None;
-    index
-}
-
-/// Whether two indexes have the same entries for the same rows.
-fn is_same_index(left: &Index, right: &Index) -> bool {
-    left.columns == right.columns
-        && left.include == right.include
-        && (left.unique, left.nulls_not_distinct, left.primary)
-            == (right.unique, right.nulls_not_distinct, right.primary)
-        && left.predicate == right.predicate
-        && left.method == right.method
 }

@@ -20,7 +20,7 @@ pub(crate) struct NewColumn {
 }
 
 /// Names that PostgreSQL attaches to any attribute.
-const SYSTEM_COLUMNS: &[&str] = &["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
+pub(crate) const SYSTEM_COLUMNS: &[&str] = &["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
 /// The integer type behind a serial type's name.
 fn serial_type(definition: &ColumnDefinition) -> Option<(Oid, &'static str)> {
@@ -43,7 +43,6 @@ impl Run<'_> {
         &mut self,
         table: &Relation,
         definition: &ColumnDefinition,
-        is_added: bool,
     ) -> SqlResult<NewColumn> {
         let name = &definition.name;
         if SYSTEM_COLUMNS.contains(&name.as_str()) {
@@ -52,22 +51,11 @@ impl Run<'_> {
                 format!("column name \"{name}\" conflicts with a system column name"),
             ));
         }
-        if table.column(name).is_some() && !is_added {
-            return Err(error(
-                sqlstate::DUPLICATE_COLUMN,
-                format!("column \"{name}\" specified more than once"),
-            ));
-        }
-        let number =
-            i16::try_from(table.columns.len() + 1).map_err(|_| crate::table::too_many_columns())?;
-        if table.columns.len() >= crate::table::MAXIMUM_COLUMNS {
-            return Err(crate::table::too_many_columns());
-        }
+        let number = crate::inheritance::column_number(table, name)?;
         let serial = serial_type(definition);
-        let mut type_name = definition
-            .type_name
-            .clone()
-            .ok_or_else(|| unsupported("columns of typed tables are not supported"))?;
+        let mut type_name = definition.type_name.clone().ok_or_else(|| {
+            error(sqlstate::SYNTAX_ERROR, format!("column \"{name}\" has no type"))
+        })?;
         let ty = match serial {
             Some(_) if !type_name.array_bounds.is_empty() => {
                 return Err(
@@ -92,7 +80,7 @@ impl Run<'_> {
             require_stored(&new.column, "not-null constraints")?;
         }
         if let Some((ty, _)) = serial {
-            if new.default.is_some() || new.generated.is_some() {
+            if new.default.is_some() || new.column.generated != Generated::No {
                 return Err(self.twice(table, name, "default values"));
             }
             let sequence = self.column_sequence(table, name, number, ty, &[])?;
@@ -223,12 +211,7 @@ impl Run<'_> {
         always: bool,
         options: &[SequenceOption],
     ) -> SqlResult<()> {
-        if !matches!(column.type_oid, oid::INT2 | oid::INT4 | oid::INT8) {
-            return Err(error(
-                sqlstate::INVALID_PARAMETER_VALUE,
-                "identity column type must be smallint, integer, or bigint",
-            ));
-        }
+        require_identity_type(column.type_oid)?;
         let name = column.name.clone();
         let sequence =
             self.column_sequence(table, &name, column.number, column.type_oid, options)?;
@@ -372,6 +355,21 @@ impl Run<'_> {
             )
             .at(collation.location)),
         }
+    }
+}
+
+pub(crate) fn require_identity_type(type_oid: Oid) -> SqlResult<()> {
+    if matches!(type_oid, oid::INT2 | oid::INT4 | oid::INT8) {
+        return Ok(());
+    }
+    let message = "identity column type must be smallint, integer, or bigint";
+    Err(error(sqlstate::INVALID_PARAMETER_VALUE, message))
+}
+
+pub(crate) fn refuse_system_column(name: &str, verb: &str) -> SqlResult<()> {
+    match SYSTEM_COLUMNS.contains(&name) {
+        true => Err(unsupported(format!("cannot {verb} system column \"{name}\""))),
+        false => Ok(()),
     }
 }
 

@@ -24,13 +24,8 @@ impl Run<'_> {
         constraint: &ast::Constraint,
         is_new: bool,
     ) -> SqlResult<()> {
-        if let Some(name) = &constraint.name
-            && table.constraints.iter().any(|known| known.name == *name)
-        {
-            return Err(error(
-                sqlstate::DUPLICATE_OBJECT,
-                format!("constraint \"{name}\" for relation \"{}\" already exists", table.name),
-            ));
+        if let Some(known) = constraint.name.as_ref().and_then(|name| table.constraint(name)) {
+            require_mergeable(table, known, &constraint.kind)?;
         }
         if constraint.not_enforced {
             return Err(unsupported("NOT ENFORCED constraints are not supported"));
@@ -102,7 +97,7 @@ impl Run<'_> {
         }
         let oid = self.allocate()?;
         let validated = is_new || !constraint.not_valid;
-        table.constraints.push(Constraint {
+        let check = Constraint {
             oid,
             name,
             kind: ConstraintKind::Check {
@@ -114,7 +109,12 @@ impl Run<'_> {
             deferrable: false,
             initially_deferred: false,
             comment: None,
-        });
+        };
+        if let Some(inherited) = table.constraint(&check.name).cloned() {
+            table.inheritance.checks.retain(|known| *known != inherited.oid);
+            return self.merge_checks(table, &inherited, &check);
+        }
+        table.constraints.push(check);
         if !is_new && validated {
             self.work(Work::ValidateCheck { table: table.oid, constraint: oid });
         }
@@ -122,7 +122,7 @@ impl Run<'_> {
     }
 
     /// Key columns by name, each once.
-    fn key_columns(
+    pub(super) fn key_columns(
         &self,
         table: &Relation,
         names: &[String],
@@ -160,13 +160,11 @@ impl Run<'_> {
         is_new: bool,
     ) -> SqlResult<()> {
         let what = if is_primary { "primary key" } else { "unique" };
-        if is_primary && table.declared_primary_key().is_some() {
-            let refused = error(
-                sqlstate::INVALID_TABLE_DEFINITION,
-                format!("multiple primary keys for table \"{}\" are not allowed", table.name),
-            );
+        if is_primary {
             // ALTER TABLE finds it later than PostgreSQL's parser does, and has no position any more.
-            return Err(if is_new { refused.at(constraint.location) } else { refused });
+            require_no_primary_key(table).map_err(|refused| {
+                if is_new { refused.at(constraint.location) } else { refused }
+            })?;
         }
         if key.without_overlaps {
             return Err(unsupported("WITHOUT OVERLAPS is not supported"));
@@ -315,17 +313,10 @@ impl Run<'_> {
         index.number = self.allocate_index_id(table)?;
         table.indexes.push(index);
         // A rewrite fills all indexes.
-        if !is_new && !self.is_rewritten(table.oid) {
+        if !is_new && self.before_rewrite(table.oid).is_none() {
             self.work(Work::BuildIndex { table: table.oid, index: oid });
         }
         Ok(oid)
-    }
-
-    fn is_rewritten(&self, oid: Oid) -> bool {
-        self.done
-            .work
-            .iter()
-            .any(|work| matches!(work, Work::Rewrite { table, .. } if *table == oid))
     }
 
     /// New storage for the table, filled by rewriting every row. Several changes of one statement become one rewrite.
@@ -361,8 +352,8 @@ impl Run<'_> {
         table.table_id = self.allocate_table(table)?;
         self.changes_definition(table.oid, true);
         // Whoever has looked for a parent here has locked the row that was.
-        for child in table.referenced_by.iter().filter(|child| **child != table.oid) {
-            self.changes_definition(*child, false);
+        for (child, _) in self.catalog.foreign_keys_into(table.oid) {
+            self.changes_definition(child.oid, false);
         }
         self.work(Work::FreshTable { table: table.table_id });
         let dropped = old.table_id;
@@ -378,6 +369,11 @@ impl Run<'_> {
         index_name: &str,
         is_primary: bool,
     ) -> SqlResult<()> {
+        if table.is_partitioned() {
+            return Err(unsupported(
+                "ALTER TABLE / ADD CONSTRAINT USING INDEX is not supported on partitioned tables",
+            ));
+        }
         let Some(position) = table.indexes.iter().position(|index| index.name == index_name) else {
             let message = format!("index \"{index_name}\" does not exist");
             return Err(error(sqlstate::UNDEFINED_OBJECT, message).at(constraint.location));
@@ -427,6 +423,7 @@ impl Run<'_> {
         }
         let name = constraint.name.clone().unwrap_or_else(|| index_name.to_owned());
         if name != index_name {
+            self.require_free(table.schema, &name)?;
             self.notice(
                 sqlstate::SUCCESSFUL_COMPLETION,
                 format!(
@@ -474,6 +471,39 @@ impl Run<'_> {
              for the data type.",
         ))
     }
+}
+
+/// A name can be used again only by a check that repeats an inherited one.
+fn require_mergeable(
+    table: &Relation,
+    known: &Constraint,
+    new: &ast::ConstraintKind,
+) -> SqlResult<()> {
+    let name = &known.name;
+    match new {
+        ast::ConstraintKind::Check(_) if !table.is_local_constraint(known.oid) => Ok(()),
+        ast::ConstraintKind::PrimaryKey(_)
+        | ast::ConstraintKind::Unique { .. }
+        | ast::ConstraintKind::Exclude(_)
+            if constraint_index(known).is_some() =>
+        {
+            if matches!(new, ast::ConstraintKind::PrimaryKey(_)) {
+                require_no_primary_key(table)?;
+            }
+            Err(error(sqlstate::DUPLICATE_TABLE, format!("relation \"{name}\" already exists")))
+        }
+        _ => Err(error(
+            sqlstate::DUPLICATE_OBJECT,
+            format!("constraint \"{name}\" for relation \"{}\" already exists", table.name),
+        )),
+    }
+}
+
+pub(super) fn require_no_primary_key(table: &Relation) -> SqlResult<()> {
+    table.declared_primary_key().map_or(Ok(()), |_| {
+        let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
+        Err(error(sqlstate::INVALID_TABLE_DEFINITION, message))
+    })
 }
 
 /// Fails for a column that is computed whenever it is read.

@@ -27,14 +27,10 @@ impl Run<'_> {
         exclude: &ExcludeConstraint,
         is_new: bool,
     ) -> SqlResult<()> {
-        if table.is_partitioned() {
-            let message = "exclusion constraints are not supported on partitioned tables";
-            return Err(unsupported(message).at(constraint.location));
-        }
-        if !exclude.including.is_empty() {
-            return Err(unsupported("INCLUDE is not supported for exclusion constraints"));
-        }
-        if exclude.elements.len() > MAXIMUM_INDEX_COLUMNS {
+        require_unpartitioned(table).map_err(|failure| failure.at(constraint.location))?;
+        let include =
+            self.key_columns(table, &exclude.including, "include", constraint.location)?;
+        if exclude.elements.len() + include.len() > MAXIMUM_INDEX_COLUMNS {
             return Err(too_many_index_columns());
         }
         let method = exclude.method.as_deref().unwrap_or("btree");
@@ -64,7 +60,7 @@ impl Run<'_> {
             }
             Some(name) => name.clone(),
             None => {
-                let second = joined(&names);
+                let second = joined(&[&names[..], &exclude.including].concat());
                 let (schema, first) = (table.schema, table.name.clone());
                 self.choose_relation_name(schema, Some(table), &first, &second, "excl", true)
             }
@@ -83,7 +79,7 @@ impl Run<'_> {
             name: name.clone(),
             number: 0,
             columns: order.iter().map(|place| elements[*place].column.clone()).collect(),
-            include: Vec::new(),
+            include,
             unique: false,
             nulls_not_distinct: false,
             primary: false,
@@ -165,6 +161,13 @@ impl Run<'_> {
             ));
         }
         Ok(())
+    }
+}
+
+pub(super) fn require_unpartitioned(table: &Relation) -> SqlResult<()> {
+    match table.is_partitioned() {
+        true => Err(unsupported("exclusion constraints are not supported on partitioned tables")),
+        false => Ok(()),
     }
 }
 

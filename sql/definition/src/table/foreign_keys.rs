@@ -32,6 +32,9 @@ fn numbers(table: &Relation, names: &[String]) -> SqlResult<Vec<i16>> {
     names
         .iter()
         .map(|name| {
+            if super::columns::SYSTEM_COLUMNS.contains(&name.as_str()) {
+                return Err(unsupported("system columns cannot be used in foreign keys"));
+            }
             let column = table.column(name).ok_or_else(|| {
                 error(
                     sqlstate::UNDEFINED_COLUMN,
@@ -108,14 +111,14 @@ impl Run<'_> {
             return Err(unsupported("MATCH PARTIAL not yet implemented").at(constraint.location));
         }
         let is_self = match self.split(&key.table)? {
-            (Some(schema), name) => {
-                schema == self.schema_name(table.schema) && name == table.name
-            }
+            (Some(schema), name) => schema == self.schema_name(table.schema) && name == table.name,
             (None, name) => {
+                // A new table is not in the catalog yet, but hides others of its name later in the path.
+                let first = self.path().into_iter().find(|schema| {
+                    *schema == table.schema || self.catalog.relation_name_taken(*schema, name)
+                });
                 name == table.name
-                    && self.find_quietly(&key.table).is_none_or(|found| {
-                        matches!(found, crate::names::Found::Relation(found) if found.oid == table.oid)
-                    })
+                    && (table.is_temporary() || first.is_none_or(|schema| schema == table.schema))
             }
         };
         let parent = if is_self { None } else { Some(self.relation_elsewhere(&key.table)?) };
@@ -141,8 +144,17 @@ impl Run<'_> {
             ));
         }
         let (parent_columns, parent_index) = parent_key(&parent, &key.referenced_columns)?;
-        if !is_self && !self.has_privilege(parent.grants.as_deref(), parent.owner, 'x', self.role())
-        {
+        let may_reference = |column: &i16| {
+            catalog::privileges::has_column_privilege(
+                &self.catalog,
+                self.role(),
+                &parent,
+                *column,
+                'x',
+                false,
+            )
+        };
+        if !is_self && !parent_columns.iter().all(may_reference) {
             return Err(error(
                 sqlstate::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied for table {}", parent.name),
@@ -199,7 +211,7 @@ impl Run<'_> {
     }
 
     /// The parent knows who refers to it.
-    fn note_reference(
+    pub fn note_reference(
         &mut self,
         table: &mut Relation,
         parent: &Relation,
@@ -247,7 +259,7 @@ impl Run<'_> {
         ))
     }
 
-    fn require_comparable(
+    pub(super) fn require_comparable(
         &self,
         name: &str,
         table: &Relation,

@@ -20,6 +20,8 @@ pub(crate) struct Copied {
     pub constraints: Vec<ast::Constraint>,
     pub indexes: Vec<CopiedIndex>,
     pub statistics: Vec<CopiedStatistics>,
+    /// Of check constraints, by name.
+    pub comments: BTreeMap<String, String>,
 }
 
 /// Statistics to copy, with the new numbers of the columns.
@@ -49,9 +51,7 @@ impl Run<'_> {
         like: &LikeClause,
         copied: &mut Copied,
     ) -> SqlResult<()> {
-        let Some(crate::names::Found::Relation(source)) = self.find(&like.table)? else {
-            return Err(undefined_relation(&like.table).at(like.table.location));
-        };
+        let source = self.like_source(&like.table)?;
         if source.kind == RelationKind::Sequence {
             return Err(error(
                 sqlstate::WRONG_OBJECT_TYPE,
@@ -66,8 +66,7 @@ impl Run<'_> {
         }
         let mut numbers = BTreeMap::new();
         for old in source.live_columns() {
-            let number = i16::try_from(table.columns.len() + 1)
-                .map_err(|_| crate::table::too_many_columns())?;
+            let number = crate::inheritance::column_number(table, &old.name)?;
             numbers.insert(old.number, number);
             let column = self.copied_column(table, old, number, like)?;
             let new = super::NewColumn {
@@ -76,13 +75,15 @@ impl Run<'_> {
                 generated: None,
                 constraints: Vec::new(),
             };
-            super::push_column(table, &new)?;
+            self.place_column(table, &new)?;
         }
         if includes(like, "constraints") {
             for constraint in &source.constraints {
                 let ConstraintKind::Check { sql, no_inherit, .. } = &constraint.kind else {
                     continue;
                 };
+                let comment = constraint.comment.clone().filter(|_| includes(like, "comments"));
+                copied.comments.extend(comment.map(|text| (constraint.name.clone(), text)));
                 copied.constraints.push(ast::Constraint {
                     name: Some(constraint.name.clone()),
                     kind: ast::ConstraintKind::Check(self.stored_expression(sql)?),
@@ -126,6 +127,20 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A relation, or a composite type in the form of a table of the current role.
+    fn like_source(&self, name: &ast::ObjectName) -> SqlResult<Arc<Relation>> {
+        if self.find(name)?.is_some() {
+            return self.relation(name);
+        }
+        let (schema, last) = self.split(name)?;
+        let type_oid = self.user_type(schema, last)?.map_or(0, |found| found.oid);
+        let columns = self.composite_columns(type_oid);
+        let columns = columns.ok_or_else(|| undefined_relation(name).at(name.location))?;
+        self.require_usage(type_oid)?;
+        let table = crate::sequence::new_relation(0, 0, last, self.role(), RelationKind::Table);
+        Ok(Arc::new(Relation { columns, ..table }))
     }
 
     fn copied_column(
@@ -191,21 +206,23 @@ impl Run<'_> {
         constraint: Option<catalog::Constraint>,
         is_new: bool,
     ) -> SqlResult<Oid> {
-        let names: Vec<String> = index
-            .columns
-            .iter()
-            .map(|column| match column.key {
-                IndexKey::Column(number) => table
-                    .column_by_number(number)
-                    .map_or_else(String::new, |column| column.name.clone()),
-                IndexKey::Expression { .. } => "expr".to_owned(),
-            })
-            .chain(index.include.iter().map(|number| {
-                table
-                    .column_by_number(*number)
-                    .map_or_else(String::new, |column| column.name.clone())
-            }))
-            .collect();
+        let plain = |column: &catalog::IndexColumn| match column.key {
+            IndexKey::Column(number) => Some(number),
+            IndexKey::Expression { .. } => None,
+        };
+        let keys: Vec<i16> = index.columns.iter().filter_map(plain).collect();
+        match constraint.as_ref().map(|constraint| &constraint.kind) {
+            Some(ConstraintKind::PrimaryKey { .. }) => {
+                super::constraints::require_no_primary_key(table)?;
+                self.require_partition_key(table, &keys, "PRIMARY KEY")?;
+            }
+            Some(ConstraintKind::Exclude(_)) => super::exclusion::require_unpartitioned(table)?,
+            None if !index.unique => {}
+            _ => self.require_partition_key(table, &keys, "UNIQUE")?,
+        }
+        index.state = catalog::IndexState::Valid;
+        let attributes = catalog::pg_catalog::classes::index_attributes(table, &index);
+        let names: Vec<String> = attributes.into_iter().map(|column| column.name).collect();
         let (second, label) = match constraint.as_ref().map(|constraint| &constraint.kind) {
             Some(ConstraintKind::PrimaryKey { .. }) => (String::new(), "pkey"),
             Some(ConstraintKind::Exclude(_)) => (joined(&names), "excl"),

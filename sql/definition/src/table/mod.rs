@@ -5,6 +5,8 @@ pub(crate) mod constraints;
 mod exclusion;
 mod foreign_keys;
 mod like;
+mod retype;
+pub(crate) mod typed;
 
 use catalog::{Marks, OnCommit, Relation, RelationKind, TEMPORARY_SCHEMA};
 use syntax::ast::{self, ConstraintKind, CreateTable, TableElement};
@@ -24,29 +26,19 @@ pub(crate) fn too_many_columns() -> types::SqlError {
     error(sqlstate::TOO_MANY_COLUMNS, format!("tables can have at most {MAXIMUM_COLUMNS} columns"))
 }
 
-impl Run<'_> {
-    fn require_supported(&self, create: &CreateTable) -> SqlResult<()> {
-        let what = if !create.inherits.is_empty() {
-            "table inheritance is not supported"
-        } else if create.of_type.is_some() {
-            "typed tables are not supported"
-        } else if create.tablespace.as_deref().is_some_and(|name| name != "pg_default") {
-            "tablespaces are not supported"
-        } else if let Some(method) = create.access_method.as_deref().filter(|name| *name != "heap")
-        {
-            return Err(error(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("access method \"{method}\" does not exist"),
-            ));
-        } else {
-            return Ok(());
-        };
-        Err(unsupported(what))
-    }
+pub(crate) fn require_heap(method: Option<&str>) -> SqlResult<()> {
+    method.filter(|name| *name != "heap").map_or(Ok(()), |method| {
+        Err(error(sqlstate::UNDEFINED_OBJECT, format!("access method \"{method}\" does not exist")))
+    })
+}
 
+impl Run<'_> {
     pub fn create_table(&mut self, create: &CreateTable) -> SqlResult<()> {
         self.tag("CREATE TABLE");
-        self.require_supported(create)?;
+        if create.tablespace.as_deref().is_some_and(|name| name != "pg_default") {
+            return Err(unsupported("tablespaces are not supported"));
+        }
+        require_heap(create.access_method.as_deref())?;
         let schema = self.relation_schema(&create.name, create.persistence)?;
         let on_commit = on_commit(create.on_commit, schema)?;
         let name = create.name.name();
@@ -68,32 +60,19 @@ impl Run<'_> {
             ..new_relation(oid, schema, name, self.role(), RelationKind::Table)
         };
         self.place_rows(&mut table)?;
-        let mut added: Vec<NewColumn> = Vec::new();
         let mut copied = like::Copied::default();
         let parent = self.partition_parent(create)?;
         if let Some(parent) = &parent {
             require_same_life(parent, &table)?;
             self.inherit_columns(parent, &mut table);
+        }
+        if let Some(name) = &create.of_type {
+            (table.of_type, table.columns) = self.table_type(name)?;
+        }
+        if parent.is_some() || create.of_type.is_some() {
             copied.constraints = self.partition_elements(&mut table, &create.elements)?;
-        }
-        for element in create.elements.iter().filter(|_| parent.is_none()) {
-            match element {
-                TableElement::Column(definition) => {
-                    let mut column = self.column_definition(&table, definition, false)?;
-                    copied.constraints.append(&mut column.constraints);
-                    push_column(&mut table, &column)?;
-                    added.push(column);
-                }
-                TableElement::Constraint(constraint) => {
-                    copied.constraints.push(constraint.clone());
-                }
-                TableElement::Like(like) => {
-                    self.copy_columns(&mut table, like, &mut copied)?;
-                }
-            }
-        }
-        for column in &added {
-            self.complete_column(&mut table, column)?;
+        } else {
+            self.define_columns(&mut table, create, &mut copied)?;
         }
         if let Some(by) = &create.partition_by {
             table.partitioning = Some(self.partitioning(&table, by)?);
@@ -101,7 +80,7 @@ impl Run<'_> {
         if let (Some(parent), Some((_, bound))) = (&parent, &create.partition_of) {
             self.become_partition(parent, &mut table, bound, true)?;
         }
-        let like::Copied { mut constraints, indexes, statistics } = copied;
+        let like::Copied { mut constraints, indexes, statistics, comments } = copied;
         for index in indexes {
             self.add_copied_index(&mut table, index)?;
         }
@@ -116,12 +95,41 @@ impl Run<'_> {
         for constraint in &constraints {
             self.add_constraint(&mut table, constraint, true)?;
         }
+        for constraint in &mut table.constraints {
+            constraint.comment =
+                comments.get(&constraint.name).cloned().or(constraint.comment.take());
+        }
         for one in statistics {
             self.copy_statistics(&table, &one.statistics, &one.numbers, one.with_comment)?;
         }
         self.work(Work::FreshTable { table: table.table_id });
         self.put_relation(table);
         Ok(())
+    }
+
+    /// Inherited columns, then the table's own. Constraints are left in `copied`.
+    fn define_columns(
+        &mut self,
+        table: &mut Relation,
+        create: &CreateTable,
+        copied: &mut like::Copied,
+    ) -> SqlResult<()> {
+        let conflicts = self.inherit(table, create)?;
+        let mut added = Vec::new();
+        for element in &create.elements {
+            match element {
+                TableElement::Column(definition) => {
+                    let mut column = self.column_definition(table, definition)?;
+                    copied.constraints.append(&mut column.constraints);
+                    self.place_column(table, &column)?;
+                    added.push(column);
+                }
+                TableElement::Constraint(constraint) => copied.constraints.push(constraint.clone()),
+                TableElement::Like(like) => self.copy_columns(table, like, copied)?,
+            }
+        }
+        added.iter().try_for_each(|column| self.complete_column(table, column))?;
+        crate::inheritance::require_resolved_defaults(table, &conflicts, &added)
     }
 }
 
@@ -156,20 +164,4 @@ pub(crate) fn on_commit(given: Option<ast::OnCommit>, schema: Oid) -> SqlResult<
         Some(ast::OnCommit::DeleteRows) => OnCommit::DeleteRows,
         Some(ast::OnCommit::Drop) => OnCommit::Drop,
     })
-}
-
-/// Adds the column, whose number must be the next one.
-pub(crate) fn push_column(table: &mut Relation, column: &NewColumn) -> SqlResult<()> {
-    let name = &column.column.name;
-    if table.column(name).is_some() {
-        return Err(error(
-            sqlstate::DUPLICATE_COLUMN,
-            format!("column \"{name}\" specified more than once"),
-        ));
-    }
-    if table.columns.len() >= MAXIMUM_COLUMNS {
-        return Err(too_many_columns());
-    }
-    table.columns.push(column.column.clone());
-    Ok(())
 }

@@ -1,0 +1,98 @@
+//! ALTER INDEX, apart from RENAME.
+
+use catalog::pg_catalog::classes::index_attributes;
+use catalog::{Index, IndexKey, Relation};
+use protocol::ClusterVersion;
+use syntax::ast::{AlterColumnAction, AlterTableAction, ColumnSelector};
+use types::{Oid, SqlResult, sqlstate};
+
+use crate::inheritance::wrong_type;
+use crate::run::{Run, error, unsupported};
+use crate::sequence::option_text;
+use crate::table::constraints::undefined_column;
+
+impl Run<'_> {
+    pub fn alter_index(
+        &mut self,
+        table: Oid,
+        index: Oid,
+        action: &AlterTableAction,
+    ) -> SqlResult<()> {
+        let mut table = (*self.known_relation(table)?).clone();
+        self.require_relation_owner(&table)?;
+        let place = table.indexes.iter().position(|known| known.oid == index);
+        let place = place.expect("the index was found in this table");
+        let index = table.indexes[place].clone();
+        let name = &index.name;
+        match action {
+            AlterTableAction::AttachPartition { partition, bound: None } => {
+                return self.attach_index(&table, &index, partition);
+            }
+            AlterTableAction::AttachPartition { .. } => {
+                let message = format!("\"{name}\" is not a partitioned table");
+                return Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message));
+            }
+            AlterTableAction::SetOptions(options) | AlterTableAction::ResetOptions(options) => {
+                let (given, stored) = (option_text(options), &mut table.indexes[place].options);
+                stored.retain(|(known, _)| given.iter().all(|(name, _)| name != known));
+                if matches!(action, AlterTableAction::SetOptions(_)) {
+                    stored.extend(given);
+                }
+            }
+            AlterTableAction::AlterColumn {
+                column,
+                action: AlterColumnAction::SetStatistics(target),
+            } => {
+                self.context.require_version(ClusterVersion::V2, "ALTER INDEX SET STATISTICS")?;
+                let number = expression_column(&table, &index, column)?;
+                let target = self.statistics_target_of(*target)?;
+                table.index_statistics.retain(|known| (known.0, known.1) != (index.oid, number));
+                table.index_statistics.extend(target.map(|target| (index.oid, number, target)));
+            }
+            AlterTableAction::SetTablespace(_) => return self.alter_action(table.oid, action),
+            AlterTableAction::OwnerTo(role) => {
+                if self.role_named(role)? != table.owner {
+                    let message = format!("cannot change owner of index \"{name}\"");
+                    self.warning(sqlstate::WRONG_OBJECT_TYPE, message);
+                }
+            }
+            _ => {
+                return wrong_type(format!(
+                    "this ALTER action cannot be performed on index \"{name}\""
+                ));
+            }
+        }
+        self.put_relation(table);
+        Ok(())
+    }
+}
+
+/// The number of an index column that is an expression.
+fn expression_column(table: &Relation, index: &Index, column: &ColumnSelector) -> SqlResult<i16> {
+    let (columns, of) = (index_attributes(table, index), &index.name);
+    let found = match column {
+        ColumnSelector::Name(name) => {
+            let found = columns.iter().find(|column| column.name == name.name);
+            found.ok_or_else(|| undefined_column(&name.name, of))?
+        }
+        ColumnSelector::Number(number @ 1..=32_767) => {
+            columns.get(*number as usize - 1).ok_or_else(|| {
+                let message = format!("column number {number} of relation \"{of}\" does not exist");
+                error(sqlstate::UNDEFINED_COLUMN, message)
+            })?
+        }
+        ColumnSelector::Number(_) => {
+            let message = "column number must be in range from 1 to 32767";
+            return Err(error(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+    };
+    let kind = match index.columns.get(found.number as usize - 1).map(|column| &column.key) {
+        Some(IndexKey::Expression { .. }) => return Ok(found.number),
+        Some(IndexKey::Column(_)) => "non-expression",
+        None => "included",
+    };
+    let name = &found.name;
+    Err(unsupported(format!(
+        "cannot alter statistics on {kind} column \"{name}\" of index \"{of}\""
+    )))
+}

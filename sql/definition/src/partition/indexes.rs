@@ -1,0 +1,174 @@
+//! Partitioned indexes: each partition has an index of its own, attached to the parent's.
+
+use catalog::{Constraint, Index, IndexKey, IndexState, Relation};
+use syntax::ast::ObjectName;
+use types::{Oid, SqlResult, sqlstate};
+
+use super::{Reason, note, numbers, renumbered};
+use crate::names::{Found, undefined_relation};
+use crate::run::{Run, error};
+use crate::table::constraints::constraint_index;
+
+fn constraint_of(table: &Relation, index: Oid) -> Option<&Constraint> {
+    table.constraints.iter().find(|known| constraint_index(known) == Some(index))
+}
+
+/// The parent's index over the partition's column numbers.
+fn for_partition(parent: &Relation, index: &Index, partition: &Relation) -> Index {
+    let numbers = numbers(parent, partition);
+    let mut index = Index { comment: None, ..index.clone() };
+    for column in &mut index.columns {
+        if let IndexKey::Column(number) = &mut column.key {
+            *number = numbers.get(number).copied().unwrap_or(*number);
+        }
+    }
+    index.include = renumbered(&index.include, &numbers);
+    index
+}
+
+/// Whether the partition's index `own` has the entries and the uniqueness that the parent's `index` needs.
+fn matches((parent, index): (&Relation, &Index), (table, own): (&Relation, &Index)) -> bool {
+    let wanted = for_partition(parent, index, table);
+    (&own.columns, &own.include, &own.predicate, &own.method)
+        == (&wanted.columns, &wanted.include, &wanted.predicate, &wanted.method)
+        && (own.unique, own.nulls_not_distinct) == (index.unique, index.nulls_not_distinct)
+        && table.is_key(own) == parent.is_key(index)
+}
+
+fn link(parent: &Relation, index: Oid, table: &mut Relation, own: Oid) {
+    let pair = constraint_of(table, own).zip(constraint_of(parent, index));
+    if let Some((own, of_parent)) = pair.map(|(own, of_parent)| (own.oid, of_parent.oid)) {
+        note(table, own, of_parent);
+    }
+    if let Some(partition) = &mut table.partition {
+        partition.indexes.push((own, index));
+    }
+}
+
+impl Run<'_> {
+    /// Attaches a matching index of the partition, or creates one.
+    pub(super) fn inherit_index(
+        &mut self,
+        parent: &Relation,
+        table: &mut Relation,
+        index: &Index,
+        reason: Reason,
+    ) -> SqlResult<()> {
+        let constraint = constraint_of(parent, index.oid);
+        let existing = table.indexes.iter().find(|own| {
+            own.state == IndexState::Valid
+                && table.parent_object(own.oid).is_none()
+                && matches((parent, index), (table, own))
+                && (constraint.is_none() || constraint_of(table, own.oid).is_some())
+        });
+        let own = match existing {
+            Some(own) => own.oid,
+            None => {
+                let wanted = for_partition(parent, index, table);
+                let constraint = constraint.map(|of| Constraint { comment: None, ..of.clone() });
+                self.add_inherited_index(table, wanted, constraint, reason == Reason::New)?
+            }
+        };
+        link(parent, index.oid, table, own);
+        Ok(())
+    }
+
+    /// An index created on ONLY a partitioned table is invalid until every partition has one attached.
+    pub fn await_parts(&mut self, before: &Relation) -> SqlResult<()> {
+        if before.partitions.is_empty() {
+            return Ok(());
+        }
+        self.alter(before.oid, |table| {
+            for index in
+                table.indexes.iter_mut().filter(|new| before.index_by_oid(new.oid).is_none())
+            {
+                index.state = IndexState::Invalid;
+            }
+        })
+    }
+
+    /// `ALTER INDEX … ATTACH PARTITION`.
+    pub fn attach_index(
+        &mut self,
+        table: &Relation,
+        index: &Index,
+        name: &ObjectName,
+    ) -> SqlResult<()> {
+        const STATE: &str = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+        const INVALID: &str = sqlstate::INVALID_OBJECT_DEFINITION;
+        let part = name.name();
+        let Found::Index(partition, own) =
+            self.find(name)?.ok_or_else(|| undefined_relation(name))?
+        else {
+            return Err(error(INVALID, format!("\"{part}\" is not an index")));
+        };
+        let cannot = |state, detail: String| {
+            let message = format!(
+                "cannot attach index \"{part}\" as a partition of index \"{}\"",
+                index.name
+            );
+            Err(error(state, message).detail(detail))
+        };
+        if partition.parent_object(own) == Some(index.oid) {
+            return Ok(());
+        }
+        if partition.child_object(index.oid).is_some() {
+            let name = &partition.name;
+            return cannot(
+                STATE,
+                format!("Another index is already attached for partition \"{name}\"."),
+            );
+        }
+        if partition.parent_object(own).is_some() {
+            return cannot(
+                STATE,
+                format!("Index \"{part}\" is already attached to another index."),
+            );
+        }
+        if !table.partitions.contains(&partition.oid) {
+            let name = &table.name;
+            return cannot(
+                STATE,
+                format!("Index \"{part}\" is not an index on any partition of table \"{name}\"."),
+            );
+        }
+        if !partition
+            .index_by_oid(own)
+            .is_some_and(|own| matches((table, index), (&partition, own)))
+        {
+            return cannot(INVALID, "The index definitions do not match.".to_owned());
+        }
+        if constraint_of(table, index.oid).is_some() && constraint_of(&partition, own).is_none() {
+            let detail = format!(
+                "The index \"{}\" belongs to a constraint in table \"{}\" but no constraint exists \
+                 for index \"{part}\".",
+                index.name, table.name
+            );
+            return cannot(INVALID, detail);
+        }
+        self.alter(partition.oid, |partition| link(table, index.oid, partition, own))?;
+        self.changes_definition(table.oid, false);
+        self.validate_upwards(index.oid)
+    }
+
+    /// Marks a partitioned index valid once all of its parts are, and then the indexes above it.
+    fn validate_upwards(&mut self, index: Oid) -> SqlResult<()> {
+        limits::check();
+        let Some(table) = self.catalog.table_of_index(index).cloned() else { return Ok(()) };
+        let is_complete = table.partitions.iter().all(|oid| {
+            let partition = self.catalog.relation(*oid);
+            let part = partition.and_then(|of| of.index_by_oid(of.child_object(index)?));
+            part.is_some_and(|part| part.state == IndexState::Valid)
+        });
+        if !is_complete {
+            return Ok(());
+        }
+        self.alter(table.oid, |table| {
+            for known in table.indexes.iter_mut().filter(|known| known.oid == index) {
+                known.state = IndexState::Valid;
+            }
+        })?;
+        self.changes_definition(table.oid, false);
+        table.parent_object(index).map_or(Ok(()), |above| self.validate_upwards(above))
+    }
+}
