@@ -1,9 +1,11 @@
-//! Errors of other parts in the words a client gets.
+//! Maps storage, commit and syntax errors to PostgreSQL errors.
+
+use std::panic::AssertUnwindSafe;
 
 use protocol::storage::ReadError;
 use protocol::transaction::Refusal;
 use types::formats::Formats;
-use types::{SqlError, sqlstate};
+use types::{Severity, SqlError, SqlResult, sqlstate};
 
 /// A read that failed.
 pub fn from_read(error: ReadError) -> SqlError {
@@ -16,7 +18,7 @@ pub fn from_read(error: ReadError) -> SqlError {
             sqlstate::PROGRAM_LIMIT_EXCEEDED,
             "transaction age limit of 300s exceeded",
         )
-        .hint("Versions that the transaction would have to read are no longer kept."),
+        .hint("The row versions in the transaction's snapshot have been garbage collected."),
         ReadError::NotYet { .. } => {
             SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "storage has not caught up yet")
         }
@@ -32,7 +34,7 @@ pub fn conflict() -> SqlError {
         sqlstate::SERIALIZATION_FAILURE,
         "change conflicts with another transaction (OC000)",
     )
-    .hint("The transaction did not happen. Retry it from its beginning.")
+    .hint("The transaction was rolled back. Retry it from the beginning.")
 }
 
 /// The failure of an internal commit, for a client whose own transaction has certainly not committed.
@@ -56,9 +58,9 @@ pub fn from_refusal(
             }
         }
         Refusal::TooOld { .. } => {
-            conflict().detail("The transaction began before the adjudicator's memory.")
+            conflict().detail("The snapshot is older than the adjudicator's conflict history.")
         }
-        Refusal::Expired => conflict().detail("The transaction could not be decided in time."),
+        Refusal::Expired => conflict().detail("The commit timed out."),
         Refusal::KeyTooLong { key_bytes } => {
             SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "key size too large")
                 .detail(format!("Not every node can store this key of {key_bytes} bytes."))
@@ -68,7 +70,7 @@ pub fn from_refusal(
                 sqlstate::SERIALIZATION_FAILURE,
                 "schema has been updated by another transaction (OC001)",
             )
-            .hint("The transaction did not happen. Retry it from its beginning.");
+            .hint("The transaction was rolled back. Retry it from the beginning.");
             match describe(table, &[]) {
                 Some(detail) => error.detail(detail),
                 None => error,
@@ -76,14 +78,13 @@ pub fn from_refusal(
         }
         Refusal::Unavailable { reason } if reason.contains("53100") => {
             SqlError::new(sqlstate::DISK_FULL, "could not write to the journal: no space left")
-                .detail("The transaction did not happen.")
-                .hint("Free space on the disk of the data directory; writes go on by themselves.")
+                .detail("The transaction was rolled back.")
+                .hint("Free disk space in the data directory. Writes resume automatically.")
         }
-        Refusal::Unavailable { reason } => SqlError::new(
-            sqlstate::CANNOT_CONNECT_NOW,
-            format!("the commit could not be decided: {reason}"),
-        )
-        .detail("The transaction did not happen."),
+        Refusal::Unavailable { reason } => {
+            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("could not commit: {reason}"))
+                .detail("The transaction was rolled back.")
+        }
     }
 }
 
@@ -96,7 +97,7 @@ pub fn no_such_database() -> SqlError {
 /// Some journal has no leader, so nobody can say what has been committed.
 pub fn no_fresh_snapshot() -> SqlError {
     SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "could not obtain a snapshot: no quorum")
-        .hint("A majority of the nodes must run and reach each other: quorate node ls shows them.")
+        .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
 }
 
 /// Versions that a read as of `at` needs are gone; both in microseconds since 2000.
@@ -107,7 +108,7 @@ pub fn snapshot_too_old(at: i64, oldest: i64) -> SqlError {
         text
     };
     SqlError::new(sqlstate::SNAPSHOT_TOO_OLD, "snapshot too old").detail(format!(
-        "Rows are kept as of {} UTC and later, not as of {}.",
+        "The oldest available snapshot is at {} UTC, but {} was requested.",
         text(oldest),
         text(at)
     ))
@@ -120,7 +121,7 @@ pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
         format!("the outcome of the transaction is unknown: {reason}"),
     )
     .detail(format!("Transaction {id} may or may not have been committed."))
-    .hint(format!("Ask with SELECT sys.transaction_status('{id}')."))
+    .hint(format!("Check with SELECT sys.transaction_status('{id}')."))
 }
 
 pub fn transaction_too_large(bytes: usize, limit: usize) -> SqlError {
@@ -129,7 +130,7 @@ pub fn transaction_too_large(bytes: usize, limit: usize) -> SqlError {
         sqlstate::PROGRAM_LIMIT_EXCEEDED,
         format!("transaction size limit {mebibytes}mb exceeded"),
     )
-    .detail(format!("Current transaction size {}mb {mebibytes}mb", bytes.div_ceil(1 << 20)))
+    .detail(format!("The transaction has written {} MB.", bytes.div_ceil(1 << 20)))
 }
 
 pub fn transaction_too_old(limit: std::time::Duration) -> SqlError {
@@ -145,17 +146,17 @@ pub fn too_many_keys(limit: usize) -> SqlError {
 }
 
 /// Somebody has asked the session to end: an administrator, or the node that shuts down.
-pub fn told_to_stop() -> SqlError {
+pub fn admin_shutdown() -> SqlError {
     SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
         .severity(types::Severity::Fatal)
 }
 
 /// What a session hears in a transaction while its node is being drained.
-pub fn about_to_stop() -> SqlError {
+pub fn node_draining() -> SqlError {
     SqlError::new(sqlstate::WARNING, "this node is being drained")
         .severity(types::Severity::Warning)
-        .detail("The session ends when its transaction has ended.")
-        .hint("Connect again then, to another node.")
+        .detail("The connection will be closed when the current transaction ends.")
+        .hint("Reconnect to another node.")
 }
 
 /// `transaction_timeout` has passed since the transaction began.
@@ -192,4 +193,30 @@ pub fn table_detail(name: &str, key: Option<String>) -> String {
         Some(key) => format!("Table \"{name}\", key {key}."),
         None => format!("Table \"{name}\"."),
     }
+}
+
+/// What the client of a session learns that ends by a panic. Each is counted.
+pub fn panicked() -> SqlError {
+    metrics::counter!("quorate_session_panics_total").increment(1);
+    SqlError::new(sqlstate::INTERNAL_ERROR, "internal error while running the statement")
+        .detail("This session is terminated. Other sessions and stored data are not affected.")
+        .severity(Severity::Fatal)
+}
+
+/// Turns an exceeded limit into its error, and a panic into an error that ends this session only.
+pub fn guarded<T>(work: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
+    std::panic::catch_unwind(AssertUnwindSafe(|| limits::catch(work)))
+        .unwrap_or_else(|_| Err(panicked()))
+}
+
+pub fn warning(code: &'static str, message: &str) -> SqlError {
+    SqlError::new(code, message).severity(Severity::Warning)
+}
+
+pub fn unsupported(what: &str) -> SqlError {
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, format!("{what} is not supported"))
+}
+
+pub fn no_cursor(name: &str) -> SqlError {
+    SqlError::new(sqlstate::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
 }

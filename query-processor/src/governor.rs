@@ -3,8 +3,6 @@
 //! Parsing, planning and short statements run on the connection's thread, because moving them costs more than they do. When
 //! one turns out to be long, it keeps that thread and the other connections move to a new one.
 
-pub mod interruptible;
-
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -19,7 +17,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
-use crate::session_cell::SessionCell;
 
 /// The longest wait for another thread to take over the connections.
 const HANDOFF_TIMEOUT: Duration = Duration::from_millis(500);
@@ -106,10 +103,10 @@ impl Governor {
     }
 
     /// Restarts the memory charge and `statement_timeout`, for a protocol message or a statement of a query string.
-    pub fn restart(&self, cell: &SessionCell) {
+    pub fn restart(&self, timeout_millis: u64) {
         self.account.reset();
-        let millis = cell.with_settings(|settings| settings.statement_timeout_millis());
-        let statement = (millis > 0).then(|| Instant::now() + Duration::from_millis(millis));
+        let statement =
+            (timeout_millis > 0).then(|| Instant::now() + Duration::from_millis(timeout_millis));
         *self.interrupts.deadlines.lock() = Deadlines { statement, transaction: None };
     }
 

@@ -1,99 +1,51 @@
-//! The query processor: executes sessions.
+//! The query processor: runs client sessions.
 //!
-//! It holds no durable state. A session arrives from the gateway with its socket and its [`session::SessionState`],
-//! its statements are parsed, planned and executed over storage as of the transaction's snapshot, its writes stay in
-//! memory until COMMIT hands them to the adjudicators, and at any transaction boundary it can be given back.
+//! It holds no durable state. A session arrives from the gateway with its socket and its [`::session::SessionState`]. Its
+//! statements read an MVCC snapshot, and its writes stay in memory until COMMIT submits them to the adjudicators. Between
+//! transactions it can move to another query processor. If one crashes, only its open transactions are lost (S1).
 //!
-//! ```text
-//! connection ──▶ session ──▶ block (BEGIN … COMMIT, savepoints)
-//!  messages       portals      │
-//!    │                         ▼
-//!    └▶ wire        environment ──▶ transaction ──▶ storage (reads), adjudicators (COMMIT)
-//!                    planner, definition, executor
-//! ```
+//! Each module uses only those below it; `cargo xtask tidy` checks that.
 //!
-//! When a query processor dies, its open transactions never happened; nothing else is lost (S1).
+//! | module | job |
+//! | --- | --- |
+//! | `process` | process isolation: child processes, RPC and the relay |
+//! | `processor` | accepts and drains sessions |
+//! | `protocol` | the message loop; simple and extended query protocol |
+//! | `statements` | utility statements: DDL, COPY, cursors, SET, transaction control |
+//! | `session` | transaction block, portals, prepared statements, commit and retry |
+//! | `check` | `quorate check` |
+//! | `jobs` | online schema changes, auto-analyze, garbage collection, bootstrap |
+//! | `execution` | the context of one statement; functions, triggers and the row work of DDL |
+//! | `transaction` | snapshot, write buffer, read set and table locks |
+//! | `services` | what sessions share: snapshots, commits, catalogs, locks, sequences, notifications |
+//! | `statistics` | planner statistics and cumulative statistics |
+//! | `settings` | run-time parameters |
+//! | `wire` | encoding of backend messages |
+//! | `governor` | memory and time limits of a session |
+//! | `fault_injection` | panics on request, in debug builds |
+//! | `errors` | PostgreSQL errors |
 
-mod acknowledgement;
-mod activity;
-mod advisory;
-mod analyze;
-pub mod automatic_analyze;
-mod binding;
-mod block;
-mod buffered_write;
 pub mod check;
-mod client_session;
-mod connection;
-mod contention;
-mod conversion;
-mod copy;
-mod current_rows;
-mod cursors;
-mod databases;
-mod date_style;
-mod ddl_conflicts;
-mod deciding;
-pub mod directory;
-mod domains;
-mod environment;
-mod environment_definition;
-mod environment_system;
 mod errors;
-mod explain;
-mod extended_query;
+mod execution;
+mod fault_injection;
 mod governor;
-mod group_statistics;
-mod handover;
-mod history;
-mod identifiers;
-mod index_ids;
-mod inner;
 pub mod jobs;
-mod lock_table;
-mod notifications;
-mod outcome;
-mod overlay;
-mod panic_sites;
-mod past_reads;
-pub mod peers;
-mod portal;
-mod privileges;
 pub mod process;
-pub mod processor;
-mod read_set;
-mod repeated;
-mod repetition;
-pub mod routine_statements;
-mod routines;
-pub mod scram;
-mod search_path;
-mod sequences;
+mod processor;
+mod protocol;
 pub mod services;
-mod session_cell;
-mod setting_statements;
+mod session;
 pub mod settings;
-mod settings_table;
-mod simple_query;
-mod statement;
+mod statements;
 mod statistics;
-mod table_locks;
-mod temporary;
-pub mod temporary_tables;
-pub mod transaction;
-mod transaction_end;
-mod transaction_statements;
-mod triggers;
-mod truncation;
-mod turns;
-mod usage;
-mod utility;
-mod vector_indexes;
+mod transaction;
 mod wire;
-mod work;
 
-pub use deciding::attempt_ids;
-pub use directory::CatalogDirectory;
+pub use jobs::automatic_analyze;
 pub use processor::Processor;
-pub use services::{NodeView, ProcessorConfig, Services, Start};
+pub use services::commit::submit::attempt_ids;
+pub use services::directory::CatalogDirectory;
+pub use services::node::{NodeView, ProcessorConfig, Start};
+pub use services::{Services, peers, scram, temporary_tables};
 pub use settings::Settings;

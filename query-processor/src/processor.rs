@@ -9,9 +9,9 @@ use protocol::journal::BoxFuture;
 use session::{ClientConnection, Greet, Served, SessionHandle, SessionState, StopReason};
 use types::{Severity, SqlError};
 
-use crate::client_session::Session;
-use crate::process::rest::Teller;
 use crate::services::Services;
+use crate::session::Session;
+use crate::session::state_sync::StateReporter;
 use crate::settings::Settings;
 use crate::wire;
 
@@ -127,7 +127,7 @@ pub async fn serve(
     handle: SessionHandle,
     greet: Greet,
     draining: Arc<AtomicBool>,
-    teller: Option<Teller>,
+    reporter: Option<StateReporter>,
 ) -> Served {
     let superuser = services
         .catalog_at(services.storage.watermark())
@@ -143,14 +143,15 @@ pub async fn serve(
         Greet::NewSession => starting_settings(&services, &mut state, superuser),
         Greet::Resumed => Vec::new(),
     };
-    let mut session = Session::new(services, state, handle, connection, superuser, teller);
+    let mut session =
+        Session::new(services, state, handle, connection, superuser, reporter, Session::serve);
     match greet {
         Greet::NewSession => {
             session.send_reports();
             for warning in refused {
                 session.cell.notice(warning);
             }
-            session.send_asides();
+            session.send_notices();
             let secret = match <[u8; 4]>::try_from(session.handle.key().0.as_slice()) {
                 Ok(four) => SecretKey::I32(i32::from_be_bytes(four)),
                 Err(_) => SecretKey::Bytes(session.handle.key().0.clone().into()),

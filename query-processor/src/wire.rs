@@ -1,4 +1,4 @@
-//! Messages to the client, and parameters from it.
+//! Encodes backend messages and decodes Bind parameters.
 
 use std::sync::Arc;
 
@@ -58,8 +58,8 @@ pub fn put(output: &mut BytesMut, message: &impl Message) {
 }
 
 /// A notification for a channel that the session listens on.
-pub fn notification(output: &mut BytesMut, notification: crate::notifications::Notification) {
-    let crate::notifications::Notification { process_id, channel, payload } = notification;
+pub fn notification(output: &mut BytesMut, notification: Notification) {
+    let Notification { process_id, channel, payload } = notification;
     put(output, &NotificationResponse::new(process_id, channel, payload));
 }
 
@@ -180,7 +180,7 @@ pub fn data_row(
     let length = output.len() - start - 1;
     let Ok(length) = i32::try_from(length) else {
         output.truncate(start);
-        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "a row is too large to send"));
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "row is too large to send"));
     };
     output[start + 1..start + 5].copy_from_slice(&length.to_be_bytes());
     Ok(())
@@ -310,4 +310,12 @@ pub fn utf8(bytes: &[u8]) -> SqlResult<&str> {
             Err(invalid(&rest[..expected.min(rest.len())]))
         }
     }
+}
+
+/// What a client is told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notification {
+    pub process_id: i32,
+    pub channel: String,
+    pub payload: String,
 }

@@ -5,6 +5,7 @@
 //! | [`headers`] | a Rust file that does not say in its first line what it is |
 //! | [`sizes`] | a Rust file above 1,000 lines that is not on the list of reasons |
 //! | [`dependencies`] | a crate that imports one it must not know; a library without its line in the decision log |
+//! | [`layers`] | a module of the query processor that uses one above it |
 //! | [`words`] | words that promise, blur or say nothing; folders and files named after nothing |
 //! | [`properties`] | a property that is upheld but not checked, checked but not upheld, or unknown |
 //! | [`links`] | a relative link in a document that leads nowhere |
@@ -17,6 +18,7 @@ mod commands;
 mod dependencies;
 mod files;
 mod headers;
+mod layers;
 mod links;
 mod properties;
 mod seams;
@@ -67,6 +69,7 @@ pub fn run(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(links::check(&files, &|path| root.join(path).exists()));
     findings.extend(commands::check(&files));
     findings.extend(seams::check(&files));
+    findings.extend(layers::check(&files));
     findings.extend(dependencies::check(&dependencies::metadata()?, &files));
     findings.sort();
     findings.dedup();

@@ -10,8 +10,8 @@ use executor::modify::partitions::belongs;
 use planner::plan::OutgoingKey;
 use types::{Datum, Oid, Row, SqlResult, sqlstate};
 
-use super::table::Table;
-use super::{ProblemKind, Reporter};
+use crate::check::table::Table;
+use crate::check::{ProblemKind, Reporter};
 
 const FIX_ROWS: &str = "update or delete these rows";
 

@@ -17,8 +17,8 @@ use protocol::key::prefix;
 use protocol::storage::StoredRow;
 use types::{Datum, SqlResult};
 
-use super::table::Table;
-use super::{ProblemKind, Reporter, is_operational, qualified};
+use crate::check::table::Table;
+use crate::check::{ProblemKind, Reporter, is_operational, qualified};
 
 const BUCKETS: usize = 4_096;
 

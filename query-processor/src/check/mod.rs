@@ -27,10 +27,10 @@ use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-pub use report::{Event, Problem, ProblemKind, Progress, Reporter, Skipped, Totals};
-
-use crate::jobs::Clerk;
+use crate::jobs::system_session::SystemSession;
 use crate::services::Services;
+
+pub use report::{Event, Problem, ProblemKind, Progress, Reporter, Skipped, Totals};
 
 /// What to check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,8 +53,8 @@ pub fn run(services: &Arc<Services>, request: &Request, reporter: &mut Reporter)
     for (catalog, tables) in databases {
         let name = database_name(&catalog);
         reporter.begin_database(name);
-        let clerk = Clerk::in_database(services, &catalog)?;
-        match check_database(&clerk, &tables, request, reporter) {
+        let system = SystemSession::in_database(services, &catalog)?;
+        match check_database(&system, &tables, request, reporter) {
             Err(_) if is_dropped(services, catalog.database) => {
                 reporter.skipped(format!("database {name}"), "dropped during the check")?;
             }
@@ -65,18 +65,18 @@ pub fn run(services: &Arc<Services>, request: &Request, reporter: &mut Reporter)
 }
 
 fn check_database(
-    clerk: &Clerk,
+    system: &SystemSession,
     tables: &[Arc<Relation>],
     request: &Request,
     reporter: &mut Reporter,
 ) -> SqlResult<()> {
     if request.restore_missing {
-        restore::run(clerk, reporter)?;
+        restore::run(system, reporter)?;
     }
     if request.table.is_none() {
-        references::check(clerk, reporter)?;
+        references::check(system, reporter)?;
     }
-    tables.iter().try_for_each(|table| table::check(clerk, table, request.snapshot_age, reporter))
+    tables.iter().try_for_each(|table| table::check(system, table, request.snapshot_age, reporter))
 }
 
 fn is_dropped(services: &Services, database: Oid) -> bool {

@@ -11,11 +11,10 @@ use catalog::{
 use functions::TypeCatalog;
 use types::{Oid, SqlResult, oid};
 
-use super::{ProblemKind, Reporter, is_operational, qualified, restore};
-use crate::client_session::guarded;
-use crate::environment::StatementEnvironment;
-use crate::errors;
-use crate::jobs::Clerk;
+use crate::check::{ProblemKind, Reporter, is_operational, qualified, restore};
+use crate::errors::{self, guarded};
+use crate::execution::environment::StatementEnvironment;
+use crate::jobs::system_session::SystemSession;
 
 /// Something that a descriptor needs to exist. OID 0 stands for none, or for PUBLIC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,8 +73,8 @@ impl fmt::Display for Reference {
     }
 }
 
-pub fn check(clerk: &Clerk, reporter: &mut Reporter) -> SqlResult<()> {
-    let environment = clerk.services.block_on(clerk.begin())?;
+pub fn check(system: &SystemSession, reporter: &mut Reporter) -> SqlResult<()> {
+    let environment = system.services.block_on(system.begin())?;
     let catalog = &environment.catalog;
     for descriptor in descriptors(&environment)? {
         reporter.progress("catalog")?;
@@ -327,7 +326,8 @@ fn check_stored_sql(
     reporter: &mut Reporter,
 ) -> SqlResult<()> {
     // Planning evaluates constant calls of user functions.
-    let owner = Clerk::with_role(&environment.services, &environment.catalog, relation.owner)?;
+    let owner =
+        SystemSession::with_role(&environment.services, &environment.catalog, relation.owner)?;
     let tau = environment.transaction.tau_start();
     let environment = &*owner.begin_over(tau, Arc::clone(&environment.catalog));
     let mut report = |object: &str, repair: &str, bound: SqlResult<()>| match bound {

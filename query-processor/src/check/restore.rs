@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use catalog::{BOOTSTRAP_ROLE, Descriptor, DescriptorChange, Role, Schema};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use super::references::{self, Reference};
-use super::{Event, Reporter, database_name};
+use crate::check::references::{self, Reference};
+use crate::check::{Event, Reporter, database_name};
 use crate::errors;
-use crate::jobs::Clerk;
-use crate::services::CommitFailure;
-use crate::work::write_descriptors;
+use crate::execution::ddl::row_work::write_descriptors;
+use crate::jobs::system_session::SystemSession;
+use crate::services::commit::CommitFailure;
 
 pub fn schema_name(oid: Oid) -> String {
     format!("lost_schema_{oid}")
@@ -23,8 +23,8 @@ pub fn role_name(oid: Oid) -> String {
     format!("lost_role_{oid}")
 }
 
-pub fn run(clerk: &Clerk, reporter: &mut Reporter) -> SqlResult<()> {
-    let environment = clerk.services.block_on(clerk.begin())?;
+pub fn run(system: &SystemSession, reporter: &mut Reporter) -> SqlResult<()> {
+    let environment = system.services.block_on(system.begin())?;
     let catalog = &environment.catalog;
     let mut placeholders = BTreeMap::new();
     for descriptor in references::descriptors(&environment)? {
@@ -47,7 +47,7 @@ pub fn run(clerk: &Clerk, reporter: &mut Reporter) -> SqlResult<()> {
     }
     let changes: Vec<_> = placeholders.values().cloned().map(DescriptorChange::Put).collect();
     write_descriptors(&environment, &changes)?;
-    clerk.services.block_on(clerk.commit(&environment)).map_err(|failure| match failure {
+    system.services.block_on(system.commit(&environment)).map_err(|failure| match failure {
         CommitFailure::Refused(refusal) => errors::from_refusal(refusal, |_, _| None),
         CommitFailure::Unknown { reason, .. } => {
             let message = format!("the restore may not have committed; run it again: {reason}");

@@ -21,12 +21,11 @@ use protocol::key::{PREFIX_BYTES, prefix_end};
 use protocol::storage::{Direction, HoldGuard, StoredRow};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
-use super::indexes::IndexCheck;
-use super::{ProblemKind, Reporter, constraints, qualified};
-use crate::client_session::guarded;
-use crate::environment::StatementEnvironment;
-use crate::errors;
-use crate::jobs::Clerk;
+use crate::check::indexes::IndexCheck;
+use crate::check::{ProblemKind, Reporter, constraints, qualified};
+use crate::errors::{self, guarded};
+use crate::execution::environment::StatementEnvironment;
+use crate::jobs::system_session::SystemSession;
 
 /// Few, because a row can have megabytes.
 const BATCH_ROWS: usize = 16;
@@ -37,23 +36,24 @@ const MAXIMUM_ATTEMPTS: usize = 5;
 
 /// Checks a table as it is now. `listed` is its descriptor from when the check began.
 pub fn check(
-    clerk: &Clerk,
+    system: &SystemSession,
     listed: &Relation,
     snapshot_age: Duration,
     reporter: &mut Reporter,
 ) -> SqlResult<()> {
     let totals = *reporter.totals();
     for _ in 0..MAXIMUM_ATTEMPTS {
-        let snapshot = Snapshot::take(clerk)?;
+        let snapshot = Snapshot::take(system)?;
         let Some(relation) = snapshot.catalog.relation(listed.oid).cloned() else {
             let name = qualified(&snapshot.catalog, listed.schema, &listed.name);
             return reporter.skipped(format!("table {name}"), "dropped during the check");
         };
         let name = qualified(&snapshot.catalog, relation.schema, &relation.name);
         let object = format!("table {name}");
-        let clerk = &Clerk::with_role(&clerk.services, &snapshot.catalog, relation.owner)?;
+        let system =
+            &SystemSession::with_role(&system.services, &snapshot.catalog, relation.owner)?;
         let mut scanner =
-            Scanner { clerk, relation, name, snapshot, snapshot_age, has_moved: false };
+            Scanner { system, relation, name, snapshot, snapshot_age, has_moved: false };
         match guarded(|| scanner.check(reporter)) {
             Ok(()) => {}
             Err(error) if error.sqlstate() == sqlstate::SERIALIZATION_FAILURE => {
@@ -105,7 +105,12 @@ impl Table<'_> {
     /// Identifies a row that cannot be read.
     pub fn describe_key(&self, key: &[u8]) -> String {
         let StatementEnvironment { catalog, formats, .. } = self.environment;
-        let text = crate::binding::describe_key(catalog, self.codec.relation(), key, formats);
+        let text = crate::execution::expressions::describe_key(
+            catalog,
+            self.codec.relation(),
+            key,
+            formats,
+        );
         let hex = || key.iter().skip(PREFIX_BYTES).map(|byte| format!("{byte:02x}")).collect();
         format!("row {}", text.unwrap_or_else(hex))
     }
@@ -120,16 +125,16 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    fn take(clerk: &Clerk) -> SqlResult<Snapshot> {
-        let services = &clerk.services;
+    fn take(system: &SystemSession) -> SqlResult<Snapshot> {
+        let services = &system.services;
         let tau = services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
         let pin = services.storage.hold(tau);
-        Ok(Snapshot { tau, catalog: clerk.catalog_at(tau)?, taken: Instant::now(), _pin: pin })
+        Ok(Snapshot { tau, catalog: system.catalog_at(tau)?, taken: Instant::now(), _pin: pin })
     }
 }
 
 struct Scanner<'a> {
-    clerk: &'a Clerk,
+    system: &'a SystemSession,
     relation: Arc<Relation>,
     name: String,
     snapshot: Snapshot,
@@ -240,7 +245,7 @@ impl Scanner<'_> {
     fn begin(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
         let before = &self.relation;
         if self.snapshot.taken.elapsed() >= self.snapshot_age {
-            self.snapshot = Snapshot::take(self.clerk)?;
+            self.snapshot = Snapshot::take(self.system)?;
             self.has_moved = true;
         }
         let is_same = |now: &Arc<Relation>| {
@@ -251,7 +256,7 @@ impl Scanner<'_> {
             return Err(altered(before));
         }
         let catalog = Arc::clone(&self.snapshot.catalog);
-        Ok(self.clerk.begin_over(self.snapshot.tau, catalog))
+        Ok(self.system.begin_over(self.snapshot.tau, catalog))
     }
 }
 

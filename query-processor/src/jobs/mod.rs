@@ -1,4 +1,4 @@
-//! Work on rows that goes on beside the sessions: indexes and constraints of tables that are written meanwhile.
+//! Background jobs: auto-analyze, garbage collection and online schema changes. This file schedules the schema changes.
 //!
 //! ```text
 //!  CREATE INDEX          the session                   the node's worker
@@ -25,44 +25,30 @@
 //! [`SILENCE`], a worker goes on at the row where the last transaction ended. The session that waited is gone; `sys.jobs` tells
 //! how it went.
 
-mod entries;
-mod record;
+pub mod automatic_analyze;
+mod backfill;
+pub mod bootstrap;
+pub mod garbage;
 mod rewrite;
-mod session;
-mod work;
+pub(crate) mod schema_change;
+pub(crate) mod system_session;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use tokio::sync::Notify;
 use types::{Oid, SqlResult};
 use uuid::Uuid;
 
-pub use record::{Job, State, Task, WorkerName, require_visible, rows};
-pub use rewrite::is_filled;
-pub use session::{SMALL_ROWS, job_column, wait};
-pub(crate) use work::Clerk;
-
+use crate::execution::ddl::job_record::{self, Job, State, WorkerName};
 use crate::services::Services;
+
+pub use rewrite::is_filled;
 
 /// How often a worker looks for jobs that others left, or that sessions elsewhere made.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// A job that has not moved for so long is taken over.
 const SILENCE: Duration = Duration::from_secs(10);
-
-/// Wakes the node's worker, and who waits for it.
-#[derive(Default)]
-pub struct Jobs {
-    wanted: Notify,
-    ended: Notify,
-}
-
-impl Jobs {
-    pub fn wake(&self) {
-        self.wanted.notify_one();
-    }
-}
 
 /// Runs until the services are gone.
 pub fn start(services: &Arc<Services>) {
@@ -73,12 +59,12 @@ pub fn start(services: &Arc<Services>) {
             let Some(services) = weak.upgrade() else { return };
             worker.name.node = services.node.number();
             if let Err(error) = worker.round(&services).await {
-                tracing::warn!(%error, "a job is tried again");
+                tracing::warn!(%error, "job failed and will be retried");
             }
             let jobs = Arc::clone(&services.jobs);
             drop(services);
             // Either way there may be something to do.
-            let _ = tokio::time::timeout(LOOK_AGAIN, jobs.wanted.notified()).await;
+            let _ = tokio::time::timeout(LOOK_AGAIN, jobs.woken()).await;
         }
     });
 }
@@ -99,12 +85,12 @@ impl Default for Worker {
 impl Worker {
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<()> {
         // Not every job begins with a change of the catalog, and other nodes' jobs tell nobody here. The rows are few.
-        let mut open = record::all(services)?;
+        let mut open = job_record::all(services)?;
         open.retain(|job| job.state == State::Running);
         self.watched.retain(|object, _| open.iter().any(|job| job.object == *object));
         for job in open {
             if !self.is_others(&job) {
-                work::run(services, self.name, job).await?;
+                schema_change::run(services, self.name, job).await?;
             }
         }
         Ok(())

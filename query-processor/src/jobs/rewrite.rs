@@ -1,4 +1,4 @@
-//! New rows for a table whose definition changes their form or their order, made while the table is written.
+//! Rewrites a table online, while other sessions write to it.
 //!
 //! ```text
 //!  rows as of τ0 ──converted──▶ new rows    writers go on; a watch notes which keys they change
@@ -14,31 +14,31 @@
 //! Example with a crash: the node is killed while it copies. Started again, it begins anew with another place for the new
 //! rows; those of the first attempt are garbage. Killed just after the last step, it finds the definition in force.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use catalog::{Catalog, Column, Descriptor, DescriptorChange, Relation, RelationKind};
-use definition::{Definition, Work};
+use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use executor::Environment;
 use executor::bulk::{CopiedRow, RowCopier};
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, table_of};
 use protocol::storage::{ChangeWatch, Direction, HoldGuard, ScanRequest};
 use protocol::transaction::{ConflictClass, SchemaUse};
 use protocol::{TableId, Timestamp};
-use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use super::record::{self, Job, State, Task};
-use super::work::{Clerk, PAUSE};
-use crate::conversion::Conversion;
-use crate::environment::StatementEnvironment;
-use crate::services::{CommitFailure, Services};
-use crate::settings::Settings;
-use crate::table_locks::{Lease, read_id};
-use crate::work::{while_rewriting, write_descriptors};
-use crate::{ddl_conflicts, errors, identifiers};
+use crate::errors;
+use crate::execution::ddl::conflicts;
+use crate::execution::ddl::conversion::Conversion;
+use crate::execution::ddl::job_record::{self, Job, State, Task};
+use crate::execution::ddl::rewrite_plan::{RewritePlan, decoded, encoded};
+use crate::execution::ddl::row_work::{while_rewriting, write_descriptors};
+use crate::execution::environment::StatementEnvironment;
+use crate::jobs::schema_change::PAUSE;
+use crate::jobs::system_session::SystemSession;
+use crate::services::commit::{CommitFailure, read_id};
+use crate::services::{Services, identifiers};
+use crate::transaction::table_locks::Lease;
 
 /// Rows of one transaction, and bytes of them.
 const STEP_ROWS: usize = 2_000;
@@ -55,114 +55,9 @@ const SHORT_TRIES: u32 = 6;
 /// How often they are asked before the change is given up.
 const TRIES: u32 = 9;
 
-/// What becomes of a table's rows.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Form {
-    /// Descriptors of the table before and after.
-    old: Vec<u8>,
-    new: Vec<u8>,
-    /// One expression over the old row for each new column, or the old column.
-    columns: Vec<Option<String>>,
-}
-
-fn encoded(relation: Relation) -> Vec<u8> {
-    Descriptor::Relation(Box::new(relation)).encode().to_vec()
-}
-
-fn decoded(bytes: &[u8]) -> SqlResult<Relation> {
-    match Descriptor::decode(bytes) {
-        Some(Descriptor::Relation(relation)) => Ok(*relation),
-        _ => Err(SqlError::new(sqlstate::DATA_CORRUPTED, "a job's definition cannot be read")),
-    }
-}
-
-impl Form {
-    /// If all that a definition does is to give one plain table rows of another form, which can be found again.
-    pub fn of(environment: &StatementEnvironment, made: &Definition) -> SqlResult<Option<Form>> {
-        let mut rewritten = None;
-        for work in &made.work {
-            match work {
-                Work::Rewrite { old, columns, .. } if rewritten.is_none() => {
-                    rewritten = Some((old, columns));
-                }
-                // The copy looks at these as well.
-                Work::ValidateCheck { .. } | Work::ValidateNotNull { .. } => {}
-                Work::FreshTable { .. } | Work::DropRows { .. } => {}
-                _ => return Ok(None),
-            }
-        }
-        let Some((old, columns)) = rewritten else { return Ok(None) };
-        let mut new = None;
-        for change in &made.changes {
-            match change {
-                DescriptorChange::Put(Descriptor::Relation(one)) if one.oid == old.oid => {
-                    new = Some(&**one);
-                }
-                _ => return Ok(None),
-            }
-        }
-        let Some(new) = new else { return Ok(None) };
-        let is_plain = new.kind == RelationKind::Table
-            && !new.is_temporary()
-            && !new.is_partitioned()
-            && new.partition.is_none()
-            && !new.indexes.iter().any(|index| index.is_vector());
-        if !is_plain || depends_on_session(environment, old, new, columns) {
-            return Ok(None);
-        }
-        // Earlier actions of the statement have changed the one that `old` is. What they added has no place in the rows, and the
-        // expressions may name it.
-        let Some(before) = environment.catalog.relation(old.oid) else { return Ok(None) };
-        if before.columns.len() != old.columns.len() {
-            return Ok(None);
-        }
-        if !Conversion::new(environment, before, &Arc::new(new.clone()), columns)?.keeps_keys() {
-            return Ok(None);
-        }
-        let (old, new) = (encoded((**before).clone()), encoded(new.clone()));
-        Ok(Some(Form { old, new, columns: columns.clone() }))
-    }
-
-    pub fn table(&self) -> SqlResult<Oid> {
-        Ok(decoded(&self.old)?.oid)
-    }
-
-    /// Where the new rows are.
-    pub fn new_table(&self) -> SqlResult<TableId> {
-        Ok(decoded(&self.new)?.table_id)
-    }
-}
-
-/// Whether converted values may depend on settings that the session has changed. A job runs with the defaults.
-fn depends_on_session(
-    environment: &StatementEnvironment,
-    old: &Relation,
-    new: &Relation,
-    columns: &[Option<String>],
-) -> bool {
-    use types::oid::{BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, UUID, VARCHAR};
-    const UNAFFECTED: [Oid; 9] = [BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, UUID, VARCHAR];
-    const SETTINGS: [&str; 4] = ["TimeZone", "DateStyle", "IntervalStyle", "bytea_output"];
-    let is_plain_cast = |((old, new), sql): ((&Column, &Column), &Option<String>)| {
-        sql.as_ref().is_none_or(|sql| {
-            *sql == catalog::quote_identifier(&old.name)
-                && UNAFFECTED.contains(&old.type_oid)
-                && UNAFFECTED.contains(&new.type_oid)
-        })
-    };
-    if old.columns.iter().zip(&new.columns).zip(columns).all(is_plain_cast) {
-        return false;
-    }
-    let defaults = Settings::new(BTreeMap::new(), BTreeMap::new());
-    let differs = |own: &Settings| {
-        SETTINGS.iter().any(|name| own.show(name).ok() != defaults.show(name).ok())
-    };
-    environment.formats.extra_float_digits < 1 || environment.session.with_settings(differs)
-}
-
 /// Whether a job writes rows there that no definition names yet.
 pub fn is_filled(services: &Services, table: TableId) -> SqlResult<bool> {
-    let jobs = record::all(services)?;
+    let jobs = job_record::all(services)?;
     Ok(jobs.iter().any(|job| match &job.task {
         Task::Rewrite(form) if job.state == State::Running => form.new_table() == Ok(table),
         _ => false,
@@ -184,8 +79,12 @@ impl From<SqlError> for Stop {
 }
 
 /// Makes the new rows and puts the definition in force; how it ended, unless that is no longer this worker's business.
-pub async fn run(clerk: &Clerk, job: &mut Job, form: Form) -> SqlResult<Option<State>> {
-    let done = match Rewrite::begin(clerk, job, form).await {
+pub async fn run(
+    system: &SystemSession,
+    job: &mut Job,
+    form: RewritePlan,
+) -> SqlResult<Option<State>> {
+    let done = match Rewrite::begin(system, job, form).await {
         Ok(mut rewrite) => rewrite.finish().await,
         Err(stop) => Err(stop),
     };
@@ -198,7 +97,7 @@ pub async fn run(clerk: &Clerk, job: &mut Job, form: Form) -> SqlResult<Option<S
 }
 
 struct Rewrite<'a> {
-    clerk: &'a Clerk,
+    system: &'a SystemSession,
     job: &'a mut Job,
     old: Arc<Relation>,
     new: Arc<Relation>,
@@ -220,30 +119,37 @@ struct Batch {
 
 impl<'a> Rewrite<'a> {
     /// Finds a place for the new rows and says so in the job.
-    async fn begin(clerk: &'a Clerk, job: &'a mut Job, form: Form) -> Result<Rewrite<'a>, Stop> {
-        let services = &clerk.services;
+    async fn begin(
+        system: &'a SystemSession,
+        job: &'a mut Job,
+        form: RewritePlan,
+    ) -> Result<Rewrite<'a>, Stop> {
+        let services = &system.services;
         let (old, mut new) = (decoded(&form.old)?, decoded(&form.new)?);
-        let first_catalog = Arc::clone(&clerk.begin().await?.catalog);
+        let first_catalog = Arc::clone(&system.begin().await?.catalog);
         stands(&first_catalog, &old, &new)?;
         let context = Arc::clone(services);
         let earlier = new.table_id;
-        new.table_id = clerk.run(move || identifiers::allocate_rows(&context, earlier)).await?;
+        new.table_id = system.run(move || identifiers::allocate_rows(&context, earlier)).await?;
         let seen = job.clone();
         job.rows = 0;
-        job.task = Task::Rewrite(Form { new: encoded(new.clone()), ..form.clone() });
-        if !record::replace(services, &seen, job).await? {
+        job.task = Task::Rewrite(RewritePlan { new: encoded(new.clone()), ..form.clone() });
+        if !job_record::replace(services, &seen, job).await? {
             return Err(Stop::Lost);
         }
         services.node.rows_dropped(vec![earlier.0.to_be_bytes().to_vec()]);
         let (start, end) = rows_of(old.table_id);
         let watch = services.storage.watch(start, end).ok_or_else(|| {
-            SqlError::new(sqlstate::INTERNAL_ERROR, "jobs run where the rows are")
+            SqlError::new(
+                sqlstate::INTERNAL_ERROR,
+                "this node cannot track row changes for a table rewrite",
+            )
         })?;
         // The watch misses what storage has already applied, which may be ahead of this node's clock.
         let reached = services.fresh_snapshot(services.storage.watermark()).await?;
         let hold = services.storage.hold(reached);
         let (old, new, columns) = (Arc::new(old), Arc::new(new), form.columns.into());
-        Ok(Rewrite { clerk, job, old, new, columns, first_catalog, watch, reached, _hold: hold })
+        Ok(Rewrite { system, job, old, new, columns, first_catalog, watch, reached, _hold: hold })
     }
 
     async fn finish(&mut self) -> Result<(), Stop> {
@@ -262,7 +168,7 @@ impl<'a> Rewrite<'a> {
             self.catch_up().await?;
             if self.put_in_force().await? {
                 let old = self.old.table_id.0.to_be_bytes().to_vec();
-                self.clerk.services.node.rows_dropped(vec![old]);
+                self.system.services.node.rows_dropped(vec![old]);
                 return Ok(());
             }
         }
@@ -271,7 +177,7 @@ impl<'a> Rewrite<'a> {
 
     /// Makes writers wait for as long as the last catch-up and the switch take.
     async fn lease_table(&self) -> Result<Lease, Stop> {
-        let services = &self.clerk.services;
+        let services = &self.system.services;
         let deadline = Instant::now() + services.config.transaction_age;
         let lease = Lease::new(services, self.first_catalog.database, None, deadline);
         while !lease.try_add(services, &[TableId(self.old.oid)].into()).await? {
@@ -293,8 +199,8 @@ impl<'a> Rewrite<'a> {
                 filter: None,
                 limit: Some(STEP_ROWS as u64),
             };
-            let storage = Arc::clone(&self.clerk.services.storage);
-            let after = self.clerk.run(move || {
+            let storage = Arc::clone(&self.system.services.storage);
+            let after = self.system.run(move || {
                 let mut cursor = storage.scan(request).map_err(errors::from_read)?;
                 let (mut rows, mut bytes, mut more) = (Vec::new(), 0, true);
                 while more && bytes < STEP_BYTES {
@@ -314,13 +220,13 @@ impl<'a> Rewrite<'a> {
 
     /// Makes the new rows those as of now; how many had changed.
     async fn catch_up(&mut self) -> Result<usize, Stop> {
-        let services = Arc::clone(&self.clerk.services);
+        let services = Arc::clone(&self.system.services);
         let now = services.fresh_snapshot(self.reached).await?;
         let hold = services.storage.hold(now);
         let keys = self.watch.take(now).ok_or_else(|| {
             SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                "too many rows were changed while the table was written anew",
+                "too many rows changed during the table rewrite",
             )
         })?;
         // Two rows may have exchanged a unique value, so all old versions go before new ones come.
@@ -334,7 +240,7 @@ impl<'a> Rewrite<'a> {
                 let (storage, before) = (Arc::clone(storage), self.reached);
                 let (takes_out, puts_in) = (*takes_out, *puts_in);
                 let all_at_once = passes.len() == 1;
-                let found = self.clerk.run(move || {
+                let found = self.system.run(move || {
                     let (mut batch, mut bytes, mut taken) = (Batch::default(), 0, 0);
                     for key in &part {
                         let read = |wanted, at| match wanted {
@@ -371,11 +277,11 @@ impl<'a> Rewrite<'a> {
             let new = Descriptor::Relation(Box::new((*self.new).clone()));
             let catalog = now.catalog.with_changes(&[DescriptorChange::Put(new)]);
             let tau = now.transaction.tau_start();
-            let environment = self.clerk.begin_over(tau, Arc::new(catalog));
+            let environment = self.system.begin_over(tau, Arc::new(catalog));
             let (context, parts) = (Arc::clone(&environment), Arc::clone(&batch));
             let (old, new, columns) =
                 (Arc::clone(&self.old), Arc::clone(&self.new), Arc::clone(&self.columns));
-            let written = self.clerk.run(move || {
+            let written = self.system.run(move || {
                 let conversion = Conversion::new(&context, &old, &new, &columns)?;
                 let target = context.target(new.oid)?;
                 let copier = RowCopier::new(Arc::clone(&context) as Arc<dyn Environment>, &target);
@@ -398,7 +304,7 @@ impl<'a> Rewrite<'a> {
                 }
             }
             let id = request.id;
-            match self.clerk.services.commit_visibly(request).await {
+            match self.system.services.commit_visibly(request).await {
                 Ok(_) => {
                     *self.job = after;
                     return Ok(());
@@ -414,14 +320,16 @@ impl<'a> Rewrite<'a> {
 
     /// A transaction as of now, if the job and the table are as they were.
     async fn begin_transaction(&self) -> Result<Arc<StatementEnvironment>, Stop> {
-        let environment = self.clerk.begin().await?;
+        let environment = self.system.begin().await?;
         self.check(&environment)?;
         Ok(environment)
     }
 
     fn check(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
         let tau = environment.transaction.tau_start();
-        if record::read_at(&self.clerk.services, self.job.object, tau)?.as_ref() != Some(self.job) {
+        if job_record::read_at(&self.system.services, self.job.object, tau)?.as_ref()
+            != Some(self.job)
+        {
             return Err(Stop::Lost);
         }
         stands(&environment.catalog, &self.old, &self.new)
@@ -431,11 +339,11 @@ impl<'a> Rewrite<'a> {
     async fn ask_to_wait(&self, microseconds: i64) -> Result<(), Stop> {
         loop {
             let environment = self.begin_transaction().await?;
-            let until = self.clerk.services.now() + microseconds;
+            let until = self.system.services.now() + microseconds;
             let asking = Relation { writers_wait_until: until, ..(*self.old).clone() };
             self.define(&environment, asking)?;
             environment.transaction.schema_use(SchemaUse::Definition(TableId(self.old.oid)));
-            match self.clerk.commit(&environment).await {
+            match self.system.commit(&environment).await {
                 Ok(_) => return Ok(()),
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
@@ -449,9 +357,9 @@ impl<'a> Rewrite<'a> {
 
     /// Commits the new definition, unless somebody has written the table since the new rows were complete.
     async fn put_in_force(&mut self) -> Result<bool, Stop> {
-        let services = &self.clerk.services;
-        let catalog = self.clerk.catalog_at(self.reached)?;
-        let environment = self.clerk.begin_over(self.reached, catalog);
+        let services = &self.system.services;
+        let catalog = self.system.catalog_at(self.reached)?;
+        let environment = self.system.begin_over(self.reached, catalog);
         self.check(&environment)?;
         self.check_names(&environment)?;
         self.check_dependencies(&environment)?;
@@ -467,12 +375,12 @@ impl<'a> Rewrite<'a> {
         for child in self.old.referenced_by.iter().filter(|child| **child != self.old.oid) {
             transaction.schema_use(SchemaUse::Definition(TableId(*child)));
         }
-        match self.clerk.commit(&environment).await {
+        match self.system.commit(&environment).await {
             Ok(_) => Ok(true),
             Err(CommitFailure::Refused(_)) => Ok(false),
             Err(CommitFailure::Unknown { .. }) => {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                let now = self.clerk.begin().await?;
+                let now = self.system.begin().await?;
                 let table = now.catalog.relation(self.new.oid).map(|known| known.table_id);
                 Ok(table == Some(self.new.table_id))
             }
@@ -494,8 +402,8 @@ impl<'a> Rewrite<'a> {
         // Fails if a function or a type in the new table's expressions is gone.
         let new = DescriptorChange::Put(Descriptor::Relation(Box::new((*self.new).clone())));
         let after = Arc::new(now.with_changes(&[new]));
-        self.clerk.begin_over(self.reached, after).target(self.new.oid)?;
-        ddl_conflicts::depend_on(environment, &needed);
+        self.system.begin_over(self.reached, after).target(self.new.oid)?;
+        conflicts::depend_on(environment, &needed);
         Ok(())
     }
 
@@ -507,7 +415,7 @@ impl<'a> Rewrite<'a> {
         for name in names(&self.new).iter().filter(|name| !known.contains(name)) {
             if environment.transaction.get(name)?.is_some() {
                 let message = format!(
-                    "a relation with the name of an index of \"{}\" was made meanwhile",
+                    "a relation with the name of an index of \"{}\" was created concurrently",
                     self.new.name
                 );
                 let error = SqlError::new(sqlstate::DUPLICATE_TABLE, message);

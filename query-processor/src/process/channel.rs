@@ -1,13 +1,13 @@
 //! One session's bytes between the node and the query processor: the child's end, which looks like a client's socket.
 //!
 //! ```text
-//! to the child:  length (4) │ stamps (41) │ what the client sent          (the first one holds the session's state)
+//! to the child:  length (4) │ node progress (41) │ what the client sent          (the first one holds the session's state)
 //! to the node:   length (4) │ kind (1)    │ messages for the client       OUTPUT
-//!                                         │ length (4) │ rest │ messages   REST
+//!                                         │ length (4) │ rest │ messages   STATE
 //!                                         │ nothing                        CLOSED
 //! ```
 //!
-//! The node passes the messages of a REST on only when it has the whole frame. So the client cannot know that its statement is
+//! The node passes the messages of a STATE on only when it has the whole frame. So the client cannot know that its statement is
 //! done before the node knows the session that the statement left behind.
 
 use std::io;
@@ -16,47 +16,26 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, BytesMut};
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 
-use crate::process::lines::{Lines, receive};
-use crate::process::messages::{Opening, Rest, STAMPS_BYTES, Stamps};
+use crate::process::messages::{NodeProgress, Opening, PROGRESS_BYTES};
+use crate::process::rpc::{RpcClient, receive};
+use crate::session::state_sync::{Slot, StateUpdate};
 
 pub const OUTPUT: u8 = 0;
-pub const REST: u8 = 1;
+pub const STATE: u8 = 1;
 pub const CLOSED: u8 = 2;
 
 /// Output that waits for the node; a session that has more waits itself.
 const WAITING_BYTES: usize = 256 << 10;
-const HEADER_BYTES: usize = 4 + STAMPS_BYTES;
+const HEADER_BYTES: usize = 4 + PROGRESS_BYTES;
 const READ_BYTES: usize = 16 << 10;
-
-/// What the session has to say about itself with its next output.
-#[derive(Default)]
-pub struct Slot(Mutex<Inner>);
-
-#[derive(Default)]
-struct Inner {
-    rest: Option<Rest>,
-    received: u64,
-}
-
-impl Slot {
-    pub fn put(&self, rest: Rest) {
-        self.0.lock().rest = Some(rest);
-    }
-
-    /// Bytes of the client that came so far.
-    pub fn received(&self) -> u64 {
-        self.0.lock().received
-    }
-}
 
 /// See the file.
 pub struct Channel {
     stream: UnixStream,
-    lines: Arc<Lines>,
+    rpc: Arc<RpcClient>,
     slot: Arc<Slot>,
     incoming: BytesMut,
     /// Bytes left of the message that is being read.
@@ -69,14 +48,14 @@ impl Channel {
     /// Reads what the session is.
     pub async fn open(
         mut stream: UnixStream,
-        lines: Arc<Lines>,
+        rpc: Arc<RpcClient>,
     ) -> io::Result<(Channel, Opening, Arc<Slot>)> {
         let first = receive(&mut stream).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
-        let opening = lines.read(&first)?;
+        let opening = rpc.read(&first)?;
         let slot = Arc::new(Slot::default());
         let channel = Channel {
             stream,
-            lines,
+            rpc,
             slot: Arc::clone(&slot),
             incoming: BytesMut::new(),
             left: 0,
@@ -101,16 +80,17 @@ impl Channel {
 
     /// Appends a frame: with what the session has to say, if there is something.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let rest = self.slot.0.lock().rest.take();
-        let Some(rest) = rest else {
+        let update =
+            self.slot.take().map(|update| StateUpdate { commits: self.rpc.commits(), ..update });
+        let Some(update) = update else {
             if !bytes.is_empty() {
                 put(&mut self.outgoing, OUTPUT, &[bytes]);
             }
             return Ok(());
         };
-        let rest = postcard::to_stdvec(&rest).map_err(io::Error::other)?;
-        let length = (rest.len() as u32).to_le_bytes();
-        put(&mut self.outgoing, REST, &[&length, &rest, bytes]);
+        let update = postcard::to_stdvec(&update).map_err(io::Error::other)?;
+        let length = (update.len() as u32).to_le_bytes();
+        put(&mut self.outgoing, STATE, &[&length, &update, bytes]);
         Ok(())
     }
 }
@@ -136,17 +116,17 @@ impl AsyncRead for Channel {
                 into.put_slice(&this.incoming[..count]);
                 this.incoming.advance(count);
                 this.left -= count;
-                this.slot.0.lock().received += count as u64;
+                this.slot.add_received(count);
                 return Poll::Ready(Ok(()));
             }
             if this.left == 0
                 && let Some(header) = this.incoming.first_chunk::<HEADER_BYTES>()
             {
-                let (length, stamps) = header.split_at(4);
+                let (length, progress) = header.split_at(4);
                 let length = u32::from_le_bytes(length.try_into().expect("four bytes")) as usize;
-                let stamps = stamps.try_into().expect("the rest of the header");
-                this.left = length.checked_sub(STAMPS_BYTES).ok_or(io::ErrorKind::InvalidData)?;
-                this.lines.known.note(Stamps::from_bytes(stamps));
+                let progress = progress.try_into().expect("the rest of the header");
+                this.left = length.checked_sub(PROGRESS_BYTES).ok_or(io::ErrorKind::InvalidData)?;
+                this.rpc.known.note(NodeProgress::from_bytes(progress));
                 this.incoming.advance(HEADER_BYTES);
                 continue;
             }
@@ -198,7 +178,7 @@ impl AsyncWrite for Channel {
 pub enum Frame {
     /// Messages for the client, perhaps in pieces.
     Output(BytesMut),
-    Rest(Box<Rest>, BytesMut),
+    StateUpdate(Box<StateUpdate>, BytesMut),
     Closed,
 }
 
@@ -235,17 +215,17 @@ impl Frames {
                 self.left = length;
                 self.next()
             }
-            REST if self.incoming.len() < 5 + length => Ok(None),
-            REST => {
+            STATE if self.incoming.len() < 5 + length => Ok(None),
+            STATE => {
                 self.incoming.advance(5);
                 let mut body = self.incoming.split_to(length);
                 let size = body.try_get_u32_le().map_err(io::Error::other)? as usize;
                 if size > body.len() {
                     return Err(io::ErrorKind::InvalidData.into());
                 }
-                let rest = body.split_to(size);
-                let rest = postcard::from_bytes(&rest).map_err(io::Error::other)?;
-                Ok(Some(Frame::Rest(Box::new(rest), body)))
+                let update = body.split_to(size);
+                let update = postcard::from_bytes(&update).map_err(io::Error::other)?;
+                Ok(Some(Frame::StateUpdate(Box::new(update), body)))
             }
             CLOSED => Ok(Some(Frame::Closed)),
             _ => Err(io::ErrorKind::InvalidData.into()),
@@ -253,11 +233,11 @@ impl Frames {
     }
 }
 
-/// What the node sends: a message of the client's bytes behind the node's stamps.
-pub fn put_input(outgoing: &mut BytesMut, stamps: Stamps, bytes: &[u8]) {
+/// What the node sends: a message of the client's bytes behind the node's node progress.
+pub fn put_input(outgoing: &mut BytesMut, progress: NodeProgress, bytes: &[u8]) {
     outgoing.reserve(HEADER_BYTES + bytes.len());
-    outgoing.put_u32_le((STAMPS_BYTES + bytes.len()) as u32);
-    outgoing.put_slice(&stamps.to_bytes());
+    outgoing.put_u32_le((PROGRESS_BYTES + bytes.len()) as u32);
+    outgoing.put_slice(&progress.to_bytes());
     outgoing.put_slice(bytes);
 }
 
@@ -269,9 +249,9 @@ mod tests {
     fn output_comes_in_pieces_and_a_rest_only_whole() {
         let mut bytes = BytesMut::new();
         put(&mut bytes, OUTPUT, &[b"abcdef"]);
-        let rest = Rest { taken: 7, ..Rest::default() };
-        let encoded = postcard::to_stdvec(&rest).expect("plain data");
-        put(&mut bytes, REST, &[&(encoded.len() as u32).to_le_bytes(), &encoded, b"xyz"]);
+        let update = StateUpdate { taken: 7, ..StateUpdate::default() };
+        let encoded = postcard::to_stdvec(&update).expect("plain data");
+        put(&mut bytes, STATE, &[&(encoded.len() as u32).to_le_bytes(), &encoded, b"xyz"]);
         put(&mut bytes, CLOSED, &[]);
         let mut frames = Frames::default();
         let mut output = BytesMut::new();
@@ -287,7 +267,7 @@ mod tests {
         assert_eq!(&output[..], b"abcdef");
         assert_eq!(
             others,
-            [Frame::Rest(Box::new(rest), BytesMut::from(&b"xyz"[..])), Frame::Closed]
+            [Frame::StateUpdate(Box::new(update), BytesMut::from(&b"xyz"[..])), Frame::Closed]
         );
         assert!(!frames.is_halfway());
     }

@@ -1,4 +1,4 @@
-//! The query processor's own process: from its first word to the end of its node.
+//! The main loop of a query processor process.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -11,16 +11,16 @@ use session::{CancelKey, CancelRegistry, ClientConnection, Greet, SessionHandle,
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::process::channel::Channel;
-use crate::process::door::Door;
-use crate::process::far_commit::{FarCommit, FarView};
-use crate::process::far_storage::FarStorage;
+use crate::process::control_socket::ControlSocket;
 use crate::process::host::raise_file_limit;
-use crate::process::lines::{Lines, encode};
 use crate::process::messages::{Activities, Call, HELLO, Report, protocol};
-use crate::process::rest::Teller;
-use crate::process::tally::Tally;
+use crate::process::metrics_buffer::MetricsBuffer;
+use crate::process::remote_commit::{RemoteCommit, RemoteNodeView};
+use crate::process::remote_storage::RemoteStorage;
+use crate::process::rpc::{RpcClient, encode};
 use crate::processor;
 use crate::services::Services;
+use crate::session::state_sync::StateReporter;
 
 /// Threads for statements that may take long, for each connection thread.
 const BLOCKING_THREADS: usize = 256;
@@ -32,7 +32,7 @@ const MEMORY_TICK: Duration = Duration::from_millis(100);
 /// Everything that a processor's sessions share.
 struct Process {
     services: Arc<Services>,
-    lines: Arc<Lines>,
+    rpc: Arc<RpcClient>,
     registry: Arc<CancelRegistry>,
     /// As many as the machine has cores, each with a scheduler of its own, as the gateway's connections have.
     threads: Vec<Runtime>,
@@ -53,46 +53,46 @@ fn drop_privileges() -> io::Result<()> {
 /// Serves the node at the other end of standard input. Returns when there is no node any more.
 pub fn run(runtime: &Handle) -> io::Result<()> {
     drop_privileges()?;
-    let door = Arc::new(Door::new(io::stdin().as_fd().try_clone_to_owned()?));
+    let control = Arc::new(ControlSocket::new(io::stdin().as_fd().try_clone_to_owned()?));
     let hello = format!("{HELLO} {} {}", protocol(), env!("CARGO_PKG_VERSION"));
-    door.send_bytes(hello.as_bytes(), None, true)?;
-    let Some((call, _)) = door.receive::<Call>()? else { return Ok(()) };
-    let Call::Begin { node, config, stamps } = call else {
-        return Err(io::Error::other("the node does not begin at the beginning"));
+    control.send_bytes(hello.as_bytes(), None, true)?;
+    let Some((call, _)) = control.receive::<Call>()? else { return Ok(()) };
+    let Call::Begin { node, config, progress } = call else {
+        return Err(io::Error::other("unexpected first message from the node"));
     };
-    let lines = Arc::new(Lines::new(Arc::clone(&door), stamps));
+    let rpc = Arc::new(RpcClient::new(Arc::clone(&control), progress));
     let registry = Arc::new(CancelRegistry::default());
     let services = {
         let _entered = runtime.enter();
-        Services::with_lines(
-            Arc::new(FarStorage { lines: Arc::clone(&lines) }),
-            Arc::new(FarCommit { lines: Arc::clone(&lines) }),
-            lines.known.clock.clone(),
+        Services::with_shared(
+            Arc::new(RemoteStorage { rpc: Arc::clone(&rpc) }),
+            Arc::new(RemoteCommit { rpc: Arc::clone(&rpc) }),
+            rpc.known.clock.clone(),
             Arc::clone(&registry),
-            Arc::new(FarView { lines: Arc::clone(&lines), number: node }),
+            Arc::new(RemoteNodeView { rpc: Arc::clone(&rpc), number: node }),
             config,
-            Some(Arc::clone(&lines)),
+            |_| crate::process::remote_services::connect(&rpc),
         )
     };
     // The first session shall not wait for it.
     services
         .catalog_at(services.storage.watermark())
         .map_err(|error| io::Error::other(error.to_string()))?;
-    let tally = Tally::default();
-    metrics::set_global_recorder(tally.clone()).map_err(io::Error::other)?;
-    runtime.spawn(tally.send(Arc::clone(&lines), Arc::clone(&services.usage)));
-    runtime.spawn(follow_statistics(Arc::clone(&services), Arc::clone(&lines)));
+    let buffer = MetricsBuffer::default();
+    metrics::set_global_recorder(buffer.clone()).map_err(io::Error::other)?;
+    runtime.spawn(buffer.send(Arc::clone(&rpc), Arc::clone(&services.usage)));
+    runtime.spawn(follow_statistics(Arc::clone(&services), Arc::clone(&rpc)));
     let process = Arc::new(Process {
         services,
-        lines,
+        rpc,
         registry,
         threads: threads()?,
         next_thread: AtomicUsize::new(0),
     });
-    door.send(&Report::Ready, None, true)?;
-    runtime.spawn(report_memory(Arc::clone(&door)));
-    while let Some((call, socket)) = door.receive::<Call>()? {
-        process.obey(call, socket);
+    control.send(&Report::Ready, None, true)?;
+    runtime.spawn(report_memory(Arc::clone(&control)));
+    while let Some((call, socket)) = control.receive::<Call>()? {
+        process.dispatch(call, socket);
     }
     Ok(())
 }
@@ -111,37 +111,36 @@ fn threads() -> io::Result<Vec<Runtime>> {
     (0..count).map(thread).collect()
 }
 
-async fn report_memory(door: Arc<Door>) {
+async fn report_memory(control: Arc<ControlSocket>) {
     loop {
         tokio::time::sleep(MEMORY_TICK).await;
         // The next report replaces one that finds no room.
-        let _ = door.send(&Report::Memory { heap_bytes: limits::heap_bytes() }, None, false);
+        let _ = control.send(&Report::Memory { heap_bytes: limits::heap_bytes() }, None, false);
     }
 }
 
 /// Statistics that the node has gathered are read again.
-async fn follow_statistics(services: Arc<Services>, lines: Arc<Lines>) {
-    let mut seen = lines.known.statistics();
+async fn follow_statistics(services: Arc<Services>, rpc: Arc<RpcClient>) {
+    let mut seen = rpc.known.statistics();
     loop {
         tokio::time::sleep(STATISTICS_TICK).await;
-        let now = lines.known.statistics();
+        let now = rpc.known.statistics();
         if now == seen {
             continue;
         }
         let comparing = Arc::clone(&services);
-        let compared = tokio::task::spawn_blocking(move || {
-            comparing.kept_statistics.compare(&comparing).map(drop)
-        });
+        let compared =
+            tokio::task::spawn_blocking(move || comparing.statistics.compare(&comparing).map(drop));
         match compared.await {
             Ok(Ok(())) => seen = now,
-            Ok(Err(error)) => tracing::warn!(%error, "statistics could not be compared"),
-            Err(error) => tracing::warn!(%error, "statistics could not be compared"),
+            Ok(Err(error)) => tracing::warn!(%error, "could not refresh cached statistics"),
+            Err(error) => tracing::warn!(%error, "could not refresh cached statistics"),
         }
     }
 }
 
 impl Process {
-    fn obey(self: &Arc<Process>, call: Call, socket: Option<OwnedFd>) {
+    fn dispatch(self: &Arc<Process>, call: Call, socket: Option<OwnedFd>) {
         match call {
             Call::Begin { .. } => {}
             Call::Memory { statement_bytes, node_bytes, other_bytes } => {
@@ -159,7 +158,7 @@ impl Process {
                 let process = Arc::clone(self);
                 self.threads[number].spawn(async move {
                     if let Err(error) = process.serve(socket, handle).await {
-                        tracing::debug!(%error, "a session's channel broke");
+                        tracing::debug!(%error, "lost a session's channel");
                     }
                     process.registry.remove(process_id);
                 });
@@ -176,9 +175,7 @@ impl Process {
             }
             Call::Activity => {
                 let Some(socket) = socket else { return };
-                let activity = &self.services.activity;
-                let shown: Activities =
-                    activity.iter().map(|entry| entry.value().shown()).collect();
+                let shown: Activities = self.services.activity.shown();
                 let answer = encode(&[], &shown);
                 let mut stream = std::os::unix::net::UnixStream::from(socket);
                 // Whoever asked may have stopped waiting.
@@ -191,15 +188,15 @@ impl Process {
         let stream = std::os::unix::net::UnixStream::from(socket);
         stream.set_nonblocking(true)?;
         let stream = tokio::net::UnixStream::from_std(stream)?;
-        let (channel, opening, slot) = Channel::open(stream, Arc::clone(&self.lines)).await?;
+        let (channel, opening, slot) = Channel::open(stream, Arc::clone(&self.rpc)).await?;
         let connection = Box::new(ClientConnection::new(Box::new(channel), BytesMut::new()));
         let greet = if opening.is_new { Greet::NewSession } else { Greet::Resumed };
         // That is the node's affair: it takes sessions away.
         let draining = Arc::default();
         let services = Arc::clone(&self.services);
-        let teller = Some(Teller::new(slot));
+        let reporter = Some(StateReporter::new(slot));
         let state = opening.state;
-        processor::serve(services, connection, state, handle, greet, draining, teller).await;
+        processor::serve(services, connection, state, handle, greet, draining, reporter).await;
         Ok(())
     }
 }

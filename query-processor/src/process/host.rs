@@ -1,4 +1,4 @@
-//! The node's side: starts query processors as processes of their own, and watches them.
+//! Starts and monitors query processor processes, in the node.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,12 +22,14 @@ use session::{
 };
 use tokio::sync::{oneshot, watch};
 
-use crate::process::answers::{serve_questions, serve_wishes};
-use crate::process::door::Door;
-use crate::process::lines::Line;
-use crate::process::messages::{Activities, Call, HELLO, Report, Stamps, protocol};
+use crate::process::control_socket::ControlSocket;
+use crate::process::messages::{Activities, Call, HELLO, NodeProgress, Report, protocol};
 use crate::process::relay;
-use crate::services::{ProcessorConfig, Services};
+use crate::process::rpc::RpcSocket;
+use crate::process::rpc_server::{serve_async, serve_blocking};
+use crate::services::Services;
+use crate::services::node::ProcessorConfig;
+use crate::services::peers::SessionSource;
 
 /// How long a new process may take to say who it is, and then to read the catalog.
 const HELLO_LIMIT: Duration = Duration::from_secs(30);
@@ -52,7 +54,7 @@ pub struct Launch {
 
 /// Starts the query processors of a node.
 pub struct Host {
-    family: Arc<Family>,
+    processes: Arc<ProcessSet>,
     services: Arc<Services>,
     launch: Mutex<Launch>,
     started: AtomicU64,
@@ -60,26 +62,27 @@ pub struct Host {
 
 /// All processors that run.
 #[derive(Default)]
-pub struct Family {
+pub struct ProcessSet {
     children: Mutex<Vec<Weak<Child>>>,
 }
 
-impl Family {
+impl ProcessSet {
     fn living(&self) -> Vec<Arc<Child>> {
         let mut children = self.children.lock();
         children.retain(|child| child.strong_count() > 0);
         children.iter().filter_map(Weak::upgrade).collect()
     }
+}
 
-    /// What each session does, as its processor says.
-    pub fn sessions(&self) -> Vec<SessionActivity> {
+impl SessionSource for ProcessSet {
+    fn sessions(&self) -> Vec<SessionActivity> {
         let deadline = Instant::now() + ACTIVITY_LIMIT;
         let asked: Vec<(Arc<Child>, UnixStream)> = self
             .living()
             .into_iter()
             .filter_map(|child| {
                 let (ours, theirs) = UnixStream::pair().ok()?;
-                child.door.send(&Call::Activity, Some(theirs.as_fd()), false).ok()?;
+                child.control.send(&Call::Activity, Some(theirs.as_fd()), false).ok()?;
                 Some((child, ours))
             })
             .collect();
@@ -88,7 +91,7 @@ impl Family {
             let left = deadline.saturating_duration_since(Instant::now());
             let patience = Some(left.max(Duration::from_millis(1)));
             let answer =
-                stream.set_read_timeout(patience).and_then(|()| Line::new(stream).receive());
+                stream.set_read_timeout(patience).and_then(|()| RpcSocket::new(stream).receive());
             let Ok(Some(answer)) = answer else { continue };
             let shown: Activities = postcard::from_bytes(&answer).unwrap_or_default();
             // One that has moved on may still be known where it was.
@@ -99,7 +102,7 @@ impl Family {
     }
 }
 
-/// The last commit that a session tried since it rested.
+/// The last commit that a session tried since it was idle.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt {
     pub id: TransactionId,
@@ -112,10 +115,10 @@ pub struct Attempt {
 /// A query processor in a process of its own, as the node sees it.
 pub struct Child {
     pub services: Arc<Services>,
-    pub family: Arc<Family>,
-    pub door: Door,
+    pub processes: Arc<ProcessSet>,
+    pub control: ControlSocket,
     pub sessions: DashMap<i32, SessionHandle>,
-    /// By session; gone when the session rests.
+    /// By session; gone when the session is idle.
     pub attempts: DashMap<i32, Attempt>,
     pub draining: watch::Sender<bool>,
     pub ended: watch::Sender<bool>,
@@ -148,15 +151,18 @@ impl Child {
     /// Records the processor's memory use, and tells it the budget and what the rest of the node uses.
     fn exchange_memory(&self, heap_bytes: usize) {
         self.heap_bytes.store(heap_bytes, Ordering::Relaxed);
-        let running = self.family.living().into_iter().filter(|child| !*child.ended.borrow());
+        let running = self.processes.living().into_iter().filter(|child| !*child.ended.borrow());
         limits::set_other_processes_bytes(
             running.map(|child| child.heap_bytes.load(Ordering::Relaxed)).sum(),
         );
         let limits::Budget { statement_bytes, node_bytes } = limits::Budget::installed();
         let other_bytes = limits::node_bytes().saturating_sub(heap_bytes);
         // The next exchange replaces a message that finds no room.
-        let _ =
-            self.door.send(&Call::Memory { statement_bytes, node_bytes, other_bytes }, None, false);
+        let _ = self.control.send(
+            &Call::Memory { statement_bytes, node_bytes, other_bytes },
+            None,
+            false,
+        );
     }
 
     /// Bytes of memory that are its own: not those of its program.
@@ -247,12 +253,9 @@ impl Host {
             tracing::warn!(%error, "sessions may run out of file descriptors");
         }
         let launch = Mutex::new(launch);
-        Host {
-            family: services.peers.use_processes(),
-            services,
-            launch,
-            started: AtomicU64::new(0),
-        }
+        let processes = Arc::new(ProcessSet::default());
+        services.peers.use_processes(processes.clone());
+        Host { processes, services, launch, started: AtomicU64::new(0) }
     }
 
     /// Starts a query processor from the program that is in force.
@@ -274,46 +277,46 @@ impl Host {
         let mut config = self.services.config.clone();
         // Whatever it leaves there ends with it.
         config.spill_directory = config.spill_directory.join(format!("processor-{number}"));
-        let birth = Birth {
+        let launcher = Launcher {
             launch,
             config,
             services: Arc::clone(&self.services),
-            family: Arc::clone(&self.family),
+            processes: Arc::clone(&self.processes),
             runtime: tokio::runtime::Handle::current(),
         };
         let (told, ready) = oneshot::channel();
         std::thread::Builder::new()
             .name(format!("processor-{number}"))
-            .spawn(move || birth.run(told))
-            .map_err(|error| format!("no thread: {error}"))?;
-        let child = ready.await.unwrap_or_else(|_| Err("its thread has ended".to_owned()))?;
+            .spawn(move || launcher.run(told))
+            .map_err(|error| format!("could not start a thread: {error}"))?;
+        let child = ready.await.unwrap_or_else(|_| Err("the launcher thread exited".to_owned()))?;
         Ok(Arc::new(IsolatedProcessor { child }))
     }
 }
 
 /// A process from before its start to its end, on a thread that does nothing else: Linux tells a process of its parent's
 /// death when the *thread* ends that started it.
-struct Birth {
+struct Launcher {
     launch: Launch,
     config: ProcessorConfig,
     services: Arc<Services>,
-    family: Arc<Family>,
+    processes: Arc<ProcessSet>,
     runtime: tokio::runtime::Handle,
 }
 
-type Told = oneshot::Sender<Result<Arc<Child>, String>>;
+type ReadySender = oneshot::Sender<Result<Arc<Child>, String>>;
 
-impl Birth {
-    fn run(self, told: Told) {
+impl Launcher {
+    fn run(self, told: ReadySender) {
         let spill = self.config.spill_directory.clone();
         let program = self.launch.program.display().to_string();
         match self.start() {
             Err(error) => {
                 let _ = told.send(Err(format!("{program}: {error}")));
             }
-            Ok((mut process, door)) => {
+            Ok((mut process, control)) => {
                 let (asking, asked) = watch::channel(());
-                let child = match self.greet(door, process.id(), &asked) {
+                let child = match self.greet(control, process.id(), &asked) {
                     Ok(child) => child,
                     Err(reason) => {
                         // Already ended, or of no use.
@@ -323,7 +326,7 @@ impl Birth {
                         return;
                     }
                 };
-                self.family.children.lock().push(Arc::downgrade(&child));
+                self.processes.children.lock().push(Arc::downgrade(&child));
                 let limit = self.launch.memory;
                 let (runtime, watched) = (self.runtime.clone(), Arc::downgrade(&child));
                 let watching = runtime.spawn(watch_memory(watched, limit));
@@ -332,7 +335,7 @@ impl Birth {
                 if unwanted {
                     child.kill();
                 }
-                self.serve_door(&child, &asked);
+                self.serve_control(&child, &asked);
                 drop(asked);
                 watching.abort();
                 // Reaped and marked at once: its number may be given to another process from then on.
@@ -343,7 +346,7 @@ impl Birth {
                     *running = false;
                 }
                 child.ended.send_replace(true);
-                // Whatever it asked for on its lines is read and answered before its sessions hear of its end.
+                // Whatever it asked for on its sockets is read and answered before its sessions hear of its end.
                 self.runtime.block_on(asking.closed());
                 child.over.send_replace(true);
             }
@@ -352,41 +355,41 @@ impl Birth {
         let _ = std::fs::remove_dir_all(spill);
     }
 
-    fn start(&self) -> io::Result<(std::process::Child, Door)> {
+    fn start(&self) -> io::Result<(std::process::Child, ControlSocket)> {
         std::fs::create_dir_all(&self.config.spill_directory)?;
-        let (door, theirs) = Door::pair()?;
+        let (control, theirs) = ControlSocket::pair()?;
         let process = Command::new(&self.launch.program)
             .arg0("quorate-query-processor")
             .args(&self.launch.arguments)
             .stdin(Stdio::from(theirs))
             .stdout(Stdio::null())
             .spawn()?;
-        Ok((process, door))
+        Ok((process, control))
     }
 
     /// Hears who it is, tells it what it needs, and waits until it is ready.
     fn greet(
         &self,
-        door: Door,
+        control: ControlSocket,
         pid: u32,
         asked: &watch::Receiver<()>,
     ) -> Result<Arc<Child>, String> {
         let broke = |error: io::Error| match error.kind() {
-            io::ErrorKind::WouldBlock => "it does not answer".to_owned(),
+            io::ErrorKind::WouldBlock => "timed out waiting for the process".to_owned(),
             _ => error.to_string(),
         };
-        door.set_patience(Some(HELLO_LIMIT)).map_err(broke)?;
-        let hello = door.receive_bytes().map_err(broke)?;
-        let (hello, _) = hello.ok_or("it has ended; is it a quorate program?")?;
-        let version = understand(&String::from_utf8_lossy(&hello))?;
+        control.set_timeout(Some(HELLO_LIMIT)).map_err(broke)?;
+        let hello = control.receive_bytes().map_err(broke)?;
+        let (hello, _) = hello.ok_or("the process exited; is it a quorate binary?")?;
+        let version = check_hello(&String::from_utf8_lossy(&hello))?;
         let config = self.config.clone();
         let node = self.services.node.number();
-        let begin = Call::Begin { node, config, stamps: Stamps::now(&self.services) };
-        door.send(&begin, None, true).map_err(broke)?;
+        let begin = Call::Begin { node, config, progress: NodeProgress::now(&self.services) };
+        control.send(&begin, None, true).map_err(broke)?;
         let child = Arc::new(Child {
             services: Arc::clone(&self.services),
-            family: Arc::clone(&self.family),
-            door,
+            processes: Arc::clone(&self.processes),
+            control,
             sessions: DashMap::new(),
             attempts: DashMap::new(),
             draining: watch::Sender::new(false),
@@ -401,32 +404,32 @@ impl Birth {
             is_running: Mutex::new(true),
         });
         child.exchange_memory(0);
-        child.door.set_patience(Some(READY_LIMIT)).map_err(broke)?;
+        child.control.set_timeout(Some(READY_LIMIT)).map_err(broke)?;
         loop {
-            match child.door.receive::<Report>().map_err(broke)? {
+            match child.control.receive::<Report>().map_err(broke)? {
                 Some((Report::Ready, _)) => break,
                 Some((report, socket)) => self.handle_report(&child, asked, report, socket),
-                None => return Err("it has ended before it was ready".to_owned()),
+                None => return Err("the process exited during startup".to_owned()),
             }
         }
-        child.door.set_patience(None).map_err(broke)?;
+        child.control.set_timeout(None).map_err(broke)?;
         Ok(child)
     }
 
-    /// Takes new lines until the process ends.
-    fn serve_door(&self, child: &Arc<Child>, asked: &watch::Receiver<()>) {
+    /// Takes new sockets until the process ends.
+    fn serve_control(&self, child: &Arc<Child>, asked: &watch::Receiver<()>) {
         loop {
-            match child.door.receive::<Report>() {
+            match child.control.receive::<Report>() {
                 Ok(Some((report, socket))) => self.handle_report(child, asked, report, socket),
                 Ok(None) => return,
                 Err(error) => {
-                    return tracing::error!(%error, "a query processor makes no sense");
+                    return tracing::error!(%error, "invalid message from a query processor");
                 }
             }
         }
     }
 
-    /// `asked` is held as long as somebody may ask on the line.
+    /// `asked` is held as long as somebody may ask on the socket.
     fn handle_report(
         &self,
         child: &Arc<Child>,
@@ -441,30 +444,30 @@ impl Birth {
         let (serving, asked) = (Arc::clone(child), asked.clone());
         match report {
             Report::Ready | Report::Memory { .. } => {}
-            Report::Questions => {
+            Report::BlockingSocket => {
                 let runtime = self.runtime.clone();
                 let answering = std::thread::Builder::new().name("answers".to_owned());
                 let spawned = answering.spawn(move || {
                     // Some answers start tasks.
                     let _entered = runtime.enter();
-                    serve_questions(&serving, Line::new(stream));
+                    serve_blocking(&serving, RpcSocket::new(stream));
                     drop(asked);
                 });
                 if let Err(error) = spawned {
-                    tracing::warn!(%error, "no thread for a query processor's questions");
+                    tracing::warn!(%error, "could not start an RPC thread");
                 }
             }
-            Report::Wishes => {
+            Report::AsyncSocket => {
                 let _entered = self.runtime.enter();
                 let stream = stream
                     .set_nonblocking(true)
                     .and_then(|()| tokio::net::UnixStream::from_std(stream));
                 match stream {
                     Ok(stream) => drop(self.runtime.spawn(async move {
-                        serve_wishes(serving, stream).await;
+                        serve_async(serving, stream).await;
                         drop(asked);
                     })),
-                    Err(error) => tracing::warn!(%error, "a query processor's line"),
+                    Err(error) => tracing::warn!(%error, "could not register an RPC socket"),
                 }
             }
         }
@@ -472,15 +475,15 @@ impl Birth {
 }
 
 /// The version of a processor that speaks as this node does.
-fn understand(hello: &str) -> Result<String, String> {
-    let rest = hello.strip_prefix(HELLO).ok_or("it is no query processor")?;
+fn check_hello(hello: &str) -> Result<String, String> {
+    let rest = hello.strip_prefix(HELLO).ok_or("not a query processor")?;
     let (theirs, version) = rest.trim_start().split_once(' ').unwrap_or((rest.trim(), "?"));
     let ours = protocol();
     match theirs == ours {
         true => Ok(version.to_owned()),
         false => Err(format!(
-            "version {version} speaks protocol {theirs} with its node, this node speaks {ours}: restart the node with that \
-             program instead"
+            "version {version} uses RPC protocol {theirs}, but this node uses {ours}: restart the node with that \
+             binary instead"
         )),
     }
 }
@@ -504,11 +507,21 @@ async fn watch_memory(child: Weak<Child>, limit: Option<u64>) {
         let Some(bytes) = child.memory_bytes() else { continue };
         tick = if bytes > limit / 2 { SHORT_MEMORY_TICK } else { MEMORY_TICK };
         if bytes > limit && !std::mem::replace(&mut is_told, true) {
-            tracing::warn!(pid = child.pid, bytes, limit, "a query processor is too large");
+            tracing::warn!(
+                pid = child.pid,
+                bytes,
+                limit,
+                "query processor exceeds its memory limit"
+            );
             child.large.send_replace(true);
         }
         if bytes > limit + limit / GRACE_PART {
-            tracing::error!(pid = child.pid, bytes, limit, "a query processor is killed");
+            tracing::error!(
+                pid = child.pid,
+                bytes,
+                limit,
+                "killing a query processor that exceeds its memory limit"
+            );
             metrics::counter!("quorate_query_processor_memory_kills_total").increment(1);
             child.was_too_large.store(true, Ordering::SeqCst);
             return child.kill();
@@ -523,9 +536,9 @@ mod tests {
     #[test]
     fn a_processor_of_another_protocol_is_refused_with_its_version() {
         let hello = |protocol: &str| format!("{HELLO} {protocol} 9.9.9");
-        assert_eq!(understand(&hello(&protocol())), Ok("9.9.9".to_owned()));
-        let refused = understand(&hello("0-0")).expect_err("another");
+        assert_eq!(check_hello(&hello(&protocol())), Ok("9.9.9".to_owned()));
+        let refused = check_hello(&hello("0-0")).expect_err("another");
         assert!(refused.contains("9.9.9") && refused.contains("restart"), "{refused}");
-        assert!(understand("hello").is_err());
+        assert!(check_hello("hello").is_err());
     }
 }

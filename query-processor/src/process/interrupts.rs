@@ -14,43 +14,43 @@ use rustix::net::{RecvFlags, recv};
 use serde::de::DeserializeOwned;
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::governor::interruptible::{POLL_INTERVAL, check_thread};
-use crate::process::lines::{Gone, Line, Lines};
-use crate::process::messages::{FarSqlError, Question};
+use crate::process::messages::{Request, WireError};
+use crate::process::rpc::{NodeUnreachable, RpcClient, RpcSocket};
+use crate::services::interruptible::{POLL_INTERVAL, check_thread};
 
 const IDLE_SOCKETS_MAX: usize = 32;
 
 /// The query processor's side: sockets with a read timeout, for requests whose answers fit into one read.
 #[derive(Default)]
 pub struct InterruptibleRequests {
-    idle: Mutex<Vec<Line>>,
+    idle: Mutex<Vec<RpcSocket>>,
 }
 
 impl InterruptibleRequests {
-    pub fn ask<T: DeserializeOwned>(&self, lines: &Lines, question: &Question) -> SqlResult<T> {
-        let (answer, interrupt) = self.exchange(lines, question).map_err(Gone::from)?;
-        let answer: Result<T, FarSqlError> = lines.read(&answer).map_err(Gone::from)?;
+    pub fn call<T: DeserializeOwned>(&self, rpc: &RpcClient, request: &Request) -> SqlResult<T> {
+        let (answer, interrupt) = self.exchange(rpc, request).map_err(NodeUnreachable::from)?;
+        let answer: Result<T, WireError> = rpc.read(&answer).map_err(NodeUnreachable::from)?;
         answer.map_err(|error| interrupt.unwrap_or_else(|| error.into()))
     }
 
     fn exchange(
         &self,
-        lines: &Lines,
-        question: &Question,
+        rpc: &RpcClient,
+        request: &Request,
     ) -> io::Result<(Vec<u8>, Option<SqlError>)> {
         let idle = self.idle.lock().pop();
-        let mut line = match idle {
-            Some(line) => line,
+        let mut socket = match idle {
+            Some(socket) => socket,
             None => {
-                let line = lines.line()?;
-                line.stream().set_read_timeout(Some(POLL_INTERVAL))?;
-                line
+                let socket = rpc.socket()?;
+                socket.stream().set_read_timeout(Some(POLL_INTERVAL))?;
+                socket
             }
         };
-        line.send(&[], question)?;
+        socket.send(&[], request)?;
         let mut interrupt = None;
         let answer = loop {
-            match line.receive() {
+            match socket.receive() {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 answer => break answer?.ok_or(io::ErrorKind::UnexpectedEof)?,
             }
@@ -58,12 +58,12 @@ impl InterruptibleRequests {
                 && let Err(error) = check_thread()
             {
                 interrupt = Some(error);
-                line.stream().shutdown(Shutdown::Write)?;
+                socket.stream().shutdown(Shutdown::Write)?;
             }
         };
         let mut idle = self.idle.lock();
         if interrupt.is_none() && idle.len() < IDLE_SOCKETS_MAX {
-            idle.push(line);
+            idle.push(socket);
         }
         Ok((answer, interrupt))
     }

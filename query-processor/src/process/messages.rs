@@ -1,4 +1,4 @@
-//! What the node and its query processors say to each other.
+//! The messages between the node and its query processor processes.
 //!
 //! All of it is postcard behind a length. A running node may start processors of another build, if that has the same
 //! [`protocol`]. Whoever changes a type here raises [`NUMBER`]; changes of types from elsewhere are noticed by themselves.
@@ -18,15 +18,18 @@ use session::{
 };
 use types::{Oid, SqlError, sqlstate};
 
-use crate::notifications::Listening;
-use crate::sequences::ValueRange;
-use crate::services::{ProcessorConfig, Services};
-use crate::usage::Counted;
+use crate::services::Services;
+use crate::services::node::ProcessorConfig;
+use crate::services::notifications::Listening;
+use crate::services::sequences::ValueRange;
+use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
+use crate::statistics::usage::Counted;
 
 /// The version of everything in this file.
 const NUMBER: u32 = 5;
 /// The longest message: a commit of 64 MiB in a million keys fits.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 256 << 20;
+const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
 /// What the first message of a processor begins with, in every version; its protocol and its program's version follow.
 pub const HELLO: &str = "quorate query processor";
 
@@ -76,7 +79,7 @@ pub fn protocol() -> String {
 
 /// How far the node is, as of the message that this comes with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamps {
+pub struct NodeProgress {
     pub watermark: Timestamp,
     pub changed_at: Timestamp,
     pub catalog_changed_at: Timestamp,
@@ -87,25 +90,25 @@ pub struct Stamps {
     pub others_commit: bool,
 }
 
-pub const STAMPS_BYTES: usize = 105;
+pub const PROGRESS_BYTES: usize = 105;
 
-impl Stamps {
-    pub fn now(services: &Services) -> Stamps {
+impl NodeProgress {
+    pub fn now(services: &Services) -> NodeProgress {
         // First: what follows is at least as new.
         let watermark = services.storage.watermark();
-        Stamps {
+        NodeProgress {
             watermark,
             changed_at: services.storage.changed_at(),
             catalog_changed_at: services.storage.catalog_changed_at(),
-            statistics: services.kept_statistics.epoch(),
+            statistics: services.statistics.epoch(),
             clock: services.clock.export(),
             cluster_version: services.node.cluster_version(),
             others_commit: services.node.others_commit(),
         }
     }
 
-    pub fn to_bytes(self) -> [u8; STAMPS_BYTES] {
-        let mut bytes = [0; STAMPS_BYTES];
+    pub fn to_bytes(self) -> [u8; PROGRESS_BYTES] {
+        let mut bytes = [0; PROGRESS_BYTES];
         let numbers = [
             self.watermark.0,
             self.changed_at.0,
@@ -117,35 +120,35 @@ impl Stamps {
         {
             place.copy_from_slice(&number.to_le_bytes());
         }
-        bytes[STAMPS_BYTES - 1] = u8::from(self.others_commit);
+        bytes[PROGRESS_BYTES - 1] = u8::from(self.others_commit);
         bytes
     }
 
-    pub fn from_bytes(bytes: &[u8; STAMPS_BYTES]) -> Stamps {
+    pub fn from_bytes(bytes: &[u8; PROGRESS_BYTES]) -> NodeProgress {
         let number = |place: usize| {
             let eight = bytes[place * 8..][..8].try_into().expect("eight bytes");
             u64::from_le_bytes(eight)
         };
-        Stamps {
+        NodeProgress {
             watermark: Timestamp(number(0)),
             changed_at: Timestamp(number(1)),
             catalog_changed_at: Timestamp(number(2)),
             statistics: number(3),
             clock: std::array::from_fn(|word| number(5 + word)),
             cluster_version: ClusterVersion(u32::try_from(number(4)).unwrap_or_default()),
-            others_commit: bytes[STAMPS_BYTES - 1] != 0,
+            others_commit: bytes[PROGRESS_BYTES - 1] != 0,
         }
     }
 }
 
-/// From the node, through the door.
+/// From the node, through the control socket.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Call {
     Begin {
         /// The node's number in its cluster.
         node: u32,
         config: ProcessorConfig,
-        stamps: Stamps,
+        progress: NodeProgress,
     },
     /// The node's memory limits, and what its other processes use. Follows `Begin` and each [`Report::Memory`].
     Memory { statement_bytes: usize, node_bytes: usize, other_bytes: usize },
@@ -157,15 +160,15 @@ pub enum Call {
     Activity,
 }
 
-/// From the query processor, through the door.
+/// From the query processor, through the control socket.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
     /// It has read the catalog and takes sessions.
     Ready,
-    /// With a line for [`Question`]s, each answered by a thread that may wait.
-    Questions,
-    /// With a line for [`Wish`]es.
-    Wishes,
+    /// With a socket for [`Request`]s, each answered by a thread that may wait.
+    BlockingSocket,
+    /// With a socket for [`AsyncRequest`]es.
+    AsyncSocket,
     /// Sent periodically, for the node-wide memory budget.
     Memory { heap_bytes: usize },
 }
@@ -177,82 +180,9 @@ pub struct Opening {
     pub is_new: bool,
 }
 
-/// What a session is since it rests, as far as it differs from what was told last.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rest {
-    /// Bytes of the client that were used, since the session came to this processor.
-    pub taken: u64,
-    pub last_commit: Timestamp,
-    /// Commits that the processor had asked for by then: all of the session's are among them.
-    pub commits: u64,
-    pub settings: Option<ChangedSettings>,
-    /// Gone where there is none.
-    pub prepared: Vec<(String, Option<PreparedStatement>)>,
-    pub sequences: Option<(BTreeMap<Oid, i64>, Option<Oid>)>,
-    pub temporary: Option<TemporaryState>,
-    /// All held cursors; those not named are closed.
-    pub cursors: Vec<(String, CursorUpdate)>,
-    pub unnamed_cursors: u64,
-    pub random: u64,
-    pub last_statement: Option<LastStatement>,
-}
-
-/// The rows of a held cursor are sent once.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CursorUpdate {
-    Declared(Box<HeldCursor>),
-    Position(u64),
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChangedSettings {
-    pub settings: BTreeMap<String, String>,
-    pub reset_settings: BTreeMap<String, String>,
-    pub current_user: String,
-    pub current_user_oid: Oid,
-}
-
-impl Rest {
-    /// Puts what changed into the node's copy.
-    pub fn apply(self, state: &mut SessionState) {
-        state.last_commit = self.last_commit;
-        if let Some(changed) = self.settings {
-            state.settings = changed.settings;
-            state.reset_settings = changed.reset_settings;
-            state.current_user = changed.current_user;
-            state.current_user_oid = changed.current_user_oid;
-        }
-        for (name, prepared) in self.prepared {
-            match prepared {
-                Some(prepared) => drop(state.prepared.insert(name, prepared)),
-                None => drop(state.prepared.remove(&name)),
-            }
-        }
-        if let Some((values, last)) = self.sequences {
-            (state.sequence_values, state.last_sequence) = (values, last);
-        }
-        if let Some(temporary) = self.temporary {
-            state.temporary = temporary;
-        }
-        let mut before = std::mem::take(&mut state.cursors);
-        for (name, update) in self.cursors {
-            let cursor = match update {
-                CursorUpdate::Declared(cursor) => Some(*cursor),
-                CursorUpdate::Position(position) => {
-                    before.remove(&name).map(|cursor| HeldCursor { position, ..cursor })
-                }
-            };
-            state.cursors.extend(cursor.map(|cursor| (name, cursor)));
-        }
-        state.unnamed_cursors = self.unnamed_cursors;
-        state.random = Some(self.random);
-        state.last_statement = self.last_statement;
-    }
-}
-
 /// An advisory lock as a session wants it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct FarLock {
+pub struct WireLock {
     pub process_id: i32,
     pub database: Oid,
     pub key: AdvisoryKey,
@@ -266,7 +196,7 @@ pub type ShownLock = (i32, Oid, AdvisoryKey, String, Option<i64>);
 
 /// What only the node knows or may do. Each says what it is answered with.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Question {
+pub enum Request {
     /// `Result<Option<Bytes>, FarReadError>`
     Get { key: Bytes, tau: Timestamp },
     /// `Result<Vec<Option<Bytes>>, FarReadError>`
@@ -285,17 +215,17 @@ pub enum Question {
     Sessions,
     /// `Xid`
     NextXid,
-    /// `Result<bool, FarSqlError>`. With `waits` the asker may send one more byte, which ends the wait.
-    Lock { lock: FarLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
+    /// `Result<bool, WireError>`. With `waits` the asker may send one more byte, which ends the wait.
+    Lock { lock: WireLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
     /// `bool`
-    Unlock { lock: FarLock },
+    Unlock { lock: WireLock },
     /// `()`
     UnlockSession { process_id: i32 },
     /// `Vec<ShownLock>`
     Locks,
     /// `Vec<i32>`
     Blockers { process_id: i32 },
-    /// `Result<ValueRange, FarSqlError>`: one to `wanted` values. `left_over` is returned first.
+    /// `Result<ValueRange, WireError>`: one to `wanted` values. `left_over` is returned first.
     NextValues {
         sequence: Oid,
         name: String,
@@ -305,9 +235,9 @@ pub enum Question {
     },
     /// `()`
     ReturnValues { sequence: Oid, values: ValueRange },
-    /// `Result<(), FarSqlError>`
+    /// `Result<(), WireError>`
     SetValue { sequence: Oid, name: String, definition: Sequence, value: i64, is_called: bool },
-    /// `Result<Vec<(i64, bool)>, FarSqlError>`
+    /// `Result<Vec<(i64, bool)>, WireError>`
     SequenceStates { sequences: Vec<(Oid, Sequence)> },
     /// `()`
     ForgetSequence { sequence: Oid },
@@ -323,18 +253,18 @@ pub enum Question {
     Channels { process_id: i32, database: Oid },
     /// `f64`
     NotificationUsage,
-    /// `Result<TableId, FarSqlError>`: a number for a temporary table.
+    /// `Result<TableId, WireError>`: a number for a temporary table.
     TemporaryTable,
     /// `bool`
     ReloadConfiguration,
-    /// `()`: [`crate::usage::Usage::forget_statements`]; none is for the use of tables.
+    /// `()`: [`crate::statistics::usage::Usage::forget_statements`]; none is for the use of tables.
     ForgetUse { statements: Option<(Oid, Oid, i64)> },
 }
 
-impl Question {
+impl Request {
     /// Whether it may be asked again if nobody answers: it only reads.
     pub fn only_reads(&self) -> bool {
-        use Question::{
+        use Request::{
             Blockers, ChangedRows, Channels, Cut, Get, Locks, MultiGet, NotificationUsage, Scan,
             SequenceStates, Sessions, StoredBytes, SystemRows,
         };
@@ -359,7 +289,7 @@ impl Question {
 
 /// What takes a while and needs no thread to wait for it.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Wish {
+pub enum AsyncRequest {
     /// [`protocol::transaction::Outcome`]; visible when it is answered.
     /// `number` counts the processor's.
     Commit { session: Option<i32>, number: u64, request: CommitRequest },
@@ -368,17 +298,17 @@ pub enum Wish {
     /// `Result<(), FarReadError>`
     Reach { tau: Timestamp },
     /// `()`
-    Count { entries: Vec<crate::process::tally::Entry> },
+    Count { entries: Vec<crate::process::metrics_buffer::Entry> },
     /// `()`
     Used { counted: Counted },
-    /// [`crate::peers::Replies`]
-    AskCluster { request: crate::peers::Request },
+    /// [`crate::services::peers::Replies`]
+    AskCluster { request: crate::services::peers::Request },
 }
 
-impl Wish {
-    /// As [`Question::only_reads`].
+impl AsyncRequest {
+    /// As [`Request::only_reads`].
     pub fn only_reads(&self) -> bool {
-        matches!(self, Wish::Status { .. } | Wish::Reach { .. })
+        matches!(self, AsyncRequest::Status { .. } | AsyncRequest::Reach { .. })
     }
 }
 
@@ -387,17 +317,17 @@ pub type Activities = Vec<SessionActivity>;
 
 /// The fields that the node's own errors have.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct FarSqlError {
+pub struct WireError {
     sqlstate: String,
     message: String,
     detail: Option<String>,
     hint: Option<String>,
 }
 
-impl From<SqlError> for FarSqlError {
-    fn from(error: SqlError) -> FarSqlError {
+impl From<SqlError> for WireError {
+    fn from(error: SqlError) -> WireError {
         let fields = error.fields();
-        FarSqlError {
+        WireError {
             sqlstate: fields.sqlstate.to_owned(),
             message: fields.message.clone(),
             detail: fields.detail.clone(),
@@ -406,13 +336,13 @@ impl From<SqlError> for FarSqlError {
     }
 }
 
-impl From<FarSqlError> for SqlError {
-    fn from(far: FarSqlError) -> SqlError {
-        let known = sqlstate::ALL.iter().find(|(_, code)| *code == far.sqlstate);
+impl From<WireError> for SqlError {
+    fn from(wire: WireError) -> SqlError {
+        let known = sqlstate::ALL.iter().find(|(_, code)| *code == wire.sqlstate);
         let mut error =
-            SqlError::new(known.map_or(sqlstate::INTERNAL_ERROR, |(_, code)| *code), far.message);
-        error.fields_mut().detail = far.detail;
-        error.fields_mut().hint = far.hint;
+            SqlError::new(known.map_or(sqlstate::INTERNAL_ERROR, |(_, code)| *code), wire.message);
+        error.fields_mut().detail = wire.detail;
+        error.fields_mut().hint = wire.hint;
         error
     }
 }

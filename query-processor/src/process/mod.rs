@@ -1,48 +1,43 @@
-//! A query processor as a process of its own.
+//! Process isolation: runs query processors as child processes of the node.
 //!
 //! ```text
-//!  client ══ gateway ══ relay ═════ channel ═════ session      (one for each session)
-//!                         │                          │
-//!                  node: host ─────── door ──────── child      (one for each processor)
-//!                         │                          │
-//!            storage, commits, locks … ══ lines ══ questions   (as many as threads ask at the same time)
+//!  client ══ gateway ══ relay ═══════ channel ═══════ session         (one per session)
+//!                         │                              │
+//!                  node: host ───── control socket ─── child          (one per process)
+//!                         │                              │
+//!            storage, commits, locks … ═══ RPC ═══ remote services    (one socket per concurrent call)
 //! ```
 //!
-//! The node keeps whatever sessions share and whatever must outlive a processor: storage, commits, advisory locks,
-//! sequences, who listens. The child parses, plans and executes, and asks the node over *lines* for the rest. Its door is a
-//! socket that both sides inherit from each other at the start; all other sockets are handed through it, so there is no
-//! address that somebody else could connect to.
+//! The node keeps all state that is shared or must survive a crash of the child: storage, commits, advisory locks, sequences and
+//! listeners. The child parses, plans and executes. It inherits the control socket, and all other sockets are passed over that one,
+//! so there is no address to connect to.
 //!
-//! Rules:
+//! - Every message of the node carries [`messages::NodeProgress`]. A snapshot is never older than the one that came with its
+//!   statement, so it includes every commit acknowledged before the client sent it.
+//! - A session is *idle* when no transaction is open and every message is answered. The end of a response and the changes of the
+//!   session state travel in one frame, so the node can resume an idle session in another process without the previous one.
+//! - The node keeps an incomplete client message and replays it to the next process.
+//! - Only the node commits, so after a crash it knows whether a transaction may have committed.
 //!
-//! - Everything the node says carries [`messages::Stamps`]: how far storage is. A session's snapshot is never older than
-//!   the stamps that came with its statement, so it has all that was acknowledged before the client sent it.
-//! - A session *rests* while no transaction is open and every message is answered. With the last bytes of an answer comes
-//!   what changed in the session's state, in one frame. So the node always knows a resting session as the client knows it,
-//!   and goes on with another processor without asking the one before, whether that one drains or is dead.
-//! - What a client sent since the last rest is kept while it is no whole message. It goes to the next processor.
-//! - Only the node commits. When a processor dies, the node has seen every commit that it asked for, and can tell a client
-//!   whether its transaction may have happened.
-//!
-//! Example: a processor is killed while it serves three sessions. One rests and goes on elsewhere. One has a transaction
-//! open: it is told 57P02. One waits for its COMMIT: it is told 08007, or 57P02 if the commit was refused meanwhile.
+//! Example: a process with three sessions is killed. The idle one resumes elsewhere. The one in a transaction gets 57P02. The one
+//! that waits for COMMIT gets 08007, or 57P02 if the commit was refused.
 //!
 //! Upholds: S1, S2, A1.
 
-mod answers;
 mod channel;
 pub mod child;
-mod door;
-mod far_commit;
-pub mod far_locks;
-pub mod far_sequences;
-mod far_storage;
+mod control_socket;
 pub mod host;
-pub(crate) mod interrupts;
-pub mod lines;
-pub mod messages;
+mod interrupts;
+mod messages;
+mod metrics_buffer;
 mod relay;
-pub mod rest;
-mod tally;
+mod remote_commit;
+mod remote_locks;
+mod remote_sequences;
+mod remote_services;
+mod remote_storage;
+mod rpc;
+mod rpc_server;
 
 pub use host::Host;

@@ -1,5 +1,4 @@
-//! One session at the node: passes bytes between its client and its query processor, and knows at every moment how it could
-//! go on without that processor.
+//! Relays one session between its client and a query processor process, and keeps the state needed to resume it in another.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -17,14 +16,14 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use types::{Severity, SqlError, sqlstate};
 
-use crate::client_session::panicked;
-use crate::errors;
-use crate::notifications::Mailbox;
+use crate::errors::{self, panicked};
+use crate::execution::temporary::TemporaryObjects;
 use crate::process::channel::{Frame, Frames, put_input};
 use crate::process::host::{Attempt, Child};
-use crate::process::lines::encode;
-use crate::process::messages::{Call, Opening, Rest, Stamps};
-use crate::temporary::TemporaryObjects;
+use crate::process::messages::{Call, NodeProgress, Opening};
+use crate::process::rpc::encode;
+use crate::services::notifications::Mailbox;
+use crate::session::state_sync::StateUpdate;
 use crate::wire;
 
 /// Bytes that are kept for another processor; a longer message goes to one only.
@@ -33,15 +32,15 @@ const KEPT_BYTES: usize = 64 << 10;
 const WAITING_BYTES: usize = 64 << 10;
 /// What is read from the processor at once.
 const READ_BYTES: usize = 64 << 10;
-/// How long a full door is knocked at.
-const DOOR_LIMIT: Duration = Duration::from_secs(10);
+/// How long a full control socket is knocked at.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a process may take to be gone after its sockets are.
 const DEATH_LIMIT: Duration = Duration::from_secs(5);
-const DOOR_PAUSE: Duration = Duration::from_millis(1);
+const CONTROL_RETRY: Duration = Duration::from_millis(1);
 /// `Z`, its length, `I`: the client may go on, and no transaction is open.
 const READY: &[u8] = b"Z\0\0\0\x05I";
 
-/// What the client has sent since the session rested last.
+/// What the client has sent since the session was idle last.
 #[derive(Default)]
 struct Unanswered {
     /// Where `kept` begins, in bytes since the session came to this processor.
@@ -102,11 +101,11 @@ struct Relay {
     outgoing: BytesMut,
     unanswered: Unanswered,
     /// The state is the session's own, and the client was greeted.
-    has_rested: bool,
+    has_been_idle: bool,
     /// Versions that its statements may read.
     hold: Option<HoldGuard>,
     /// The client was sent an error that ends the session.
-    is_told_off: bool,
+    is_terminated: bool,
     /// The last stop that the processor was told of.
     stop: StopReason,
 }
@@ -144,7 +143,7 @@ pub async fn serve(
         Ok(opened) => opened,
         Err(error) => {
             // Sessions ask again until another one serves.
-            tracing::debug!(%error, "a query processor takes no session");
+            tracing::debug!(%error, "query processor did not accept a session");
             return Served::Refused(connection, opening.state);
         }
     };
@@ -159,15 +158,15 @@ pub async fn serve(
         frames: Frames::default(),
         outgoing,
         unanswered: Unanswered::default(),
-        has_rested: !is_new,
+        has_been_idle: !is_new,
         hold: None,
-        is_told_off: false,
+        is_terminated: false,
         stop: StopReason::None,
     };
     let end = match relay.run().await {
         Ok(end) => end,
         Err(error) => {
-            tracing::debug!(%error, "a session's channel broke");
+            tracing::debug!(%error, "lost a session's channel");
             End::Lost
         }
     };
@@ -184,30 +183,30 @@ async fn open(
     let theirs = OwnedFd::from(theirs.into_std()?);
     let cancel_key = handle.key().0.clone();
     let call = Call::Session { process_id: handle.process_id, cancel_key };
-    knock(child, &call, Some(theirs)).await?;
-    let first = encode(&Stamps::now(&child.services).to_bytes(), opening)?;
+    send_control(child, &call, Some(theirs)).await?;
+    let first = encode(&NodeProgress::now(&child.services).to_bytes(), opening)?;
     Ok((ours, BytesMut::from(&first[..])))
 }
 
-/// Sends through the door, which is full for a moment when many sessions come at once.
-async fn knock(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io::Result<()> {
-    let knocking = async {
+/// Sends through the control socket, which is full for a moment when many sessions come at once.
+async fn send_control(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io::Result<()> {
+    let sending = async {
         loop {
-            match child.door.send(call, socket.as_ref().map(AsFd::as_fd), false) {
+            match child.control.send(call, socket.as_ref().map(AsFd::as_fd), false) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    tokio::time::sleep(DOOR_PAUSE).await;
+                    tokio::time::sleep(CONTROL_RETRY).await;
                 }
                 other => return other,
             }
         }
     };
-    tokio::time::timeout(DOOR_LIMIT, knocking).await.map_err(io::Error::other)?
+    tokio::time::timeout(CONTROL_TIMEOUT, sending).await.map_err(io::Error::other)?
 }
 
 impl Relay {
     /// Whether another processor could go on now without anybody noticing.
-    fn is_at_rest(&self) -> bool {
-        self.has_rested && self.hold.is_none()
+    fn is_idle(&self) -> bool {
+        self.has_been_idle && self.hold.is_none()
     }
 
     async fn run(&mut self) -> io::Result<End> {
@@ -216,24 +215,24 @@ impl Relay {
             while let Some(frame) = self.frames.next()? {
                 match frame {
                     Frame::Output(bytes) => self.connection.output.unsplit(bytes),
-                    Frame::Rest(rest, bytes) => self.rest(*rest, &bytes)?,
+                    Frame::StateUpdate(update, bytes) => self.update(*update, &bytes)?,
                     Frame::Closed => return Ok(End::Closed),
                 }
             }
             self.forward()?;
-            let rests = self.is_at_rest();
-            if self.is_told_off {
+            let is_idle = self.is_idle();
+            if self.is_terminated {
                 return Ok(End::Closed);
             }
-            if rests && self.handle.stop_reason() != StopReason::None {
-                wire::error(&mut self.connection.output, &errors::told_to_stop(), "");
+            if is_idle && self.handle.stop_reason() != StopReason::None {
+                wire::error(&mut self.connection.output, &errors::admin_shutdown(), "");
                 return Ok(End::Closed);
             }
-            if rests && (*draining.borrow_and_update() || *self.child.ended.borrow()) {
+            if is_idle && (*draining.borrow_and_update() || *self.child.ended.borrow()) {
                 return Ok(End::Moves);
             }
-            let mailbox = match rests {
-                true => self.child.services.notifications.listener(self.handle.process_id),
+            let mailbox = match is_idle {
+                true => self.child.services.shared.notifications.listener(self.handle.process_id),
                 false => None,
             };
             let may_read = self.writer.is_some() && self.outgoing.len() < WAITING_BYTES;
@@ -244,7 +243,7 @@ impl Relay {
             tokio::select! {
                 biased;
                 () = &mut signalled => {}
-                // After the line above has begun to listen: a signal is either heard or seen.
+                // After the socket above has begun to listen: a signal is either heard or seen.
                 () = std::future::poll_fn(|_| is_signalled(&handle, stop)) => {
                     self.pass_signals().await?;
                 }
@@ -261,7 +260,7 @@ impl Relay {
                         return self.client_gone().await;
                     }
                 }
-                _ = draining.changed(), if rests => {}
+                _ = draining.changed(), if is_idle => {}
                 () = arrived(mailbox.as_deref()), if mailbox.is_some() => self.notify(),
             }
         }
@@ -275,11 +274,11 @@ impl Relay {
         let bytes = self.connection.take_input();
         self.unanswered.sent(&bytes);
         if self.hold.is_none() && !self.unanswered.is_idle() {
-            // Before the stamps: no snapshot of the statement is older.
+            // Before the node progress: no snapshot of the statement is older.
             let storage = &self.child.services.storage;
             self.hold = Some(storage.hold(storage.watermark()));
         }
-        put_input(&mut self.outgoing, Stamps::now(&self.child.services), &bytes);
+        put_input(&mut self.outgoing, NodeProgress::now(&self.child.services), &bytes);
         // Nearly always there is room, and the processor begins at once.
         if let Some(writer) = &self.writer {
             match writer.try_write(&self.outgoing) {
@@ -291,12 +290,12 @@ impl Relay {
         Ok(())
     }
 
-    /// The session rests: this is what it is now, and what its client is told of that.
-    fn rest(&mut self, rest: Rest, bytes: &[u8]) -> io::Result<()> {
-        self.unanswered.answered(rest.taken)?;
-        let commits = rest.commits;
-        rest.apply(&mut self.state);
-        self.has_rested = true;
+    /// The session is idle: this is what it is now, and what its client is told of that.
+    fn update(&mut self, update: StateUpdate, bytes: &[u8]) -> io::Result<()> {
+        self.unanswered.answered(update.taken)?;
+        let commits = update.commits;
+        update.apply(&mut self.state);
+        self.has_been_idle = true;
         // The next one may be under way already.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
         self.child.attempts.remove_if(&self.handle.process_id, |_, one| is_answered(one));
@@ -317,7 +316,7 @@ impl Relay {
 
     /// Tells the client what came for the channels that it listens on.
     fn notify(&mut self) {
-        let listener = self.child.services.notifications.listener(self.handle.process_id);
+        let listener = self.child.services.shared.notifications.listener(self.handle.process_id);
         let Some(mailbox) = listener else { return };
         match mailbox.take() {
             Ok(waiting) => {
@@ -327,7 +326,7 @@ impl Relay {
             }
             Err(error) => {
                 wire::error(&mut self.connection.output, &error, "");
-                self.is_told_off = true;
+                self.is_terminated = true;
             }
         }
     }
@@ -337,7 +336,8 @@ impl Relay {
         self.handle.clear_cancel();
         self.stop = stop;
         let process_id = self.handle.process_id;
-        knock(&self.child, &Call::Signal { process_id, cancel, stop: stop as u8 }, None).await
+        send_control(&self.child, &Call::Signal { process_id, cancel, stop: stop as u8 }, None)
+            .await
     }
 
     /// The statement is cancelled by the end of its client's bytes; when the processor has ended the session too, nothing
@@ -359,7 +359,7 @@ impl Relay {
         };
         if goes_on {
             self.connection.put_back(self.unanswered.kept);
-            return match self.has_rested {
+            return match self.has_been_idle {
                 true => Served::Detached(self.connection, self.state),
                 // The client was told nothing yet.
                 false => Served::Refused(self.connection, self.state),
@@ -398,15 +398,15 @@ async fn explain(child: &Child, process_id: i32) -> SqlError {
         }
         _ => {
             let why = match child.was_too_large.load(Ordering::SeqCst) {
-                true => "had more memory than --qp-memory",
+                true => "exceeded --qp-memory",
                 false => "has crashed",
             };
             SqlError::new(
                 sqlstate::CRASH_SHUTDOWN,
                 format!("terminating connection because its query processor {why}"),
             )
-            .detail("The current transaction did not happen.")
-            .hint("Reconnect and repeat the transaction.")
+            .detail("The current transaction was rolled back.")
+            .hint("Reconnect and retry the transaction.")
         }
     }
 }

@@ -8,11 +8,11 @@ use protocol::key::FIRST_USER_TABLE;
 use protocol::transaction::{Check, ConflictClass};
 use types::SqlResult;
 
-use super::Transaction;
-use crate::advisory::HeldLock;
-use crate::buffered_write::BufferedWrite;
 use crate::errors;
-use crate::read_set::Comparison;
+use crate::services::advisory::HeldLock;
+use crate::transaction::Transaction;
+use crate::transaction::buffered_write::BufferedWrite;
+use crate::transaction::read_set::Comparison;
 
 impl Transaction {
     /// Moves the snapshot to now, if nothing that the client has been told differs there. No statement runs meanwhile.

@@ -1,0 +1,180 @@
+//! `WHERE CURRENT OF`: tracks the current row of each cursor.
+//!
+//! The cursor's query gets a hidden column with the row key of each table. A query whose rows are not table rows, such as an
+//! aggregate, is left as it is and is not updatable.
+
+use std::collections::VecDeque;
+
+use catalog::RelationKind;
+use planner::CatalogView;
+use planner::plan::OutputColumn;
+use syntax::ast::{
+    ColumnRef, Distinct, Expr, FetchDirection, FromItem, Query, QueryBody, SelectItem, Statement,
+};
+use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
+
+use crate::errors::no_cursor;
+use crate::execution::environment::StatementEnvironment;
+
+/// Where a cursor stands.
+#[derive(Clone, Debug, Default)]
+pub struct CursorPosition {
+    /// The tables whose rows can be told, with the key of the current one.
+    tables: Vec<(Oid, Option<Vec<u8>>)>,
+    is_on_row: bool,
+    /// It was declared by an earlier transaction.
+    held: bool,
+}
+
+/// The query with the keys of its tables' rows behind its columns, and these tables; `None` if that would change it.
+pub fn with_keys(
+    query: &Query,
+    environment: &StatementEnvironment,
+    can_be_planned: impl Fn(&Statement) -> bool,
+) -> Option<(Query, Vec<Oid>)> {
+    let mut query = query.clone();
+    let QueryBody::Select(select) = &mut query.body else { return None };
+    let keeps_rows = select.distinct == Distinct::All
+        && select.group_by.is_empty()
+        && select.having.is_none()
+        && select.into.is_none();
+    if !keeps_rows {
+        return None;
+    }
+    let mut names = Vec::new();
+    select.from.iter().for_each(|item| tables_in(item, &mut names));
+    // Of a join without row locks PostgreSQL tells none.
+    if names.len() != 1 && query.locking.is_empty() || select.from.len() > 1 && names.is_empty() {
+        return None;
+    }
+    let mut tables = Vec::new();
+    for (schema, name, alias) in names {
+        let is_local = query.with.as_ref().is_some_and(|with| {
+            schema.is_none() && with.tables.iter().any(|table| table.name == name)
+        });
+        let found = environment.relation(schema.as_deref(), &name).ok().flatten();
+        let Some(relation) = found.filter(|one| one.kind == RelationKind::Table && !is_local)
+        else {
+            continue;
+        };
+        let location = select.location;
+        let fields = vec![alias, "ctid".to_owned()];
+        let expr = Expr::ColumnRef(ColumnRef { fields, star: false, location });
+        select.items.push(SelectItem { expr, alias: None, location });
+        tables.push(relation.oid);
+    }
+    // What aggregates has no rows of its table to tell of, which the planner finds.
+    let fits = !tables.is_empty() && can_be_planned(&Statement::Query(Box::new(query.clone())));
+    fits.then_some((query, tables))
+}
+
+/// Schema, name and what the query calls it.
+type Named = (Option<String>, String, String);
+
+fn tables_in(item: &FromItem, found: &mut Vec<Named>) {
+    match item {
+        FromItem::Table(table) => {
+            let name = &table.relation.name;
+            let alias = table.alias.as_ref().map_or(name.name(), |alias| &alias.name);
+            found.push((
+                name.schema().map(str::to_owned),
+                name.name().to_owned(),
+                alias.to_owned(),
+            ));
+        }
+        FromItem::Join(join) => {
+            tables_in(&join.left, found);
+            tables_in(&join.right, found);
+        }
+        FromItem::Subquery(_) | FromItem::Function(_) => {}
+    }
+}
+
+/// The columns that were asked for.
+pub fn shown<'a>(columns: &'a [OutputColumn], tables: &[Oid]) -> &'a [OutputColumn] {
+    &columns[..columns.len().saturating_sub(tables.len())]
+}
+
+impl CursorPosition {
+    /// Before the first row.
+    pub fn before(tables: &[Oid]) -> CursorPosition {
+        let tables = tables.iter().map(|table| (*table, None)).collect();
+        CursorPosition { tables, is_on_row: false, held: false }
+    }
+
+    /// As later transactions see it.
+    pub fn outliving(self) -> CursorPosition {
+        CursorPosition { held: true, ..self }
+    }
+}
+
+/// Takes the keys off rows that a cursor gives, and says where it stands after them.
+pub fn take_keys(
+    rows: &mut VecDeque<Row>,
+    tables: &[Oid],
+    direction: FetchDirection,
+    held: bool,
+) -> CursorPosition {
+    let wanted = match direction {
+        FetchDirection::Forward(0) | FetchDirection::Backward(0) => 1,
+        FetchDirection::Forward(count) | FetchDirection::Backward(count) => count.unsigned_abs(),
+        FetchDirection::Absolute(_) | FetchDirection::Relative(_) => 1,
+    };
+    // Fewer than wanted: it went on to the end.
+    let is_on_row = rows.len() as u64 == wanted;
+    let width = rows.back().map_or(0, |row| row.len().saturating_sub(tables.len()));
+    let key = |datum: &Datum| match datum {
+        Datum::Bytea(key) => Some(key.to_vec()),
+        _ => None,
+    };
+    let keys = rows.back().map(|row| row[width..].iter().map(key).collect::<Vec<_>>());
+    let keys = keys.unwrap_or_else(|| vec![None; tables.len()]);
+    rows.iter_mut().for_each(|row| row.truncate(width));
+    CursorPosition { tables: tables.iter().copied().zip(keys).collect(), is_on_row, held }
+}
+
+impl CursorPosition {
+    /// The key of the row of `table` that the cursor stands on.
+    fn row_of(&self, cursor: &str, table: Oid, name: &str) -> SqlResult<Option<Vec<u8>>> {
+        let wrong = |message: String| Err(SqlError::new(sqlstate::INVALID_CURSOR_STATE, message));
+        if self.held {
+            return wrong(format!("cursor \"{cursor}\" is held from a previous transaction"));
+        }
+        let mut found = self.tables.iter().filter(|(known, _)| *known == table);
+        let Some((_, key)) = found.next() else {
+            return wrong(format!(
+                "cursor \"{cursor}\" is not a simply updatable scan of table \"{name}\""
+            ));
+        };
+        if found.next().is_some() {
+            return wrong(format!(
+                "cursor \"{cursor}\" has multiple FOR UPDATE/SHARE references to table \"{name}\""
+            ));
+        }
+        if !self.is_on_row {
+            return wrong(format!("cursor \"{cursor}\" is not positioned on a row"));
+        }
+        Ok(key.clone())
+    }
+}
+
+/// What `sys.current_row` answers.
+pub fn current_row(
+    environment: &StatementEnvironment,
+    cursor: &str,
+    table: Oid,
+) -> SqlResult<Option<Vec<u8>>> {
+    let cursor_position =
+        environment.session.cursor_position(cursor).ok_or_else(|| no_cursor(cursor))?;
+    let relation = environment.catalog.relation(table);
+    let name = relation.map(|relation| relation.name.clone()).unwrap_or_default();
+    // A cursor over a partitioned table stands on a row of one of its partitions.
+    let mut of = table;
+    while !cursor_position.tables.iter().any(|(known, _)| *known == of)
+        && let Some(partition) =
+            environment.catalog.relation(of).and_then(|known| known.partition.as_ref())
+    {
+        of = partition.parent;
+    }
+    cursor_position.row_of(cursor, of, &name)
+}

@@ -1,0 +1,64 @@
+//! Turns the locks and dependencies of a DDL statement into its transaction's conflict checks.
+//!
+//! Objects are ordered through their descriptor rows, as a foreign key orders parent and child: a new dependent takes
+//! a key share on the row, and ACCESS EXCLUSIVE writes it exclusively. Rows are ordered by [`crate::transaction::table_locks`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use catalog::{Catalog, Descriptor, DescriptorChange};
+use definition::Definition;
+use protocol::transaction::{Check, ConflictClass};
+use syntax::ast::LockMode;
+use types::Oid;
+
+use crate::execution::ddl::context::row_type;
+use crate::execution::environment::StatementEnvironment;
+use crate::transaction::table_locks::TableLock;
+
+pub fn table_locks(catalog: &Catalog, made: &Definition) -> Vec<TableLock> {
+    let modes = made.locks.modes.iter();
+    modes.filter_map(|(oid, mode)| TableLock::new(catalog.relation(*oid)?, *mode)).collect()
+}
+
+/// The conflict class with which the statement writes the descriptor of `object`.
+pub fn descriptor_class(made: &Definition, object: Oid) -> ConflictClass {
+    match made.locks.modes.get(&object) {
+        None | Some(LockMode::AccessExclusive) => ConflictClass::Exclusive,
+        Some(_) => ConflictClass::NonKeyUpdate,
+    }
+}
+
+/// `environment` has the catalog from before the statement.
+pub fn record(environment: &StatementEnvironment, made: &Definition) {
+    let (catalog, transaction) = (&environment.catalog, &environment.transaction);
+    transaction.tables.lock(table_locks(catalog, made));
+    depend_on(environment, &made.locks.dependencies);
+    // A range check, because a key keeps only one class and these already have a key share.
+    for key in made.locks.granted_roles.iter().copied().map(catalog::descriptor_key) {
+        transaction.guard(key.clone(), [&key[..], &[0]].concat().into());
+    }
+    for change in &made.changes {
+        let DescriptorChange::Put(Descriptor::Relation(new)) = change else { continue };
+        let old = catalog.relation(new.oid);
+        if old.is_none() {
+            transaction.tables.note_created(new.oid);
+        }
+        // A row type has no name row, but must conflict with a new type of the same name.
+        let has_new_name = old.is_none_or(|old| (old.schema, &old.name) != (new.schema, &new.name));
+        if has_new_name && new.type_oid != 0 && !new.is_temporary() {
+            let row_type = Descriptor::Type(Arc::unwrap_or_clone(row_type(new)));
+            for key in row_type.keys_in(catalog.database).1 {
+                transaction.check(Check { key, class: ConflictClass::Exclusive });
+            }
+        }
+    }
+}
+
+/// Makes the commit conflict with a concurrent DROP or redefinition of `objects`.
+pub fn depend_on(environment: &StatementEnvironment, objects: &BTreeSet<Oid>) {
+    let (catalog, class) = (&environment.catalog, ConflictClass::KeyShare);
+    for object in objects.iter().filter_map(|oid| catalog.descriptor(*oid)) {
+        environment.transaction.check(Check { key: object.keys_in(catalog.database).0, class });
+    }
+}

@@ -1,0 +1,84 @@
+//! Gives DDL access to OID allocation, settings and other databases.
+
+use std::sync::Arc;
+
+use catalog::{Catalog, Relation, UserType, UserTypeKind};
+use definition::DefinitionContext;
+use protocol::TableId;
+use types::{Datum, Oid, SqlResult};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::settings::Settings;
+
+/// A relation's row type as a composite type.
+pub fn row_type(relation: &Relation) -> Arc<UserType> {
+    let fields = relation
+        .live_columns()
+        .map(|column| (column.name.clone(), column.type_oid, column.modifier))
+        .collect();
+    Arc::new(UserType {
+        oid: relation.type_oid,
+        array_oid: relation.array_type_oid,
+        name: relation.name.clone(),
+        schema: relation.schema,
+        owner: relation.owner,
+        kind: UserTypeKind::Composite(fields),
+        comment: None,
+        grants: None,
+        collations: Vec::new(),
+    })
+}
+
+impl DefinitionContext for StatementEnvironment {
+    fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    fn allocate_oid(&self) -> SqlResult<Oid> {
+        crate::services::identifiers::allocate(&self.services)
+    }
+
+    fn allocate_temporary_table(&self) -> SqlResult<TableId> {
+        self.services.shared.ids.temporary_table(&self.services)
+    }
+
+    fn allocate_index_id(&self, table: &Relation) -> SqlResult<u16> {
+        crate::execution::ddl::index_ids::allocate(self, table)
+    }
+
+    fn home_regions(&self) -> Vec<String> {
+        let rows = self.services.node.system_rows("home_regions").unwrap_or_default();
+        let region = |row: Vec<Datum>| match row.into_iter().next() {
+            Some(Datum::Text(region)) => Some(region.to_string()),
+            _ => None,
+        };
+        rows.into_iter().filter_map(region).collect()
+    }
+
+    fn catalog_of(&self, database: Oid) -> SqlResult<Arc<Catalog>> {
+        self.services.catalog_of(database, self.transaction.tau_start())
+    }
+
+    fn other_sessions(&self, database: &str, ends_them: bool) -> SqlResult<usize> {
+        self.sessions_in(database, ends_them)
+    }
+
+    fn current_role(&self) -> Oid {
+        self.current_role
+    }
+
+    fn search_path(&self) -> Vec<Oid> {
+        self.search_path.to_vec()
+    }
+
+    fn check_setting(&self, name: &str, value: &str) -> SqlResult<String> {
+        let (name, _) = Settings::check(name, value, self.session.is_superuser())?;
+        Ok(name)
+    }
+
+    fn scram_verifier(&self, password: &str) -> SqlResult<String> {
+        let iterations =
+            self.session.with_settings(|settings| settings.integer("scram_iterations"));
+        tokio::task::block_in_place(|| crate::services::scram::verifier_with(password, iterations))
+    }
+}

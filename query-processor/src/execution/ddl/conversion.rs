@@ -1,0 +1,79 @@
+//! Converts rows to a table's new definition during a rewrite.
+
+use std::sync::Arc;
+
+use catalog::{Generated, IndexKey, Relation};
+use executor::bulk::CopiedRow;
+use executor::{Environment, RowCodec};
+use planner::expression::Expr;
+use planner::walk::is_volatile;
+use protocol::key::PREFIX_BYTES;
+use types::{Datum, Row, SqlResult, SqlType};
+
+use crate::execution::environment::StatementEnvironment;
+
+/// From one form to the other.
+pub struct Conversion {
+    old: RowCodec,
+    /// For columns that were added with a constant value.
+    new: RowCodec,
+    /// Per new column: over the old row, or the old column of the same number.
+    columns: Vec<Option<Expr>>,
+}
+
+impl Conversion {
+    /// `texts` are expressions over the old row, for the first of the new columns; `None` keeps a column.
+    pub fn new(
+        environment: &StatementEnvironment,
+        old: &Arc<Relation>,
+        new: &Arc<Relation>,
+        texts: &[Option<String>],
+    ) -> SqlResult<Conversion> {
+        let texts = texts.iter().map(Option::as_ref).chain(std::iter::repeat(None));
+        let columns = new.columns.iter().zip(texts).map(|(column, text)| {
+            let Some(text) = text else { return Ok(None) };
+            let ty = SqlType::with_modifier(column.type_oid, column.modifier);
+            planner::bind_expression_for_relation(old, text, Some(ty), environment).map(Some)
+        });
+        let columns = columns.collect::<SqlResult<_>>()?;
+        Ok(Conversion { old: RowCodec::new(old)?, new: RowCodec::new(new)?, columns })
+    }
+
+    /// The row in its new form, and its key if it has no primary key there: the one that it had, if that was none either.
+    pub fn convert(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<CopiedRow> {
+        let before = self.old.decode(value)?;
+        let definitions = &self.new.relation().columns;
+        let columns = self.columns.iter().enumerate().map(|(position, expression)| {
+            if definitions[position].dropped {
+                return Ok(Datum::Null);
+            }
+            if let Some(expression) = expression {
+                return crate::execution::expressions::value(expression, &before, environment);
+            }
+            let kept = before.get(position).or_else(|| self.new.missing(position));
+            Ok(kept.cloned().unwrap_or(Datum::Null))
+        });
+        let after = columns.collect::<SqlResult<Row>>()?;
+        let own = if self.old.primary().is_none() { key.get(PREFIX_BYTES..) } else { None };
+        let own = own.and_then(|own| own.try_into().ok());
+        Ok((own.unwrap_or_else(|| environment.new_row_id()), after))
+    }
+
+    /// Whether a row has the same key each time it is converted.
+    pub fn keeps_keys(&self) -> bool {
+        let relation = self.new.relation();
+        let Some(primary) = relation.primary_key() else { return self.old.primary().is_none() };
+        primary.columns.iter().all(|part| {
+            let IndexKey::Column(number) = part.key else { return false };
+            let Some(column) = relation.column_by_number(number) else { return false };
+            let place = usize::try_from(number - 1).expect("columns count from 1");
+            let expression = self.columns.get(place).and_then(Option::as_ref);
+            column.generated != Generated::Stored && !expression.is_some_and(is_volatile)
+        })
+    }
+}

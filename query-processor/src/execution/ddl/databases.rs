@@ -1,0 +1,151 @@
+//! CREATE DATABASE and DROP DATABASE: copies the template, deletes the contents and waits for sessions.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use catalog::databases::{first_rows, own_rows, rows_of};
+use catalog::renumber::renumbered;
+use catalog::{Catalog, IndexState};
+use executor::Environment;
+use executor::environment::ReadRequest;
+use protocol::TableId;
+use protocol::key::prefix_end;
+use protocol::storage::Direction;
+use protocol::transaction::{ConflictClass, Write};
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
+use crate::services::peers::{Request, SessionFilter, Signal};
+use crate::services::sequences;
+
+/// How long a database's other sessions have to end before it is called in use, as in PostgreSQL.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Rows copied at a time.
+const BATCH_ROWS: usize = 1_000;
+
+impl StatementEnvironment {
+    /// How many other sessions of reachable nodes are connected to a database when they have had time to end; `ends_them`:
+    /// after they were told to.
+    pub fn sessions_in(&self, database: &str, ends_them: bool) -> SqlResult<usize> {
+        let begun = Instant::now();
+        loop {
+            let request = Request::Sessions(SessionFilter::Database(database.to_owned()));
+            let others: Vec<i32> = self
+                .ask_cluster(request)?
+                .into_sessions()
+                .into_iter()
+                .map(|session| session.process_id)
+                .filter(|process_id| *process_id != self.handle.process_id)
+                .collect();
+            if others.is_empty() || begun.elapsed() >= DISCONNECT_TIMEOUT {
+                return Ok(others.len());
+            }
+            if ends_them {
+                for process_id in others {
+                    self.signal_session(process_id, Signal::Terminate)?;
+                }
+            }
+            self.check_interrupts_now()?;
+            self.services.block_on(tokio::time::sleep(POLL_INTERVAL));
+        }
+    }
+}
+
+/// Puts into a new database what its template has: the standard schemas, or all definitions and rows.
+pub fn fill(environment: &StatementEnvironment, database: Oid, template: Oid) -> SqlResult<()> {
+    let write = |key: Bytes, value: Bytes| {
+        environment.write(Write { key, value: Some(value), class: Some(ConflictClass::Exclusive) })
+    };
+    let services = &environment.services;
+    let source = services.catalog_of(template, environment.transaction.tau_start())?;
+    let new = numbers(environment, &source)?;
+    let descriptors = services.own_descriptors(template, environment.transaction.tau_start())?;
+    if descriptors.is_empty() {
+        return first_rows(database).into_iter().try_for_each(|(key, value)| write(key, value));
+    }
+    for descriptor in descriptors {
+        for (key, value) in rows_of(&renumbered(&descriptor, &new), database) {
+            write(key, value)?;
+        }
+    }
+    for relation in source.relations().filter(|relation| !relation.is_virtual()) {
+        if relation.sequence.is_some() {
+            let tau = environment.transaction.tau_start();
+            if let Some(counter) = services.read_row(&sequences::key(relation.oid), tau)? {
+                write(sequences::key(new[&relation.oid]), counter)?;
+            }
+        }
+        if catalog::is_stored(relation.kind) {
+            copy_rows(environment, relation.table_id, TableId(new[&relation.table_id.0]))?;
+        }
+    }
+    Ok(())
+}
+
+/// New numbers for what the whole cluster knows by number: relations, where their rows are, and what jobs are for. Types
+/// keep theirs, which rows may contain.
+fn numbers(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<HashMap<Oid, Oid>> {
+    let mut new = HashMap::new();
+    for relation in source.relations().filter(|relation| !relation.is_virtual()) {
+        if relation.indexes.iter().any(|index| index.state == IndexState::Building) {
+            let message = "source database is being accessed by other users";
+            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message)
+                .detail(format!("An index of table \"{}\" is being built.", relation.name)));
+        }
+        let indexes = relation.indexes.iter().map(|index| index.oid);
+        let constraints = relation.constraints.iter().map(|constraint| constraint.oid);
+        let own = [relation.oid, relation.table_id.0].into_iter();
+        for old in own.chain(indexes).chain(constraints) {
+            if let std::collections::hash_map::Entry::Vacant(place) = new.entry(old) {
+                let services = &environment.services;
+                place
+                    .insert(crate::services::identifiers::allocate_rows(services, TableId(old))?.0);
+            }
+        }
+    }
+    Ok(new)
+}
+
+/// Copies all that is stored for a table, its indexes included.
+fn copy_rows(environment: &StatementEnvironment, from: TableId, to: TableId) -> SqlResult<()> {
+    environment.transaction.add_fresh_table(to);
+    let start = from.0.to_be_bytes();
+    let mut cursor = environment.scan(ReadRequest {
+        start: Bytes::copy_from_slice(&start),
+        end: prefix_end(&start).expect("not the last table").into(),
+        direction: Direction::Ascending,
+        filter: None,
+        limit: None,
+    })?;
+    let mut more = true;
+    while more {
+        let mut rows = Vec::new();
+        more = cursor.next_batch(&mut rows, BATCH_ROWS).map_err(errors::from_read)?;
+        environment.check_interrupts_now()?;
+        for row in rows {
+            let key = [&to.0.to_be_bytes()[..], &row.key[start.len()..]].concat();
+            // Nobody else can write there.
+            environment.write(Write { key: key.into(), value: Some(row.value), class: None })?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the definitions of a database that is dropped, and what its sequences have counted.
+pub fn empty(environment: &StatementEnvironment, database: Oid) -> SqlResult<()> {
+    let (services, tau) = (&environment.services, environment.transaction.tau_start());
+    let dropped = services.catalog_of(database, tau)?;
+    for relation in dropped.relations().filter(|relation| relation.sequence.is_some()) {
+        environment.delete_sequence(relation.oid)?;
+    }
+    for start in own_rows(database) {
+        for row in services.rows_below(start, tau)? {
+            let class = Some(ConflictClass::Exclusive);
+            environment.write(Write { key: row.key, value: None, class })?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Allocates the ids under which index entries are stored.
+//!
+//! A large index build commits entries ahead of its transaction, and they outlive a rollback. So ids come from a
+//! counter per table that is committed on its own, like a sequence, and an id that has entries is skipped.
+
+use bytes::Bytes;
+use catalog::Relation;
+use protocol::key::{SEQUENCE_TABLE, prefix, prefix_end};
+use protocol::storage::{Direction, ScanRequest};
+use protocol::transaction::{ConflictClass, Write};
+use protocol::{TableId, Timestamp};
+use types::SqlResult;
+
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
+use crate::services::{Services, interruptible};
+
+/// The index of [`SEQUENCE_TABLE`] that holds the counters. Older binaries never read it.
+const COUNTER_INDEX: u16 = 100;
+
+fn counter_key(table: TableId) -> Bytes {
+    [&prefix(SEQUENCE_TABLE, COUNTER_INDEX)[..], &table.0.to_be_bytes()].concat().into()
+}
+
+/// Deletes the counter of a table whose rows are dropped.
+pub fn counter_removal(table: TableId) -> Write {
+    Write { key: counter_key(table), value: None, class: None }
+}
+
+/// An id that no index of the table has had; `u16::MAX` if none is left.
+pub fn allocate(environment: &StatementEnvironment, table: &Relation) -> SqlResult<u16> {
+    let (services, rows) = (&environment.services, table.table_id);
+    // The running statement creates the table's storage.
+    if environment.catalog.relation_of_table(rows).is_none() {
+        return Ok(table.next_index);
+    }
+    if table.is_temporary() || environment.read_only || environment.transaction.is_fresh_table(rows)
+    {
+        return first_empty(services, rows, table.next_index, services.storage.watermark());
+    }
+    let reserve = services.run_small(|tau| {
+        let key = counter_key(rows);
+        let stored = services.read_row(&key, tau)?;
+        let next = stored.and_then(|bytes| bytes[..].try_into().ok()).map_or(0, u16::from_be_bytes);
+        let id = first_empty(services, rows, next.max(table.next_index), tau)?;
+        let value = Some(Bytes::copy_from_slice(&id.saturating_add(1).to_be_bytes()));
+        Ok((vec![Write { key, value, class: Some(ConflictClass::Exclusive) }], id))
+    });
+    interruptible::block_on(services, reserve).map_err(errors::not_committed)
+}
+
+fn first_empty(services: &Services, table: TableId, from: u16, tau: Timestamp) -> SqlResult<u16> {
+    for id in from..u16::MAX {
+        let start = prefix(table, id);
+        let request = ScanRequest {
+            start: Bytes::copy_from_slice(&start),
+            end: prefix_end(&start).expect("not the last index").into(),
+            tau,
+            direction: Direction::Ascending,
+            filter: None,
+            limit: Some(1),
+        };
+        let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
+        let mut entries = Vec::new();
+        while cursor.next_batch(&mut entries, 1).map_err(errors::from_read)? {}
+        if entries.is_empty() {
+            return Ok(id);
+        }
+    }
+    Ok(u16::MAX)
+}

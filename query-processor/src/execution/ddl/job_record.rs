@@ -1,0 +1,290 @@
+//! The stored record of a schema change job, keyed by the OID of its object: a format byte, then the job.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use catalog::privileges::{has_privileges_of, reads_all_statistics};
+use protocol::Timestamp;
+use protocol::key::{JOB_TABLE, PRIMARY_INDEX, prefix};
+use protocol::transaction::{ConflictClass, Write};
+use serde::{Deserialize, Serialize};
+use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
+
+use crate::execution::ddl::rewrite_plan::RewritePlan;
+use crate::execution::environment::StatementEnvironment;
+use crate::services::Services;
+
+const FORMAT: u8 = 1;
+
+/// Between two looks at a job, growing from the one to the other.
+const LOOKS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+
+/// Who works at a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerName {
+    pub node: u32,
+    /// Differs whenever the node starts.
+    pub start: u128,
+}
+
+/// What is to be done.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Task {
+    /// Fill an index.
+    Index,
+    /// See whether all rows pass a check or have their parents.
+    Constraint {
+        /// One that was there, not valid, stays if they do not.
+        is_new: bool,
+    },
+    /// Give the relation rows of another form.
+    Rewrite(RewritePlan),
+}
+
+/// Work on the rows of one relation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Job {
+    pub relation: Oid,
+    pub task: Task,
+    /// The index, constraint or rewritten table, which is also the job's number.
+    pub object: Oid,
+    /// `CREATE INDEX … ON …`, for people.
+    pub description: String,
+    /// Microseconds since 2000-01-01 UTC, as all times here.
+    pub created_at: i64,
+    pub finished_at: Option<i64>,
+    pub state: State,
+    /// Who works at it.
+    pub worker: Option<WorkerName>,
+    /// The key of the first row without an entry.
+    pub next: Vec<u8>,
+    /// Rows passed.
+    pub rows: u64,
+    /// Rows of the table when the work began, as far as known.
+    pub rows_expected: Option<f64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum State {
+    Running,
+    Succeeded,
+    Failed {
+        sqlstate: String,
+        message: String,
+        detail: Option<String>,
+    },
+    /// What it worked for was dropped.
+    Cancelled,
+}
+
+impl State {
+    pub fn failed(error: &SqlError) -> State {
+        let fields = error.fields();
+        State::Failed {
+            sqlstate: fields.sqlstate.to_owned(),
+            message: fields.message.clone(),
+            detail: fields.detail.clone(),
+        }
+    }
+
+    /// How it ended, for who waits for it; `None` while it runs.
+    pub fn outcome(&self) -> Option<SqlResult<()>> {
+        let cancelled = "canceling the job because its object was dropped";
+        match self {
+            State::Running => None,
+            State::Succeeded => Some(Ok(())),
+            State::Cancelled => Some(Err(SqlError::new(sqlstate::QUERY_CANCELED, cancelled))),
+            State::Failed { sqlstate, message, detail } => {
+                let known = sqlstate::ALL.iter().find(|(_, code)| code == sqlstate);
+                let code = known.map_or(sqlstate::INTERNAL_ERROR, |(_, code)| *code);
+                let error = SqlError::new(code, message.clone());
+                Some(Err(match detail {
+                    Some(detail) => error.detail(detail.clone()),
+                    None => error,
+                }))
+            }
+        }
+    }
+}
+
+impl Job {
+    pub fn new(relation: Oid, task: Task, object: Oid, created_at: i64) -> Job {
+        Job {
+            relation,
+            task,
+            object,
+            description: String::new(),
+            created_at,
+            finished_at: None,
+            state: State::Running,
+            worker: None,
+            next: Vec::new(),
+            rows: 0,
+            rows_expected: None,
+        }
+    }
+
+    /// Whether this, which is stored, is `job` and has not ended. A table that is changed again has a new job in the same place.
+    pub fn is_open(&self, job: &Job) -> bool {
+        self.created_at == job.created_at && self.state == State::Running
+    }
+
+    /// Claims are decided by conflicts; progress is nobody else's business.
+    pub fn write(&self, class: Option<ConflictClass>) -> SqlResult<Write> {
+        let mut value = vec![FORMAT];
+        value = postcard::to_extend(self, value).map_err(|error| {
+            SqlError::new(sqlstate::INTERNAL_ERROR, format!("could not encode the job: {error}"))
+        })?;
+        Ok(Write { key: key(self.object), value: Some(value.into()), class })
+    }
+
+    fn decode(value: &[u8]) -> Option<Job> {
+        let (&FORMAT, rest) = value.split_first()? else { return None };
+        postcard::from_bytes(rest).ok()
+    }
+
+    /// A job's description and error may quote the table's definition and rows.
+    fn is_visible_in(&self, environment: &StatementEnvironment) -> bool {
+        let (catalog, role) = (&environment.catalog, environment.current_role);
+        let relation = catalog.relation(self.relation);
+        relation.is_some_and(|relation| has_privileges_of(catalog, role, relation.owner))
+            || reads_all_statistics(catalog, role)
+    }
+
+    /// A row of `sys.jobs`.
+    fn shown(self) -> Vec<Datum> {
+        let (state, error) = match &self.state {
+            State::Running if self.worker.is_none() => ("pending", None),
+            State::Running => ("running", None),
+            State::Succeeded => ("succeeded", None),
+            State::Failed { message, .. } => ("failed", Some(message.clone())),
+            State::Cancelled => ("cancelled", None),
+        };
+        let progress = match (&self.state, self.rows_expected) {
+            (State::Succeeded, _) => Datum::Float8(1.0),
+            (_, Some(expected)) if expected > 0.0 => {
+                // The table may have grown.
+                Datum::Float8((self.rows as f64 / expected).min(0.99))
+            }
+            _ => Datum::Null,
+        };
+        vec![
+            Datum::Int8(i64::from(self.object)),
+            Datum::text(match self.task {
+                Task::Index => "create index",
+                Task::Constraint { .. } => "validate constraint",
+                Task::Rewrite(_) => "rewrite table",
+            }),
+            Datum::text(self.description),
+            Datum::text(state),
+            progress,
+            Datum::TimestampTz(self.created_at),
+            self.finished_at.map_or(Datum::Null, Datum::TimestampTz),
+            error.map_or(Datum::Null, Datum::text),
+        ]
+    }
+}
+
+fn key(object: Oid) -> Bytes {
+    let mut key = prefix(JOB_TABLE, PRIMARY_INDEX).to_vec();
+    key.put_u32(object);
+    key.into()
+}
+
+/// The job as of now.
+pub fn read(services: &Services, object: Oid) -> SqlResult<Option<Job>> {
+    read_at(services, object, services.storage.watermark())
+}
+
+pub fn read_at(services: &Services, object: Oid, tau: Timestamp) -> SqlResult<Option<Job>> {
+    let value = services.read_row(&key(object), tau)?;
+    Ok(value.and_then(|value| Job::decode(&value)))
+}
+
+/// Writes `job` in place of what was seen; `false` if that is not there any more.
+pub async fn replace(services: &Services, seen: &Job, job: &Job) -> SqlResult<bool> {
+    services
+        .run_small(|tau| match read_at(services, seen.object, tau)?.as_ref() == Some(seen) {
+            true => Ok((vec![job.write(Some(ConflictClass::Exclusive))?], true)),
+            false => Ok((Vec::new(), false)),
+        })
+        .await
+}
+
+pub fn all(services: &Services) -> SqlResult<Vec<Job>> {
+    let start = prefix(JOB_TABLE, PRIMARY_INDEX).to_vec();
+    let stored = services.rows_below(start, services.storage.watermark())?;
+    Ok(stored.iter().filter_map(|row| Job::decode(&row.value)).collect())
+}
+
+/// Fails unless `sys.jobs` shows the job to the current role.
+pub fn require_visible(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
+    match read(&environment.services, object)? {
+        Some(job) if job.is_visible_in(environment) => Ok(()),
+        _ => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("job {object} does not exist"))),
+    }
+}
+
+/// What `sys.jobs` shows to the current role.
+pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
+    match all(&environment.services) {
+        Ok(jobs) => {
+            jobs.into_iter().filter(|job| job.is_visible_in(environment)).map(Job::shown).collect()
+        }
+        Err(error) => {
+            tracing::warn!(%error, "could not read jobs");
+            Vec::new()
+        }
+    }
+}
+
+/// Removes what was told long ago.
+pub fn removal(job: &Job) -> Write {
+    Write { key: key(job.object), value: None, class: None }
+}
+
+/// Waits for a job's end; what it ended with. On a thread that may block.
+pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
+    let services: &Arc<Services> = &environment.services;
+    let mut pause = LOOKS.0;
+    loop {
+        let tau = services.storage.watermark();
+        let Some(job) = read_at(services, object, tau)? else {
+            return Err(SqlError::new(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("job {object} does not exist"),
+            ));
+        };
+        if let Some(outcome) = job.state.outcome() {
+            services.block_on(services.until_certain(tau));
+            return outcome;
+        }
+        environment.check_interrupts_now()?;
+        let ended = tokio::time::timeout(pause, services.jobs.any_ended());
+        // Jobs that end on other nodes are found by looking.
+        let _ = services.block_on(ended);
+        pause = (pause * 2).min(LOOKS.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jobs_are_read_as_they_were_written() {
+        let mut job =
+            Job { next: vec![0, 1, 255], rows: 7, ..Job::new(1_000, Task::Index, 1_001, 5) };
+        job.state = State::Failed {
+            sqlstate: "23505".to_owned(),
+            message: "twice".to_owned(),
+            detail: Some("which".to_owned()),
+        };
+        let write = job.write(None).expect("encodes");
+        assert_eq!(Job::decode(&write.value.expect("a value")), Some(job.clone()));
+        assert_eq!(Job::decode(&[9, 1, 2]), None, "of a later version");
+        let error = job.state.outcome().expect("over").expect_err("failed");
+        assert_eq!((error.sqlstate(), error.fields().detail.as_deref()), ("23505", Some("which")));
+    }
+}

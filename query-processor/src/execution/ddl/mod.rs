@@ -1,0 +1,11 @@
+//! Applies evaluated DDL to a transaction: catalog writes, conflict checks and work on rows.
+
+pub(crate) mod conflicts;
+pub(crate) mod context;
+pub(crate) mod conversion;
+mod databases;
+mod index_ids;
+pub(crate) mod job_record;
+pub(crate) mod rewrite_plan;
+pub(crate) mod row_work;
+pub(crate) mod truncate;

@@ -1,0 +1,125 @@
+//! Decides whether a table rewrite can run online, and describes it for the job.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::{Column, Descriptor, DescriptorChange, Relation, RelationKind};
+use definition::{Definition, Work};
+use protocol::TableId;
+use serde::{Deserialize, Serialize};
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use crate::execution::ddl::conversion::Conversion;
+use crate::execution::environment::StatementEnvironment;
+use crate::settings::Settings;
+
+/// What becomes of a table's rows.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RewritePlan {
+    /// Descriptors of the table before and after.
+    pub old: Vec<u8>,
+    pub new: Vec<u8>,
+    /// One expression over the old row for each new column, or the old column.
+    pub columns: Vec<Option<String>>,
+}
+
+pub fn encoded(relation: Relation) -> Vec<u8> {
+    Descriptor::Relation(Box::new(relation)).encode().to_vec()
+}
+
+pub fn decoded(bytes: &[u8]) -> SqlResult<Relation> {
+    match Descriptor::decode(bytes) {
+        Some(Descriptor::Relation(relation)) => Ok(*relation),
+        _ => Err(SqlError::new(
+            sqlstate::DATA_CORRUPTED,
+            "could not decode the table definition of a job",
+        )),
+    }
+}
+
+impl RewritePlan {
+    /// If all that a definition does is to give one plain table rows of another form, which can be found again.
+    pub fn of(
+        environment: &StatementEnvironment,
+        made: &Definition,
+    ) -> SqlResult<Option<RewritePlan>> {
+        let mut rewritten = None;
+        for work in &made.work {
+            match work {
+                Work::Rewrite { old, columns, .. } if rewritten.is_none() => {
+                    rewritten = Some((old, columns));
+                }
+                // The copy looks at these as well.
+                Work::ValidateCheck { .. } | Work::ValidateNotNull { .. } => {}
+                Work::FreshTable { .. } | Work::DropRows { .. } => {}
+                _ => return Ok(None),
+            }
+        }
+        let Some((old, columns)) = rewritten else { return Ok(None) };
+        let mut new = None;
+        for change in &made.changes {
+            match change {
+                DescriptorChange::Put(Descriptor::Relation(one)) if one.oid == old.oid => {
+                    new = Some(&**one);
+                }
+                _ => return Ok(None),
+            }
+        }
+        let Some(new) = new else { return Ok(None) };
+        let is_plain = new.kind == RelationKind::Table
+            && !new.is_temporary()
+            && !new.is_partitioned()
+            && new.partition.is_none()
+            && !new.indexes.iter().any(|index| index.is_vector());
+        if !is_plain || depends_on_session(environment, old, new, columns) {
+            return Ok(None);
+        }
+        // Earlier actions of the statement have changed the one that `old` is. What they added has no place in the rows, and the
+        // expressions may name it.
+        let Some(before) = environment.catalog.relation(old.oid) else { return Ok(None) };
+        if before.columns.len() != old.columns.len() {
+            return Ok(None);
+        }
+        if !Conversion::new(environment, before, &Arc::new(new.clone()), columns)?.keeps_keys() {
+            return Ok(None);
+        }
+        let (old, new) = (encoded((**before).clone()), encoded(new.clone()));
+        Ok(Some(RewritePlan { old, new, columns: columns.clone() }))
+    }
+
+    pub fn table(&self) -> SqlResult<Oid> {
+        Ok(decoded(&self.old)?.oid)
+    }
+
+    /// Where the new rows are.
+    pub fn new_table(&self) -> SqlResult<TableId> {
+        Ok(decoded(&self.new)?.table_id)
+    }
+}
+
+/// Whether converted values may depend on settings that the session has changed. A job runs with the defaults.
+fn depends_on_session(
+    environment: &StatementEnvironment,
+    old: &Relation,
+    new: &Relation,
+    columns: &[Option<String>],
+) -> bool {
+    use types::oid::{BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, UUID, VARCHAR};
+    const UNAFFECTED: [Oid; 9] = [BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, UUID, VARCHAR];
+    const SETTINGS: [&str; 4] = ["TimeZone", "DateStyle", "IntervalStyle", "bytea_output"];
+    let is_plain_cast = |((old, new), sql): ((&Column, &Column), &Option<String>)| {
+        sql.as_ref().is_none_or(|sql| {
+            *sql == catalog::quote_identifier(&old.name)
+                && UNAFFECTED.contains(&old.type_oid)
+                && UNAFFECTED.contains(&new.type_oid)
+        })
+    };
+    if old.columns.iter().zip(&new.columns).zip(columns).all(is_plain_cast) {
+        return false;
+    }
+    let defaults = Settings::new(BTreeMap::new(), BTreeMap::new());
+    let differs = |own: &Settings| {
+        SETTINGS.iter().any(|name| own.show(name).ok() != defaults.show(name).ok())
+    };
+    environment.formats.extra_float_digits < 1 || environment.session.with_settings(differs)
+}

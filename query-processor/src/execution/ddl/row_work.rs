@@ -1,0 +1,531 @@
+//! The part of DDL that touches rows: index builds, table rewrites and constraint validation.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{BOOTSTRAP_DATABASE, Descriptor, DescriptorChange, Relation};
+use definition::Work;
+use executor::bulk::RowCopier;
+use executor::environment::ReadRequest;
+use executor::evaluate::Scope;
+use executor::modify::exclusion::{conflicting, impossible, violation};
+use executor::modify::partitions::belongs;
+use executor::modify::writer::index_values;
+use executor::{Environment, Execution, RowCodec};
+use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, prefix, prefix_end};
+use protocol::storage::{Direction, StoredRow};
+use protocol::transaction::{Check, ConflictClass, Write};
+use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::execution::ddl::conversion::Conversion;
+use crate::execution::ddl::{databases, index_ids};
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::vector_indexes;
+
+/// Rows handled at a time.
+const BATCH_ROWS: usize = 1_000;
+
+/// Puts descriptors and the names they hold into the transaction.
+pub fn write_descriptors(
+    environment: &StatementEnvironment,
+    changes: &[DescriptorChange],
+) -> SqlResult<()> {
+    write_descriptors_as(environment, changes, |_| ConflictClass::Exclusive)
+}
+
+pub fn write_descriptors_as(
+    environment: &StatementEnvironment,
+    changes: &[DescriptorChange],
+    class_of: impl Fn(Oid) -> ConflictClass,
+) -> SqlResult<()> {
+    let write = |key: Bytes, value: Option<Bytes>| {
+        environment.transaction.write(Write { key, value, class: Some(ConflictClass::Exclusive) })
+    };
+    for change in changes {
+        let (oid, after) = match change {
+            DescriptorChange::Put(descriptor) => (descriptor.oid(), Some(descriptor)),
+            DescriptorChange::Remove(oid) => (*oid, None),
+        };
+        let before = environment.catalog.descriptor(oid);
+        // The session keeps these.
+        if after.or(before.as_ref()).is_some_and(Descriptor::is_temporary) {
+            continue;
+        }
+        environment.catalog.check_writable(oid, after)?;
+        let database = environment.catalog.database;
+        if database != BOOTSTRAP_DATABASE {
+            // The database must still be there when this commits.
+            let (key, class) = (catalog::descriptor_key(database), ConflictClass::KeyShare);
+            environment.transaction.check(Check { key, class });
+        }
+        let keys = |one: &Descriptor| one.keys_in(database);
+        let (key_before, names_before) = before.as_ref().map(keys).unzip();
+        let (key_after, names_after) = after.map(keys).unzip();
+        let (names_before, names_after): (Vec<Bytes>, Vec<Bytes>) =
+            (names_before.unwrap_or_default(), names_after.unwrap_or_default());
+        for name in names_before.iter().filter(|name| !names_after.contains(name)) {
+            write(name.clone(), None)?;
+        }
+        for name in names_after.iter().filter(|name| !names_before.contains(name)) {
+            write(name.clone(), Some(Bytes::copy_from_slice(&oid.to_be_bytes())))?;
+        }
+        let stored = |one: &Descriptor| one.clone().turned(database, BOOTSTRAP_DATABASE).encode();
+        let Some(key) = key_after.or(key_before) else { continue };
+        let (value, class) = (after.map(stored), Some(class_of(oid)));
+        environment.transaction.write(Write { key, value, class })?;
+        if after.is_none()
+            && let Some(Descriptor::Relation(relation)) = &before
+            && relation.sequence.is_some()
+        {
+            environment.delete_sequence(oid)?;
+        }
+    }
+    Ok(())
+}
+
+fn missing(oid: Oid) -> SqlError {
+    SqlError::new(sqlstate::INTERNAL_ERROR, format!("relation {oid} is not in the catalog"))
+}
+
+fn relation(environment: &StatementEnvironment, oid: Oid) -> SqlResult<Arc<Relation>> {
+    environment.catalog.relation(oid).cloned().ok_or_else(|| missing(oid))
+}
+
+/// Does one piece of work, on a thread that may block; the number of a query's rows if it was to insert them.
+pub fn perform(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
+    let maintained = match work {
+        Work::BuildIndex { table, .. }
+        | Work::ValidateCheck { table, .. }
+        | Work::ValidateNotNull { table, .. }
+        | Work::ValidateForeignKey { table, .. }
+        | Work::ValidateExclusion { table, .. }
+        | Work::ValidatePartition { table, .. } => Some(relation(environment, *table)?),
+        Work::Populate { table, .. } => Some(relation(environment, *table)?)
+            .filter(|relation| relation.kind == catalog::RelationKind::MaterializedView),
+        // A rewrite switches roles itself. A domain's check is not chosen by the owners of the tables that use it.
+        Work::Rewrite { .. }
+        | Work::ValidateDomain { .. }
+        | Work::SetSequence { .. }
+        | Work::FillDatabase { .. }
+        | Work::EmptyDatabase { .. }
+        | Work::DropRows { .. }
+        | Work::DropIndexRows { .. }
+        | Work::FreshTable { .. } => None,
+    };
+    match maintained {
+        Some(relation) => environment.as_owner(&relation, |owner| perform_as(work, owner)),
+        None => perform_as(work, environment),
+    }
+}
+
+fn perform_as(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
+    match work {
+        Work::Populate { table, query } => return populate(environment, *table, query).map(Some),
+        Work::BuildIndex { table, index } => build_index(environment, *table, *index),
+        Work::Rewrite { old, table, columns } => rewrite(environment, old, *table, columns),
+        Work::ValidateCheck { table, constraint } => {
+            validate_check(environment, *table, *constraint)
+        }
+        Work::ValidateNotNull { table, column } => validate_not_null(environment, *table, *column),
+        Work::ValidateDomain { table, column, check } => {
+            validate_domain(environment, *table, *column, check.as_deref())
+        }
+        Work::ValidateForeignKey { table, constraint } => {
+            validate_foreign_key(environment, *table, *constraint)
+        }
+        Work::SetSequence { sequence, next } => environment.restart_sequence(*sequence, *next),
+        Work::ValidateExclusion { table, constraint } => {
+            validate_exclusion(environment, *table, *constraint)
+        }
+        Work::ValidatePartition { table, is_default } => {
+            validate_partition(environment, *table, *is_default)
+        }
+        Work::FillDatabase { database, template } => {
+            databases::fill(environment, *database, *template)
+        }
+        Work::EmptyDatabase { database } => databases::empty(environment, *database),
+        Work::DropRows { table } if table.0 < FIRST_TEMPORARY_TABLE => {
+            environment.transaction.write(index_ids::counter_removal(*table))
+        }
+        Work::DropRows { .. } | Work::DropIndexRows { .. } | Work::FreshTable { .. } => Ok(()),
+    }?;
+    Ok(None)
+}
+
+/// Reads all rows of a table as the transaction sees them, a batch at a time.
+pub fn each_row(
+    environment: &Arc<StatementEnvironment>,
+    relation: &Relation,
+    mut take: impl FnMut(&[StoredRow]) -> SqlResult<()>,
+) -> SqlResult<()> {
+    let start = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
+    let end = prefix_end(&start).expect("not the last table");
+    let mut cursor = environment.scan(ReadRequest {
+        start: start.into(),
+        end: end.into(),
+        direction: Direction::Ascending,
+        filter: None,
+        limit: None,
+    })?;
+    let mut more = true;
+    while more {
+        let mut rows = Vec::new();
+        more = cursor.next_batch(&mut rows, BATCH_ROWS).map_err(errors::from_read)?;
+        environment.check_interrupts_now()?;
+        take(&rows)?;
+    }
+    Ok(())
+}
+
+fn build_index(environment: &Arc<StatementEnvironment>, table: Oid, index: Oid) -> SqlResult<()> {
+    let relation = relation(environment, table)?;
+    let position = relation
+        .indexes
+        .iter()
+        .position(|candidate| candidate.oid == index)
+        .ok_or_else(|| missing(index))?;
+    environment.transaction.add_fresh_index(relation.table_id, relation.indexes[position].number);
+    if relation.indexes[position].is_vector() {
+        vector_indexes::train(environment, &relation, position)?;
+    }
+    let target = environment.target(table)?;
+    let codec = RowCodec::new(&relation)?;
+    each_row(environment, &relation, |stored| {
+        let mut rows = Vec::with_capacity(stored.len());
+        for row in stored {
+            rows.push((row.key.clone(), codec.decode(&row.value)?));
+        }
+        let writes = executor::build_index_entries(
+            &**environment,
+            &codec,
+            position,
+            target.indexes.get(position),
+            &rows,
+        )?;
+        for write in writes {
+            let unique = write.class == Some(ConflictClass::Exclusive);
+            if unique && environment.get_latest(&write.key)?.is_some() {
+                return Err(could_not_create_unique(&relation.indexes[position].name));
+            }
+            environment.write(write)?;
+        }
+        Ok(())
+    })
+    .map_err(|error| while_creating(&relation.indexes[position], error))
+}
+
+/// A duplicate is told in the words of CREATE INDEX.
+pub fn while_creating(index: &catalog::Index, error: SqlError) -> SqlError {
+    if error.sqlstate() != sqlstate::UNIQUE_VIOLATION {
+        return error;
+    }
+    let detail = error.fields().detail.as_ref();
+    let detail = detail.map(|detail| detail.replace(" already exists.", " is duplicated."));
+    let mut created = could_not_create_unique(&index.name);
+    created.fields_mut().detail = detail;
+    created
+}
+
+pub fn could_not_create_unique(index: &str) -> SqlError {
+    SqlError::new(sqlstate::UNIQUE_VIOLATION, format!("could not create unique index \"{index}\""))
+        .constraint(index)
+}
+
+fn rewrite(
+    environment: &Arc<StatementEnvironment>,
+    old: &Relation,
+    table: Oid,
+    columns: &[Option<String>],
+) -> SqlResult<()> {
+    let old = &Arc::new(old.clone());
+    let new = relation(environment, table)?;
+    let conversion = Conversion::new(environment, old, &new, columns)?;
+    // USING and DEFAULT are the statement's own expressions; indexes and constraints are the owner's.
+    environment
+        .as_owner(&new, |owner| {
+            vector_indexes::carry_over(owner, old, &new)?;
+            let target = owner.target(table)?;
+            let copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
+            each_row(environment, old, |stored| {
+                let rows =
+                    stored.iter().map(|row| conversion.convert(&row.key, &row.value, environment));
+                copier.insert(rows.collect::<SqlResult<_>>()?)
+            })
+        })
+        .map_err(|error| while_rewriting(&new, error))
+}
+
+/// A duplicate among rows that were there is told in the words of CREATE INDEX.
+pub fn while_rewriting(relation: &Relation, error: SqlError) -> SqlError {
+    let name = error.fields().constraint.clone();
+    let index = relation.indexes.iter().find(|index| Some(&index.name) == name.as_ref());
+    match index {
+        Some(index) => while_creating(index, error),
+        None => error,
+    }
+}
+
+/// Plans and runs a query of all rows there are, for the system itself.
+fn query_all(environment: &Arc<StatementEnvironment>, text: &str) -> SqlResult<Vec<Row>> {
+    let options = planner::PlanOptions { ignores_policies: true, ..Default::default() };
+    let parsed = syntax::parse(text).map_err(|error| errors::from_syntax(error, text))?;
+    let mut rows = Vec::new();
+    for one in parsed {
+        let plan = planner::plan_statement(&one.statement, &**environment, &options)?;
+        execute(environment, plan, |batch| rows.extend(batch))?;
+    }
+    Ok(rows)
+}
+
+/// Runs a plan to its end; how many rows it changed.
+fn execute(
+    environment: &Arc<StatementEnvironment>,
+    plan: planner::plan::Statement,
+    mut take: impl FnMut(Vec<Row>),
+) -> SqlResult<u64> {
+    environment.transaction.tables.note_plan(&plan);
+    let context = Arc::clone(environment) as Arc<dyn Environment>;
+    let mut execution = Execution::start(Arc::new(plan), Vec::new(), context)?;
+    while let Some(batch) = execution.next_batch(BATCH_ROWS)? {
+        take(batch);
+    }
+    execution.finish()?;
+    Ok(execution.affected_rows())
+}
+
+fn qualified(environment: &StatementEnvironment, relation: &Relation) -> String {
+    let schema = environment.catalog.schema(relation.schema);
+    catalog::qualified(schema.map_or("public", |schema| schema.name.as_str()), &relation.name)
+}
+
+fn constraint(relation: &Relation, oid: Oid) -> SqlResult<&catalog::Constraint> {
+    relation.constraints.iter().find(|one| one.oid == oid).ok_or_else(|| missing(oid))
+}
+
+fn validate_check(environment: &Arc<StatementEnvironment>, table: Oid, oid: Oid) -> SqlResult<()> {
+    let relation = relation(environment, table)?;
+    let constraint = constraint(&relation, oid)?;
+    let catalog::ConstraintKind::Check { sql, .. } = &constraint.kind else {
+        return Err(missing(oid));
+    };
+    let text =
+        format!("SELECT 1 FROM {} WHERE NOT ({sql}) LIMIT 1", qualified(environment, &relation));
+    if query_all(environment, &text)?.is_empty() {
+        return Ok(());
+    }
+    Err(SqlError::new(
+        sqlstate::CHECK_VIOLATION,
+        format!(
+            "check constraint \"{}\" of relation \"{}\" is violated by some row",
+            constraint.name, relation.name
+        ),
+    )
+    .constraint(&constraint.name))
+}
+
+/// No two rows may exclude each other.
+fn validate_exclusion(
+    environment: &Arc<StatementEnvironment>,
+    table: Oid,
+    oid: Oid,
+) -> SqlResult<()> {
+    let relation = relation(environment, table)?;
+    let name = &constraint(&relation, oid)?.name;
+    let target = environment.target(table)?;
+    let exclusion = target.exclusions.iter().find(|known| known.name == *name);
+    let exclusion = exclusion.ok_or_else(|| missing(oid))?;
+    let codec = RowCodec::new(&relation)?;
+    let scope = Scope::detached(&**environment, &[], &[]);
+    each_row(environment, &relation, |stored| {
+        for row in stored {
+            let values = codec.decode(&row.value)?;
+            let bound = Some(&exclusion.keys);
+            let Some(values) = index_values(&codec, bound, exclusion.index, &values, &scope)?
+            else {
+                continue;
+            };
+            let (env, own) = (&**environment, [&row.key]);
+            let found = conflicting(env, &codec, exclusion, &values, &own, &scope)?;
+            let Some((_, other)) = found else { continue };
+            return Err(match exclusion.is_key {
+                true => {
+                    let index = &relation.indexes[exclusion.index];
+                    while_creating(index, violation(env, &codec, exclusion, &values, &other)?)
+                }
+                false => impossible(env, &codec, exclusion, &values, &other)?,
+            });
+        }
+        Ok(())
+    })
+}
+
+/// Rows of a partition, or of its own partitions, must be those that the tables above want there.
+fn validate_partition(
+    environment: &Arc<StatementEnvironment>,
+    table: Oid,
+    is_default: bool,
+) -> SqlResult<()> {
+    let relation = relation(environment, table)?;
+    if relation.is_partitioned() {
+        let partitions = relation.partitions.iter();
+        let each = |partition: &Oid| validate_partition(environment, *partition, is_default);
+        return partitions.into_iter().try_for_each(each);
+    }
+    let target = environment.target(table)?;
+    let codec = RowCodec::new(&relation)?;
+    let scope = Scope::detached(&**environment, &[], &[]);
+    each_row(environment, &relation, |stored| {
+        for row in stored {
+            let row = codec.decode(&row.value)?;
+            if !belongs(&target.bounds, &row, &scope)? {
+                let name = &relation.name;
+                let message = match is_default {
+                    true => format!(
+                        "updated partition constraint for default partition \"{name}\" would be \
+                         violated by some row"
+                    ),
+                    false => {
+                        format!(
+                            "partition constraint of relation \"{name}\" is violated by some row"
+                        )
+                    }
+                };
+                return Err(SqlError::new(sqlstate::CHECK_VIOLATION, message));
+            }
+        }
+        Ok(())
+    })
+}
+
+fn validate_not_null(
+    environment: &Arc<StatementEnvironment>,
+    table: Oid,
+    number: catalog::AttributeNumber,
+) -> SqlResult<()> {
+    let relation = relation(environment, table)?;
+    let column = relation.column_by_number(number).ok_or_else(|| missing(table))?;
+    let text = format!(
+        "SELECT 1 FROM {} WHERE {} IS NULL LIMIT 1",
+        qualified(environment, &relation),
+        catalog::quote_identifier(&column.name)
+    );
+    if query_all(environment, &text)?.is_empty() {
+        return Ok(());
+    }
+    Err(SqlError::new(
+        sqlstate::NOT_NULL_VIOLATION,
+        format!(
+            "column \"{}\" of relation \"{}\" contains null values",
+            column.name, relation.name
+        ),
+    )
+    .column(&column.name))
+}
+
+fn validate_domain(
+    environment: &Arc<StatementEnvironment>,
+    table: Oid,
+    number: catalog::AttributeNumber,
+    check: Option<&str>,
+) -> SqlResult<()> {
+    let relation = relation(environment, table)?;
+    let column = relation.column_by_number(number).ok_or_else(|| missing(table))?;
+    let text = format!(
+        "SELECT 1 FROM (SELECT {} AS value FROM {}) AS v WHERE NOT ({}) LIMIT 1",
+        catalog::quote_identifier(&column.name),
+        qualified(environment, &relation),
+        check.unwrap_or("value IS NOT NULL"),
+    );
+    if query_all(environment, &text)?.is_empty() {
+        return Ok(());
+    }
+    let (state, what) = match check {
+        Some(_) => (sqlstate::CHECK_VIOLATION, "values that violate the new constraint"),
+        None => (sqlstate::NOT_NULL_VIOLATION, "null values"),
+    };
+    let message =
+        format!("column \"{}\" of table \"{}\" contains {what}", column.name, relation.name);
+    Err(SqlError::new(state, message).column(&column.name))
+}
+
+fn validate_foreign_key(
+    environment: &Arc<StatementEnvironment>,
+    table: Oid,
+    oid: Oid,
+) -> SqlResult<()> {
+    let child = relation(environment, table)?;
+    let constraint = constraint(&child, oid)?;
+    let catalog::ConstraintKind::ForeignKey(key) = &constraint.kind else {
+        return Err(missing(oid));
+    };
+    let parent = relation(environment, key.parent)?;
+    let name = |relation: &Relation, number: catalog::AttributeNumber| {
+        relation
+            .column_by_number(number)
+            .map(|column| catalog::quote_identifier(&column.name))
+            .ok_or_else(|| missing(relation.oid))
+    };
+    let mut present = Vec::new();
+    let mut equal = Vec::new();
+    let mut selected = Vec::new();
+    for (own, theirs) in key.columns.iter().zip(&key.parent_columns) {
+        let (own, theirs) = (name(&child, *own)?, name(&parent, *theirs)?);
+        present.push(format!("c.{own} IS NOT NULL"));
+        equal.push(format!("p.{theirs} = c.{own}"));
+        selected.push(format!("c.{own}::text"));
+    }
+    // MATCH FULL exempts only keys that are entirely NULL.
+    let joiner = if key.match_full { " OR " } else { " AND " };
+    let text = format!(
+        "SELECT {} FROM {} c WHERE ({}) AND NOT EXISTS (SELECT 1 FROM {} p WHERE {}) LIMIT 1",
+        selected.join(", "),
+        qualified(environment, &child),
+        present.join(joiner),
+        qualified(environment, &parent),
+        equal.join(" AND ")
+    );
+    let rows = query_all(environment, &text)?;
+    let Some(row) = rows.first() else { return Ok(()) };
+    let values: Vec<String> = row
+        .iter()
+        .map(|value| match value {
+            Datum::Text(text) => text.to_string(),
+            _ => "null".to_owned(),
+        })
+        .collect();
+    let names: Vec<String> = key
+        .columns
+        .iter()
+        .filter_map(|number| child.column_by_number(*number).map(|column| column.name.clone()))
+        .collect();
+    Err(SqlError::new(
+        sqlstate::FOREIGN_KEY_VIOLATION,
+        format!(
+            "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
+            child.name, constraint.name
+        ),
+    )
+    .detail(format!(
+        "Key ({})=({}) is not present in table \"{}\".",
+        names.join(", "),
+        values.join(", "),
+        parent.name
+    ))
+    .constraint(&constraint.name))
+}
+
+/// Inserts the rows of a query that its user may read; how many there were.
+fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> SqlResult<u64> {
+    let relation = relation(environment, table)?;
+    let text = format!("INSERT INTO {} {text}", qualified(environment, &relation));
+    let parsed = syntax::parse(&text).map_err(|error| errors::from_syntax(error, &text))?;
+    let mut rows = 0;
+    for one in parsed {
+        let options = planner::PlanOptions { fills: true, ..planner::PlanOptions::default() };
+        let plan = planner::plan_statement(&one.statement, &**environment, &options)?;
+        crate::execution::privileges::check(&plan, environment)?;
+        rows += execute(environment, plan, drop)?;
+    }
+    Ok(rows)
+}

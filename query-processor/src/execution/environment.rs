@@ -1,0 +1,672 @@
+//! The context of one statement: implements the traits through which the planner and the executor reach the transaction.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use catalog::row_security::{self, Policy};
+use catalog::{Catalog, Relation, TEMPORARY_SCHEMA, UserType};
+use executor::RowCodec;
+use executor::environment::{DeferredCheck, Environment, ReadRequest};
+use executor::vector_lists::Lists;
+use functions::context::Formats;
+use functions::definition::CastDef;
+use functions::type_catalog::TypeFacts;
+use functions::{EvalContext, TypeCatalog};
+use parking_lot::Mutex;
+use planner::plan::Target;
+use planner::{CatalogView, Statistics};
+use protocol::TableId;
+use protocol::key::is_temporary;
+use protocol::storage::ScanCursor;
+use protocol::transaction::{Addition, Check, SchemaUse, Write};
+use session::SessionHandle;
+use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::execution::lock_visibility::CatalogPin;
+use crate::execution::session_cell::SessionCell;
+use crate::governor::Deadlines;
+use crate::services::Services;
+use crate::services::commit::CommitFailure;
+use crate::settings::{self, search_path};
+use crate::statistics::usage::RelationUse;
+use crate::transaction::{self, BULK_BYTES, Transaction};
+
+/// Rows between two looks at the clock.
+const INTERRUPT_PERIOD: u64 = 64;
+
+/// What a statement runs in.
+pub struct StatementEnvironment {
+    pub services: Arc<Services>,
+    pub transaction: Arc<Transaction>,
+    pub catalog: Arc<Catalog>,
+    pub session: Arc<SessionCell>,
+    pub handle: SessionHandle,
+    pub formats: Arc<Formats>,
+    pub current_role: Oid,
+    pub current_role_name: Arc<str>,
+    pub search_path: Arc<[Oid]>,
+    /// Microseconds since 2000-01-01 UTC.
+    pub transaction_time: i64,
+    pub statement_time: i64,
+    pub read_only: bool,
+    /// Rows of fresh tables may be committed ahead: no savepoint could want them gone.
+    pub may_flush: bool,
+    /// `statement_timeout`.
+    pub deadline: Option<Instant>,
+    /// `transaction_timeout`.
+    pub transaction_timeout: Option<Instant>,
+    /// The transaction's age limit.
+    pub transaction_deadline: Instant,
+    /// Constraints whose timing SET CONSTRAINTS changed: oid, or 0 for all.
+    pub constraint_timing: Vec<(Oid, bool)>,
+    /// How many functions stand between this statement and the client's.
+    pub routine_depth: u32,
+    /// How many triggers are among them.
+    pub trigger_depth: i32,
+    /// Transition tables of the trigger's function that this is a statement of.
+    pub transitions: Vec<crate::execution::routines::triggers::TransitionTable>,
+    /// A procedure may end the transaction.
+    pub may_commit: bool,
+    /// How often functions had changed the catalog when this was made.
+    pub change_epoch: u64,
+    pub(crate) catalog_pin: CatalogPin,
+    interrupt_checks: AtomicU64,
+    targets: Mutex<HashMap<Oid, Arc<Target>>>,
+    /// Centres of indexes on vectors that this statement has made or read.
+    pub vector_lists: Mutex<HashMap<(TableId, u16), Arc<Lists>>>,
+    touched: Mutex<Vec<Oid>>,
+    domains: crate::execution::domains::DomainChecks,
+}
+
+/// All that differs from statement to statement.
+pub struct StatementScope {
+    pub transaction: Arc<Transaction>,
+    pub catalog: Arc<Catalog>,
+    pub transaction_time: i64,
+    pub statement_time: i64,
+    pub read_only: bool,
+    pub may_flush: bool,
+    pub transaction_deadline: Instant,
+    pub constraint_timing: Vec<(Oid, bool)>,
+    /// A procedure may end the transaction: no client began it.
+    pub may_commit: bool,
+}
+
+impl StatementEnvironment {
+    /// What ANALYZE has found.
+    pub fn analyzed(&self, relation: Oid) -> Option<Arc<crate::statistics::analyzed::Analyzed>> {
+        if self.catalog.relation(relation).is_some_and(|relation| relation.is_temporary()) {
+            return self.session.temporary.statistics(relation);
+        }
+        self.services.statistics.of(&self.services, relation)
+    }
+
+    pub fn new(
+        services: Arc<Services>,
+        session: Arc<SessionCell>,
+        handle: SessionHandle,
+        scope: StatementScope,
+    ) -> StatementEnvironment {
+        let (formats, timeout) = session.with_settings(|settings| {
+            (Arc::clone(settings.formats()), settings.statement_timeout_millis())
+        });
+        let (current_role, current_role_name) = session.current_user();
+        let deadline = match timeout {
+            0 => None,
+            millis => Some(Instant::now() + Duration::from_millis(millis)),
+        };
+        let search_path = session.search_path(&scope.catalog, |setting| {
+            search_path::resolve(setting, &scope.catalog, (current_role, &current_role_name))
+        });
+        StatementEnvironment {
+            statement_time: scope.statement_time,
+            change_epoch: session.change_epoch(),
+            services,
+            transaction: scope.transaction,
+            catalog: scope.catalog,
+            session,
+            handle,
+            formats,
+            current_role,
+            current_role_name,
+            search_path,
+            transaction_time: scope.transaction_time,
+            read_only: scope.read_only,
+            may_flush: scope.may_flush,
+            deadline,
+            transaction_timeout: None,
+            transaction_deadline: scope.transaction_deadline,
+            constraint_timing: scope.constraint_timing,
+            routine_depth: 0,
+            trigger_depth: 0,
+            transitions: Vec::new(),
+            may_commit: scope.may_commit,
+            catalog_pin: CatalogPin::default(),
+            interrupt_checks: AtomicU64::new(0),
+            targets: Mutex::default(),
+            vector_lists: Mutex::default(),
+            touched: Mutex::new(Vec::new()),
+            domains: crate::execution::domains::DomainChecks::default(),
+        }
+    }
+
+    /// Fails if the statement was cancelled or ran out of time, now.
+    pub fn check_interrupts_now(&self) -> SqlResult<()> {
+        let now = Instant::now();
+        let deadlines =
+            Deadlines { statement: self.deadline, transaction: self.transaction_timeout };
+        deadlines.check(&self.handle, now)?;
+        if now >= self.transaction_deadline {
+            return Err(errors::transaction_too_old(self.services.config.transaction_age));
+        }
+        Ok(())
+    }
+
+    /// Commits what was gathered for fresh tables ahead of the transaction, if it is much.
+    pub fn flush_bulk(&self, at_least: usize) -> SqlResult<()> {
+        if !self.may_flush {
+            return Ok(());
+        }
+        let Some(request) = self.transaction.take_bulk(at_least) else { return Ok(()) };
+        let id = request.id;
+        match self.services.block_on(self.services.commit_visibly(request)) {
+            Ok(tau) => {
+                self.transaction.bulk_committed(tau);
+                Ok(())
+            }
+            Err(CommitFailure::Refused(refusal)) => {
+                Err(errors::from_refusal(refusal, |table, key| self.describe_key(table, key)))
+            }
+            Err(CommitFailure::Unknown { attempt, reason }) => {
+                Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason))
+            }
+        }
+    }
+
+    /// DETAIL of a conflict: the table's name and, where the key can be read, its columns.
+    pub fn describe_key(&self, table: TableId, key: &[u8]) -> Option<String> {
+        describe_key(&self.catalog, table, key, &self.formats)
+    }
+
+    /// What was told of touched relations was taken back.
+    pub fn forget_touched(&self) {
+        self.touched.lock().clear();
+    }
+}
+
+/// What a conflict's DETAIL says of a key.
+pub fn describe_key(
+    catalog: &Catalog,
+    table: TableId,
+    key: &[u8],
+    formats: &Formats,
+) -> Option<String> {
+    if table.0 < protocol::key::FIRST_USER_TABLE {
+        return Some(errors::table_detail("the catalog", None));
+    }
+    let relation = catalog.relation_of_table(table);
+    // A schema conflict names a lock id.
+    let relation =
+        relation.or_else(|| catalog.relation(crate::services::commit::relation_of(table)))?;
+    let schema = catalog.schema(relation.schema)?;
+    let name = catalog::qualified(&schema.name, &relation.name);
+    // The key may be that of a row that the user may not see.
+    let is_secret = catalog.row_security(relation.oid).is_some_and(|security| security.enabled);
+    let key = match is_secret {
+        true => None,
+        false => crate::execution::expressions::describe_key(catalog, relation, key, formats),
+    };
+    Some(errors::table_detail(&name, key))
+}
+
+impl EvalContext for StatementEnvironment {
+    fn formats(&self) -> &Formats {
+        &self.formats
+    }
+
+    fn transaction_time(&self) -> i64 {
+        self.transaction_time
+    }
+
+    fn statement_time(&self) -> i64 {
+        self.statement_time
+    }
+
+    fn clock_time(&self) -> i64 {
+        self.services.now()
+    }
+
+    fn random(&self) -> u64 {
+        self.session.random()
+    }
+
+    fn set_seed(&self, seed: f64) -> SqlResult<()> {
+        self.session.set_seed(seed);
+        Ok(())
+    }
+
+    fn current_user(&self) -> String {
+        self.current_role_name.to_string()
+    }
+
+    fn session_user(&self) -> String {
+        self.session.session_user()
+    }
+
+    fn current_database(&self) -> String {
+        self.session.database()
+    }
+
+    fn search_path(&self, with_implicit: bool) -> Vec<String> {
+        let path = match with_implicit {
+            true => self.catalog.complete_path(&self.search_path),
+            false => self.search_path.to_vec(),
+        };
+        path.iter()
+            .filter_map(|oid| self.catalog.schema(*oid).map(|schema| schema.name.clone()))
+            .collect()
+    }
+
+    fn setting(&self, name: &str) -> SqlResult<Option<String>> {
+        Ok(self.session.with_settings(|settings| settings.show(name).ok()))
+    }
+
+    fn set_setting(&self, name: &str, value: &str, is_local: bool) -> SqlResult<String> {
+        let superuser = self.session.is_superuser();
+        let value = self.session.with_settings(|settings| settings.completed(name, value));
+        let (name, value) = settings::Settings::check(name, &value, superuser)?;
+        let is_mode = self.change_transaction_mode(&name, &value)?;
+        self.session.set(&name, Some(value.clone()), is_local || is_mode);
+        Ok(value)
+    }
+
+    fn backend_pid(&self) -> i32 {
+        self.handle.process_id
+    }
+
+    fn check_interrupts(&self) -> SqlResult<()> {
+        if self.handle.is_cancelled() {
+            return self.check_interrupts_now();
+        }
+        if self.interrupt_checks.fetch_add(1, Ordering::Relaxed).is_multiple_of(INTERRUPT_PERIOD) {
+            return self.check_interrupts_now();
+        }
+        Ok(())
+    }
+
+    fn catalog_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        if name == "pg_trigger_depth" {
+            return Ok(Datum::Int4(self.trigger_depth));
+        }
+        catalog::call_function(&self.catalog, self, name, arguments)
+    }
+
+    fn catalog_set_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Vec<Row>> {
+        catalog::call_set_function(&self.catalog, self, name, arguments)
+    }
+
+    fn query(&self, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
+        crate::execution::routines::statements::query(self, sql)
+    }
+
+    fn call_routine(&self, call: &functions::RoutineCall<'_>) -> SqlResult<Vec<Row>> {
+        crate::execution::routines::call(self, call)
+    }
+
+    fn object_by_name(&self, reg_type: Oid, text: &str) -> SqlResult<Oid> {
+        catalog::object_by_name(&self.catalog, self, reg_type, text)
+    }
+
+    fn object_name(&self, reg_type: Oid, object: Oid) -> Option<String> {
+        catalog::object_name(&self.catalog, self, reg_type, object)
+    }
+
+    fn user_type_input(&self, type_oid: Oid, text: &str) -> SqlResult<Datum> {
+        catalog::user_values::read_value(&self.catalog, self, type_oid, text)
+    }
+
+    fn user_type_receive(&self, type_oid: Oid, bytes: &[u8]) -> SqlResult<Datum> {
+        catalog::user_values::receive_value(&self.catalog, self, type_oid, bytes)
+    }
+
+    fn check_domain(&self, domain: Oid, value: &Datum) -> SqlResult<()> {
+        self.domains.check(self, domain, value)
+    }
+
+    fn enum_labels(&self, type_oid: Oid) -> Option<Vec<(String, f32)>> {
+        catalog::user_values::enum_labels(&self.catalog, type_oid)
+    }
+
+    fn range_element(&self, type_oid: Oid) -> Option<Oid> {
+        catalog::user_values::range_element(&self.catalog, type_oid)
+    }
+
+    fn field_names(&self, type_oid: Oid) -> Option<Vec<String>> {
+        if let Some(names) = functions::record_shapes::names(type_oid) {
+            return Some(names);
+        }
+        let fields = catalog::user_values::composite_fields(&self.catalog, type_oid)?;
+        Some(fields.into_iter().map(|(name, ..)| name).collect())
+    }
+
+    fn may_read(&self, relation: Oid, column: i16) -> bool {
+        let Some(relation) = self.catalog.relation(relation) else { return true };
+        let (catalog, role) = (&self.catalog, self.current_role);
+        // Of rows that others have written nothing is told.
+        if row_security::enforced(catalog, relation, role).is_some() {
+            return false;
+        }
+        catalog::privileges::has_column_privilege(catalog, role, relation, column, 'r', false)
+    }
+
+    fn notice(&self, notice: SqlError) {
+        self.session.notice(notice);
+    }
+}
+
+impl StatementEnvironment {
+    /// Where functions and operators are looked for.
+    fn schemas_of_calls(&self, schema: Option<&str>) -> Vec<Oid> {
+        match schema {
+            Some(schema) => {
+                self.catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect()
+            }
+            // Functions in the temporary schema are called by their full names only.
+            None => {
+                let schemas = self.search_path.iter().copied();
+                schemas.filter(|schema| *schema != TEMPORARY_SCHEMA).collect()
+            }
+        }
+    }
+}
+
+/// The catalog's types, by the names that the search path needs.
+impl TypeCatalog for StatementEnvironment {
+    fn facts(&self, type_oid: Oid) -> Option<TypeFacts> {
+        self.catalog.facts(type_oid)
+    }
+
+    fn type_name(&self, type_oid: Oid) -> Option<String> {
+        let path = self.catalog.complete_path(&self.search_path);
+        catalog::objects::made_type_name(&self.catalog, &path, type_oid)
+            .or_else(|| self.catalog.type_name(type_oid))
+    }
+
+    fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)> {
+        self.catalog.range_row(type_oid)
+    }
+
+    fn made_cast(&self, source: Oid, target: Oid) -> Option<&'static CastDef> {
+        self.catalog.made_cast(source, target)
+    }
+}
+
+impl CatalogView for StatementEnvironment {
+    fn types(&self) -> &dyn TypeCatalog {
+        self
+    }
+
+    fn evaluation(&self) -> &dyn EvalContext {
+        self
+    }
+
+    fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>> {
+        if let Some(schema) = schema {
+            let Some(found) = self.catalog.schema_by_name(schema) else {
+                return Err(SqlError::new(
+                    sqlstate::INVALID_SCHEMA_NAME,
+                    format!("schema \"{schema}\" does not exist"),
+                ));
+            };
+            return self.catalog.find_relation(&[found.oid], name);
+        }
+        if let Some(table) = self.transitions.iter().find(|table| table.relation.name == name) {
+            return Ok(Some(Arc::clone(&table.relation)));
+        }
+        let path = self.catalog.complete_path(&self.search_path);
+        self.catalog.find_relation(&path, name)
+    }
+
+    fn check_schema_usage(&self, schema: Option<&str>) -> SqlResult<()> {
+        catalog::privileges::check_schema_usage(&self.catalog, self.current_role, schema)
+    }
+
+    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::FunctionDef> {
+        catalog::routines::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
+    }
+
+    fn operators(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::OperatorDef> {
+        catalog::operators::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
+    }
+
+    fn function(&self, function: Oid) -> Option<&'static functions::FunctionDef> {
+        catalog::routines::by_oid(&self.catalog, function)
+    }
+
+    fn has_extension(&self, schema: &str, extension: &str) -> bool {
+        self.catalog.has_extension(schema, extension)
+    }
+
+    fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>> {
+        self.catalog.relation(relation).cloned()
+    }
+
+    fn policies(&self, relation: &Relation, role: Option<Oid>) -> SqlResult<Option<Vec<Policy>>> {
+        let role = role.unwrap_or(self.current_role);
+        let Some(found) = row_security::enforced(&self.catalog, relation, role) else {
+            return Ok(None);
+        };
+        if !self.session.with_settings(|settings| settings.is_on("row_security")) {
+            return Err(row_security::would_hide_rows(&self.catalog, relation, role));
+        }
+        let concerned = found.policies.iter().filter(|one| one.concerns(&self.catalog, role));
+        Ok(Some(concerned.cloned().collect()))
+    }
+
+    fn schema_by_name(&self, name: &str) -> Option<Oid> {
+        self.catalog.schema_by_name(name).map(|schema| schema.oid)
+    }
+
+    fn schema_name(&self, schema: Oid) -> Option<String> {
+        self.catalog.schema(schema).map(|schema| schema.name.clone())
+    }
+
+    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>> {
+        let schemas = match schema {
+            Some(schema) => vec![self.catalog.schema_by_name(schema)?.oid],
+            None => self.catalog.complete_path(&self.search_path),
+        };
+        schemas.iter().find_map(|schema| {
+            if let Some(found) = self.catalog.user_type_by_name(*schema, name) {
+                return Some(Arc::clone(found));
+            }
+            self.catalog
+                .relation_by_name(*schema, name)
+                .map(|relation| crate::execution::ddl::context::row_type(relation))
+        })
+    }
+
+    fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>> {
+        if let Some(found) = self.catalog.user_type(type_oid) {
+            return Some(Arc::clone(found));
+        }
+        self.catalog
+            .relation_of_row_type(type_oid)
+            .map(|relation| crate::execution::ddl::context::row_type(relation))
+    }
+
+    fn statistics(&self, relation: Oid) -> Option<Arc<Statistics>> {
+        let analyzed = self.analyzed(relation)?;
+        let exists = |group: &catalog::statistics::GroupStatistics| {
+            self.catalog.statistics(group.object).is_some()
+        };
+        if analyzed.statistics.groups.iter().all(exists) {
+            return Some(Arc::clone(&analyzed.statistics));
+        }
+        let mut statistics = Statistics::clone(&analyzed.statistics);
+        statistics.groups.retain(exists);
+        Some(Arc::new(statistics))
+    }
+
+    fn planner_setting(&self, name: &str) -> Option<String> {
+        self.session.with_settings(|settings| settings.get(name).map(str::to_owned))
+    }
+
+    fn cost_settings(&self) -> planner::optimize::cost::Settings {
+        self.session.cost_settings()
+    }
+}
+
+impl Environment for StatementEnvironment {
+    fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.transaction.get(key)
+    }
+
+    fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+        self.transaction.multi_get(keys)
+    }
+
+    fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
+        self.transaction.scan(request, false)
+    }
+
+    fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.transaction.get_latest(key)
+    }
+
+    fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
+        self.transaction.scan(request, true)
+    }
+
+    fn written_by_statement(&self, key: &[u8]) -> bool {
+        self.transaction.written_by_statement(key)
+    }
+
+    fn write(&self, write: Write) -> SqlResult<()> {
+        if self.read_only && !is_temporary(&write.key) {
+            return Err(transaction::read_only_error("a write"));
+        }
+        self.transaction.write(write)?;
+        self.flush_bulk(BULK_BYTES)
+    }
+
+    fn add(&self, addition: Addition, value: Bytes) -> SqlResult<()> {
+        if self.read_only && !is_temporary(&addition.key) {
+            return Err(transaction::read_only_error("a write"));
+        }
+        self.transaction.add(addition, value)
+    }
+
+    fn check(&self, check: Check) -> SqlResult<()> {
+        if self.read_only && !is_temporary(&check.key) {
+            return Err(transaction::read_only_error("a row lock"));
+        }
+        self.transaction.check(check);
+        Ok(())
+    }
+
+    fn guard(&self, start: Bytes, end: Bytes) -> SqlResult<()> {
+        // Nobody else writes there.
+        if !is_temporary(&start) {
+            self.transaction.guard(start, end);
+        }
+        Ok(())
+    }
+
+    fn note_read(&self, relation: &Relation, index: Option<usize>, scans: u64, rows_read: u64) {
+        let last_scan = if scans > 0 { self.statement_time } else { 0 };
+        let used = RelationUse { scans, rows_read, last_scan, ..RelationUse::default() };
+        let index = index.and_then(|index| relation.indexes.get(index));
+        self.services.usage.add(index.map_or(relation.oid, |index| index.oid), &used);
+    }
+
+    fn note_written(&self, relation: &Relation, [inserted, updated, deleted]: [u64; 3]) {
+        let used = RelationUse { inserted, updated, deleted, ..RelationUse::default() };
+        self.services.usage.add(relation.oid, &used);
+    }
+
+    fn touch(&self, relation: &Relation) -> SqlResult<()> {
+        // Nobody else could define a temporary table anew meanwhile.
+        if relation.is_temporary() {
+            return Ok(());
+        }
+        let mut touched = self.touched.lock();
+        if !touched.contains(&relation.oid) {
+            touched.push(relation.oid);
+            self.transaction.schema_use(SchemaUse::Rows(TableId(relation.oid)));
+        }
+        Ok(())
+    }
+
+    fn defer(&self, check: DeferredCheck) -> SqlResult<()> {
+        self.transaction.defer(check);
+        Ok(())
+    }
+
+    fn is_deferred(&self, constraint: Oid, initially: bool) -> bool {
+        let explicit = self
+            .constraint_timing
+            .iter()
+            .rev()
+            .find(|(oid, _)| *oid == constraint || *oid == 0)
+            .map(|(_, deferred)| *deferred);
+        explicit.unwrap_or(initially)
+    }
+
+    fn virtual_rows(&self, relation: &Relation, equals: &[(usize, Datum)]) -> SqlResult<Vec<Row>> {
+        if let Some(table) =
+            self.transitions.iter().find(|table| table.relation.oid == relation.oid)
+        {
+            return Ok(table.rows.to_vec());
+        }
+        catalog::virtual_rows(&self.catalog, relation, equals, self)
+    }
+
+    fn target(&self, relation: Oid) -> SqlResult<Arc<Target>> {
+        if let Some(found) = self.targets.lock().get(&relation) {
+            return Ok(Arc::clone(found));
+        }
+        let target = Arc::new(planner::bind_target(relation, self)?);
+        self.targets.lock().insert(relation, Arc::clone(&target));
+        Ok(target)
+    }
+
+    fn vector_lists(&self, codec: &RowCodec, position: usize) -> SqlResult<Arc<Lists>> {
+        crate::execution::vector_indexes::lists(self, codec, position)
+    }
+
+    fn fire_trigger(
+        &self,
+        firing: &executor::modify::triggers::Firing<'_>,
+    ) -> SqlResult<Option<Row>> {
+        crate::execution::routines::triggers::fire(self, firing)
+    }
+
+    fn new_row_id(&self) -> [u8; 16] {
+        self.services.new_row_id()
+    }
+
+    fn helpers(&self) -> usize {
+        let wanted = self
+            .session
+            .with_settings(|settings| settings.integer("max_parallel_workers_per_gather"));
+        usize::try_from(wanted).unwrap_or(0)
+    }
+
+    fn help(&self, task: Box<dyn FnOnce() + Send>) -> bool {
+        self.services.help(task)
+    }
+
+    fn memory_budget(&self) -> usize {
+        self.services.config.query_memory
+    }
+
+    fn spill_directory(&self) -> &Path {
+        &self.services.config.spill_directory
+    }
+}

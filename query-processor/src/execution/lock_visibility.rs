@@ -1,0 +1,141 @@
+//! Statements after an advisory lock see what its earlier holders committed.
+//!
+//! Taking a lock records a *horizon*: a timestamp that covers the commits of all earlier holders. The statement that takes
+//! the lock keeps its snapshot, as in PostgreSQL. The next statement, of the client or of a volatile function, catches up:
+//!
+//! | between the snapshot and the horizon | then |
+//! | --- | --- |
+//! | nothing that the transaction has read changed | the snapshot moves to the horizon |
+//! | something changed, or there were too many reads to tell | the snapshot stays; a later read that differs at the horizon gets 40001 |
+//! | the schema changed | snapshot and catalog move if nothing depends on the old catalog; otherwise 40001 |
+//!
+//! In each case the transaction sees one consistent snapshot, so its isolation level holds.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use catalog::Catalog;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::routines::session_requests;
+use crate::services::Services;
+use crate::transaction::Transaction;
+
+/// Whether a running statement may use relations of the present catalog. Pinned unless known otherwise.
+#[derive(Default)]
+pub struct CatalogPin {
+    is_free: AtomicBool,
+}
+
+impl CatalogPin {
+    pub fn set_free(&self, is_free: bool) {
+        self.is_free.store(is_free, Ordering::Relaxed);
+    }
+
+    fn is_free(&self) -> bool {
+        self.is_free.load(Ordering::Relaxed)
+    }
+
+    /// The pin for a function that the statement calls.
+    pub fn inherited(&self) -> CatalogPin {
+        CatalogPin { is_free: AtomicBool::new(self.is_free()) }
+    }
+
+    /// Pins the catalog until the guard is dropped.
+    pub fn hold(&self) -> PinGuard<'_> {
+        PinGuard { pin: self, was_free: self.is_free.swap(false, Ordering::Relaxed) }
+    }
+
+    /// Pins the catalog if the plan uses relations.
+    pub fn hold_for(&self, plan: &planner::plan::Statement) -> Option<PinGuard<'_>> {
+        (!plan.relations.is_empty()).then(|| self.hold())
+    }
+}
+
+pub struct PinGuard<'a> {
+    pin: &'a CatalogPin,
+    was_free: bool,
+}
+
+impl Drop for PinGuard<'_> {
+    fn drop(&mut self) {
+        self.pin.is_free.store(self.was_free, Ordering::Relaxed);
+    }
+}
+
+pub fn stale_schema() -> SqlError {
+    SqlError::new(
+        sqlstate::SERIALIZATION_FAILURE,
+        "schema has been updated by another transaction (OC001)",
+    )
+    .detail("The schema changed between the transaction's snapshot and its advisory lock.")
+    .hint("Retry the transaction. Take the lock in its first statement to avoid this error.")
+}
+
+/// Catches up under the present catalog; `false` if this database's schema has changed. May block.
+pub fn catch_up(
+    services: &Services,
+    transaction: &Transaction,
+    catalog: &Catalog,
+) -> SqlResult<bool> {
+    let (snapshot, horizon) = (transaction.tau_start(), transaction.lock_horizon.wanted());
+    if horizon > snapshot {
+        services.block_on(services.until_certain(horizon));
+        let checked = transaction.lock_horizon.beyond(snapshot);
+        let since = checked.unwrap_or(snapshot);
+        if services.storage.catalog_changed_at() > since {
+            // Roles may have changed even if the database's own objects have not, so the snapshot stays.
+            let schema_at = |tau| services.own_descriptors(catalog.database, tau);
+            if schema_at(since)? != schema_at(horizon)? {
+                return Ok(false);
+            }
+        } else if checked.is_none() {
+            transaction.try_move_snapshot(horizon)?;
+        }
+    }
+    transaction.lock_horizon.enforce(horizon);
+    Ok(true)
+}
+
+/// Moves the snapshot past DDL and returns the new catalog; `None` if the transaction depends on the old one. May block.
+pub fn move_past_ddl(
+    services: &Services,
+    transaction: &Transaction,
+    old: &Catalog,
+) -> SqlResult<Option<Arc<Catalog>>> {
+    let horizon = transaction.lock_horizon.wanted();
+    if !transaction.has_only_read() {
+        return Ok(None);
+    }
+    let tables = transaction.tables.tables_read();
+    let new = services.catalog_of(old.database, horizon)?;
+    let is_unchanged = |table| old.relation_of_table(table) == new.relation_of_table(table);
+    if !tables.into_iter().all(is_unchanged) || !transaction.try_move_snapshot(horizon)? {
+        return Ok(None);
+    }
+    services.block_on(services.until_certain(horizon));
+    transaction.lock_horizon.enforce(horizon);
+    Ok(Some(new))
+}
+
+pub fn may_cross_ddl(services: &Services, transaction: &Transaction) -> bool {
+    services.storage.catalog_changed_at().min(transaction.lock_horizon.wanted())
+        > transaction.tau_start()
+}
+
+impl StatementEnvironment {
+    /// Catches up with advisory locks before a statement of a volatile function.
+    pub fn catch_up_with_locks(&self) -> SqlResult<()> {
+        if !self.transaction.lock_horizon.is_pending() {
+            return Ok(());
+        }
+        if self.catalog_pin.is_free() && may_cross_ddl(&self.services, &self.transaction) {
+            // Only the session can replace the catalog.
+            return session_requests::ask(self, session_requests::Operation::CatchUp).map(drop);
+        }
+        catch_up(&self.services, &self.transaction, &self.catalog)?
+            .then_some(())
+            .ok_or_else(stale_schema)
+    }
+}

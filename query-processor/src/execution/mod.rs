@@ -1,0 +1,21 @@
+//! Runs statements inside a transaction: connects the planner, the executor, DDL and functions to it. Knows no client.
+
+pub(crate) mod current_of;
+pub(crate) mod ddl;
+mod domains;
+pub(crate) mod environment;
+pub(crate) mod explain;
+pub(crate) mod expressions;
+pub(crate) mod lock_visibility;
+mod peers;
+pub(crate) mod prepared;
+mod privileges;
+pub(crate) mod routines;
+mod sequences;
+pub(crate) mod session_cell;
+mod statistics_views;
+mod system_context;
+pub(crate) mod temporary;
+pub(crate) mod transaction_modes;
+mod vector_indexes;
+mod xact_status;

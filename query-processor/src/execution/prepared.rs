@@ -1,0 +1,210 @@
+//! Prepared statements and their cached plans.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use catalog::Catalog;
+use parking_lot::Mutex;
+use planner::plan::OutputColumn;
+use syntax::ast::Statement;
+use types::oid::TEXT;
+use types::{Oid, SqlResult, SqlType};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::statistics::usage::{Counters, Usage};
+
+/// Rows asked of the executor at a time.
+pub const BATCH_ROWS: usize = 1_024;
+
+/// A statement that can be bound and executed.
+pub struct Prepared {
+    /// The text that error positions point into.
+    pub text: Arc<str>,
+    /// `None` is the empty statement.
+    pub statement: Option<Arc<Statement>>,
+    /// As the client gave them; 0 is unknown.
+    pub given_types: Vec<Oid>,
+    /// Given or inferred.
+    pub parameters: Vec<SqlType>,
+    /// What it returns; `None` if it returns no rows.
+    pub columns: Option<Arc<[OutputColumn]>>,
+    pub from_sql: bool,
+    pub prepared_at: i64,
+    without_parameters: bool,
+    plan: Mutex<Option<CachedPlan>>,
+    /// The plan was made for fixed parameter types, which a new Parse might infer differently.
+    replanned: AtomicBool,
+    counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
+}
+
+/// Whose statement in which database it is counted as; and the epoch of [`crate::statistics::usage::Usage`].
+type CountedAs = (Oid, Oid, u64);
+
+struct CachedPlan {
+    /// Weak: an idle session keeps no old catalog alive.
+    catalog: Weak<Catalog>,
+    settings_epoch: u64,
+    statistics_epoch: u64,
+    role: Oid,
+    statement: Arc<planner::plan::Statement>,
+}
+
+impl Prepared {
+    /// Whether a client is told of columns, even of none: a query without columns has rows nevertheless.
+    pub fn answers_rows(&self) -> bool {
+        let is_query = matches!(self.statement.as_deref(), Some(Statement::Query(_)));
+        self.columns.as_ref().is_some_and(|columns| is_query || !columns.is_empty())
+    }
+
+    pub fn new(
+        text: Arc<str>,
+        statement: Option<Arc<Statement>>,
+        given_types: Vec<Oid>,
+        from_sql: bool,
+        prepared_at: i64,
+    ) -> Prepared {
+        Prepared {
+            text,
+            statement,
+            parameters: given_types.iter().map(|oid| SqlType::new(*oid)).collect(),
+            given_types,
+            columns: None,
+            from_sql,
+            prepared_at,
+            without_parameters: false,
+            plan: Mutex::new(None),
+            replanned: AtomicBool::new(false),
+            counters: Mutex::new(None),
+        }
+    }
+
+    /// What the statement's use is counted in; `range` is its place in the text.
+    pub fn counters(
+        &self,
+        usage: &Usage,
+        (user, database): (Oid, Oid),
+        range: Option<std::ops::Range<usize>>,
+    ) -> Arc<Counters> {
+        let counted_as = (user, database, usage.epoch());
+        let mut known = self.counters.lock();
+        match &*known {
+            Some((same, counters)) if *same == counted_as => Arc::clone(counters),
+            _ => {
+                let text = range.and_then(|range| self.text.get(range)).unwrap_or(&self.text);
+                let counters = usage.counters(user, database, text);
+                *known = Some((counted_as, Arc::clone(&counters)));
+                counters
+            }
+        }
+    }
+
+    /// For a statement of a simple query, which has no parameters.
+    pub fn without_parameters(mut self) -> Prepared {
+        self.without_parameters = true;
+        self
+    }
+
+    /// The last plan, if nothing that it depends on has changed.
+    fn known_plan(
+        &self,
+        environment: &StatementEnvironment,
+    ) -> Option<Arc<planner::plan::Statement>> {
+        let cached = self.plan.lock();
+        let cached = cached.as_ref()?;
+        let fits = std::ptr::eq(cached.catalog.as_ptr(), Arc::as_ptr(&environment.catalog))
+            && cached.settings_epoch == environment.session.settings_epoch()
+            && cached.statistics_epoch == environment.services.statistics.epoch()
+            && cached.role == environment.current_role;
+        fits.then(|| Arc::clone(&cached.statement))
+    }
+
+    /// Whether preparing the same text for the same types would come to the same statement and plan.
+    pub fn is_as_new(
+        &self,
+        text: &str,
+        given_types: &[Oid],
+        environment: &StatementEnvironment,
+    ) -> bool {
+        *self.text == *text
+            && self.given_types == given_types
+            && !self.replanned.load(Ordering::Relaxed)
+            && self.known_plan(environment).is_some()
+    }
+
+    /// The plan for this catalog, role, statistics and these settings; made again when one of them changed.
+    pub fn plan(
+        &self,
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Arc<planner::plan::Statement>> {
+        if let Some(known) = self.known_plan(environment) {
+            return Ok(known);
+        }
+        let (epoch, statistics_epoch) =
+            (environment.session.settings_epoch(), environment.services.statistics.epoch());
+        let statement = self.statement.as_ref().expect("only statements are planned");
+        // Parameters keep the types that the client was told, even if DDL changed their columns since.
+        let described: Vec<Oid> = self.parameters.iter().map(|ty| ty.oid).collect();
+        let types = if described.is_empty() { &self.given_types } else { &described };
+        let planned = Arc::new(plan(statement, types, self.without_parameters, environment)?);
+        self.replanned.store(!described.is_empty(), Ordering::Relaxed);
+        *self.plan.lock() = Some(CachedPlan {
+            catalog: Arc::downgrade(&environment.catalog),
+            settings_epoch: epoch,
+            statistics_epoch,
+            role: environment.current_role,
+            statement: Arc::clone(&planned),
+        });
+        Ok(planned)
+    }
+}
+
+/// Analyzes, plans and checks privileges.
+pub fn plan(
+    statement: &Statement,
+    parameter_types: &[Oid],
+    without_parameters: bool,
+    environment: &StatementEnvironment,
+) -> SqlResult<planner::plan::Statement> {
+    let options = planner::PlanOptions {
+        parameter_types,
+        without_parameters,
+        ..planner::PlanOptions::default()
+    };
+    let planned = planner::plan_statement(statement, environment, &options)?;
+    crate::execution::privileges::check(&planned, environment)?;
+    Ok(planned)
+}
+
+/// Whether the planner takes the statement: it reads or changes rows.
+pub fn is_planned(statement: &Statement) -> bool {
+    // SELECT INTO is a definition.
+    !definition::is_definition(statement)
+        && matches!(
+            statement,
+            Statement::Query(_)
+                | Statement::Insert(_)
+                | Statement::Update(_)
+                | Statement::Delete(_)
+                | Statement::Merge(_)
+                | Statement::Call(_)
+        )
+}
+
+/// The command tag of a planned statement.
+pub fn tag(kind: planner::plan::StatementKind, rows: u64) -> String {
+    use planner::plan::StatementKind;
+    let word = match kind {
+        StatementKind::Select => "SELECT ",
+        StatementKind::Insert => "INSERT 0 ",
+        StatementKind::Update => "UPDATE ",
+        StatementKind::Delete => "DELETE ",
+        StatementKind::Merge => "MERGE ",
+        StatementKind::Call => return "CALL".to_owned(),
+    };
+    [word, itoa::Buffer::new().format(rows)].concat()
+}
+
+/// A column of text that comes from no table.
+pub fn text_column(name: &str) -> OutputColumn {
+    OutputColumn { name: name.to_owned(), ty: SqlType::new(TEXT), table: 0, attribute: 0 }
+}

@@ -1,0 +1,54 @@
+//! Evaluating a table's own expressions as its owner.
+//!
+//! The owner chooses the functions in indexes, constraints and materialized views. They must not gain the privileges of
+//! a superuser who maintains the table, either at once or through what they leave behind in that session.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use catalog::Relation;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::execution::environment::StatementEnvironment;
+
+impl StatementEnvironment {
+    /// Runs `work` as the relation's owner, as a security-restricted operation if that is another role: changes of
+    /// settings are undone, and temporary objects and deferred triggers are errors.
+    pub fn as_owner<T>(
+        self: &Arc<Self>,
+        relation: &Relation,
+        work: impl FnOnce(&Arc<StatementEnvironment>) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        if relation.owner == self.current_role {
+            return work(self);
+        }
+        let mut owner = self.for_routine(Some(relation.owner));
+        owner.may_flush = self.may_flush;
+        let owner = Arc::new(owner);
+        let (settings, triggers) = (self.session.setting_mark(), self.deferred_triggers());
+        let result = work(&owner);
+        self.session.undo_settings(settings);
+        let result = result?;
+        if !owner.again().catalog.temporary_objects().eq(owner.catalog.temporary_objects()) {
+            return Err(restricted("create temporary objects"));
+        }
+        if self.deferred_triggers() != triggers {
+            return Err(restricted("fire deferred trigger"));
+        }
+        Ok(result)
+    }
+
+    fn deferred_triggers(&self) -> usize {
+        let count = Cell::new(0);
+        self.transaction.take_deferred(|check| {
+            count.set(count.get() + usize::from(check.trigger.is_some()));
+            false
+        });
+        count.get()
+    }
+}
+
+fn restricted(action: &str) -> SqlError {
+    let message = format!("cannot {action} within security-restricted operation");
+    SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+}

@@ -1,0 +1,129 @@
+//! Requests from a running function to its session: DDL, SET, cursors and a procedure's COMMIT.
+//!
+//! The function runs on a worker thread while the connection task waits. That task serves the request and publishes the catalog and
+//! the transaction that apply afterwards.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
+
+use catalog::Catalog;
+use procedures::Rows;
+use syntax::ast::{FetchDirection, Statement, Transaction as Control};
+use tokio::sync::mpsc;
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::transaction::Transaction;
+
+/// How often a waiting function looks whether it was cancelled.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What holds after a statement of a function changed it.
+#[derive(Clone)]
+pub struct Changed {
+    pub catalog: Arc<Catalog>,
+    pub transaction: Arc<Transaction>,
+    /// How much of what the transaction drops was known then.
+    pub drops: usize,
+}
+
+/// What a function wants.
+pub enum Operation {
+    Run {
+        statement: Arc<Statement>,
+        role: (Oid, Arc<str>),
+    },
+    Open(procedures::NewCursor),
+    Fetch {
+        cursor: String,
+        direction: FetchDirection,
+        is_move: bool,
+    },
+    Close {
+        cursor: String,
+    },
+    /// An advisory lock was taken after DDL of another transaction.
+    CatchUp,
+    /// An exception handler takes back definitions.
+    Restore {
+        catalog: Arc<Catalog>,
+        drops: usize,
+    },
+}
+
+pub struct Request {
+    pub operation: Operation,
+    pub reply: SyncSender<SqlResult<Rows>>,
+}
+
+pub type Requests = mpsc::Receiver<Request>;
+pub type Requester = mpsc::Sender<Request>;
+
+pub fn channel() -> (Requester, Requests) {
+    mpsc::channel(1)
+}
+
+/// Called on the function's thread. Only cursors answer with rows; OPEN with its name as their only column.
+pub fn ask(environment: &StatementEnvironment, operation: Operation) -> SqlResult<Rows> {
+    let gone = || {
+        SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
+    };
+    let (reply, answer): (_, Receiver<SqlResult<Rows>>) = sync_channel(1);
+    let requester = environment.session.requester().ok_or_else(gone)?;
+    let mut request = Request { operation, reply };
+    loop {
+        match requester.try_send(request) {
+            Ok(()) => break,
+            Err(mpsc::error::TrySendError::Full(back)) => {
+                environment.check_interrupts_now()?;
+                request = back;
+                std::thread::park_timeout(POLL_INTERVAL);
+            }
+            Err(mpsc::error::TrySendError::Closed(_)) => return Err(gone()),
+        }
+    }
+    loop {
+        match answer.recv_timeout(POLL_INTERVAL) {
+            Ok(answered) => return answered,
+            Err(RecvTimeoutError::Timeout) => environment.check_interrupts_now()?,
+            Err(RecvTimeoutError::Disconnected) => return Err(gone()),
+        }
+    }
+}
+
+/// Whether a function may have the session run the statement.
+pub fn check(statement: &Statement) -> SqlResult<()> {
+    let refused = |what: &str| {
+        Err(SqlError::new(
+            sqlstate::ACTIVE_SQL_TRANSACTION,
+            format!("{what} cannot be executed from a function"),
+        ))
+    };
+    match statement {
+        Statement::Set(set) if matches!(set.name.as_str(), "role" | "session_authorization") => {
+            Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                format!("parameter \"{}\" cannot be set in functions", set.name),
+            ))
+        }
+        Statement::Set(_)
+        | Statement::SetConstraints(_)
+        | Statement::Listen(_)
+        | Statement::Unlisten(_)
+        | Statement::Notify(_)
+        | Statement::Lock(_) => Ok(()),
+        Statement::Transaction(Control::Commit { .. } | Control::Rollback { .. }) => Ok(()),
+        Statement::Transaction(_) => Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "unsupported transaction command in PL/pgSQL",
+        )),
+        Statement::Vacuum(_) => refused("VACUUM"),
+        Statement::Checkpoint => refused("CHECKPOINT"),
+        other if definition::is_definition(other) => Ok(()),
+        _ => Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "this statement is not supported in functions",
+        )),
+    }
+}

@@ -1,0 +1,65 @@
+//! Filters `pg_stat_statements`, `sys.transactions` and `sys.conflicts` by the reader's privileges.
+
+use catalog::privileges::{has_relation_privilege, reads_all_statistics};
+use catalog::row_security;
+use protocol::TableId;
+use protocol::key::FIRST_USER_TABLE;
+use types::{Datum, Row};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::expressions::describe_key;
+
+/// The rows for whoever reads them: others' statements have no text without the right to see it.
+pub fn visible_statements(environment: &StatementEnvironment, mut rows: Vec<Row>) -> Vec<Row> {
+    let (catalog, role) = (&environment.catalog, environment.current_role);
+    let sees_all = catalog::privileges::reads_all_statistics(catalog, role);
+    for row in rows.iter_mut().filter(|_| !sees_all) {
+        if !matches!(row[0], Datum::Oid(user) if user == role) {
+            (row[3], row[4]) = (Datum::Null, Datum::text("<insufficient privilege>"));
+        }
+    }
+    rows
+}
+
+/// The rows as the views have them, for whoever reads them in this statement.
+pub fn visible_history(
+    environment: &StatementEnvironment,
+    relation: &str,
+    mut rows: Vec<Row>,
+) -> Vec<Row> {
+    if matches!(relation, "transactions" | "conflicts") {
+        let catalog = &environment.catalog;
+        let sees_all = reads_all_statistics(catalog, environment.current_role);
+        rows.retain_mut(|row| {
+            matches!(row.pop(), Some(Datum::Oid(database)) if sees_all || database == catalog.database)
+        });
+    }
+    if relation != "conflicts" {
+        return rows;
+    }
+    let show = |row: Row| {
+        let [at, process_id, loser, winner, kind, table, key] = <[Datum; 7]>::try_from(row).ok()?;
+        let (name, key) = described(environment, &table, &key);
+        Some(vec![at, name, key, loser, winner, kind, process_id])
+    };
+    rows.into_iter().filter_map(show).collect()
+}
+
+/// The names of a table and of a key in it. The catalog's own rows are all called so, and what the reader may not read has no
+/// key.
+fn described(environment: &StatementEnvironment, table: &Datum, key: &Datum) -> (Datum, Datum) {
+    let nothing = (Datum::Null, Datum::Null);
+    let (Datum::Oid(table), Datum::Bytea(key)) = (table, key) else { return nothing };
+    if *table < FIRST_USER_TABLE {
+        return (Datum::text("pg_catalog"), Datum::Null);
+    }
+    let (catalog, role) = (&*environment.catalog, environment.current_role);
+    let known = catalog.relation_of_table(TableId(*table)).or_else(|| catalog.relation(*table));
+    let Some(relation) = known else { return nothing };
+    let schema = catalog.schema(relation.schema).map_or("", |schema| schema.name.as_str());
+    let name = Datum::text(catalog::qualified(schema, &relation.name));
+    let may_read = has_relation_privilege(catalog, role, relation, 'r', false)
+        && row_security::enforced(catalog, relation, role).is_none();
+    let text = may_read.then(|| describe_key(catalog, relation, key, &environment.formats));
+    (name, text.flatten().map_or(Datum::Null, Datum::text))
+}

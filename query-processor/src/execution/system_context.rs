@@ -1,0 +1,248 @@
+//! Gives system views and functions access to sessions, sequences, locks and jobs.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use catalog::{
+    AdvisoryKey, AdvisoryLock, AdvisoryRequest, CursorRow, PreparedRow, SessionActivity,
+    SettingRow, SystemContext,
+};
+use protocol::TableId;
+use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
+
+use crate::execution::ddl::job_record;
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::statistics_views;
+use crate::services::advisory::{HeldLock, LockRequest, Mode, Waiter};
+use crate::services::outcome::Xid;
+use crate::services::peers::{SessionFilter, Signal};
+use crate::transaction::notify;
+
+impl StatementEnvironment {
+    fn advisory(&self, key: AdvisoryKey, is_shared: bool) -> LockRequest {
+        self.wanted(key, if is_shared { Mode::Shared } else { Mode::Exclusive })
+    }
+
+    /// A lock as this session would have it.
+    pub fn wanted(&self, key: AdvisoryKey, mode: Mode) -> LockRequest {
+        let (process_id, database) = (self.handle.process_id, self.session.database_oid());
+        LockRequest { process_id, database, key, mode, word: mode.word() }
+    }
+
+    /// Takes a lock as a session that waits no longer than its settings say.
+    pub fn with_waiter<T>(&self, take: impl FnOnce(Waiter<'_>) -> SqlResult<T>) -> SqlResult<T> {
+        let millis = self.session.with_settings(|settings| settings.integer("lock_timeout"));
+        let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
+        take(Waiter {
+            timeout: millis.map(Duration::from_millis),
+            interrupted: &|| self.check_interrupts_now(),
+            registry: &self.services.registry,
+            now: self.services.now(),
+        })
+    }
+
+    fn uncalled(name: &str) -> SqlError {
+        SqlError::new(
+            sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            format!("currval of sequence \"{name}\" is not yet defined in this session"),
+        )
+    }
+}
+
+impl SystemContext for StatementEnvironment {
+    fn current_role(&self) -> Oid {
+        self.current_role
+    }
+
+    fn sessions(&self) -> Vec<SessionActivity> {
+        let mut sessions = self.services.shared.monitor.sessions(&self.services);
+        sessions.sort_by_key(|session| session.process_id);
+        sessions
+    }
+
+    fn cluster_sessions(&self, process_id: Option<i32>) -> SqlResult<Vec<SessionActivity>> {
+        self.list_sessions(process_id.map_or(SessionFilter::All, SessionFilter::Process))
+    }
+
+    fn settings(&self) -> Vec<SettingRow> {
+        self.session.with_settings(crate::settings::rows)
+    }
+
+    fn prepared_statements(&self) -> Vec<PreparedRow> {
+        self.session.prepared_rows()
+    }
+
+    fn cursors(&self) -> Vec<CursorRow> {
+        self.session.cursor_rows()
+    }
+
+    fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
+        self.services.node.stored_bytes(table, index)
+    }
+
+    fn estimated_rows(&self, relation: Oid) -> f64 {
+        self.analyzed(relation).map_or(-1.0, |analyzed| analyzed.statistics.rows)
+    }
+
+    fn relation_statistics(&self, relation: Oid) -> Option<catalog::system::RelationStatistics> {
+        self.analyzed(relation).map(|analyzed| analyzed.shown())
+    }
+
+    fn changed_rows(&self, table: TableId) -> i64 {
+        i64::try_from(self.services.shared.monitor.changed_rows(table)).unwrap_or(i64::MAX)
+    }
+
+    fn next_value(&self, sequence: Oid) -> SqlResult<i64> {
+        let value = self.next_sequence_value(sequence)?;
+        self.session.sequence_used(sequence, value);
+        Ok(value)
+    }
+
+    fn current_value(&self, sequence: Option<Oid>) -> SqlResult<i64> {
+        match sequence {
+            Some(oid) => {
+                let (relation, _) = self.sequence(oid)?;
+                self.session.sequence_value(oid).ok_or_else(|| Self::uncalled(&relation.name))
+            }
+            None => self.session.last_sequence_value().ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "lastval is not yet defined in this session",
+                )
+            }),
+        }
+    }
+
+    fn set_value(&self, sequence: Oid, value: i64, is_called: bool) -> SqlResult<()> {
+        self.set_sequence_value(sequence, value, is_called)?;
+        if is_called {
+            self.session.sequence_used(sequence, value);
+        }
+        Ok(())
+    }
+
+    fn sequence_state(&self, sequence: Oid) -> SqlResult<(i64, bool)> {
+        Ok(self.read_sequences(&[sequence])?[0])
+    }
+
+    fn sequence_states(&self, sequences: &[Oid]) -> SqlResult<Vec<(i64, bool)>> {
+        self.read_sequences(sequences)
+    }
+
+    fn cancel_session(&self, process_id: i32) -> SqlResult<bool> {
+        self.signal_session(process_id, Signal::Cancel)
+    }
+
+    fn terminate_session(&self, process_id: i32) -> SqlResult<bool> {
+        self.signal_session(process_id, Signal::Terminate)
+    }
+
+    fn advisory_lock(&self, request: AdvisoryRequest) -> SqlResult<bool> {
+        let wanted = self.advisory(request.key, request.is_shared);
+        let locks = &self.services.shared.locks;
+        if request.waits {
+            // The holder of the lock may need these keys.
+            self.transaction.leave_hot_key_queues();
+        }
+        let (taken, held) = self.with_waiter(|waiter| {
+            let waiter = request.waits.then_some(waiter);
+            if request.for_transaction {
+                let held = HeldLock::acquire(Arc::clone(locks), &wanted, waiter)?;
+                return Ok((held.is_some(), held));
+            }
+            Ok((locks.acquire(&wanted, waiter)?, None))
+        })?;
+        if taken {
+            if !request.for_transaction {
+                self.session.may_retry.store(false, Ordering::Relaxed);
+            }
+            self.transaction.advisory_locked(held);
+        }
+        Ok(taken)
+    }
+
+    fn advisory_unlock(&self, key: AdvisoryKey, is_shared: bool) -> SqlResult<bool> {
+        Ok(self.services.shared.locks.release_one(&self.advisory(key, is_shared)))
+    }
+
+    fn advisory_unlock_all(&self) {
+        self.services.shared.locks.release_session(self.handle.process_id);
+    }
+
+    fn advisory_locks(&self) -> Vec<AdvisoryLock> {
+        self.services.shared.locks.shown()
+    }
+
+    fn blocking_sessions(&self, process_id: i32) -> Vec<i32> {
+        self.services.shared.locks.blockers_of(process_id)
+    }
+
+    fn notify(&self, channel: &str, payload: &str) -> SqlResult<()> {
+        notify::gather(&self.services, &self.transaction, channel, payload)
+    }
+
+    fn listening_channels(&self) -> Vec<String> {
+        self.services.shared.notifications.channels(self.session.mailbox())
+    }
+
+    fn notification_queue_usage(&self) -> f64 {
+        self.services.shared.notifications.usage()
+    }
+
+    fn transaction_status(&self, transaction: uuid::Uuid) -> SqlResult<String> {
+        Ok(self.status_of_uuid(transaction)?.sys_name().to_owned())
+    }
+
+    fn status_by_number(&self, number: i64) -> SqlResult<Option<&'static str>> {
+        Ok(self.status_of_xid(Xid(number))?.postgres_name())
+    }
+
+    fn wait_for_job(&self, job: i64) -> SqlResult<()> {
+        let job = Oid::try_from(job).unwrap_or_default();
+        job_record::require_visible(self, job)?;
+        job_record::wait(self, job)
+    }
+
+    fn current_row(&self, cursor: &str, table: Oid) -> SqlResult<Option<Vec<u8>>> {
+        crate::execution::current_of::current_row(self, cursor, table)
+    }
+
+    fn transaction_number(&self) -> SqlResult<i64> {
+        Ok(self.xid()?.0)
+    }
+
+    fn has_transaction_number(&self) -> bool {
+        self.session.xid().is_some() || !self.transaction.has_only_read()
+    }
+
+    fn transaction_id(&self) -> SqlResult<uuid::Uuid> {
+        Ok(self.xid()?.to_uuid())
+    }
+
+    fn forget_use(&self, statements: Option<(Oid, Oid, i64)>) {
+        self.services.shared.monitor.reset_usage(&self.services, statements);
+    }
+
+    fn reload_configuration(&self) -> bool {
+        self.services.node.reload_configuration()
+    }
+
+    fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
+        match relation {
+            "jobs" => Some(job_record::rows(self)),
+            "transactions"
+            | "conflicts"
+            | "pg_stat_statements"
+            | "pg_stat_statements_info"
+            | "relation_use" => {
+                let rows = self.services.shared.monitor.view_rows(&self.services, relation);
+                rows.map(|rows| match relation {
+                    "pg_stat_statements" => statistics_views::visible_statements(self, rows),
+                    _ => statistics_views::visible_history(self, relation, rows),
+                })
+            }
+            _ => self.services.node.system_rows(relation),
+        }
+    }
+}

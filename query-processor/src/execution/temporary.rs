@@ -1,0 +1,196 @@
+//! The temporary objects of a session.
+//!
+//! ```text
+//! shared catalog as of the snapshot  +  the session's own descriptors  =  the catalog of its statements
+//! ```
+//!
+//! Descriptors of temporary tables, views, sequences, types and functions are never stored: they are part of the
+//! session's state and lie over the shared catalog. So nobody else's catalog or plans change when one is made, no two
+//! sessions conflict over one, and they move with their session from one query processor to another. Rows are stored
+//! as those of other tables are ([`crate::services::temporary_tables`]); counters of sequences stay in the session.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use catalog::{Catalog, Descriptor, DescriptorChange, Sequence};
+use parking_lot::Mutex;
+use protocol::TableId;
+use session::{SessionState, TemporaryState};
+use types::{Oid, SqlResult};
+
+use crate::services::Services;
+use crate::services::sequences::{self, Counter};
+use crate::statistics::analyzed::{self, Analyzed};
+
+/// What a session has of its own.
+#[derive(Default)]
+pub struct TemporaryObjects {
+    inner: Mutex<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    descriptors: Vec<Descriptor>,
+    /// A shared catalog with these descriptors over it, as long as neither changes.
+    complete: Option<(Weak<Catalog>, Arc<Catalog>)>,
+    /// By sequence and generation of its definition, with the increment: one that is rolled back finds the counter that it
+    /// had.
+    counters: BTreeMap<(Oid, u64), (Counter, i64)>,
+    /// With their encoded form, which is part of the state after every change.
+    statistics: HashMap<Oid, (Arc<Analyzed>, Bytes)>,
+    /// How often descriptors, counters or statistics changed.
+    changes: u64,
+}
+
+impl Inner {
+    fn state(&self) -> TemporaryState {
+        let counters = self.counters.iter().map(|(key, (counter, increment))| {
+            let mut bytes = sequences::encode(*counter).to_vec();
+            bytes.extend_from_slice(&increment.to_be_bytes());
+            (*key, bytes)
+        });
+        let encoded = self.descriptors.iter().map(|descriptor| descriptor.encode().to_vec());
+        let statistics = self.statistics.iter().map(|(oid, (_, bytes))| (*oid, bytes.clone()));
+        TemporaryState {
+            descriptors: encoded.collect(),
+            counters: counters.collect(),
+            statistics: statistics.collect(),
+        }
+    }
+
+    fn counter(&self, oid: Oid, definition: &Sequence) -> Counter {
+        let known = self.counters.range((oid, 0)..=(oid, definition.generation)).next_back();
+        match known {
+            None => Counter::new(definition),
+            Some((_, (counter, increment))) => {
+                counter.with_increment(*increment, definition.increment)
+            }
+        }
+    }
+}
+
+impl TemporaryObjects {
+    /// What another query processor has left in the session's state.
+    pub fn of(state: &SessionState) -> TemporaryObjects {
+        let TemporaryState { descriptors, counters, statistics } = &state.temporary;
+        let descriptors = descriptors.iter().filter_map(|bytes| Descriptor::decode(bytes));
+        let counters = counters.iter().filter_map(|(key, bytes)| {
+            let (counter, increment) = bytes.split_last_chunk::<8>()?;
+            let counter = sequences::decode(counter).ok()?;
+            Some((*key, (counter, i64::from_be_bytes(*increment))))
+        });
+        let statistics = statistics.iter().filter_map(|(oid, bytes)| {
+            Some((*oid, (Arc::new(analyzed::decode(bytes)?), bytes.clone())))
+        });
+        let inner = Inner {
+            descriptors: descriptors.collect(),
+            counters: counters.collect(),
+            statistics: statistics.collect(),
+            ..Inner::default()
+        };
+        TemporaryObjects { inner: Mutex::new(inner) }
+    }
+
+    pub fn save(&self, state: &mut SessionState) {
+        state.temporary = self.inner.lock().state();
+    }
+
+    /// The session's part of the state, if it changed since there were so many changes; and how many there are now.
+    pub fn since(&self, changes: u64) -> (u64, Option<TemporaryState>) {
+        let inner = self.inner.lock();
+        (inner.changes, (inner.changes != changes).then(|| inner.state()))
+    }
+
+    /// The shared catalog with the session's objects over it.
+    pub fn over(&self, shared: Arc<Catalog>) -> Arc<Catalog> {
+        let mut inner = self.inner.lock();
+        if inner.descriptors.is_empty() {
+            return shared;
+        }
+        if let Some((below, complete)) = &inner.complete
+            && std::ptr::eq(below.as_ptr(), Arc::as_ptr(&shared))
+        {
+            return Arc::clone(complete);
+        }
+        let own = inner.descriptors.iter().cloned().map(DescriptorChange::Put);
+        let complete = Arc::new(shared.with_changes(&own.collect::<Vec<_>>()));
+        inner.complete = Some((Arc::downgrade(&shared), Arc::clone(&complete)));
+        complete
+    }
+
+    /// A transaction that defined temporary objects has committed.
+    pub fn keep(&self, catalog: &Catalog) {
+        let mut inner = self.inner.lock();
+        inner.descriptors = catalog.temporary_objects().collect();
+        inner.changes += 1;
+        inner.complete = None;
+        let exists = |oid: &Oid| catalog.relation(*oid).is_some();
+        inner.counters.retain(|(oid, _), _| exists(oid));
+        inner.statistics.retain(|oid, _| exists(oid));
+    }
+
+    fn tables(&self) -> Vec<TableId> {
+        let inner = self.inner.lock();
+        let tables = inner.descriptors.iter().filter_map(|descriptor| match descriptor {
+            Descriptor::Relation(relation) if catalog::is_stored(relation.kind) => {
+                Some(relation.table_id)
+            }
+            _ => None,
+        });
+        tables.collect()
+    }
+
+    /// Where the session's rows are.
+    pub fn prefixes(&self) -> Vec<Vec<u8>> {
+        self.tables().into_iter().map(prefix_of).collect()
+    }
+
+    /// Has the rows of a session that has ended collected.
+    pub fn discard_rows(&self, services: &Services) {
+        let rows = self.prefixes();
+        if !rows.is_empty() {
+            services.node.rows_dropped(rows);
+            metrics::counter!("quorate_temporary_table_cleanups_total").increment(1);
+        }
+    }
+
+    pub fn statistics(&self, relation: Oid) -> Option<Arc<Analyzed>> {
+        self.inner.lock().statistics.get(&relation).map(|(analyzed, _)| Arc::clone(analyzed))
+    }
+
+    /// Plans are made again with what ANALYZE has found.
+    pub fn set_statistics(&self, relation: Oid, analyzed: Analyzed) {
+        let mut inner = self.inner.lock();
+        let encoded = analyzed::encode(&analyzed).into();
+        inner.statistics.insert(relation, (Arc::new(analyzed), encoded));
+        inner.changes += 1;
+        inner.complete = None;
+    }
+
+    pub fn next_value(&self, oid: Oid, name: &str, definition: &Sequence) -> SqlResult<i64> {
+        let mut inner = self.inner.lock();
+        let counter = inner.counter(oid, definition);
+        let (value, _, after) = sequences::reserve(counter, definition, 1)
+            .ok_or_else(|| sequences::limit_error(definition, name))?;
+        inner.counters.insert((oid, definition.generation), (after, definition.increment));
+        inner.changes += 1;
+        Ok(value)
+    }
+
+    pub fn set_counter(&self, oid: Oid, definition: &Sequence, counter: Counter) {
+        let counter = (counter, definition.increment);
+        let mut inner = self.inner.lock();
+        inner.counters.insert((oid, definition.generation), counter);
+        inner.changes += 1;
+    }
+
+    /// `last_value` and `is_called`.
+    pub fn sequence_state(&self, oid: Oid, definition: &Sequence) -> (i64, bool) {
+        self.inner.lock().counter(oid, definition).shown(definition)
+    }
+}
+
+pub fn prefix_of(table: TableId) -> Vec<u8> {
+    table.0.to_be_bytes().to_vec()
+}

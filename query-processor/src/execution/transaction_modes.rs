@@ -1,0 +1,55 @@
+//! The rules for changing the isolation level and the access mode of an open transaction.
+
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::settings::MODES;
+
+/// What a read-only transaction may not run, whether or not it would find a row.
+pub fn check_read_only(plan: &planner::plan::Statement) -> SqlResult<()> {
+    use planner::plan::{Access, StatementKind};
+    let writes =
+        |used: &planner::plan::RelationUse| !matches!(used.access, Access::Select | Access::Lock);
+    let mut written = plan.relations.iter().filter(|used| writes(used)).peekable();
+    if written.peek().is_some() && written.all(|used| used.relation.is_temporary()) {
+        return Ok(());
+    }
+    let written = plan.relations.iter().any(writes);
+    let word = match plan.kind {
+        StatementKind::Insert => "INSERT",
+        StatementKind::Update => "UPDATE",
+        StatementKind::Delete => "DELETE",
+        StatementKind::Merge => "MERGE",
+        StatementKind::Select if written => "SELECT",
+        // What a procedure may not do is refused where it does it.
+        StatementKind::Select | StatementKind::Call => return Ok(()),
+    };
+    Err(crate::transaction::read_only_error(word))
+}
+
+pub fn isolation_set_too_late() -> SqlError {
+    let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
+    SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
+}
+
+pub fn read_write_set_too_late() -> SqlError {
+    let message = "transaction read-write mode must be set before any query";
+    SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
+}
+
+impl StatementEnvironment {
+    /// Applies `set_config` to the transaction, or refuses it; whether the setting is one of [`MODES`].
+    pub fn change_transaction_mode(&self, name: &str, value: &str) -> SqlResult<bool> {
+        if name == "transaction_isolation"
+            && (value == "serializable") != self.transaction.serializable
+        {
+            return Err(isolation_set_too_late());
+        }
+        if name == "transaction_read_only" && value == "on" {
+            self.session.request_read_only();
+        } else if name == "transaction_read_only" && self.read_only {
+            return Err(read_write_set_too_late());
+        }
+        Ok(MODES.contains(&name))
+    }
+}

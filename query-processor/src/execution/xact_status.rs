@@ -1,0 +1,92 @@
+//! `pg_current_xact_id`, `pg_xact_status` and `sys.transaction_status`.
+
+use protocol::transaction::{OUTCOME_RETENTION_NANOS, TransactionStatus};
+use protocol::{ClusterVersion, Timestamp, TransactionId};
+use types::{SqlError, SqlResult, sqlstate};
+use uuid::Uuid;
+
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
+use crate::services::outcome::{
+    MAXIMUM_SKEW_NANOS, Status, Xid, expire_periodically, now, records,
+};
+use crate::services::peers::{Request, SessionFilter};
+use crate::services::{Services, interruptible};
+
+impl StatementEnvironment {
+    /// The id of the session's transaction, assigned on first use.
+    pub fn xid(&self) -> SqlResult<Xid> {
+        self.session.xid_or_assign(|| {
+            let xid = self.services.shared.ids.xid(&self.services)?;
+            if let Some(live) = self.services.activity.get(self.handle.process_id) {
+                live.set_transaction_number(Some(xid.0));
+            }
+            Ok(xid)
+        })
+    }
+
+    pub fn status_of_xid(&self, xid: Xid) -> SqlResult<Status> {
+        if self.session.xid() == Some(xid) {
+            return Ok(Status::InProgress);
+        }
+        resolve(self, xid)
+    }
+
+    /// `id` is the UUID form of an [`Xid`], or the id of a commit as error 08007 reports it.
+    pub fn status_of_uuid(&self, id: Uuid) -> SqlResult<Status> {
+        if let Some(xid) = Xid::from_uuid(id) {
+            return self.status_of_xid(xid);
+        }
+        Ok(match self.services.block_on(self.services.commit.status(TransactionId(id))) {
+            TransactionStatus::Committed { .. } => Status::Committed,
+            TransactionStatus::NotCommitted => Status::Aborted,
+            TransactionStatus::InProgress => Status::InProgress,
+            TransactionStatus::Forgotten => Status::Unknown,
+        })
+    }
+}
+
+/// The status of a transaction of another session, or an earlier one. Blocks.
+fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
+    let services = &environment.services;
+    let snapshot = interruptible::block_on(services, services.fresh_snapshot(Timestamp::ZERO))?;
+    if let Some(status) = records::read(services, xid, snapshot)? {
+        return Ok(status);
+    }
+    let now = now(services);
+    // A node of version 1 assigns random ids, keeps no records and does not list its sessions.
+    let is_tracked = services.allows(ClusterVersion::V2) || xid.is_from(services.node.number());
+    if !is_tracked || xid < Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS)) {
+        return Ok(Status::Unknown);
+    }
+    if xid > Xid::first_at(now.plus_nanos(MAXIMUM_SKEW_NANOS)) {
+        let message = format!("transaction ID {} is in the future", xid.0);
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+    }
+    // Past the age limit it cannot commit, even if its session has not noticed that the client is gone.
+    let age_limit = u64::try_from(services.config.transaction_age.as_nanos()).unwrap_or(u64::MAX);
+    let running = Request::Sessions(SessionFilter::Transaction(xid.0));
+    if xid >= Xid::first_at(now.minus_nanos(age_limit))
+        && !environment.ask_cluster(running)?.into_sessions().is_empty()
+    {
+        return Ok(Status::InProgress);
+    }
+    expire_periodically(services);
+    interruptible::block_on(services, abort_unless_decided(services, xid))
+}
+
+async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status> {
+    let make = |tau| {
+        Ok(match records::read(services, xid, tau)? {
+            Some(status) => (Vec::new(), (status, tau)),
+            None => (vec![records::aborted(xid)], (Status::Aborted, tau)),
+        })
+    };
+    let (status, tau) = services.run_small(make).await.map_err(|error| match error.sqlstate() {
+        // It is the abort that is in doubt, not the transaction of the caller.
+        sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => errors::no_fresh_snapshot(),
+        _ => error,
+    })?;
+    services.until_certain(tau).await;
+    Ok(status)
+}

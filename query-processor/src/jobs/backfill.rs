@@ -1,0 +1,141 @@
+//! Backfills a new index in small transactions.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use executor::environment::ReadRequest;
+use executor::rows::split_entry;
+use executor::{Environment, RowCodec};
+use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::storage::Direction;
+use protocol::transaction::{Check, ConflictClass, Refusal, SchemaUse};
+use protocol::{TableId, TransactionId};
+use types::SqlResult;
+use uuid::Uuid;
+
+use crate::errors;
+use crate::execution::ddl::job_record::Job;
+use crate::execution::ddl::row_work::{could_not_create_unique, while_creating};
+use crate::execution::environment::StatementEnvironment;
+use crate::jobs::schema_change::{Found, PAUSE, index_of};
+use crate::jobs::system_session::SystemSession;
+use crate::services::commit::CommitFailure;
+use crate::services::hot_keys::HotKeyPermit;
+
+/// Rows of one transaction: at first, and at most. Twice as many after each that met no conflict, half as many after one.
+const STEP_ROWS: (u64, u64) = (500, 4_000);
+
+/// Writes the entries of all rows.
+pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<Found<()>> {
+    let mut limit = STEP_ROWS.0;
+    loop {
+        match step(system, job, &mut limit).await? {
+            Found::Yes(true) => {}
+            Found::Yes(false) => return Ok(Found::Yes(())),
+            Found::Over => return Ok(Found::Over),
+        }
+    }
+}
+
+/// Writes the entries of the next rows; whether there are more.
+async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResult<Found<bool>> {
+    let mut contended: Vec<Bytes> = Vec::new();
+    loop {
+        let id = TransactionId(Uuid::now_v7());
+        let mut permits = Vec::new();
+        for key in &contended {
+            // Before the snapshot: whoever writes the row on this node waits until this is committed.
+            let held: Vec<Bytes> =
+                permits.iter().map(|permit: &HotKeyPermit| permit.key().clone()).collect();
+            permits.extend(system.services.hot_keys.take(key, id, &held).await);
+        }
+        let environment = system.begin().await?;
+        permits.into_iter().for_each(|permit| environment.transaction.add_permit(permit));
+        let (before, context, rows) = (job.clone(), Arc::clone(&environment), *limit);
+        let written = system.run(move || write_entries(&context, before, rows)).await;
+        let Found::Yes((after, more)) =
+            written.inspect_err(|_| environment.transaction.release_locks())?
+        else {
+            return Ok(Found::Over);
+        };
+        match system.commit(&environment).await {
+            Ok(_) => {
+                *job = after;
+                if contended.is_empty() {
+                    *limit = (*limit * 2).min(STEP_ROWS.1);
+                }
+                return Ok(Found::Yes(more));
+            }
+            Err(CommitFailure::Refused(
+                Refusal::Data { key, .. } | Refusal::Fenced { key, .. },
+            )) => {
+                system.services.hot_keys.lost(&key);
+                if !contended.contains(&key) {
+                    contended.push(key);
+                    contended.sort();
+                }
+                *limit = (*limit / 2).max(1);
+            }
+            // Whether it happened or not: the same entries once more change nothing.
+            Err(_) => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+/// Puts the entries of up to `limit` rows into the transaction, and how far the job is then.
+fn write_entries(
+    environment: &Arc<StatementEnvironment>,
+    mut job: Job,
+    limit: u64,
+) -> SqlResult<Found<(Job, bool)>> {
+    let Some((relation, position)) = index_of(&environment.catalog, &job) else {
+        return Ok(Found::Over);
+    };
+    let first = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
+    let end = prefix_end(&first).expect("not the last table");
+    let mut cursor = environment.scan(ReadRequest {
+        start: first.max(job.next.clone()).into(),
+        end: end.into(),
+        direction: Direction::Ascending,
+        filter: None,
+        limit: Some(limit),
+    })?;
+    let mut stored = Vec::new();
+    while cursor.next_batch(&mut stored, limit as usize).map_err(errors::from_read)? {}
+    let codec = RowCodec::new(relation)?;
+    let target = environment.target(relation.oid)?;
+    let mut rows = Vec::with_capacity(stored.len());
+    for row in &stored {
+        rows.push((row.key.clone(), codec.decode(&row.value)?));
+    }
+    let bound = target.indexes.get(position);
+    let index = &relation.indexes[position];
+    let entries = executor::build_index_entries(&**environment, &codec, position, bound, &rows)
+        .map_err(|error| while_creating(index, error))?;
+    for entry in entries {
+        if entry.class == Some(ConflictClass::Exclusive)
+            && let Some(there) = environment.get_latest(&entry.key)?
+        {
+            let own = entry.value.as_deref().unwrap_or_default();
+            if split_entry(&there)?.0 != split_entry(own)?.0 {
+                return Err(could_not_create_unique(&index.name));
+            }
+            // Whoever wrote the row since the index is there has written its entry.
+            continue;
+        }
+        environment.write(entry)?;
+    }
+    let transaction = &environment.transaction;
+    for row in &stored {
+        transaction.check(Check { key: row.key.clone(), class: ConflictClass::Read });
+    }
+    transaction.schema_use(SchemaUse::Rows(TableId(relation.oid)));
+    let more = stored.len() as u64 >= limit;
+    if let Some(last) = stored.last() {
+        job.next = last.key.to_vec();
+        job.next.push(0);
+    }
+    job.rows += stored.len() as u64;
+    transaction.write(job.write(None)?)?;
+    Ok(Found::Yes((job, more)))
+}

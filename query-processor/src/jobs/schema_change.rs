@@ -1,0 +1,204 @@
+//! Claims a schema change job, runs it and records its result in the catalog.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexState, Relation};
+use definition::Work;
+use protocol::TableId;
+use protocol::key::prefix;
+use protocol::transaction::{ConflictClass, SchemaUse};
+use types::{Oid, SqlError, SqlResult};
+
+use crate::execution::ddl::job_record::{self, Job, State, Task, WorkerName};
+use crate::execution::ddl::row_work::{perform, write_descriptors};
+use crate::jobs::system_session::SystemSession;
+use crate::jobs::{backfill, rewrite};
+use crate::services::Services;
+
+/// After a refusal that is nobody's fault.
+pub const PAUSE: Duration = Duration::from_millis(20);
+
+/// What came of looking at what the job is for.
+pub enum Found<T> {
+    /// It is not there any more, or valid already.
+    Over,
+    Yes(T),
+}
+
+/// Does a job to its end: what it is for is valid, or gone with the reason in the job.
+pub async fn run(services: &Arc<Services>, worker: WorkerName, job: Job) -> SqlResult<()> {
+    let system = SystemSession::new(services, job.relation)?;
+    let Some(mut job) = claim(services, worker, job).await? else { return Ok(()) };
+    let state_of = |found| match found {
+        Found::Yes(()) => Some(State::Succeeded),
+        Found::Over => Some(State::Cancelled),
+    };
+    let done = match job.task.clone() {
+        Task::Index => backfill::fill(&system, &mut job).await.map(state_of),
+        Task::Constraint { .. } => validate(&system, &job).await.map(state_of),
+        Task::Rewrite(form) => rewrite::run(&system, &mut job, form).await,
+    };
+    let state = match done {
+        Ok(Some(state)) => state,
+        Ok(None) => return Ok(()),
+        Err(error) if is_passing(&error) => return Err(error),
+        Err(error) => State::failed(&error),
+    };
+    end(&system, job, state).await
+}
+
+/// Whether the same may succeed later: the node drains, the cluster has no majority, the disk is full.
+fn is_passing(error: &SqlError) -> bool {
+    matches!(error.sqlstate().get(..2), Some("53" | "57" | "40" | "08"))
+}
+
+/// Says who works at the job. `None` if somebody else was faster.
+async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlResult<Option<Job>> {
+    let expected = services.statistics.of(services, seen.relation);
+    let expected = expected.map(|known| known.statistics.rows);
+    services
+        .run_small(|_| {
+            let now = job_record::read(services, seen.object)?;
+            if now.is_some_and(|now| now != seen) {
+                return Ok((Vec::new(), None));
+            }
+            let rows_expected = seen.rows_expected.or(expected);
+            let job = Job { worker: Some(worker), rows_expected, ..seen.clone() };
+            Ok((vec![job.write(Some(ConflictClass::Exclusive))?], Some(job)))
+        })
+        .await
+}
+
+/// The index that is to be filled, if it still is.
+pub fn index_of<'a>(catalog: &'a Catalog, job: &Job) -> Option<(&'a Arc<Relation>, usize)> {
+    let relation = catalog.relation(job.relation)?;
+    let position = relation.indexes.iter().position(|index| {
+        index.oid == job.object && index.state == IndexState::Building && job.task == Task::Index
+    });
+    Some((relation, position?))
+}
+
+fn constraint_of<'a>(catalog: &'a Catalog, job: &Job) -> Option<(&'a Arc<Relation>, usize)> {
+    let relation = catalog.relation(job.relation)?;
+    let position = relation
+        .constraints
+        .iter()
+        .position(|constraint| constraint.oid == job.object && !constraint.validated);
+    Some((relation, position?))
+}
+
+/// Looks at all rows as of a moment from which on the constraint has held for whoever writes.
+async fn validate(system: &SystemSession, job: &Job) -> SqlResult<Found<()>> {
+    let environment = system.begin().await?;
+    let Some((relation, position)) = constraint_of(&environment.catalog, job) else {
+        return Ok(Found::Over);
+    };
+    let (table, constraint) = (relation.oid, job.object);
+    let work = match relation.constraints[position].kind {
+        ConstraintKind::ForeignKey(_) => Work::ValidateForeignKey { table, constraint },
+        _ => Work::ValidateCheck { table, constraint },
+    };
+    system.run(move || perform(&work, &environment)).await?;
+    Ok(Found::Yes(()))
+}
+
+/// The relation with what the job was for made valid, or without it; with the rows that nobody will read again.
+fn outcome(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Vec<u8>>)> {
+    let succeeded = job.state == State::Succeeded;
+    match &job.task {
+        Task::Rewrite(form) => {
+            if succeeded {
+                return None;
+            }
+            let mut changed = (**catalog.relation(job.relation)?).clone();
+            changed.writers_wait_until = 0;
+            let new_rows = form.new_table().ok()?.0.to_be_bytes().to_vec();
+            Some((changed, Some(new_rows)))
+        }
+        Task::Index => {
+            let (relation, position) = index_of(catalog, job)?;
+            let mut changed = (**relation).clone();
+            if succeeded {
+                changed.indexes[position].state = IndexState::Valid;
+                return Some((changed, None));
+            }
+            let index = changed.indexes.remove(position);
+            changed.constraints.retain(|constraint| match constraint.kind {
+                ConstraintKind::Unique { index: of } | ConstraintKind::PrimaryKey { index: of } => {
+                    of != index.oid
+                }
+                _ => true,
+            });
+            Some((changed, Some(prefix(relation.table_id, index.number).to_vec())))
+        }
+        Task::Constraint { is_new } => {
+            let (relation, position) = constraint_of(catalog, job)?;
+            let mut changed = (**relation).clone();
+            match (succeeded, *is_new) {
+                (true, _) => changed.constraints[position].validated = true,
+                (false, true) => drop(changed.constraints.remove(position)),
+                (false, false) => return None,
+            }
+            Some((changed, None))
+        }
+    }
+}
+
+/// Makes what the job is for valid, or removes it; and says in the job how it went.
+async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()> {
+    job.state = state;
+    loop {
+        let environment = system.begin().await?;
+        let tau = environment.transaction.tau_start();
+        if !job_record::read_at(&system.services, job.object, tau)?
+            .is_some_and(|now| now.is_open(&job))
+        {
+            break;
+        }
+        job.finished_at = Some(system.services.now());
+        let mut garbage = Vec::new();
+        if let Some((relation, dropped)) = outcome(&environment.catalog, &job) {
+            if job.state != State::Succeeded {
+                // Whoever maintains what is gone must not commit any more.
+                environment.transaction.schema_use(SchemaUse::Definition(TableId(relation.oid)));
+            }
+            garbage.extend(dropped);
+            let change = DescriptorChange::Put(Descriptor::Relation(Box::new(relation)));
+            write_descriptors(&environment, &[change])?;
+        } else if job.state == State::Succeeded && !is_there(&environment.catalog, &job) {
+            // Dropped at the last moment.
+            job.state = State::Cancelled;
+        }
+        environment.transaction.write(job.write(Some(ConflictClass::Exclusive))?)?;
+        if system.commit(&environment).await.is_ok() {
+            if !garbage.is_empty() {
+                system.services.node.rows_dropped(garbage);
+            }
+            break;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    system.services.jobs.notify_ended();
+    tracing::info!(job = job.object, rows = job.rows, state = ?job.state, "job finished");
+    Ok(())
+}
+
+/// Whether what the job was for exists, in whatever state.
+fn is_there(catalog: &Catalog, job: &Job) -> bool {
+    catalog.relation(job.relation).is_some_and(|relation| {
+        relation.oid == job.object
+            || relation.indexes.iter().any(|index| index.oid == job.object)
+            || relation.constraints.iter().any(|constraint| constraint.oid == job.object)
+    })
+}
+
+/// Somebody who waited for the job does not want it any more.
+pub async fn abandon(services: &Arc<Services>, object: Oid) -> SqlResult<()> {
+    match job_record::read(services, object)? {
+        Some(job) if job.state == State::Running => {
+            end(&SystemSession::new(services, job.relation)?, job, State::Cancelled).await
+        }
+        _ => Ok(()),
+    }
+}

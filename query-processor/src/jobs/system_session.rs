@@ -1,0 +1,122 @@
+//! A session without a client, for background work.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use catalog::Catalog;
+use protocol::Timestamp;
+use session::{CancelKey, SessionHandle, SessionState};
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use crate::errors::guarded;
+use crate::execution::environment::{StatementEnvironment, StatementScope};
+use crate::execution::session_cell::SessionCell;
+use crate::services::Services;
+use crate::services::commit::CommitFailure;
+use crate::transaction::Transaction;
+
+/// What statements need of a session, without a client.
+pub struct SystemSession {
+    pub services: Arc<Services>,
+    cell: Arc<SessionCell>,
+    handle: SessionHandle,
+}
+
+impl Drop for SystemSession {
+    fn drop(&mut self) {
+        self.services.registry.remove(self.handle.process_id);
+        self.services.session_ended(self.handle.process_id);
+    }
+}
+
+impl SystemSession {
+    /// For work on one relation, as its owner, in the database that has it.
+    pub fn new(services: &Arc<Services>, relation: Oid) -> SqlResult<SystemSession> {
+        let catalogs = services.all_catalogs(services.storage.watermark())?;
+        let has_it = |catalog: &&Arc<Catalog>| catalog.relation(relation).is_some();
+        // What was dropped meanwhile is in none.
+        let catalog = catalogs.iter().find(has_it).unwrap_or(&catalogs[0]);
+        match catalog.relation(relation) {
+            Some(relation) => SystemSession::with_role(services, catalog, relation.owner),
+            None => SystemSession::in_database(services, catalog),
+        }
+    }
+
+    /// For work in the database of this catalog, as a superuser: it must not evaluate users' expressions.
+    pub fn in_database(services: &Arc<Services>, catalog: &Catalog) -> SqlResult<SystemSession> {
+        SystemSession::with_role(services, catalog, catalog::BOOTSTRAP_ROLE)
+    }
+
+    /// For work in the database of this catalog, as the given role.
+    pub fn with_role(
+        services: &Arc<Services>,
+        catalog: &Catalog,
+        oid: Oid,
+    ) -> SqlResult<SystemSession> {
+        let role = catalog.role(oid).map(|role| role.name.clone());
+        let superuser = catalog::privileges::is_superuser(catalog, oid);
+        let key = || CancelKey(rand::random::<[u8; 32]>().to_vec());
+        // Sessions of clients are numbered from below.
+        let handle = (0..1_000)
+            .find_map(|taken| services.registry.register(i32::MAX - taken, key()))
+            .ok_or_else(|| SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "too many jobs"))?;
+        let (database, name) = (catalog.database, catalog.own_database());
+        let name = name.map(|database| database.name.clone()).unwrap_or_default();
+        let role = role.unwrap_or_default();
+        let state = SessionState::new(handle.process_id, name, role, oid);
+        let mailbox = services.shared.notifications.mailbox(handle.process_id, database);
+        let cell = Arc::new(SessionCell::new(&state, superuser, mailbox));
+        Ok(SystemSession { services: Arc::clone(services), cell, handle })
+    }
+
+    /// A transaction as of now.
+    pub async fn begin(&self) -> SqlResult<Arc<StatementEnvironment>> {
+        let tau = self.services.fresh_snapshot(Timestamp::ZERO).await?;
+        Ok(self.begin_over(tau, self.catalog_at(tau)?))
+    }
+
+    /// Of the database that the work is in.
+    pub fn catalog_at(&self, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
+        self.services.catalog_of(self.cell.database_oid(), tau)
+    }
+
+    /// A transaction as of `tau`, which storage has reached, with these definitions.
+    pub fn begin_over(&self, tau: Timestamp, catalog: Arc<Catalog>) -> Arc<StatementEnvironment> {
+        let services = &self.services;
+        let (storage, limits) = (Arc::clone(&services.storage), services.config.limits);
+        let now = services.now();
+        let scope = StatementScope {
+            transaction: Arc::new(Transaction::new(None, tau, false, false, storage, limits)),
+            catalog,
+            transaction_time: now,
+            statement_time: now,
+            read_only: false,
+            may_flush: false,
+            transaction_deadline: Instant::now() + services.config.transaction_age,
+            constraint_timing: Vec::new(),
+            may_commit: false,
+        };
+        let (cell, handle) = (Arc::clone(&self.cell), self.handle.clone());
+        Arc::new(StatementEnvironment::new(Arc::clone(services), cell, handle, scope))
+    }
+
+    pub async fn commit(
+        &self,
+        environment: &StatementEnvironment,
+    ) -> Result<Timestamp, CommitFailure> {
+        environment.transaction.finish_statement();
+        let result = self.services.commit_visibly(environment.transaction.commit_request()).await;
+        environment.transaction.release_locks();
+        result
+    }
+
+    /// Runs something that may take long.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> SqlResult<T> + Send + 'static,
+    ) -> SqlResult<T> {
+        tokio::task::spawn_blocking(move || guarded(work)).await.unwrap_or_else(|error| {
+            Err(SqlError::new(sqlstate::INTERNAL_ERROR, format!("job task failed: {error}")))
+        })
+    }
+}

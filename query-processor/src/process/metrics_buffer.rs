@@ -1,0 +1,153 @@
+//! Buffers the metrics of a query processor process and forwards them to the node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dashmap::DashMap;
+use metrics::{
+    Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Label, Level, Metadata, Recorder,
+    SharedString, Unit,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::process::messages::AsyncRequest;
+use crate::process::rpc::RpcClient;
+use crate::statistics::usage::Usage;
+
+/// How often it is sent; so much is lost when the process is killed.
+const PERIOD: Duration = Duration::from_millis(250);
+/// Measurements of one kind that are kept until then; more are dropped.
+const MAXIMUM_SAMPLES: usize = 4_096;
+
+#[derive(Default)]
+struct Samples(Mutex<Vec<f64>>);
+
+impl HistogramFn for Samples {
+    fn record(&self, value: f64) {
+        let mut samples = self.0.lock();
+        if samples.len() < MAXIMUM_SAMPLES {
+            samples.push(value);
+        }
+    }
+}
+
+#[derive(Default)]
+struct Inner {
+    counters: DashMap<Key, Arc<AtomicU64>>,
+    histograms: DashMap<Key, Arc<Samples>>,
+}
+
+/// The process's recorder.
+#[derive(Clone, Default)]
+pub struct MetricsBuffer(Arc<Inner>);
+
+/// What was counted or measured under one name.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub struct Entry {
+    name: String,
+    labels: Vec<(String, String)>,
+    count: u64,
+    samples: Vec<f64>,
+}
+
+impl Recorder for MetricsBuffer {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        Counter::from_arc(Arc::clone(&self.0.counters.entry(key.clone()).or_default()))
+    }
+
+    /// Gauges are the node's.
+    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::noop()
+    }
+
+    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::from_arc(Arc::clone(&self.0.histograms.entry(key.clone()).or_default()))
+    }
+}
+
+impl MetricsBuffer {
+    /// What came since this was called last.
+    fn take(&self) -> Vec<Entry> {
+        let entry = |key: &Key, count, samples| {
+            let label = |label: &Label| (label.key().to_owned(), label.value().to_owned());
+            let labels = key.labels().map(label).collect();
+            Entry { name: key.name().to_owned(), labels, count, samples }
+        };
+        let counted = self.0.counters.iter().filter_map(|one| {
+            let count = one.value().swap(0, Ordering::Relaxed);
+            (count > 0).then(|| entry(one.key(), count, Vec::new()))
+        });
+        let measured = self.0.histograms.iter().filter_map(|one| {
+            let samples = std::mem::take(&mut *one.value().0.lock());
+            (!samples.is_empty()).then(|| entry(one.key(), 0, samples))
+        });
+        counted.chain(measured).collect()
+    }
+
+    pub async fn send(self, rpc: Arc<RpcClient>, usage: Arc<Usage>) {
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            let (entries, counted) = (self.take(), usage.take());
+            if !entries.is_empty()
+                && rpc.call_async::<()>(&AsyncRequest::Count { entries }).await.is_err()
+            {
+                return;
+            }
+            if !counted.is_empty()
+                && rpc.call_async::<()>(&AsyncRequest::Used { counted }).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+}
+
+/// Adds it to what the node has.
+pub fn add(entries: Vec<Entry>) {
+    for Entry { name, labels, count, samples } in entries {
+        let labels: Vec<Label> =
+            labels.into_iter().map(|(name, value)| Label::new(name, value)).collect();
+        let key = Key::from_parts(name, labels);
+        let metadata = Metadata::new(module_path!(), Level::INFO, None);
+        metrics::with_recorder(|recorder| {
+            if count > 0 {
+                recorder.register_counter(&key, &metadata).increment(count);
+            }
+            if !samples.is_empty() {
+                let histogram = recorder.register_histogram(&key, &metadata);
+                samples.iter().for_each(|sample| histogram.record(*sample));
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_taken_is_not_taken_again() {
+        let buffer = MetricsBuffer::default();
+        metrics::with_local_recorder(&buffer, || {
+            metrics::counter!("a", "kind" => "x").increment(2);
+            metrics::counter!("a", "kind" => "x").increment(1);
+            metrics::histogram!("b").record(0.5);
+        });
+        let entry = |name: &str, labels, count, samples| Entry {
+            name: name.to_owned(),
+            labels,
+            count,
+            samples,
+        };
+        let labels = vec![("kind".to_owned(), "x".to_owned())];
+        let expected = [entry("a", labels, 3, vec![]), entry("b", vec![], 0, vec![0.5])];
+        assert_eq!(buffer.take(), expected);
+        assert!(buffer.take().is_empty());
+    }
+}

@@ -1,0 +1,107 @@
+//! Commits and node information by RPC.
+
+use std::sync::Arc;
+
+use encoding::read_datum;
+use protocol::adjudication::Commit;
+use protocol::journal::BoxFuture;
+use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
+use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
+use types::Datum;
+
+use crate::process::messages::{AsyncRequest, Request};
+use crate::process::rpc::RpcClient;
+use crate::services::node::NodeView;
+
+pub struct RemoteCommit {
+    pub rpc: Arc<RpcClient>,
+}
+
+impl RemoteCommit {
+    fn send(&self, session: Option<i32>, request: CommitRequest) -> BoxFuture<Outcome> {
+        let rpc = Arc::clone(&self.rpc);
+        Box::pin(async move {
+            let number = rpc.next_commit();
+            let answered = rpc.call_async(&AsyncRequest::Commit { session, number, request }).await;
+            if let Ok(Outcome::Refused(Refusal::TooOld { floor })) = &answered {
+                rpc.known.note_floor(*floor);
+            }
+            answered.unwrap_or_else(|gone| Outcome::Unknown { reason: gone.to_string() })
+        })
+    }
+}
+
+impl Commit for RemoteCommit {
+    fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
+        self.send(None, request)
+    }
+
+    fn commit_for(&self, session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
+        self.send(Some(session), request)
+    }
+
+    fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus> {
+        let rpc = Arc::clone(&self.rpc);
+        Box::pin(async move {
+            rpc.call_async(&AsyncRequest::Status { id })
+                .await
+                .unwrap_or(TransactionStatus::Forgotten)
+        })
+    }
+}
+
+pub struct RemoteNodeView {
+    pub rpc: Arc<RpcClient>,
+    /// The node's number in its cluster.
+    pub number: u32,
+}
+
+impl NodeView for RemoteNodeView {
+    fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
+        self.rpc.call(&Request::StoredBytes { table, index }).unwrap_or_default()
+    }
+
+    fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
+        let request = Request::SystemRows { relation: relation.to_owned() };
+        let rows: Option<Vec<Vec<Vec<u8>>>> = self.rpc.call(&request).ok()?;
+        let value = |bytes: Vec<u8>| read_datum(&mut &bytes[..]).ok();
+        rows?.into_iter().map(|row| row.into_iter().map(value).collect()).collect()
+    }
+
+    fn reload_configuration(&self) -> bool {
+        self.rpc.call(&Request::ReloadConfiguration).unwrap_or(false)
+    }
+
+    fn number(&self) -> u32 {
+        self.number
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        self.rpc.known.cluster_version()
+    }
+
+    fn others_commit(&self) -> bool {
+        self.rpc.known.others_commit()
+    }
+
+    /// The node learns of readers by what they wait for.
+    fn reader_begins(&self) -> Timestamp {
+        self.rpc.known.floor()
+    }
+
+    /// Every response carries the node's calibration.
+    fn refresh_clock(&self) -> BoxFuture<()> {
+        let rpc = Arc::clone(&self.rpc);
+        Box::pin(async move {
+            // Without the node this process is about to end.
+            let _ = rpc.call_async::<()>(&AsyncRequest::Count { entries: Vec::new() }).await;
+        })
+    }
+
+    fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {
+        if let Err(gone) = self.rpc.call::<()>(&Request::RowsDropped { prefixes }) {
+            // The node looks for leftovers when it starts.
+            tracing::warn!(%gone, "could not schedule dropped rows for garbage collection");
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Advisory locks by RPC.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::AdvisoryLock;
+use protocol::transaction::{CommitRequest, Refusal};
+use types::{SqlError, SqlResult};
+
+use crate::process::interrupts::InterruptibleRequests;
+use crate::process::messages::{Request, ShownLock, WireError, WireLock};
+use crate::process::rpc::{NodeUnreachable, RpcClient};
+use crate::services::Services;
+use crate::services::advisory::{LockRequest, LockService, Mode, Waiter};
+
+/// How often a waiter looks whether it was cancelled.
+const WAITING_TICK: Duration = Duration::from_millis(50);
+
+pub struct RemoteLocks {
+    rpc: Arc<RpcClient>,
+    requests: InterruptibleRequests,
+}
+
+impl RemoteLocks {
+    pub fn new(rpc: Arc<RpcClient>) -> RemoteLocks {
+        RemoteLocks { rpc, requests: InterruptibleRequests::default() }
+    }
+}
+
+/// If the node is unreachable, its locks are gone too.
+impl LockService for RemoteLocks {
+    fn obtain(
+        &self,
+        wanted: &LockRequest,
+        for_transaction: bool,
+        waiter: Option<Waiter<'_>>,
+    ) -> SqlResult<bool> {
+        obtain(&self.rpc, &self.requests, wanted, for_transaction, waiter)
+    }
+
+    fn release(&self, wanted: &LockRequest, for_transaction: bool) -> bool {
+        self.rpc.call(&Request::Unlock { lock: to_wire(wanted, for_transaction) }).unwrap_or(false)
+    }
+
+    fn release_session(&self, process_id: i32) {
+        let _ = self.rpc.call::<()>(&Request::UnlockSession { process_id });
+    }
+
+    /// Only the node knows whether the session has ended or moved to another process.
+    fn end_session(&self, _: i32) {}
+
+    fn blockers_of(&self, process_id: i32) -> Vec<i32> {
+        self.rpc.call(&Request::Blockers { process_id }).unwrap_or_default()
+    }
+
+    fn shown(&self) -> Vec<AdvisoryLock> {
+        shown(&self.rpc)
+    }
+
+    /// The node fences a commit when it receives it.
+    fn fence(&self, _: &Services, _: i32, _: &mut CommitRequest) -> Result<bool, Refusal> {
+        Ok(false)
+    }
+
+    fn commit_decided(&self, _: i32) {}
+}
+
+fn to_wire(wanted: &LockRequest, for_transaction: bool) -> WireLock {
+    WireLock {
+        process_id: wanted.process_id,
+        database: wanted.database,
+        key: wanted.key,
+        is_shared: wanted.mode == Mode::Shared,
+        word: wanted.word.to_owned(),
+        for_transaction,
+    }
+}
+
+/// Takes a lock as [`crate::services::advisory::AdvisoryLocks`] does.
+fn obtain(
+    rpc: &RpcClient,
+    requests: &InterruptibleRequests,
+    wanted: &LockRequest,
+    for_transaction: bool,
+    waiter: Option<Waiter<'_>>,
+) -> SqlResult<bool> {
+    let lock = to_wire(wanted, for_transaction);
+    let call = |waits, timeout_millis, now| Request::Lock {
+        lock: lock.clone(),
+        waits,
+        timeout_millis,
+        now,
+    };
+    // Nearly always somebody can have it at once.
+    let taken: bool = requests.call(rpc, &call(false, None, 0))?;
+    let Some(waiter) = waiter.filter(|_| !taken) else { return Ok(taken) };
+    let millis = |timeout: Duration| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+    let request = call(true, waiter.timeout.map(millis), waiter.now);
+    let (answer, interrupted) = wait(rpc, &request, &waiter).map_err(NodeUnreachable::from)?;
+    match interrupted {
+        None => Ok(answer?),
+        Some(interrupted) => {
+            // It may have come at the last moment.
+            if let Ok(true) = answer {
+                rpc.call::<bool>(&Request::Unlock { lock })?;
+            }
+            Err(interrupted)
+        }
+    }
+}
+
+type Answer = (Result<bool, WireError>, Option<SqlError>);
+
+/// Waits on a socket of its own, which ends with this.
+fn wait(rpc: &RpcClient, request: &Request, waiter: &Waiter<'_>) -> io::Result<Answer> {
+    let mut socket = rpc.socket()?;
+    socket.send(&[], request)?;
+    socket.stream().set_read_timeout(Some(WAITING_TICK))?;
+    let mut interrupted = None;
+    loop {
+        match socket.receive() {
+            Ok(Some(answer)) => return Ok((rpc.read(&answer)?, interrupted)),
+            Ok(None) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+        if interrupted.is_none()
+            && let Err(error) = (waiter.interrupted)()
+        {
+            interrupted = Some(error);
+            socket.stream().write_all(&[0])?;
+        }
+    }
+}
+
+/// What `pg_locks` shows.
+fn shown(rpc: &RpcClient) -> Vec<AdvisoryLock> {
+    let locks: Vec<ShownLock> = rpc.call(&Request::Locks).unwrap_or_default();
+    let lock = |(process_id, database, key, mode, waiting_since): ShownLock| AdvisoryLock {
+        process_id,
+        database,
+        key,
+        mode: word(&mode),
+        waiting_since,
+    };
+    locks.into_iter().map(lock).collect()
+}
+
+/// The modes that locks are shown with.
+const WORDS: [&str; 5] = [
+    "ExclusiveLock",
+    "ShareLock",
+    "ShareRowExclusiveLock",
+    "AccessExclusiveLock",
+    "ShareUpdateExclusiveLock",
+];
+
+/// The word as this program has it.
+pub fn word(given: &str) -> &'static str {
+    WORDS.into_iter().find(|word| *word == given).unwrap_or(WORDS[0])
+}

@@ -1,0 +1,141 @@
+//! Sequences in a query processor process: the node holds the blocks.
+//!
+//! Each value is one request, so values follow the node's order. A statement that draws many in a row gets several at a
+//! time. Unused ones go back to the node, so there are no gaps while the process lives.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use catalog::Sequence;
+use dashmap::DashMap;
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use types::{Oid, SqlResult};
+
+use crate::process::interrupts::InterruptibleRequests;
+use crate::process::messages::{Request, WireError};
+use crate::process::rpc::RpcClient;
+use crate::services::sequences::{BlockPosition, SequenceAllocator, ValueRange};
+use crate::services::{Services, interruptible};
+
+/// Most values at a time.
+const MAXIMUM_RUN: i64 = 256;
+/// Values left over after this time go back before the next one is drawn.
+const FRESH: Duration = Duration::from_millis(5);
+
+/// Values fetched ahead.
+struct Run {
+    unused: ValueRange,
+    size: i64,
+    generation: u64,
+    taken_at: Instant,
+    /// The last commit known before the request. Any later one may be a `setval`.
+    changed_at: Timestamp,
+}
+
+pub struct RemoteSequences {
+    rpc: Arc<RpcClient>,
+    requests: InterruptibleRequests,
+    runs: DashMap<Oid, Arc<Mutex<Option<Run>>>>,
+}
+
+impl RemoteSequences {
+    pub fn new(rpc: Arc<RpcClient>) -> RemoteSequences {
+        RemoteSequences { rpc, requests: InterruptibleRequests::default(), runs: DashMap::new() }
+    }
+
+    fn return_unused(&self, sequence: Oid) -> SqlResult<()> {
+        let slot = self.runs.get(&sequence).map(|slot| Arc::clone(&slot));
+        match slot.and_then(|slot| slot.lock().take()).filter(|run| !run.unused.is_empty()) {
+            Some(run) => {
+                Ok(self.rpc.call(&Request::ReturnValues { sequence, values: run.unused })?)
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl SequenceAllocator for RemoteSequences {
+    fn next_value(
+        &self,
+        _: &Services,
+        sequence: Oid,
+        name: &str,
+        definition: &Sequence,
+    ) -> SqlResult<i64> {
+        let slot = Arc::clone(&self.runs.entry(sequence).or_default());
+        let mut held = interruptible::lock(&slot)?;
+        let (generation, changed_at) = (definition.generation, self.rpc.known.changed_at());
+        let mut size = 1;
+        if let Some(run) = &mut *held
+            && (run.generation, run.changed_at) == (generation, changed_at)
+            && run.taken_at.elapsed() < FRESH
+        {
+            if !run.unused.is_empty() {
+                return Ok(run.unused.take_one());
+            }
+            size = (run.size * 2).min(MAXIMUM_RUN);
+        }
+        let request = Request::NextValues {
+            sequence,
+            name: name.to_owned(),
+            definition: definition.clone(),
+            left_over: held.take().map(|run| run.unused),
+            wanted: size,
+        };
+        let unused = self.requests.call(&self.rpc, &request)?;
+        let run = Run { unused, size, generation, taken_at: Instant::now(), changed_at };
+        Ok(held.insert(run).unused.take_one())
+    }
+
+    fn set_value(
+        &self,
+        _: &Services,
+        sequence: Oid,
+        name: &str,
+        definition: &Sequence,
+        value: i64,
+        is_called: bool,
+    ) -> SqlResult<()> {
+        let (name, definition) = (name.to_owned(), definition.clone());
+        let request = Request::SetValue { sequence, name, definition, value, is_called };
+        self.requests.call(&self.rpc, &request)
+    }
+
+    fn states(
+        &self,
+        _: &Arc<Services>,
+        sequences: Vec<(Oid, Sequence)>,
+    ) -> SqlResult<Vec<(i64, bool)>> {
+        sequences.iter().try_for_each(|(oid, _)| self.return_unused(*oid))?;
+        Ok(self.rpc.call::<Result<_, WireError>>(&Request::SequenceStates { sequences })??)
+    }
+
+    fn forget(&self, sequence: Oid) {
+        self.runs.remove(&sequence);
+        // Without the node there is no block either.
+        let _ = self.rpc.call::<()>(&Request::ForgetSequence { sequence });
+    }
+
+    fn next_values(
+        &self,
+        _: &Services,
+        sequence: Oid,
+        name: &str,
+        definition: &Sequence,
+        wanted: i64,
+    ) -> SqlResult<ValueRange> {
+        let (name, definition) = (name.to_owned(), definition.clone());
+        let request = Request::NextValues { sequence, name, definition, left_over: None, wanted };
+        self.requests.call(&self.rpc, &request)
+    }
+
+    fn give_back(&self, sequence: Oid, values: ValueRange) {
+        // Values that do not reach the node only leave a gap.
+        let _ = self.rpc.call::<()>(&Request::ReturnValues { sequence, values });
+    }
+
+    fn position(&self, _: Oid) -> Option<BlockPosition> {
+        None
+    }
+}

@@ -1,0 +1,144 @@
+//! The RPC implementations of the services that exist once per node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::SessionActivity;
+use protocol::journal::BoxFuture;
+use protocol::transaction::CommitRequest;
+use protocol::{TableId, Timestamp};
+use types::{Oid, Row, SqlResult};
+
+use crate::process::interrupts::InterruptibleRequests;
+use crate::process::messages::{AsyncRequest, Request};
+use crate::process::remote_locks::RemoteLocks;
+use crate::process::remote_sequences::RemoteSequences;
+use crate::process::rpc::RpcClient;
+use crate::services::commit::CommitFailure;
+use crate::services::commit::history::SubmittedCommit;
+use crate::services::identifiers::IdAllocator;
+use crate::services::monitor::{Monitor, StatementFilter};
+use crate::services::notifications::{Listening, Mailbox, NotificationService};
+use crate::services::outcome::Xid;
+use crate::services::peers::{self, Broadcast, Replies};
+use crate::services::{Services, SharedServices};
+
+pub fn connect(rpc: &Arc<RpcClient>) -> SharedServices {
+    let node =
+        Arc::new(RemoteNode { rpc: Arc::clone(rpc), requests: InterruptibleRequests::default() });
+    SharedServices {
+        sequences: Arc::new(RemoteSequences::new(Arc::clone(rpc))),
+        locks: Arc::new(RemoteLocks::new(Arc::clone(rpc))),
+        notifications: node.clone(),
+        ids: node.clone(),
+        monitor: node.clone(),
+        cluster: node,
+    }
+}
+
+/// Methods that cannot fail return a default if the node is unreachable: this process is then about to end.
+struct RemoteNode {
+    rpc: Arc<RpcClient>,
+    requests: InterruptibleRequests,
+}
+
+impl IdAllocator for RemoteNode {
+    fn xid(&self, _: &Arc<Services>) -> SqlResult<Xid> {
+        Ok(self.rpc.call(&Request::NextXid)?)
+    }
+
+    fn temporary_table(&self, _: &Services) -> SqlResult<TableId> {
+        self.requests.call(&self.rpc, &Request::TemporaryTable)
+    }
+}
+
+impl Broadcast for RemoteNode {
+    fn send(&self, _: Arc<Services>, request: peers::Request) -> BoxFuture<SqlResult<Replies>> {
+        let rpc = Arc::clone(&self.rpc);
+        Box::pin(async move { Ok(rpc.call_async(&AsyncRequest::AskCluster { request }).await?) })
+    }
+}
+
+/// The node records a commit when it receives it.
+impl Monitor for RemoteNode {
+    fn sessions(&self, _: &Services) -> Vec<SessionActivity> {
+        self.rpc.call(&Request::Sessions).unwrap_or_default()
+    }
+
+    fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>> {
+        services.node.system_rows(view)
+    }
+
+    fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>) {
+        // Counts that were not forwarded yet are reset too.
+        drop(services.usage.take());
+        let _ = self.rpc.call::<()>(&Request::ForgetUse { statements });
+    }
+
+    fn changed_rows(&self, table: TableId) -> u64 {
+        self.rpc.call(&Request::ChangedRows { table }).unwrap_or_default()
+    }
+
+    fn forget_changed_rows(&self, table: TableId, rows: u64) {
+        let _ = self.rpc.call::<()>(&Request::ForgetChanges { table, rows });
+    }
+
+    fn commit_submitted(
+        &self,
+        _: &Services,
+        _: Option<i32>,
+        _: &CommitRequest,
+    ) -> Option<SubmittedCommit> {
+        None
+    }
+
+    fn commit_decided(&self, _: SubmittedCommit, _: i64, _: &Result<Timestamp, CommitFailure>) {}
+}
+
+/// The node holds the mailboxes and writes notifications to the client, so mailboxes here stay empty.
+impl NotificationService for RemoteNode {
+    fn mailbox(&self, process_id: i32, database: Oid) -> Arc<Mailbox> {
+        Mailbox::new(process_id, database)
+    }
+
+    fn listener(&self, _: i32) -> Option<Arc<Mailbox>> {
+        None
+    }
+
+    fn channels(&self, mailbox: &Mailbox) -> Vec<String> {
+        let (process_id, database) = (mailbox.process_id(), mailbox.database());
+        self.rpc.call(&Request::Channels { process_id, database }).unwrap_or_default()
+    }
+
+    fn change(
+        self: Arc<Self>,
+        _: &Arc<Services>,
+        mailbox: &Arc<Mailbox>,
+        changes: &[Listening],
+    ) -> BTreeMap<String, Timestamp> {
+        let (process_id, database) = (mailbox.process_id(), mailbox.database());
+        let request = Request::Listen { process_id, database, changes: changes.to_vec() };
+        self.rpc.call(&request).unwrap_or_default()
+    }
+
+    fn restore(&self, mailbox: &Arc<Mailbox>, channels: BTreeMap<String, Timestamp>) {
+        let (process_id, database) = (mailbox.process_id(), mailbox.database());
+        let _ = self.rpc.call::<()>(&Request::RestoreChannels { process_id, database, channels });
+    }
+
+    fn forget(&self, _: i32) {}
+
+    fn usage(&self) -> f64 {
+        self.rpc.call(&Request::NotificationUsage).unwrap_or_default()
+    }
+
+    fn committing(&self, _: Bytes) {}
+
+    fn refused(&self, _: &Bytes) {}
+
+    /// The node has delivered them before it acknowledged the commit.
+    fn deliver(self: Arc<Self>, _: Arc<Services>) -> BoxFuture<SqlResult<()>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+}

@@ -1,0 +1,92 @@
+//! Storage reads by RPC.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::journal::BoxFuture;
+use protocol::paging::{FarReadError, Page, PageSource, PagedCursor, Rows};
+use protocol::storage::{Direction, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest};
+
+use crate::process::messages::{AsyncRequest, Request};
+use crate::process::rpc::RpcClient;
+
+pub struct RemoteStorage {
+    pub rpc: Arc<RpcClient>,
+}
+
+impl ReadStorage for RemoteStorage {
+    fn watermark(&self) -> Timestamp {
+        self.rpc.known.watermark()
+    }
+
+    fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>> {
+        if self.watermark() >= tau {
+            return Box::pin(std::future::ready(Ok(())));
+        }
+        let rpc = Arc::clone(&self.rpc);
+        Box::pin(async move {
+            let reached: Result<(), FarReadError> =
+                rpc.call_async(&AsyncRequest::Reach { tau }).await?;
+            Ok(reached?)
+        })
+    }
+
+    fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
+        let request = Request::Get { key: Bytes::copy_from_slice(key), tau };
+        let answer: Result<Option<Bytes>, FarReadError> = self.rpc.call(&request)?;
+        Ok(answer?)
+    }
+
+    fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = Request::MultiGet { keys: keys.to_vec(), tau };
+        let answer: Result<Vec<Option<Bytes>>, FarReadError> = self.rpc.call(&request)?;
+        Ok(answer?)
+    }
+
+    fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
+        Ok(Box::new(PagedCursor::new(self.another(), request)))
+    }
+
+    fn catalog_changed_at(&self) -> Timestamp {
+        self.rpc.known.catalog_changed_at()
+    }
+
+    fn changed_at(&self) -> Timestamp {
+        self.rpc.known.changed_at()
+    }
+
+    /// The node holds for each session what it may read, from before its first statement until it is idle.
+    fn hold(&self, _tau: Timestamp) -> HoldGuard {
+        HoldGuard::new(|| {})
+    }
+}
+
+/// A scan has no counterpart at the node: each page is a request of its own.
+impl PageSource for RemoteStorage {
+    fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
+        let request = Request::Scan {
+            start: rest.start.clone(),
+            end: rest.end.clone(),
+            tau: rest.tau,
+            is_descending: rest.direction == Direction::Descending,
+            rows,
+        };
+        let page: Result<Page, FarReadError> = self.rpc.call(&request)?;
+        page?.unpack()
+    }
+
+    fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError> {
+        let ScanRequest { start, end, tau, .. } = rest.clone();
+        let request = Request::Cut { start, end, tau, parts };
+        let cuts: Result<Vec<Bytes>, FarReadError> = self.rpc.call(&request)?;
+        Ok(cuts?)
+    }
+
+    fn another(&self) -> RemoteStorage {
+        RemoteStorage { rpc: Arc::clone(&self.rpc) }
+    }
+}

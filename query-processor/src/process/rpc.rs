@@ -1,0 +1,335 @@
+//! The RPC client of a query processor process, and the framing of its messages.
+//!
+//! A blocking call takes a socket from a pool and is served by that socket's thread in the node. It costs two wake-ups and never
+//! waits behind another call.
+//!
+//! ```text
+//! request:   length (4) │ postcard
+//! response:  length (4) │ node progress │ postcard
+//! ```
+
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use protocol::storage::ReadError;
+use protocol::{ActiveVersion, ClusterVersion, Timestamp};
+use runtime::SystemClock;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use types::{SqlError, sqlstate};
+
+use crate::process::control_socket::ControlSocket;
+use crate::process::messages::{
+    AsyncRequest, MAXIMUM_MESSAGE_BYTES, NodeProgress, PROGRESS_BYTES, Report, Request,
+};
+
+/// Lines that are kept while nobody uses them, of each kind.
+const IDLE_SOCKETS_MAX: usize = 128;
+/// What is read at once; nearly all messages are shorter.
+const READ_BYTES: usize = 16 << 10;
+
+/// The node does not answer: it has ended, or is about to.
+#[derive(Debug, thiserror::Error)]
+#[error("lost connection to the node: {0}")]
+pub struct NodeUnreachable(#[from] io::Error);
+
+impl From<NodeUnreachable> for ReadError {
+    fn from(gone: NodeUnreachable) -> ReadError {
+        ReadError::Engine(gone.to_string())
+    }
+}
+
+impl From<NodeUnreachable> for SqlError {
+    fn from(gone: NodeUnreachable) -> SqlError {
+        SqlError::new(sqlstate::ADMIN_SHUTDOWN, gone.to_string())
+    }
+}
+
+/// One end of a socket, for threads that may wait.
+pub struct RpcSocket {
+    stream: UnixStream,
+    buffer: Box<[u8]>,
+}
+
+impl RpcSocket {
+    pub fn new(stream: UnixStream) -> RpcSocket {
+        RpcSocket { stream, buffer: vec![0; READ_BYTES].into() }
+    }
+
+    pub fn stream(&self) -> &UnixStream {
+        &self.stream
+    }
+
+    /// Sends one message that begins with `head`.
+    pub fn send(&mut self, head: &[u8], message: &impl Serialize) -> io::Result<()> {
+        self.stream.write_all(&encode(head, message)?)
+    }
+
+    /// The next message, with its head; `None` at the end.
+    pub fn receive(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut filled = 0;
+        while filled < 4 {
+            match self.stream.read(&mut self.buffer[filled..]) {
+                Ok(0) if filled == 0 => return Ok(None),
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(count) => filled += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let length = length(&self.buffer[..4])?;
+        let first = &self.buffer[4..filled];
+        if first.len() > length {
+            return Err(io::Error::other("unexpected data after an RPC message"));
+        }
+        let mut message = Vec::with_capacity(length);
+        message.extend_from_slice(first);
+        let left = (length - message.len()) as u64;
+        if left > 0 && (&self.stream).take(left).read_to_end(&mut message)? as u64 != left {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(Some(message))
+    }
+}
+
+fn length(bytes: &[u8]) -> io::Result<usize> {
+    let length = u32::from_le_bytes(bytes.try_into().map_err(io::Error::other)?) as usize;
+    match length <= MAXIMUM_MESSAGE_BYTES {
+        true => Ok(length),
+        false => Err(io::Error::other("RPC message is too long")),
+    }
+}
+
+/// A message behind its length.
+pub fn encode(head: &[u8], message: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; 4];
+    bytes.extend_from_slice(head);
+    let mut bytes = postcard::to_extend(message, bytes).map_err(io::Error::other)?;
+    let length = bytes.len() - 4;
+    if length > MAXIMUM_MESSAGE_BYTES {
+        return Err(io::Error::other("RPC message is too long"));
+    }
+    bytes[..4].copy_from_slice(&(length as u32).to_le_bytes());
+    Ok(bytes)
+}
+
+/// As [`RpcSocket::receive`], for tasks.
+pub async fn receive(stream: &mut tokio::net::UnixStream) -> io::Result<Option<Vec<u8>>> {
+    let mut head = [0; 4];
+    match stream.read_exact(&mut head).await {
+        Ok(_) => {}
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        Err(error) => return Err(error),
+    }
+    // Memory grows only as bytes come.
+    let length = length(&head)?;
+    let mut message = Vec::with_capacity(length.min(READ_BYTES));
+    if stream.take(length as u64).read_to_end(&mut message).await? != length {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(Some(message))
+}
+
+/// How far the node is, as the newest of its messages said.
+pub struct KnownProgress {
+    watermark: AtomicU64,
+    changed_at: AtomicU64,
+    catalog_changed_at: AtomicU64,
+    statistics: AtomicU64,
+    others_commit: AtomicBool,
+    cluster_version: ActiveVersion,
+    /// The highest floor that a commit was refused for.
+    floor: AtomicU64,
+    pub clock: Arc<SystemClock>,
+}
+
+impl KnownProgress {
+    pub fn new(progress: NodeProgress) -> KnownProgress {
+        let known = KnownProgress {
+            watermark: AtomicU64::new(0),
+            changed_at: AtomicU64::new(0),
+            catalog_changed_at: AtomicU64::new(0),
+            statistics: AtomicU64::new(0),
+            others_commit: AtomicBool::new(false),
+            cluster_version: ActiveVersion::new(progress.cluster_version),
+            floor: AtomicU64::new(0),
+            clock: Arc::new(SystemClock::new(0)),
+        };
+        known.note(progress);
+        known
+    }
+
+    pub fn note_floor(&self, floor: Timestamp) {
+        self.floor.fetch_max(floor.0, Ordering::Relaxed);
+    }
+
+    pub fn floor(&self) -> Timestamp {
+        Timestamp(self.floor.load(Ordering::Relaxed))
+    }
+
+    /// Messages may be noted in any order.
+    pub fn note(&self, progress: NodeProgress) {
+        self.clock.import(progress.clock);
+        self.others_commit.store(progress.others_commit, Ordering::Relaxed);
+        self.cluster_version.advance(progress.cluster_version);
+        self.statistics.fetch_max(progress.statistics, Ordering::Relaxed);
+        // Before the watermark: who sees that sees these.
+        self.catalog_changed_at.fetch_max(progress.catalog_changed_at.0, Ordering::Release);
+        self.changed_at.fetch_max(progress.changed_at.0, Ordering::Release);
+        self.watermark.fetch_max(progress.watermark.0, Ordering::Release);
+    }
+
+    pub fn watermark(&self) -> Timestamp {
+        Timestamp(self.watermark.load(Ordering::Acquire))
+    }
+
+    pub fn changed_at(&self) -> Timestamp {
+        Timestamp(self.changed_at.load(Ordering::Acquire))
+    }
+
+    pub fn catalog_changed_at(&self) -> Timestamp {
+        Timestamp(self.catalog_changed_at.load(Ordering::Acquire))
+    }
+
+    pub fn statistics(&self) -> u64 {
+        self.statistics.load(Ordering::Relaxed)
+    }
+
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.cluster_version.get()
+    }
+
+    pub fn others_commit(&self) -> bool {
+        self.others_commit.load(Ordering::Relaxed)
+    }
+}
+
+/// All sockets of a query processor.
+pub struct RpcClient {
+    pub known: KnownProgress,
+    control: Arc<ControlSocket>,
+    blocking_sockets: Mutex<Vec<RpcSocket>>,
+    async_sockets: Mutex<Vec<tokio::net::UnixStream>>,
+    commits: AtomicU64,
+}
+
+impl RpcClient {
+    pub fn new(control: Arc<ControlSocket>, progress: NodeProgress) -> RpcClient {
+        RpcClient {
+            known: KnownProgress::new(progress),
+            control,
+            blocking_sockets: Mutex::default(),
+            async_sockets: Mutex::default(),
+            commits: AtomicU64::new(0),
+        }
+    }
+
+    /// Commits that were asked for.
+    pub fn commits(&self) -> u64 {
+        self.commits.load(Ordering::SeqCst)
+    }
+
+    /// The number of the next commit.
+    pub fn next_commit(&self) -> u64 {
+        self.commits.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
+    /// A new socket; the node gets its other end.
+    fn open(&self, kind: &Report) -> io::Result<UnixStream> {
+        let (ours, theirs) = UnixStream::pair()?;
+        let theirs = OwnedFd::from(theirs);
+        self.control.send(kind, Some(theirs.as_fd()), true)?;
+        Ok(ours)
+    }
+
+    /// Asks, and waits for the answer, which must be of the type that the request says. A socket may end alone, with whoever
+    /// answered it: what only reads is asked once more on another.
+    pub fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, NodeUnreachable> {
+        let answered = self.try_call(request).or_else(|error| {
+            tracing::warn!(%error, "lost an RPC connection to the node");
+            match request.only_reads() {
+                true => self.try_call(request),
+                false => Err(error),
+            }
+        });
+        answered.map_err(NodeUnreachable)
+    }
+
+    fn try_call<T: DeserializeOwned>(&self, request: &Request) -> io::Result<T> {
+        let free = self.blocking_sockets.lock().pop();
+        let mut socket = match free {
+            Some(socket) => socket,
+            None => self.socket()?,
+        };
+        let answer = self.call_on(&mut socket, request)?;
+        let mut free = self.blocking_sockets.lock();
+        if free.len() < IDLE_SOCKETS_MAX {
+            free.push(socket);
+        }
+        Ok(answer)
+    }
+
+    /// A socket that is not used for anything else.
+    pub fn socket(&self) -> io::Result<RpcSocket> {
+        self.open(&Report::BlockingSocket).map(RpcSocket::new)
+    }
+
+    fn call_on<T: DeserializeOwned>(
+        &self,
+        socket: &mut RpcSocket,
+        request: &Request,
+    ) -> io::Result<T> {
+        socket.send(&[], request)?;
+        let answer = socket.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        self.read(&answer)
+    }
+
+    /// Takes note of the node progress and reads what is behind them.
+    pub fn read<T: DeserializeOwned>(&self, answer: &[u8]) -> io::Result<T> {
+        let (progress, answer) = answer
+            .split_first_chunk::<PROGRESS_BYTES>()
+            .ok_or_else(|| io::Error::other("RPC response has no header"))?;
+        self.known.note(NodeProgress::from_bytes(progress));
+        postcard::from_bytes(answer).map_err(io::Error::other)
+    }
+
+    /// As [`RpcClient::call`], without a thread that waits. What is dropped half-way may have happened.
+    pub async fn call_async<T: DeserializeOwned>(
+        &self,
+        request: &AsyncRequest,
+    ) -> Result<T, NodeUnreachable> {
+        let mut answered = self.try_call_async(request).await;
+        if let Err(error) = &answered {
+            tracing::warn!(%error, "lost an RPC connection to the node");
+            if request.only_reads() {
+                answered = self.try_call_async(request).await;
+            }
+        }
+        answered.map_err(NodeUnreachable)
+    }
+
+    async fn try_call_async<T: DeserializeOwned>(&self, request: &AsyncRequest) -> io::Result<T> {
+        let free = self.async_sockets.lock().pop();
+        let mut stream = match free {
+            Some(stream) => stream,
+            None => {
+                let stream = self.open(&Report::AsyncSocket)?;
+                stream.set_nonblocking(true)?;
+                tokio::net::UnixStream::from_std(stream)?
+            }
+        };
+        stream.write_all(&encode(&[], request)?).await?;
+        let answer = receive(&mut stream).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let answer = self.read(&answer)?;
+        let mut free = self.async_sockets.lock();
+        if free.len() < IDLE_SOCKETS_MAX {
+            free.push(stream);
+        }
+        Ok(answer)
+    }
+}

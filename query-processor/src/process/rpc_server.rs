@@ -1,0 +1,312 @@
+//! Serves the RPC requests of query processor processes, in the node.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use encoding::write_datum;
+use limits::ThreadKind;
+use protocol::Timestamp;
+use protocol::key::{JOB_TABLE, NOTIFICATION_TABLE};
+use protocol::paging::{FarReadError, Page};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::transaction::{CommitRequest, Outcome};
+use types::SqlResult;
+
+use crate::process::host::{Attempt, Child};
+use crate::process::messages::{
+    AsyncRequest, NodeProgress, Request, ShownLock, WireError, WireLock,
+};
+use crate::process::remote_locks::word;
+use crate::process::rpc::{RpcSocket, encode, receive};
+use crate::process::{interrupts, metrics_buffer};
+use crate::services::Services;
+use crate::services::advisory::{LockRequest, Mode, Waiter};
+use crate::services::commit::CommitFailure;
+use crate::services::peers::SessionSource;
+
+/// Answers one socket until it ends.
+pub fn serve_blocking(child: &Arc<Child>, mut socket: RpcSocket) {
+    let account = match interrupts::account_of(socket.stream()) {
+        Ok(account) => account,
+        Err(error) => return tracing::warn!(%error, "could not serve a query processor's socket"),
+    };
+    loop {
+        let request = match socket.receive() {
+            Ok(Some(request)) => request,
+            Ok(None) => return,
+            Err(error) => {
+                return tracing::debug!(%error, "lost an RPC connection to a query processor");
+            }
+        };
+        let answered = postcard::from_bytes(&request)
+            .map_err(io::Error::other)
+            .and_then(|request| {
+                account.enter(ThreadKind::Dedicated, || {
+                    account.reset();
+                    answer(child, &socket, request)
+                })
+            })
+            .and_then(|answer| io::Write::write_all(&mut socket.stream(), &answer));
+        if let Err(error) = answered {
+            return tracing::debug!(%error, "could not serve a query processor's request");
+        }
+    }
+}
+
+fn respond(services: &Services, answer: &impl serde::Serialize) -> io::Result<Vec<u8>> {
+    encode(&NodeProgress::now(services).to_bytes(), answer)
+}
+
+fn to_wire<T>(result: Result<T, ReadError>) -> Result<T, FarReadError> {
+    result.map_err(FarReadError::from)
+}
+
+fn sql_to_wire<T>(result: SqlResult<T>) -> Result<T, WireError> {
+    result.map_err(WireError::from)
+}
+
+fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Result<Vec<u8>> {
+    let services = &child.services;
+    let storage = &services.storage;
+    match request {
+        Request::Get { key, tau } => respond(services, &to_wire(storage.get(&key, tau))),
+        Request::MultiGet { keys, tau } => {
+            respond(services, &to_wire(storage.multi_get(&keys, tau)))
+        }
+        Request::Scan { start, end, tau, is_descending, rows } => {
+            let direction =
+                if is_descending { Direction::Descending } else { Direction::Ascending };
+            let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+            respond(services, &to_wire(Page::read(&**storage, request, rows as usize)))
+        }
+        Request::Cut { start, end, tau, parts } => {
+            respond(services, &to_wire(cut(&**storage, (start, end), tau, parts as usize)))
+        }
+        Request::StoredBytes { table, index } => {
+            respond(services, &services.node.stored_bytes(table, index))
+        }
+        Request::SystemRows { relation } => {
+            let value = |datum| {
+                let mut bytes = Vec::new();
+                write_datum(&datum, &mut bytes);
+                bytes
+            };
+            let row =
+                |row: Vec<types::Datum>| -> Vec<Vec<u8>> { row.into_iter().map(value).collect() };
+            let rows = services.shared.monitor.view_rows(services, &relation);
+            let rows = rows.or_else(|| services.node.system_rows(&relation));
+            let rows: Option<Vec<_>> = rows.map(|rows| rows.into_iter().map(row).collect());
+            respond(services, &rows)
+        }
+        Request::ReloadConfiguration => respond(services, &services.node.reload_configuration()),
+        Request::ForgetUse { statements } => {
+            respond(services, &services.shared.monitor.reset_usage(services, statements))
+        }
+        Request::RowsDropped { prefixes } => {
+            respond(services, &services.node.rows_dropped(prefixes))
+        }
+        Request::Sessions => respond(services, &SessionSource::sessions(&*child.processes)),
+        Request::ChangedRows { table } => {
+            respond(services, &services.shared.monitor.changed_rows(table))
+        }
+        Request::ForgetChanges { table, rows } => {
+            respond(services, &services.shared.monitor.forget_changed_rows(table, rows))
+        }
+        other => answer_shared(services, socket, other),
+    }
+}
+
+/// Requests about locks, sequences and notifications.
+fn answer_shared(
+    services: &Arc<Services>,
+    socket: &RpcSocket,
+    request: Request,
+) -> io::Result<Vec<u8>> {
+    let (locks, sequences) = (&services.shared.locks, &services.shared.sequences);
+    let notifications = &services.shared.notifications;
+    match request {
+        Request::Lock { lock, waits, timeout_millis, now } => {
+            let interrupted = || interrupts::check_requester(socket.stream());
+            let waiter = waits.then_some(Waiter {
+                timeout: timeout_millis.map(Duration::from_millis),
+                interrupted: &interrupted,
+                registry: &services.registry,
+                now,
+            });
+            respond(
+                services,
+                &sql_to_wire(locks.obtain(&from_wire(&lock), lock.for_transaction, waiter)),
+            )
+        }
+        Request::Unlock { lock } => {
+            respond(services, &locks.release(&from_wire(&lock), lock.for_transaction))
+        }
+        Request::UnlockSession { process_id } => {
+            respond(services, &locks.release_session(process_id))
+        }
+        Request::Locks => {
+            let shown: Vec<ShownLock> = locks
+                .shown()
+                .into_iter()
+                .map(|lock| {
+                    let mode = lock.mode.to_owned();
+                    (lock.process_id, lock.database, lock.key, mode, lock.waiting_since)
+                })
+                .collect();
+            respond(services, &shown)
+        }
+        Request::NextXid => {
+            respond(services, &services.shared.ids.xid(services).map_err(io::Error::other)?)
+        }
+        Request::Blockers { process_id } => respond(services, &locks.blockers_of(process_id)),
+        Request::NextValues { sequence, name, definition, left_over, wanted } => {
+            if let Some(values) = left_over {
+                sequences.give_back(sequence, values);
+            }
+            let (name, wanted) = (&name, wanted.max(1));
+            let values = sequences.next_values(services, sequence, name, &definition, wanted);
+            respond(services, &sql_to_wire(values))
+        }
+        Request::ReturnValues { sequence, values } => {
+            respond(services, &sequences.give_back(sequence, values))
+        }
+        Request::SetValue { sequence, name, definition, value, is_called } => {
+            let set = sequences.set_value(services, sequence, &name, &definition, value, is_called);
+            respond(services, &sql_to_wire(set))
+        }
+        Request::SequenceStates { sequences: wanted } => {
+            respond(services, &sql_to_wire(sequences.states(services, wanted)))
+        }
+        Request::ForgetSequence { sequence } => respond(services, &sequences.forget(sequence)),
+        Request::Listen { process_id, database, changes } => {
+            let mailbox = notifications.mailbox(process_id, database);
+            respond(services, &Arc::clone(notifications).change(services, &mailbox, &changes))
+        }
+        Request::RestoreChannels { process_id, database, channels } => {
+            let mailbox = notifications.mailbox(process_id, database);
+            respond(services, &notifications.restore(&mailbox, channels))
+        }
+        Request::Channels { process_id, database } => {
+            respond(services, &notifications.mailbox(process_id, database).channels())
+        }
+        Request::NotificationUsage => respond(services, &notifications.usage()),
+        Request::TemporaryTable => {
+            respond(services, &sql_to_wire(services.shared.ids.temporary_table(services)))
+        }
+        _ => Err(io::Error::other("unexpected RPC request")),
+    }
+}
+
+fn from_wire(lock: &WireLock) -> LockRequest {
+    LockRequest {
+        process_id: lock.process_id,
+        database: lock.database,
+        key: lock.key,
+        mode: if lock.is_shared { Mode::Shared } else { Mode::Exclusive },
+        word: word(&lock.word),
+    }
+}
+
+/// Where the parts begin that storage would cut the range into, the first part left out.
+fn cut(
+    storage: &dyn ReadStorage,
+    (start, end): (Bytes, Bytes),
+    tau: Timestamp,
+    parts: usize,
+) -> Result<Vec<Bytes>, ReadError> {
+    let direction = Direction::Ascending;
+    let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+    let mut bounds = Vec::new();
+    for mut part in storage.scan(request)?.split(parts)?.into_iter().skip(1) {
+        let mut first = Vec::new();
+        part.next_batch(&mut first, 1)?;
+        bounds.extend(first.pop().map(|row| row.key));
+    }
+    Ok(bounds)
+}
+
+/// Grants the async requests of one socket until it ends.
+pub async fn serve_async(child: Arc<Child>, mut stream: tokio::net::UnixStream) {
+    loop {
+        let granted = async {
+            let Some(request) = receive(&mut stream).await? else { return Ok(false) };
+            let request = postcard::from_bytes(&request).map_err(io::Error::other)?;
+            let answer = answer_async(&child, request).await?;
+            tokio::io::AsyncWriteExt::write_all(&mut stream, &answer).await?;
+            io::Result::Ok(true)
+        };
+        match granted.await {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(error) => {
+                return tracing::debug!(%error, "lost an RPC connection to a query processor");
+            }
+        }
+    }
+}
+
+async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8>> {
+    let services = &child.services;
+    match request {
+        AsyncRequest::Commit { session, number, request } => {
+            let id = request.id;
+            let was_open = session.is_some_and(|session| {
+                let before = child.attempts.insert(session, Attempt { id, number, is_open: true });
+                before.is_some_and(|before| before.is_open)
+            });
+            let outcome = commit(services, session, request).await;
+            if let (Some(session), Outcome::Refused(_)) = (session, &outcome)
+                && let Some(mut attempt) = child.attempts.get_mut(&session)
+            {
+                attempt.is_open = was_open;
+            }
+            respond(services, &outcome)
+        }
+        AsyncRequest::Status { id } => respond(services, &services.commit.status(id).await),
+        AsyncRequest::AskCluster { request } => {
+            respond(services, &services.ask_cluster(request).await.map_err(io::Error::other)?)
+        }
+        AsyncRequest::Count { entries } => respond(services, &metrics_buffer::add(entries)),
+        AsyncRequest::Used { counted } => respond(services, &services.usage.add_counted(counted)),
+        AsyncRequest::Reach { tau } => {
+            services.node.reader_begins();
+            let reached = services.storage.wait_for(tau).await;
+            respond(services, &to_wire(reached))
+        }
+    }
+}
+
+/// Commits, waits until reads see it, and delivers its notifications.
+async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitRequest) -> Outcome {
+    let table = NOTIFICATION_TABLE.0.to_be_bytes();
+    let is_notification = |write: &&protocol::transaction::Write| {
+        write.value.is_some() && write.key.starts_with(&table)
+    };
+    let notified: Vec<Bytes> =
+        request.writes.iter().filter(is_notification).map(|write| write.key.clone()).collect();
+    let jobs = JOB_TABLE.0.to_be_bytes();
+    let has_job = request.writes.iter().any(|write| write.key.starts_with(&jobs));
+    let notifications = &services.shared.notifications;
+    notified.iter().for_each(|key| notifications.committing(key.clone()));
+    match services.commit_once(session, request).await {
+        Ok(tau_commit) => {
+            if has_job {
+                services.jobs.wake();
+            }
+            if !notified.is_empty()
+                && let Err(error) = Arc::clone(notifications).deliver(Arc::clone(services)).await
+            {
+                // The commit stands; the next pump delivers.
+                tracing::warn!(%error, "could not read notifications");
+            }
+            Outcome::Committed { tau_commit }
+        }
+        Err(CommitFailure::Refused(refusal)) => {
+            notified.iter().for_each(|key| notifications.refused(key));
+            Outcome::Refused(refusal)
+        }
+        Err(CommitFailure::Unknown { reason, .. }) => Outcome::Unknown { reason },
+    }
+}

@@ -1,0 +1,115 @@
+//! Which sessions of this node depend on its lease. A state machine without I/O.
+
+use std::collections::HashMap;
+
+use protocol::Timestamp;
+
+use crate::services::advisory::lease::Lease;
+
+/// A session that holds advisory locks, waits for one, or may have left an entry in a lock's row.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Holder {
+    /// The epoch of the lease that it took its locks under.
+    pub epoch: u64,
+    pub session_locks: u32,
+    pub transaction_locks: u32,
+    /// Commits that were submitted and may still take effect.
+    pub undecided_commits: u32,
+}
+
+impl Holder {
+    pub fn locks(&mut self, for_transaction: bool) -> &mut u32 {
+        if for_transaction { &mut self.transaction_locks } else { &mut self.session_locks }
+    }
+}
+
+/// The node's lease and its holders, by process id.
+#[derive(Default)]
+pub struct Holders {
+    lease: Option<Lease>,
+    sessions: HashMap<i32, Holder>,
+    has_renewer: bool,
+}
+
+impl Holders {
+    pub fn valid_lease(&self, now: Timestamp) -> Option<Lease> {
+        self.lease.filter(|lease| lease.is_valid(now))
+    }
+
+    pub fn renewed(&mut self, lease: Lease) {
+        self.lease = Some(lease);
+    }
+
+    pub fn get(&self, process_id: i32) -> Option<Holder> {
+        self.sessions.get(&process_id).copied()
+    }
+
+    /// Counts locks before they are taken. A session that already holds some keeps its epoch, even one that has lapsed.
+    pub fn enter(
+        &mut self,
+        process_id: i32,
+        epoch: u64,
+        count: impl FnOnce(&mut Holder),
+    ) -> Holder {
+        let holder =
+            self.sessions.entry(process_id).or_insert(Holder { epoch, ..Holder::default() });
+        count(holder);
+        *holder
+    }
+
+    /// Changes a session's counts. Without locks it no longer depends on the lease.
+    pub fn update(&mut self, process_id: i32, change: impl FnOnce(&mut Holder)) {
+        let Some(holder) = self.sessions.get_mut(&process_id) else { return };
+        change(holder);
+        if holder.session_locks == 0 && holder.transaction_locks == 0 {
+            self.sessions.remove(&process_id);
+        }
+    }
+
+    pub fn remove(&mut self, process_id: i32) -> Option<Holder> {
+        self.sessions.remove(&process_id)
+    }
+
+    /// The sessions that have lost their locks. They stay here until they end, so that their commits stay fenced.
+    pub fn lost(&self, now: Timestamp) -> Vec<i32> {
+        let epoch = self.valid_lease(now).map(|lease| lease.epoch);
+        let lost = self.sessions.iter().filter(|(_, holder)| Some(holder.epoch) != epoch);
+        lost.map(|(process_id, _)| *process_id).collect()
+    }
+
+    /// Whether the caller must start the task that renews the lease.
+    pub fn claim_renewer(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_renewer, true)
+    }
+
+    /// Whether that task must go on.
+    pub fn keeps_renewer(&mut self) -> bool {
+        self.has_renewer = !self.sessions.is_empty();
+        self.has_renewer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn second(number: u64) -> Timestamp {
+        Timestamp(number * 1_000_000_000)
+    }
+
+    #[test]
+    fn a_new_epoch_does_not_revive_holders_and_spares_sessions_without_locks() {
+        let mut holders = Holders::default();
+        holders.renewed(Lease { epoch: 1, until: second(10) });
+        for process_id in [5, 6] {
+            holders.enter(process_id, 1, |holder| holder.session_locks += 1);
+        }
+        holders.update(6, |holder| holder.session_locks -= 1);
+        assert!(holders.lost(second(7)).is_empty());
+        assert_eq!(holders.lost(second(9)), [5]);
+        holders.renewed(Lease { epoch: 2, until: second(30) });
+        assert_eq!(holders.enter(5, 2, |holder| holder.session_locks += 1).epoch, 1);
+        assert_eq!(holders.enter(6, 2, |holder| holder.session_locks += 1).epoch, 2);
+        assert_eq!(holders.lost(second(20)), [5]);
+    }
+}

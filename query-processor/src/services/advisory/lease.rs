@@ -1,0 +1,172 @@
+//! The lease under which a node's sessions hold advisory locks, and the fencing of their commits.
+//!
+//! ```text
+//!  locks ‖ 0 ‖ node                  the lease: its epoch and when it expires
+//!  locks ‖ 2 ‖ node ‖ epoch          fence of the lease
+//!  locks ‖ 2 ‖ node ‖ epoch ‖ pid    fence of one session
+//! ```
+//!
+//! A fence is a key that never has a row. The commit of a lock holder checks both of its fences, so a transaction that
+//! writes one is either ordered after that commit or makes it fail.
+//!
+//! 1. A lease that has lapsed is never renewed. The node terminates its holders and starts a new epoch.
+//! 2. The transaction that takes a lock from an expired lease revokes the lease: it deletes the row and writes the fence.
+//!    A holder with a later snapshot finds no row; one with an earlier snapshot conflicts on the fence.
+//! 3. A lock that is released while a commit of its session is undecided is released with the session's fence.
+//!
+//! Clocks only decide when a lease may be revoked. Mutual exclusion of commits does not depend on them.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::{LOCK_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix};
+use protocol::transaction::{Check, ConflictClass, Write};
+use serde::{Deserialize, Serialize};
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::services::Services;
+use crate::services::advisory::table::Party;
+
+/// How long a lease lasts after a renewal.
+pub const DURATION: Duration = Duration::from_secs(10);
+/// A node gives up its lease this long before others may revoke it.
+const MARGIN: Duration = Duration::from_secs(2);
+
+const LEASE_ROW: u8 = 0;
+pub const LOCK_ROW: u8 = 1;
+const FENCE: u8 = 2;
+
+/// A lease as stored.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Lease {
+    pub epoch: u64,
+    pub until: Timestamp,
+}
+
+/// A key of the lock table.
+pub fn key(parts: &[&[u8]]) -> Bytes {
+    let start = prefix(LOCK_TABLE, PRIMARY_INDEX);
+    [&[&start[..]], parts].concat().concat().into()
+}
+
+fn row_key(node: u32) -> Bytes {
+    key(&[&[LEASE_ROW], &node.to_be_bytes()])
+}
+
+fn lease_fence(node: u32, epoch: u64) -> Bytes {
+    key(&[&[FENCE], &node.to_be_bytes(), &epoch.to_be_bytes()])
+}
+
+pub fn session_fence(party: Party) -> Bytes {
+    [&lease_fence(party.node, party.epoch)[..], &party.process_id.to_be_bytes()].concat().into()
+}
+
+/// Whether a commit that was refused on this key had lost its advisory locks.
+pub fn is_fence(refused: &[u8]) -> bool {
+    refused.starts_with(&key(&[&[FENCE]]))
+}
+
+/// What the commit of a lock holder checks.
+pub fn fence_checks(party: Party) -> [Check; 2] {
+    let keys = [lease_fence(party.node, party.epoch), session_fence(party)];
+    keys.map(|key| Check { key, class: ConflictClass::Read })
+}
+
+/// Deletes a row or writes a fence.
+pub fn deletion(key: Bytes) -> Write {
+    Write { key, value: None, class: Some(ConflictClass::Exclusive) }
+}
+
+pub fn corrupt() -> SqlError {
+    SqlError::new(sqlstate::DATA_CORRUPTED, "could not decode a row of the advisory lock table")
+}
+
+/// The error for a session whose lease has lapsed.
+pub fn lost() -> SqlError {
+    SqlError::new(sqlstate::SERIALIZATION_FAILURE, "the session has lost its advisory locks")
+        .detail("The node could not renew its lease in time. The transaction did not commit.")
+        .hint("Reconnect, take the locks again and retry the transaction.")
+}
+
+/// The stored leases of all nodes.
+pub struct Leases {
+    by_node: HashMap<u32, Lease>,
+    now: Timestamp,
+}
+
+impl Leases {
+    pub fn read(services: &Services, tau: Timestamp) -> SqlResult<Leases> {
+        let mut by_node = HashMap::new();
+        for row in services.rows_below(key(&[&[LEASE_ROW]]).to_vec(), tau)? {
+            let node = row.key.get(PREFIX_BYTES + 1..).and_then(|node| node.try_into().ok());
+            let lease = postcard::from_bytes(&row.value).map_err(|_| corrupt())?;
+            by_node.insert(u32::from_be_bytes(node.ok_or_else(corrupt)?), lease);
+        }
+        Ok(Leases { by_node, now: services.clock.now().earliest })
+    }
+
+    /// Whether the session's locks still count.
+    pub fn covers(&self, party: &Party) -> bool {
+        let lease = self.by_node.get(&party.node);
+        lease.is_some_and(|lease| lease.epoch == party.epoch && lease.until >= self.now)
+    }
+
+    /// Revokes all expired leases. Every transaction that rewrites a lock without their sessions must include this.
+    pub fn revocations(&self) -> impl Iterator<Item = Write> {
+        let expired = self.by_node.iter().filter(|(_, lease)| lease.until < self.now);
+        expired
+            .flat_map(|(node, lease)| [row_key(*node), lease_fence(*node, lease.epoch)])
+            .map(deletion)
+    }
+}
+
+impl Lease {
+    /// Whether its own node may still rely on it.
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        Duration::from_nanos(self.until.0.saturating_sub(now.0)) >= MARGIN
+    }
+
+    /// Extends `current`, or starts a new epoch if there is none or it has expired or been revoked.
+    pub async fn renew(services: &Services, current: Option<Lease>) -> SqlResult<Lease> {
+        let node = services.node.number();
+        let make = |tau| {
+            let Leases { by_node, now } = Leases::read(services, tau)?;
+            let stored = by_node.get(&node);
+            let kept = current.filter(|current| {
+                stored.is_some_and(|stored| stored.epoch == current.epoch && stored.until >= now)
+            });
+            let epoch = kept.map_or_else(rand::random, |kept| kept.epoch);
+            let lease = Lease { epoch, until: now.plus_nanos(DURATION.as_nanos() as u64) };
+            let value = postcard::to_stdvec(&lease).expect("two numbers always serialize");
+            let mut writes = vec![Write { value: Some(value.into()), ..deletion(row_key(node)) }];
+            let replaced = stored.filter(|stored| stored.epoch != epoch);
+            writes.extend(replaced.map(|old| deletion(lease_fence(node, old.epoch))));
+            Ok((writes, lease))
+        };
+        services.run_small(make).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revoking_a_lease_conflicts_with_the_commits_of_its_sessions_only() {
+        let lease = |epoch, until| Lease { epoch, until: Timestamp(until) };
+        let by_node = HashMap::from([(1, lease(7, 99)), (2, lease(8, 100))]);
+        let leases = Leases { by_node, now: Timestamp(100) };
+        let written: Vec<Bytes> = leases.revocations().map(|write| write.key).collect();
+        let state = |node, epoch| {
+            let party = Party { node, epoch, process_id: 5 };
+            let is_fenced = fence_checks(party).iter().any(|check| written.contains(&check.key));
+            (leases.covers(&party), is_fenced)
+        };
+        assert_eq!(state(1, 7), (false, true));
+        assert_eq!(state(2, 8), (true, false));
+        assert_eq!(state(2, 6), (false, false), "an earlier epoch was fenced when it was replaced");
+        assert!(written.contains(&row_key(1)) && !written.contains(&row_key(2)));
+    }
+}

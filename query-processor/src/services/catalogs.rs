@@ -1,0 +1,105 @@
+//! Loads and caches catalog snapshots.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use catalog::databases::{cluster_descriptors, own_rows};
+use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
+use dashmap::DashMap;
+use executor::vector_lists::Lists;
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::services::Services;
+
+/// Centres by the index's oid and the number of its keys.
+pub type CentroidCache = DashMap<(Oid, u16), Arc<Lists>>;
+
+/// Snapshots of a database's catalog kept: the newest and those that open transactions may still read.
+const KEPT_CATALOGS: usize = 4;
+
+/// Those of all databases together.
+const MAXIMUM_KEPT_CATALOGS: usize = 256;
+
+/// Recent catalog snapshots, newest first.
+#[derive(Default)]
+pub struct CatalogCache(Mutex<VecDeque<Arc<Catalog>>>);
+
+impl Services {
+    /// The catalog of `postgres` as of `tau`, which storage has reached. It has the cluster's roles and databases.
+    pub fn catalog_at(&self, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
+        self.catalog_of(BOOTSTRAP_DATABASE, tau)
+    }
+
+    /// The catalog of a database as of `tau`, which storage has reached.
+    pub fn catalog_of(&self, database: Oid, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
+        let changed = self.storage.catalog_changed_at();
+        let is_wanted = |known: &Catalog| known.version == changed && known.database == database;
+        if changed <= tau {
+            let known = self.catalogs.0.lock();
+            if let Some(found) = known.iter().find(|known| is_wanted(known)) {
+                return Ok(Arc::clone(found));
+            }
+        }
+        let loaded = Arc::new(self.load_catalog(database, tau, changed.min(tau))?);
+        if changed <= tau {
+            let mut known = self.catalogs.0.lock();
+            known.push_front(Arc::clone(&loaded));
+            let mut of_database = 0;
+            known.retain(|one| {
+                of_database += usize::from(one.database == database);
+                one.database != database || of_database <= KEPT_CATALOGS
+            });
+            known.truncate(MAXIMUM_KEPT_CATALOGS);
+        }
+        Ok(loaded)
+    }
+
+    /// The catalogs of all databases, for work that goes on for the whole cluster.
+    pub fn all_catalogs(&self, tau: Timestamp) -> SqlResult<Vec<Arc<Catalog>>> {
+        let first = self.catalog_at(tau)?;
+        let others = first.databases().filter(|database| database.oid != BOOTSTRAP_DATABASE);
+        let others = others.map(|database| self.catalog_of(database.oid, tau));
+        std::iter::once(Ok(Arc::clone(&first))).chain(others).collect()
+    }
+
+    fn load_catalog(
+        &self,
+        database: Oid,
+        tau: Timestamp,
+        version: Timestamp,
+    ) -> SqlResult<Catalog> {
+        let catalog = Catalog::load(version, database, |start| self.rows_below(start, tau))?;
+        let catalog = catalog.ok_or_else(errors::no_such_database)?;
+        if !catalog.unreadable().is_empty() {
+            tracing::error!(database, objects = ?catalog.unreadable(), "catalog entries are unreadable");
+        }
+        Ok(catalog)
+    }
+
+    /// What is defined in one database, as it is stored.
+    pub fn own_descriptors(&self, database: Oid, tau: Timestamp) -> SqlResult<Vec<Descriptor>> {
+        self.catalog_of(database, tau)?.check_complete()?;
+        if database != BOOTSTRAP_DATABASE {
+            let [own, _] = own_rows(database);
+            return self.descriptors(own, tau);
+        }
+        let mut descriptors = self.descriptors(cluster_descriptors(), tau)?;
+        descriptors.retain(|descriptor| !descriptor.is_shared());
+        Ok(descriptors)
+    }
+
+    /// The descriptors whose keys begin with `start`.
+    fn descriptors(&self, start: Vec<u8>, tau: Timestamp) -> SqlResult<Vec<Descriptor>> {
+        let corrupted = || {
+            SqlError::new(
+                sqlstate::DATA_CORRUPTED,
+                "could not decode a catalog entry written by a different Quorate version",
+            )
+        };
+        let rows = self.rows_below(start, tau)?;
+        rows.iter().map(|row| Descriptor::decode(&row.value).ok_or_else(corrupted)).collect()
+    }
+}

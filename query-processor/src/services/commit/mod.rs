@@ -1,0 +1,136 @@
+//! Commits the transactions of sessions, and small internal ones.
+
+pub(crate) mod acknowledgement;
+pub(crate) mod history;
+pub(crate) mod submit;
+
+use std::sync::Arc;
+
+use protocol::key::{JOB_TABLE, table_of};
+use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
+use protocol::{TableId, Timestamp, TransactionId};
+use types::{Oid, SqlResult};
+
+use crate::errors;
+use crate::services::commit::acknowledgement::Acknowledgement;
+use crate::services::snapshots::SNAPSHOT_TIMEOUT;
+use crate::services::{Services, micros_of};
+
+/// No OID has this bit. A relation's write id is its OID.
+const READ_BIT: u32 = 1 << 31;
+
+/// The lock id that orders readers of a relation against ACCESS EXCLUSIVE.
+pub fn read_id(relation: Oid) -> TableId {
+    TableId(relation | READ_BIT)
+}
+
+/// The relation that a read id or a write id belongs to.
+pub fn relation_of(id: TableId) -> Oid {
+    id.0 & !READ_BIT
+}
+
+/// Why a commit did not succeed.
+#[derive(Debug)]
+pub enum CommitFailure {
+    /// Nothing happened.
+    Refused(Refusal),
+    /// It may have happened.
+    Unknown {
+        /// Under which identifier to ask, if it is not the request's.
+        attempt: Option<TransactionId>,
+        reason: String,
+    },
+}
+
+impl Services {
+    /// Commits and waits until the commit is visible to reads on this node. It is decided on the node's own threads: what
+    /// drops the future does not stop the commit.
+    pub fn commit_visibly(&self, request: CommitRequest) -> Acknowledgement {
+        self.commit_for(None, request)
+    }
+
+    /// As [`Services::commit_visibly`], for the client of a session.
+    pub fn commit_for(&self, session: Option<i32>, request: CommitRequest) -> Acknowledgement {
+        self.commit_with(submit::TRIES, session, request)
+    }
+
+    /// As [`Services::commit_visibly`], for a query processor that asks again by itself where that helps.
+    pub fn commit_once(&self, session: Option<i32>, request: CommitRequest) -> Acknowledgement {
+        self.commit_with(1, session, request)
+    }
+
+    fn commit_with(
+        &self,
+        tries: usize,
+        session: Option<i32>,
+        mut request: CommitRequest,
+    ) -> Acknowledgement {
+        let (decision, acknowledgement) = acknowledgement::channel();
+        let fenced = session
+            .map_or(Ok(false), |session| self.shared.locks.fence(self, session, &mut request));
+        let lock_holder = match fenced {
+            Ok(is_fenced) => session.zip(is_fenced.then(|| Arc::clone(&self.shared.locks))),
+            Err(refusal) => {
+                decision.tell(Err(CommitFailure::Refused(refusal)), &*self.storage, None);
+                return acknowledgement;
+            }
+        };
+        let (commit, storage) = (Arc::clone(&self.commit), Arc::clone(&self.storage));
+        let monitor = &self.shared.monitor;
+        let tracked = monitor
+            .commit_submitted(self, session, &request)
+            .map(|submitted| (submitted, Arc::clone(monitor), Arc::clone(&self.clock)));
+        // One of several nodes may be cut off just after a commit. A session's next snapshot waits for it anyway; the
+        // system's own work, jobs among it, goes on from the watermark.
+        let is_job = |write: &Write| table_of(&write.key) == Some(JOB_TABLE);
+        let may_be_unseen =
+            session.is_some() && self.node.others_commit() && !request.writes.iter().any(is_job);
+        let patience = may_be_unseen.then_some(SNAPSHOT_TIMEOUT);
+        crate::governor::release_commit(&request);
+        self.spawn(async move {
+            let result = submit::decide(&*commit, tries, session, request).await;
+            if let Some((process_id, locks)) = lock_holder
+                && !matches!(result, Err(CommitFailure::Unknown { .. }))
+            {
+                locks.commit_decided(process_id);
+            }
+            if let Some((submitted, monitor, clock)) = tracked {
+                monitor.commit_decided(submitted, micros_of(clock.now().latest), &result);
+            }
+            decision.tell(result, &*storage, patience);
+        });
+        acknowledgement
+    }
+
+    /// A small transaction of the system's own, repeated while it loses conflicts: counters of sequences and
+    /// identifiers. `make` reads as of the given snapshot and returns the writes with a result.
+    pub async fn run_small<T>(
+        &self,
+        make: impl Fn(Timestamp) -> SqlResult<(Vec<Write>, T)>,
+    ) -> SqlResult<T> {
+        const TRIES: usize = 200;
+        let mut last = None;
+        for _ in 0..TRIES {
+            let tau_start = self.storage.watermark();
+            let (writes, result) = make(tau_start)?;
+            let request = CommitRequest {
+                id: submit::new_commit_id(self.clock.now().latest),
+                tau_start,
+                writes,
+                additions: Vec::new(),
+                checks: Vec::new(),
+                ranges: Vec::new(),
+                schema: Vec::<SchemaUse>::new(),
+            };
+            let id = request.id;
+            match self.commit_visibly(request).await {
+                Ok(_) => return Ok(result),
+                Err(CommitFailure::Refused(refusal)) => last = Some(refusal),
+                Err(CommitFailure::Unknown { attempt, reason }) => {
+                    return Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason));
+                }
+            }
+        }
+        Err(errors::from_refusal(last.expect("tried at least once"), |_, _| None))
+    }
+}

@@ -1,0 +1,182 @@
+//! Submits a commit and retries transient refusals.
+//!
+//! Expired votes and a change of leader are not conflicts. The refused attempt can never commit, so the same request is submitted
+//! again under a new id, with the same snapshot. The ids of all attempts can be derived from any one of them: [`attempt_ids`].
+
+use std::time::{Duration, Instant};
+
+use protocol::adjudication::Commit;
+use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
+use protocol::{Timestamp, TransactionId};
+use uuid::Uuid;
+
+use crate::services::commit::CommitFailure;
+
+/// How often a commit is asked for: with the pauses between, for as long as a leader is without followers on a busy machine.
+pub const TRIES: usize = 6;
+/// Larger ones are not kept for another try.
+const WRITES_MAX: usize = 10_000;
+/// Before the second try without a leader; longer before each later one.
+const PAUSE: Duration = Duration::from_millis(50);
+/// An answer that took longer has waited for a leader already.
+const SLOW_REFUSAL: Duration = Duration::from_secs(1);
+
+/// The ids of a commit's attempts differ in these bits only.
+const ATTEMPT_MASK: u128 = 0b111;
+const _: () = assert!(TRIES as u128 <= ATTEMPT_MASK + 1);
+
+/// A new commit id. It is a UUIDv7 of cluster time, by which a status query knows whether its outcome is still retained.
+pub fn new_commit_id(time: Timestamp) -> TransactionId {
+    let builder = uuid::Builder::from_unix_timestamp_millis(time.0 / 1_000_000, &rand::random());
+    TransactionId(builder.into_uuid())
+}
+
+/// `id`, then all other ids under which the same commit may be attempted.
+pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
+    (0..=ATTEMPT_MASK).map(move |attempt| TransactionId(Uuid::from_u128(id.0.as_u128() ^ attempt)))
+}
+
+/// How long to wait before asking again; `None` if that is of no use.
+fn pause(refusal: &Refusal, took: Duration, tries_made: u32) -> Option<Duration> {
+    match refusal {
+        Refusal::Expired => Some(Duration::ZERO),
+        // A full disk is no matter of moments.
+        Refusal::Unavailable { reason } if reason.contains("53100") || took > SLOW_REFUSAL => None,
+        Refusal::Unavailable { .. } => Some(PAUSE * (1 << tries_made)),
+        _ => None,
+    }
+}
+
+/// For the client of a session, if there is one.
+pub async fn decide(
+    commit: &dyn Commit,
+    tries: usize,
+    session: Option<i32>,
+    mut request: CommitRequest,
+) -> Result<Timestamp, CommitFailure> {
+    let mut attempt = None;
+    let mut tries_made = 0;
+    let mut retry_ids = attempt_ids(request.id).take(tries).skip(1);
+    loop {
+        let (id, begun) = (request.id, Instant::now());
+        let retry_id = retry_ids.next().filter(|_| request.writes.len() <= WRITES_MAX);
+        let again = retry_id.map(|id| CommitRequest { id, ..request.clone() });
+        let deciding = match session {
+            Some(session) => commit.commit_for(session, request),
+            None => commit.commit(request),
+        };
+        let refusal = match deciding.await {
+            Outcome::Committed { tau_commit } => return Ok(tau_commit),
+            Outcome::Unknown { reason } => {
+                return match commit.status(id).await {
+                    TransactionStatus::Committed { tau_commit } => Ok(tau_commit),
+                    _ => Err(CommitFailure::Unknown { attempt, reason }),
+                };
+            }
+            Outcome::Refused(refusal) => refusal,
+        };
+        let Some((again, pause)) = again.zip(pause(&refusal, begun.elapsed(), tries_made)) else {
+            return Err(CommitFailure::Refused(refusal));
+        };
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        attempt = Some(again.id);
+        request = again;
+        tries_made += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use parking_lot::Mutex;
+    use protocol::journal::BoxFuture;
+
+    use super::*;
+
+    /// Refuses the first transactions, then ends as told.
+    struct Busy {
+        refused: usize,
+        with: Refusal,
+        then: Outcome,
+        asked: Mutex<Vec<TransactionId>>,
+        calls: AtomicUsize,
+    }
+
+    impl Commit for Busy {
+        fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
+            self.asked.lock().push(request.id);
+            let outcome = match self.calls.fetch_add(1, Ordering::Relaxed) < self.refused {
+                true => Outcome::Refused(self.with.clone()),
+                false => self.then.clone(),
+            };
+            Box::pin(std::future::ready(outcome))
+        }
+
+        fn status(&self, _: TransactionId) -> BoxFuture<TransactionStatus> {
+            Box::pin(std::future::ready(TransactionStatus::Forgotten))
+        }
+    }
+
+    async fn run(
+        refused: usize,
+        with: Refusal,
+        then: Outcome,
+    ) -> (Result<Timestamp, CommitFailure>, Vec<TransactionId>) {
+        let asked = Mutex::default();
+        let busy = Busy { refused, with, then, asked, calls: AtomicUsize::new(0) };
+        let request = CommitRequest {
+            id: TransactionId(Uuid::now_v7()),
+            tau_start: Timestamp(1),
+            writes: Vec::new(),
+            additions: Vec::new(),
+            checks: Vec::new(),
+            ranges: Vec::new(),
+            schema: Vec::new(),
+        };
+        let result = decide(&busy, TRIES, None, request).await;
+        (result, busy.asked.into_inner())
+    }
+
+    #[tokio::test]
+    async fn a_transaction_whose_votes_ran_out_is_asked_again_under_another_name() {
+        let (result, asked) =
+            run(2, Refusal::Expired, Outcome::Committed { tau_commit: Timestamp(7) }).await;
+        assert!(matches!(result, Ok(Timestamp(7))));
+        assert!(asked.len() == 3 && asked[0] != asked[1] && asked[1] != asked[2]);
+    }
+
+    #[tokio::test]
+    async fn tries_are_bounded_and_conflicts_are_not_tried_again() {
+        let (result, asked) =
+            run(usize::MAX, Refusal::Expired, Outcome::Refused(Refusal::Expired)).await;
+        assert!(matches!(result, Err(CommitFailure::Refused(Refusal::Expired))));
+        assert_eq!(asked.len(), TRIES);
+        for known in &asked {
+            assert!(asked.iter().all(|other| attempt_ids(*known).any(|id| id == *other)));
+        }
+        let refusal = Refusal::TooOld { floor: Timestamp(9) };
+        let (_, asked) = run(0, Refusal::Expired, Outcome::Refused(refusal)).await;
+        assert_eq!(asked.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn an_unknown_outcome_names_the_attempt_that_may_have_happened() {
+        let (result, asked) =
+            run(1, Refusal::Expired, Outcome::Unknown { reason: "lost".to_owned() }).await;
+        let Err(CommitFailure::Unknown { attempt, .. }) = result else { panic!("{result:?}") };
+        assert_eq!(attempt, asked.last().copied());
+    }
+
+    #[tokio::test]
+    async fn another_leader_is_waited_for_and_space_on_a_disk_is_not() {
+        let refusal = |reason: &str| Refusal::Unavailable { reason: reason.to_owned() };
+        let committed = Outcome::Committed { tau_commit: Timestamp(7) };
+        let (result, asked) = run(TRIES - 1, refusal("no leader"), committed.clone()).await;
+        assert!(matches!(result, Ok(Timestamp(7))) && asked.len() == TRIES);
+        let (result, asked) = run(1, refusal("the disk is full (53100)"), committed).await;
+        assert!(result.is_err() && asked.len() == 1);
+    }
+}

@@ -1,0 +1,80 @@
+//! Looks up roles and databases for authentication.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::privileges::has_database_privilege;
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use protocol::journal::BoxFuture;
+use session::{DatabaseTerms, Directory, RoleCredentials};
+use types::{Oid, SqlError};
+
+use crate::services::Services;
+
+/// How long a login waits for commits of other nodes: longer than an election.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same, while storage has not advanced since such a wait failed.
+const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Answers from the newest catalog.
+pub struct CatalogDirectory {
+    services: Arc<Services>,
+    /// The watermark after the last wait, if that failed.
+    stalled_at: Arc<Mutex<Option<Timestamp>>>,
+}
+
+impl CatalogDirectory {
+    pub fn new(services: Arc<Services>) -> CatalogDirectory {
+        CatalogDirectory { services, stalled_at: Arc::default() }
+    }
+}
+
+impl Directory for CatalogDirectory {
+    fn catch_up(&self) -> BoxFuture<bool> {
+        let (services, stalled_at) = (Arc::clone(&self.services), Arc::clone(&self.stalled_at));
+        Box::pin(async move {
+            let is_stalled = *stalled_at.lock() == Some(services.storage.watermark());
+            let timeout = if is_stalled { STALLED_TIMEOUT } else { CATCH_UP_TIMEOUT };
+            let snapshot = services.fresh_snapshot(Timestamp::ZERO);
+            let is_current = matches!(tokio::time::timeout(timeout, snapshot).await, Ok(Ok(_)));
+            *stalled_at.lock() = (!is_current).then(|| services.storage.watermark());
+            is_current
+        })
+    }
+
+    fn role(&self, name: &str) -> BoxFuture<Result<Option<RoleCredentials>, SqlError>> {
+        let found = self.services.catalog_at(self.services.storage.watermark()).map(|catalog| {
+            catalog.role_by_name(name).map(|role| RoleCredentials {
+                oid: role.oid,
+                login: role.login,
+                superuser: role.superuser,
+                verifier: role.verifier.clone(),
+                valid_until: role.valid_until,
+                connection_limit: role.connection_limit,
+                member_of: catalog
+                    .memberships(role.oid)
+                    .into_iter()
+                    .filter_map(|above| Some(catalog.role(above)?.name.clone()))
+                    .collect(),
+            })
+        });
+        Box::pin(std::future::ready(found))
+    }
+
+    fn database(
+        &self,
+        name: &str,
+        role: Oid,
+    ) -> BoxFuture<Result<Option<DatabaseTerms>, SqlError>> {
+        let found = self.services.catalog_at(self.services.storage.watermark()).map(|catalog| {
+            catalog.database_by_name(name).map(|database| DatabaseTerms {
+                oid: database.oid,
+                accepts_connections: !database.refuses_connections,
+                may_connect: has_database_privilege(&catalog, role, database, 'c', false),
+                connection_limit: database.connection_limit,
+            })
+        });
+        Box::pin(std::future::ready(found))
+    }
+}

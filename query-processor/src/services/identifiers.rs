@@ -1,0 +1,125 @@
+//! Allocates OIDs, row ids, transaction ids and temporary table ids. OIDs are reserved in blocks from a stored counter.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use protocol::TableId;
+use protocol::key::{FIRST_HOMED_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix, renumbered};
+use protocol::transaction::{ConflictClass, Write};
+use types::oid::FIRST_USER_OID;
+use types::{Oid, SqlError, SqlResult, sqlstate};
+use uuid::Uuid;
+
+use crate::services::outcome::{self, Xid, XidAllocator};
+use crate::services::temporary_tables::TemporaryTables;
+use crate::services::{Services, interruptible};
+
+/// Numbers reserved at a time; what is left when the process ends is lost.
+const BLOCK: u32 = 1_024;
+
+/// The block in hand.
+#[derive(Default)]
+pub struct ObjectIdentifiers {
+    block: Mutex<(Oid, Oid)>,
+}
+
+/// Where the counter is stored: below every sequence's own.
+fn key() -> Bytes {
+    let mut key = prefix(SEQUENCE_TABLE, PRIMARY_INDEX).to_vec();
+    key.push(0);
+    Bytes::from(key)
+}
+
+/// A new place for the rows of a table, in the home that it has.
+pub fn allocate_rows(services: &Services, table: TableId) -> SqlResult<TableId> {
+    renumbered(table, allocate(services)?).ok_or_else(|| {
+        let message = "out of storage ids for tables with a home region";
+        SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
+    })
+}
+
+/// A number that no object has, had or will have.
+pub fn allocate(services: &Services) -> SqlResult<Oid> {
+    let mut block = interruptible::lock(&services.identifiers.block)?;
+    if block.0 == block.1 {
+        let first = interruptible::block_on(
+            services,
+            services.run_small(|tau| {
+                let next = match services.read_row(&key(), tau)? {
+                    Some(bytes) => {
+                        <[u8; 4]>::try_from(&bytes[..]).map(u32::from_be_bytes).map_err(|_| {
+                            SqlError::new(sqlstate::DATA_CORRUPTED, "the object counter is corrupt")
+                        })?
+                    }
+                    None => FIRST_USER_OID,
+                };
+                let after = next.checked_add(BLOCK).filter(|after| *after <= FIRST_HOMED_TABLE);
+                let after = after.ok_or_else(|| {
+                    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "out of object identifiers")
+                })?;
+                let write = Write {
+                    key: key(),
+                    value: Some(Bytes::copy_from_slice(&after.to_be_bytes())),
+                    class: Some(ConflictClass::Exclusive),
+                };
+                Ok((vec![write], next))
+            }),
+        )?;
+        *block = (first, first + BLOCK);
+    }
+    let oid = block.0;
+    block.0 += 1;
+    Ok(oid)
+}
+
+/// Ids that must come from one allocator per node. Both methods may block.
+pub trait IdAllocator: Send + Sync {
+    fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid>;
+
+    /// A storage id for a temporary table.
+    fn temporary_table(&self, services: &Services) -> SqlResult<TableId>;
+}
+
+#[derive(Default)]
+pub struct LocalIds {
+    xids: XidAllocator,
+    temporary_tables: TemporaryTables,
+}
+
+impl IdAllocator for LocalIds {
+    fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid> {
+        outcome::expire_periodically(services);
+        Ok(self.xids.next(outcome::now(services), services.node.number()))
+    }
+
+    fn temporary_table(&self, services: &Services) -> SqlResult<TableId> {
+        self.temporary_tables.allocate(services)
+    }
+}
+
+/// Generates the keys of rows without a primary key.
+pub struct RowIds {
+    last: AtomicU64,
+    origin: u64,
+}
+
+impl Default for RowIds {
+    fn default() -> RowIds {
+        RowIds { last: AtomicU64::new(0), origin: Uuid::new_v4().as_u64_pair().0 }
+    }
+}
+
+impl Services {
+    /// The key of a row without primary key: time first, so that rows of one node stay in order of insertion.
+    pub fn new_row_id(&self) -> [u8; 16] {
+        let now = self.clock.now().latest.0;
+        let last = self.row_ids.last.fetch_max(now, Ordering::Relaxed).max(now);
+        let unique = self.row_ids.last.fetch_add(1, Ordering::Relaxed).max(last);
+        let mut id = [0; 16];
+        id[..8].copy_from_slice(&unique.to_be_bytes());
+        id[8..].copy_from_slice(&self.row_ids.origin.to_be_bytes());
+        id
+    }
+}

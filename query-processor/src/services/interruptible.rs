@@ -1,0 +1,101 @@
+//! Waits for other nodes that cancel and `statement_timeout` can end. Without a quorum they would last many seconds.
+//!
+//! | wait | an interrupt ends it with |
+//! | --- | --- |
+//! | for a snapshot, or an internal commit such as a block of sequence values | 57014 |
+//! | for the client's commit, which cannot be withdrawn | 08007, unless it is decided within [`COMMIT_GRACE`] |
+
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use limits::Exceeded;
+use parking_lot::{Mutex, MutexGuard};
+use protocol::Timestamp;
+use tokio::time::timeout;
+use types::SqlResult;
+
+use crate::services::Services;
+use crate::services::commit::CommitFailure;
+use crate::services::commit::acknowledgement::Acknowledgement;
+
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// An interrupt that merely races with a healthy commit must not hide its outcome.
+const COMMIT_GRACE: Duration = Duration::from_millis(600);
+
+/// Awaits `future` until `check` fails.
+pub async fn wait<T>(
+    mut future: impl Future<Output = T> + Unpin,
+    check: impl Fn() -> SqlResult<()>,
+) -> SqlResult<T> {
+    loop {
+        match Box::pin(timeout(POLL_INTERVAL, &mut future)).await {
+            Ok(done) => return Ok(done),
+            Err(_) => check()?,
+        }
+    }
+}
+
+/// As [`wait`], without the cost of a timer, for a future that wakes its task at least every [`POLL_INTERVAL`].
+pub fn check_on_wake<T>(
+    mut future: Pin<&mut impl Future<Output = SqlResult<T>>>,
+    check: impl Fn() -> SqlResult<()>,
+) -> impl Future<Output = SqlResult<T>> {
+    let mut was_woken = false;
+    std::future::poll_fn(move |context| {
+        let polled = future.as_mut().poll(context);
+        if polled.is_pending() && std::mem::replace(&mut was_woken, true) {
+            check()?;
+        }
+        polled
+    })
+}
+
+/// As [`wait`], for a commit that is under way.
+pub async fn commit(
+    mut acknowledgement: Acknowledgement,
+    check: impl Fn() -> SqlResult<()>,
+) -> Result<Timestamp, CommitFailure> {
+    let interrupt = match wait(&mut acknowledgement, check).await {
+        Ok(outcome) => return outcome,
+        Err(interrupt) => interrupt,
+    };
+    let unknown =
+        CommitFailure::Unknown { attempt: None, reason: interrupt.fields().message.clone() };
+    Box::pin(timeout(COMMIT_GRACE, acknowledgement)).await.unwrap_or(Err(unknown))
+}
+
+/// Fails if the statement that this thread is blocked for was interrupted.
+pub fn check_thread() -> SqlResult<()> {
+    let checked = limits::catch(|| {
+        limits::check();
+        Ok(())
+    });
+    match checked {
+        Err(interrupt @ Exceeded::Interrupted(_)) => Err(interrupt.into()),
+        // Waiting takes neither memory nor stack.
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// As [`Services::block_on`]. A commit that the future has submitted may still happen after an interrupt.
+pub fn block_on<T>(
+    services: &Services,
+    future: impl Future<Output = SqlResult<T>>,
+) -> SqlResult<T> {
+    services.block_on(wait(pin!(future), check_thread))?
+}
+
+/// Locks a mutex whose holder may be waiting for a commit. That needs the runtime's workers, so none of them waits here.
+pub fn lock<T>(mutex: &Mutex<T>) -> SqlResult<MutexGuard<'_, T>> {
+    if let Some(guard) = mutex.try_lock() {
+        return Ok(guard);
+    }
+    tokio::task::block_in_place(|| {
+        loop {
+            match mutex.try_lock_for(POLL_INTERVAL) {
+                Some(guard) => return Ok(guard),
+                None => check_thread()?,
+            }
+        }
+    })
+}

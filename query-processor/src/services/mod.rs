@@ -1,0 +1,209 @@
+//! Services that the sessions of a node share: snapshots, commits, catalogs, locks, sequences and notifications.
+//!
+//! State that must exist once per node is behind the traits of [`SharedServices`]. The local implementations are in this folder.
+//! A query processor process gets RPC clients instead, when it starts; no caller knows which it has.
+
+pub(crate) mod advisory;
+mod catalogs;
+pub mod commit;
+pub mod directory;
+pub(crate) mod hot_keys;
+pub(crate) mod identifiers;
+pub(crate) mod interruptible;
+pub(crate) mod monitor;
+pub mod node;
+pub(crate) mod notifications;
+pub(crate) mod outcome;
+pub mod peers;
+pub mod scram;
+pub(crate) mod sequences;
+pub(crate) mod snapshots;
+pub(crate) mod statistics_cache;
+mod tasks;
+pub mod temporary_tables;
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use protocol::adjudication::Commit;
+use protocol::key::prefix_end;
+use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
+use protocol::{ClusterVersion, Timestamp};
+use runtime::Clock;
+use session::CancelRegistry;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::services::advisory::{AdvisoryLocks, LockService};
+use crate::services::catalogs::{CatalogCache, CentroidCache};
+use crate::services::hot_keys::HotKeyQueues;
+use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, RowIds};
+use crate::services::monitor::{LocalMonitor, Monitor};
+use crate::services::node::{NodeView, ProcessorConfig};
+use crate::services::notifications::{NotificationService, Notifications};
+use crate::services::outcome::OutcomeExpiry;
+use crate::services::peers::{Broadcast, LocalBroadcast, Peers};
+use crate::services::sequences::{Blocks, SequenceAllocator};
+use crate::services::statistics_cache::StatisticsCache;
+use crate::services::tasks::{JobSignals, Tasks};
+use crate::statistics::activity::SessionList;
+use crate::statistics::usage::Usage;
+
+/// Microseconds between 1970-01-01 and 2000-01-01.
+const EPOCH_DIFFERENCE: i64 = 946_684_800_000_000;
+
+/// The services that all sessions of a process share. Each one keeps its own state private.
+pub struct Services {
+    pub storage: Arc<dyn ReadStorage>,
+    pub commit: Arc<dyn Commit>,
+    pub clock: Arc<dyn Clock>,
+    pub registry: Arc<CancelRegistry>,
+    pub node: Arc<dyn NodeView>,
+    pub config: ProcessorConfig,
+    pub peers: Peers,
+    pub(crate) shared: SharedServices,
+    pub(crate) activity: SessionList,
+    pub(crate) statistics: StatisticsCache,
+    pub(crate) vector_lists: CentroidCache,
+    pub(crate) hot_keys: Arc<HotKeyQueues>,
+    pub(crate) jobs: Arc<JobSignals>,
+    pub(crate) usage: Arc<Usage>,
+    identifiers: ObjectIdentifiers,
+    catalogs: CatalogCache,
+    row_ids: RowIds,
+    outcome_expiry: OutcomeExpiry,
+    tasks: Tasks,
+}
+
+/// State that exists once per node. A query processor process reaches it by RPC.
+pub(crate) struct SharedServices {
+    pub sequences: Arc<dyn SequenceAllocator>,
+    pub locks: Arc<dyn LockService>,
+    pub notifications: Arc<dyn NotificationService>,
+    pub ids: Arc<dyn IdAllocator>,
+    pub monitor: Arc<dyn Monitor>,
+    pub cluster: Arc<dyn Broadcast>,
+}
+
+impl SharedServices {
+    fn local(services: &Weak<Services>) -> SharedServices {
+        SharedServices {
+            sequences: Arc::new(Blocks::default()),
+            locks: AdvisoryLocks::new(services.clone()),
+            notifications: Arc::new(Notifications::default()),
+            ids: Arc::new(LocalIds::default()),
+            monitor: Arc::new(LocalMonitor::default()),
+            cluster: Arc::new(LocalBroadcast),
+        }
+    }
+}
+
+impl Services {
+    /// # Panics
+    /// Outside of a tokio runtime: statements that must wait for a commit of their own use it.
+    pub fn new(
+        storage: Arc<dyn ReadStorage>,
+        commit: Arc<dyn Commit>,
+        clock: Arc<dyn Clock>,
+        registry: Arc<CancelRegistry>,
+        node: Arc<dyn NodeView>,
+        config: ProcessorConfig,
+    ) -> Arc<Services> {
+        Services::with_shared(storage, commit, clock, registry, node, config, SharedServices::local)
+    }
+
+    /// As [`Services::new`], with a choice of local or remote shared services.
+    pub(crate) fn with_shared(
+        storage: Arc<dyn ReadStorage>,
+        commit: Arc<dyn Commit>,
+        clock: Arc<dyn Clock>,
+        registry: Arc<CancelRegistry>,
+        node: Arc<dyn NodeView>,
+        config: ProcessorConfig,
+        shared: impl FnOnce(&Weak<Services>) -> SharedServices,
+    ) -> Arc<Services> {
+        Arc::new_cyclic(|services| Services {
+            storage,
+            commit,
+            clock,
+            registry,
+            node,
+            config,
+            peers: Peers::default(),
+            shared: shared(services),
+            activity: SessionList::default(),
+            statistics: StatisticsCache::default(),
+            vector_lists: CentroidCache::default(),
+            hot_keys: Arc::default(),
+            jobs: Arc::default(),
+            usage: Arc::default(),
+            identifiers: ObjectIdentifiers::default(),
+            catalogs: CatalogCache::default(),
+            row_ids: RowIds::default(),
+            outcome_expiry: OutcomeExpiry::default(),
+            tasks: Tasks::on_current_runtime(),
+        })
+    }
+
+    /// Whether formats and messages introduced in `version` may be written and sent.
+    pub fn allows(&self, version: ClusterVersion) -> bool {
+        self.node.cluster_version() >= version
+    }
+
+    /// Refuses a feature that has no form that nodes older than `version` understand.
+    pub fn require_version(&self, version: ClusterVersion, feature: &str) -> SqlResult<()> {
+        if self.allows(version) {
+            return Ok(());
+        }
+        let message = format!("{feature} requires cluster version {version}");
+        let mut error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+        error.fields_mut().hint =
+            Some("Upgrade every node, then run \"quorate cluster finalize\".".to_owned());
+        Err(error)
+    }
+
+    /// Microseconds since 2000-01-01 UTC.
+    pub fn now(&self) -> i64 {
+        micros_of(self.clock.time_of_day())
+    }
+
+    /// Nothing of a session that is over stays behind.
+    pub fn session_ended(&self, process_id: i32) {
+        self.activity.remove(process_id);
+        self.shared.locks.end_session(process_id);
+        self.shared.notifications.forget(process_id);
+    }
+
+    /// Reads all of the system's own rows whose keys begin with `start`, which are few.
+    pub fn rows_below(&self, start: Vec<u8>, tau: Timestamp) -> SqlResult<Vec<StoredRow>> {
+        let end = prefix_end(&start).expect("not the last key");
+        let request = ScanRequest {
+            start: start.into(),
+            end: end.into(),
+            tau,
+            direction: Direction::Ascending,
+            filter: None,
+            limit: None,
+        };
+        let mut cursor = self.storage.scan(request).map_err(errors::from_read)?;
+        let mut rows = Vec::new();
+        while cursor.next_batch(&mut rows, 1_000).map_err(errors::from_read)? {}
+        Ok(rows)
+    }
+
+    /// Reads one of the system's own rows.
+    pub fn read_row(&self, key: &[u8], tau: Timestamp) -> SqlResult<Option<Bytes>> {
+        self.storage.get(key, tau).map_err(errors::from_read)
+    }
+}
+
+/// Microseconds since 2000-01-01 UTC, as SQL counts.
+pub fn micros_of(timestamp: Timestamp) -> i64 {
+    i64::try_from(timestamp.0 / 1_000).unwrap_or(i64::MAX) - EPOCH_DIFFERENCE
+}
+
+/// The other way; what is before 1970 is the beginning of time.
+pub fn timestamp_of(micros: i64) -> Timestamp {
+    let since_epoch = u64::try_from(micros.saturating_add(EPOCH_DIFFERENCE)).unwrap_or(0);
+    Timestamp(since_epoch.saturating_mul(1_000))
+}

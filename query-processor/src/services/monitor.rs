@@ -1,0 +1,105 @@
+//! Node-wide monitoring state: sessions, recent commits, usage counters and changed rows.
+
+use catalog::SessionActivity;
+use protocol::transaction::CommitRequest;
+use protocol::{TableId, Timestamp};
+use types::{Oid, Row};
+
+use crate::services::commit::CommitFailure;
+use crate::services::commit::history::{History, SubmittedCommit};
+use crate::services::{Services, micros_of};
+use crate::statistics::changes::ChangeCounts;
+
+/// Selects entries of `pg_stat_statements` by user, database and query id; 0 matches all.
+pub type StatementFilter = (Oid, Oid, i64);
+
+/// What the node records about all of its sessions.
+pub trait Monitor: Send + Sync {
+    fn sessions(&self, services: &Services) -> Vec<SessionActivity>;
+
+    /// The unfiltered rows of a statistics view; `None` for other views.
+    fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>>;
+
+    /// Resets the statistics of statements, or with `None` those of tables.
+    fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>);
+
+    /// Rows written through this node since the table's last ANALYZE.
+    fn changed_rows(&self, table: TableId) -> u64;
+
+    /// Subtracts the changes that an ANALYZE has seen.
+    fn forget_changed_rows(&self, table: TableId, rows: u64);
+
+    /// Counts the rows of a commit. A result must be passed to [`Monitor::commit_decided`].
+    fn commit_submitted(
+        &self,
+        services: &Services,
+        session: Option<i32>,
+        request: &CommitRequest,
+    ) -> Option<SubmittedCommit>;
+
+    fn commit_decided(
+        &self,
+        commit: SubmittedCommit,
+        at: i64,
+        result: &Result<Timestamp, CommitFailure>,
+    );
+}
+
+#[derive(Default)]
+pub struct LocalMonitor {
+    history: History,
+    changes: ChangeCounts,
+}
+
+impl Monitor for LocalMonitor {
+    fn sessions(&self, services: &Services) -> Vec<SessionActivity> {
+        services.activity.shown()
+    }
+
+    fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>> {
+        self.history.rows(view).or_else(|| services.usage.rows(view))
+    }
+
+    fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>) {
+        match statements {
+            Some((user, database, id)) => {
+                services.usage.forget_statements(user, database, id, services.now());
+            }
+            None => services.usage.forget_relations(),
+        }
+    }
+
+    fn changed_rows(&self, table: TableId) -> u64 {
+        self.changes.changes(table)
+    }
+
+    fn forget_changed_rows(&self, table: TableId, rows: u64) {
+        self.changes.forget_changes(table, rows);
+    }
+
+    fn commit_submitted(
+        &self,
+        services: &Services,
+        session: Option<i32>,
+        request: &CommitRequest,
+    ) -> Option<SubmittedCommit> {
+        self.changes.count(request);
+        session.map(|process_id| SubmittedCommit {
+            id: request.id,
+            process_id,
+            database: services.registry.database_of(process_id).unwrap_or_default(),
+            began_at: micros_of(request.tau_start),
+            writes: request.writes.len() + request.additions.len(),
+            reads: request.checks.len() + request.ranges.len(),
+        })
+    }
+
+    fn commit_decided(
+        &self,
+        commit: SubmittedCommit,
+        at: i64,
+        result: &Result<Timestamp, CommitFailure>,
+    ) {
+        self.history.decided(commit, at, result);
+    }
+}

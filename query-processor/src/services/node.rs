@@ -1,0 +1,107 @@
+//! The configuration and the node interface that the query processor is given.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use protocol::journal::BoxFuture;
+use protocol::{ClusterVersion, TableId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// What an operator may set.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProcessorConfig {
+    /// Bytes a statement may hold before it spills.
+    pub query_memory: usize,
+    pub spill_directory: PathBuf,
+    pub limits: TransactionLimits,
+    /// A transaction older than this is refused at its next statement and at commit (54000).
+    pub transaction_age: Duration,
+    /// How long draining waits for open transactions before it aborts them (57P01).
+    pub drain: Duration,
+    /// Values of settings that the configuration overrides, by name.
+    pub settings: Vec<(String, String)>,
+}
+
+impl Default for ProcessorConfig {
+    fn default() -> ProcessorConfig {
+        ProcessorConfig {
+            query_memory: 128 << 20,
+            spill_directory: std::env::temp_dir(),
+            limits: TransactionLimits::default(),
+            transaction_age: Duration::from_secs(300),
+            drain: Duration::from_secs(310),
+            settings: Vec::new(),
+        }
+    }
+}
+
+/// One run of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Start {
+    pub node: u32,
+    /// No other start of the node has it.
+    pub number: u64,
+}
+
+/// Answers about the node that only the node knows.
+pub trait NodeView: Send + Sync {
+    /// Which run of the node this is. Only its own process is asked.
+    fn start(&self) -> Start {
+        Start { node: self.number(), number: 0 }
+    }
+
+    fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
+
+    /// Rows of a view of `sys` that the node fills; `None` if it does not know the view.
+    fn system_rows(&self, relation: &str) -> Option<Vec<Vec<types::Datum>>>;
+
+    /// Reads the certificates and `pg_hba.conf` again: whether they are in force now.
+    fn reload_configuration(&self) -> bool {
+        false
+    }
+
+    /// The node's number in its cluster.
+    fn number(&self) -> u32 {
+        1
+    }
+
+    /// The active cluster version.
+    fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::LATEST
+    }
+
+    /// Whether other nodes commit too. Then storage here may lack what they have acknowledged, and a transaction that
+    /// begins waits for it.
+    fn others_commit(&self) -> bool {
+        false
+    }
+
+    /// A transaction begins that wants to see what others have committed: their promises had better be here before the
+    /// next one. With a snapshot below the answer it could not commit.
+    fn reader_begins(&self) -> Timestamp {
+        Timestamp::ZERO
+    }
+
+    /// Brings the calibration of the clock up to date, where it is a copy of the node's.
+    fn refresh_clock(&self) -> BoxFuture<()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Prefixes whose rows nobody will read again once storage's watermark has passed the transaction that dropped them.
+    fn rows_dropped(&self, prefixes: Vec<Vec<u8>>);
+}
+
+/// Bounds on one transaction.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct TransactionLimits {
+    pub written_bytes: usize,
+    pub written_keys: usize,
+    /// Ranges remembered under SERIALIZABLE; above it the whole table counts as read.
+    pub ranges: usize,
+}
+
+impl Default for TransactionLimits {
+    fn default() -> TransactionLimits {
+        TransactionLimits { written_bytes: 64 << 20, written_keys: 1_000_000, ranges: 10_000 }
+    }
+}

@@ -1,0 +1,111 @@
+//! Resolves a COMMIT whose reply was lost: `pg_current_xact_id`, `pg_xact_status` and `sys.transaction_status`.
+//!
+//! 1. A transaction gets an [`Xid`] when it asks for one. Transactions that never ask pay nothing.
+//! 2. Its commit includes the outcome record `committed`, in every internal retry.
+//! 3. A status query that finds no record, and no session that runs the transaction, commits the record `aborted`.
+//!
+//! Both write the same key after finding it absent, so at most one of them commits and the answer never changes.
+//!
+//! Example with a fault: node 2 freezes while it sends a commit. The client asks node 1, which cannot reach node 2 and
+//! records `aborted`. Node 2 resumes; its commit conflicts on the record and is refused.
+
+pub mod records;
+mod xid;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use protocol::Timestamp;
+use protocol::transaction::{CommitRequest, OUTCOME_RETENTION_NANOS};
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::services::Services;
+
+pub use xid::{Xid, XidAllocator};
+
+/// No node's clock is further ahead of this one.
+pub const MAXIMUM_SKEW_NANOS: u64 = 60_000_000_000;
+/// How often old records are deleted while new ones are written.
+const EXPIRY_PERIOD_NANOS: u64 = 60_000_000_000;
+
+/// What became of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    Committed,
+    Aborted,
+    InProgress,
+    /// Too old, or possibly from a release that kept no records.
+    Unknown,
+}
+
+impl Status {
+    /// The result of `pg_xact_status`.
+    pub fn postgres_name(self) -> Option<&'static str> {
+        match self {
+            Status::Committed | Status::InProgress => Some(self.sys_name()),
+            Status::Aborted => Some("aborted"),
+            Status::Unknown => None,
+        }
+    }
+
+    /// The result of `sys.transaction_status`.
+    pub fn sys_name(self) -> &'static str {
+        match self {
+            Status::Committed => "committed",
+            Status::Aborted => "not committed",
+            Status::InProgress => "in progress",
+            Status::Unknown => "forgotten",
+        }
+    }
+}
+
+/// The watermark keeps ids increasing over a restart with a clock that was set back.
+pub fn now(services: &Services) -> Timestamp {
+    services.clock.now().latest.max(services.storage.watermark())
+}
+
+/// The last period in which old outcome records were deleted.
+#[derive(Default)]
+pub struct OutcomeExpiry(AtomicU64);
+
+pub fn expire_periodically(services: &Arc<Services>) {
+    let now = now(services);
+    let period = now.0 / EXPIRY_PERIOD_NANOS;
+    if services.outcome_expiry.0.fetch_max(period, Ordering::Relaxed) >= period {
+        return;
+    }
+    let oldest = Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS + MAXIMUM_SKEW_NANOS));
+    let shared = Arc::clone(services);
+    services.spawn(async move {
+        if let Err(error) = records::expire(&shared, oldest).await {
+            tracing::warn!(%error, "could not delete old transaction outcomes");
+        }
+    });
+}
+
+/// The error for the commit of a transaction that a status query has reported as aborted.
+pub fn declared_aborted() -> SqlError {
+    SqlError::new(
+        sqlstate::SERIALIZATION_FAILURE,
+        "the transaction was already reported as aborted",
+    )
+    .detail("Its status was queried while its node could not be reached.")
+}
+
+/// Adds the outcome record to a commit whose snapshot is final.
+pub fn record_commit(services: &Services, xid: Xid, request: &mut CommitRequest) -> SqlResult<()> {
+    if records::read(services, xid, request.tau_start)?.is_some() {
+        return Err(declared_aborted());
+    }
+    request.writes.push(records::committed(xid));
+    Ok(())
+}
+
+/// Commits a transaction that has an id and no writes. Its snapshot may be of any age.
+pub async fn commit_read_only(services: &Services, xid: Xid) -> SqlResult<()> {
+    let make = |tau| match records::read(services, xid, tau)? {
+        Some(_) => Err(declared_aborted()),
+        None => Ok((vec![records::committed(xid)], ())),
+    };
+    services.run_small(make).await
+}

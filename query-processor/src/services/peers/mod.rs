@@ -1,0 +1,153 @@
+//! Requests to all nodes that serve SQL, for state that lives in their memory: sessions and sequence blocks.
+//!
+//! A request goes to the nodes in parallel, this one included, and is never retried. A node that does not answer in time
+//! is reported as unreachable; each caller has a safe result for that case. The types here are sent between nodes, so
+//! they change only by appended variants.
+
+mod sessions;
+
+use std::sync::{Arc, OnceLock};
+
+use catalog::SessionActivity;
+use futures::future::join_all;
+use protocol::Timestamp;
+use protocol::journal::BoxFuture;
+use serde::{Deserialize, Serialize};
+use types::{Oid, SqlResult};
+
+use crate::services::Services;
+use crate::services::outcome::Xid;
+use crate::services::sequences::BlockPosition;
+
+pub use sessions::{SessionFilter, Signal};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Request {
+    Sessions(SessionFilter),
+    Signal {
+        process_id: i32,
+        signal: Signal,
+    },
+    /// Answered once the node has applied all commits up to this timestamp.
+    CatchUp(Timestamp),
+    SequenceBlocks(Vec<Oid>),
+}
+
+impl Request {
+    fn concerns(&self, node: u32) -> bool {
+        match self {
+            Request::Sessions(SessionFilter::Process(process_id))
+            | Request::Signal { process_id, .. } => session::process_ids(node).contains(process_id),
+            Request::Sessions(SessionFilter::Transaction(xid)) => Xid(*xid).is_from(node),
+            Request::Sessions(_) | Request::CatchUp(_) | Request::SequenceBlocks(_) => true,
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Response {
+    Sessions(Vec<SessionActivity>),
+    /// Whether the session exists.
+    Signalled(bool),
+    CaughtUp,
+    SequenceBlocks(Vec<BlockPosition>),
+}
+
+/// The outcome of one request on all nodes.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Replies {
+    pub responses: Vec<Response>,
+    pub unreachable: Vec<u32>,
+}
+
+/// The transport to the other nodes.
+pub trait PeerNetwork: Send + Sync {
+    /// The other nodes that serve SQL and understand these requests.
+    fn nodes(&self) -> Vec<u32>;
+
+    /// Has [`answer`] run on a node. Resolves within a bounded time; `None` without an answer.
+    fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<Option<Response>>;
+}
+
+/// Lists the sessions of the node's query processor processes. Blocks.
+pub(crate) trait SessionSource: Send + Sync {
+    fn sessions(&self) -> Vec<SessionActivity>;
+}
+
+/// Sends a request to every node that it concerns, this one included.
+pub(crate) trait Broadcast: Send + Sync {
+    fn send(&self, services: Arc<Services>, request: Request) -> BoxFuture<SqlResult<Replies>>;
+}
+
+pub(crate) struct LocalBroadcast;
+
+impl Broadcast for LocalBroadcast {
+    fn send(&self, services: Arc<Services>, request: Request) -> BoxFuture<SqlResult<Replies>> {
+        Box::pin(async move { services.broadcast(request).await })
+    }
+}
+
+/// What the node connects after its [`Services`] exist. Empty in a query processor process.
+#[derive(Default)]
+pub struct Peers {
+    network: OnceLock<Arc<dyn PeerNetwork>>,
+    processes: OnceLock<Arc<dyn SessionSource>>,
+}
+
+impl Peers {
+    pub fn connect(&self, network: Arc<dyn PeerNetwork>) {
+        self.network.get_or_init(|| network);
+    }
+
+    /// From the first call on, the node's sessions are those of these query processor processes.
+    pub(crate) fn use_processes(&self, processes: Arc<dyn SessionSource>) {
+        self.processes.get_or_init(|| processes);
+    }
+}
+
+/// Answers a request for this node; `None` while it shuts down.
+pub async fn answer(services: Arc<Services>, request: Request) -> Option<Response> {
+    Some(match request {
+        Request::Sessions(filter) => Response::Sessions(sessions::list(&services, &filter).await?),
+        Request::Signal { process_id, signal } => {
+            Response::Signalled(signal.deliver(&services.registry, process_id))
+        }
+        Request::CatchUp(tau) => {
+            services.reached(tau).await.ok()?;
+            Response::CaughtUp
+        }
+        Request::SequenceBlocks(oids) => {
+            let blocks = &services.shared.sequences;
+            Response::SequenceBlocks(oids.iter().filter_map(|oid| blocks.position(*oid)).collect())
+        }
+    })
+}
+
+impl Services {
+    /// Sends a request to every node that it concerns.
+    pub async fn ask_cluster(self: &Arc<Self>, request: Request) -> SqlResult<Replies> {
+        self.shared.cluster.send(Arc::clone(self), request).await
+    }
+
+    async fn broadcast(self: &Arc<Self>, request: Request) -> SqlResult<Replies> {
+        let (own, network) = (self.node.number(), self.peers.network.get());
+        let mut nodes = network.map(|network| network.nodes()).unwrap_or_default();
+        nodes.push(own);
+        nodes.retain(|node| request.concerns(*node));
+        let calls: Vec<BoxFuture<Option<Response>>> = nodes
+            .iter()
+            .map(|node| match network.filter(|_| *node != own) {
+                Some(network) => Arc::clone(network).send(*node, request.clone()),
+                None => Box::pin(answer(Arc::clone(self), request.clone())),
+            })
+            .collect();
+        let mut replies = Replies::default();
+        for (response, node) in join_all(calls).await.into_iter().zip(nodes) {
+            match response {
+                Some(response) => replies.responses.push(response),
+                None => replies.unreachable.push(node),
+            }
+        }
+        Ok(replies)
+    }
+}

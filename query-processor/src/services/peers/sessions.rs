@@ -1,0 +1,104 @@
+//! Listing, cancelling and terminating sessions on any node. Privileges are checked on the node that asks.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use catalog::SessionActivity;
+use serde::{Deserialize, Serialize};
+use session::CancelRegistry;
+
+use crate::services::Services;
+use crate::services::peers::{Replies, Response};
+
+/// No query processor lists a session while it moves between two. It is waited for this long.
+const MOVE_TIMEOUT: Duration = Duration::from_millis(500);
+const MOVE_PAUSE: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SessionFilter {
+    All,
+    Process(i32),
+    Database(String),
+    /// The session whose open transaction has this id.
+    Transaction(i64),
+}
+
+impl SessionFilter {
+    fn matches(&self, session: &SessionActivity) -> bool {
+        match self {
+            SessionFilter::All => true,
+            SessionFilter::Process(process_id) => session.process_id == *process_id,
+            SessionFilter::Database(name) => session.database == *name,
+            SessionFilter::Transaction(xid) => session.transaction_number == Some(*xid),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Signal {
+    Cancel,
+    Terminate,
+    /// A CancelRequest of the wire protocol, which only the key authorizes.
+    CancelWithKey(Vec<u8>),
+}
+
+impl Signal {
+    pub(super) fn deliver(&self, registry: &CancelRegistry, process_id: i32) -> bool {
+        match self {
+            Signal::Cancel => registry.cancel_by_process(process_id),
+            Signal::Terminate => registry.terminate_by_process(process_id),
+            Signal::CancelWithKey(key) => {
+                registry.cancel(process_id, key);
+                registry.contains(process_id)
+            }
+        }
+    }
+}
+
+/// The sessions of this node.
+pub(super) async fn list(
+    services: &Services,
+    filter: &SessionFilter,
+) -> Option<Vec<SessionActivity>> {
+    let mut missing = match filter {
+        SessionFilter::Process(process_id) => [*process_id].into(),
+        SessionFilter::All | SessionFilter::Database(_) | SessionFilter::Transaction(_) => {
+            services.registry.clients()
+        }
+    };
+    let mut found = Vec::new();
+    let begun = Instant::now();
+    loop {
+        let listed = match services.peers.processes.get().map(Arc::clone) {
+            Some(processes) => {
+                tokio::task::spawn_blocking(move || processes.sessions()).await.ok()?
+            }
+            None => {
+                let shown = |process_id: &i32| Some(services.activity.get(*process_id)?.shown());
+                missing.iter().filter_map(shown).collect()
+            }
+        };
+        found.extend(listed.into_iter().filter(|session| missing.remove(&session.process_id)));
+        missing.retain(|process_id| services.registry.contains(*process_id));
+        if missing.is_empty() || begun.elapsed() >= MOVE_TIMEOUT {
+            break;
+        }
+        tokio::time::sleep(MOVE_PAUSE).await;
+    }
+    found.retain(|session| filter.matches(session));
+    Some(found)
+}
+
+impl Replies {
+    /// The answers to [`Request::Sessions`], by process id.
+    pub fn into_sessions(self) -> Vec<SessionActivity> {
+        let mut sessions = Vec::new();
+        for response in self.responses {
+            if let Response::Sessions(of_node) = response {
+                sessions.extend(of_node);
+            }
+        }
+        sessions.sort_by_key(|session| session.process_id);
+        sessions
+    }
+}

@@ -1,0 +1,254 @@
+//! The blocks of sequence values that a node has reserved.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use catalog::Sequence;
+use dashmap::DashMap;
+use parking_lot::{Mutex, MutexGuard};
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+use types::{Oid, SqlResult};
+
+use crate::services::peers::{Request, Response};
+use crate::services::sequences::SequenceAllocator;
+use crate::services::sequences::counter::{Counter, limit_error, reserve};
+use crate::services::sequences::rows::Stored;
+use crate::services::{Services, interruptible};
+
+/// The first block of a sequence on a node, and the largest.
+const SMALLEST_BLOCK: i64 = 32;
+const LARGEST_BLOCK: i64 = 8_192;
+/// Blocks grow while one lasts less than this.
+const BLOCK_TIME: Duration = Duration::from_secs(1);
+
+/// Consecutive unused values of one block.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ValueRange {
+    block_id: u64,
+    first: i64,
+    count: i64,
+    increment: i64,
+}
+
+impl ValueRange {
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Takes the first value of a range that is not empty.
+    pub fn take_one(&mut self) -> i64 {
+        assert!(!self.is_empty(), "a value is taken from an empty range");
+        self.take(1).first
+    }
+
+    fn take(&mut self, wanted: i64) -> ValueRange {
+        let taken = ValueRange { count: self.count.min(wanted), ..*self };
+        self.first = taken.end();
+        self.count -= taken.count;
+        taken
+    }
+
+    fn end(&self) -> i64 {
+        self.first.wrapping_add(self.count.wrapping_mul(self.increment))
+    }
+}
+
+/// How far a node has used its block.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BlockPosition {
+    sequence: Oid,
+    stored: Stored,
+    last_value: i64,
+}
+
+/// At least one value of a block has been used.
+struct Block {
+    unused: ValueRange,
+    definition: Sequence,
+    /// What the reservation wrote. While storage says the same, this is the cluster's newest block.
+    stored: Stored,
+    epoch_checked_at: Timestamp,
+    size: i64,
+    reserved_at: Instant,
+}
+
+impl Block {
+    fn new(definition: &Sequence, stored: Stored, first: i64, count: i64, size: i64) -> Block {
+        let increment = definition.increment;
+        Block {
+            unused: ValueRange { block_id: rand::random(), first, count, increment },
+            definition: definition.clone(),
+            stored,
+            epoch_checked_at: Timestamp::ZERO,
+            size,
+            reserved_at: Instant::now(),
+        }
+    }
+
+    fn is_valid(
+        &mut self,
+        services: &Services,
+        oid: Oid,
+        definition: &Sequence,
+    ) -> SqlResult<bool> {
+        if self.definition != *definition {
+            return Ok(false);
+        }
+        if services.storage.changed_at() > self.epoch_checked_at {
+            let tau = services.storage.watermark();
+            if !self.stored.has_current_epoch(services, oid, tau)? {
+                return Ok(false);
+            }
+            self.epoch_checked_at = tau;
+        }
+        Ok(true)
+    }
+
+    fn next_size(&self) -> i64 {
+        match self.reserved_at.elapsed() < BLOCK_TIME {
+            true => (self.size * 2).min(LARGEST_BLOCK),
+            false => self.size,
+        }
+    }
+}
+
+type Slot = Mutex<Option<Block>>;
+
+/// The holder may be waiting for a commit, which needs the runtime's workers: none of them may wait here.
+fn lock(slot: &Slot) -> MutexGuard<'_, Option<Block>> {
+    slot.try_lock().unwrap_or_else(|| tokio::task::block_in_place(|| slot.lock()))
+}
+
+/// At most one block for each sequence.
+#[derive(Default)]
+pub struct Blocks {
+    slots: DashMap<Oid, Arc<Slot>>,
+}
+
+impl Blocks {
+    fn existing(&self, oid: Oid) -> Option<Arc<Slot>> {
+        self.slots.get(&oid).map(|slot| Arc::clone(&slot))
+    }
+}
+
+impl SequenceAllocator for Blocks {
+    fn next_values(
+        &self,
+        services: &Services,
+        oid: Oid,
+        name: &str,
+        definition: &Sequence,
+        wanted: i64,
+    ) -> SqlResult<ValueRange> {
+        let slot = Arc::clone(&self.slots.entry(oid).or_default());
+        let mut held = interruptible::lock(&slot)?;
+        let mut size = SMALLEST_BLOCK;
+        if let Some(block) = &mut *held
+            && block.is_valid(services, oid, definition)?
+        {
+            if !block.unused.is_empty() {
+                return Ok(block.unused.take(wanted));
+            }
+            size = block.next_size();
+        }
+        let block = interruptible::block_on(
+            services,
+            services.run_small(|tau| {
+                let stored = Stored::read(services, oid, tau)?;
+                let (first, count, counter) =
+                    reserve(stored.counter(definition)?, definition, size.max(definition.cache))
+                        .ok_or_else(|| limit_error(definition, name))?;
+                let stored = stored.advanced_to(counter);
+                Ok((stored.update(oid), Block::new(definition, stored, first, count, size)))
+            }),
+        )?;
+        Ok(held.insert(block).unused.take(wanted))
+    }
+
+    fn give_back(&self, oid: Oid, values: ValueRange) {
+        let Some(slot) = self.existing(oid) else { return };
+        if let Some(Block { unused, .. }) = &mut *lock(&slot)
+            && unused.block_id == values.block_id
+            && unused.first == values.end()
+        {
+            *unused = ValueRange { count: values.count + unused.count, ..values };
+        }
+    }
+
+    fn position(&self, sequence: Oid) -> Option<BlockPosition> {
+        let slot = self.existing(sequence)?;
+        lock(&slot).as_ref().map(|Block { unused, stored, .. }| BlockPosition {
+            sequence,
+            stored: stored.clone(),
+            last_value: unused.first.wrapping_sub(unused.increment),
+        })
+    }
+
+    fn next_value(
+        &self,
+        services: &Services,
+        oid: Oid,
+        name: &str,
+        definition: &Sequence,
+    ) -> SqlResult<i64> {
+        Ok(self.next_values(services, oid, name, definition, 1)?.take_one())
+    }
+
+    fn set_value(
+        &self,
+        services: &Services,
+        oid: Oid,
+        name: &str,
+        definition: &Sequence,
+        value: i64,
+        is_called: bool,
+    ) -> SqlResult<()> {
+        let stored = Stored::in_new_epoch(Counter::set(definition, name, value, is_called)?);
+        let slot = Arc::clone(&self.slots.entry(oid).or_default());
+        let mut held = interruptible::lock(&slot)?;
+        interruptible::block_on(services, services.run_small(|_| Ok((stored.update(oid), ()))))?;
+        let next = value.wrapping_add(definition.increment);
+        *held = is_called.then(|| Block::new(definition, stored, next, 0, SMALLEST_BLOCK));
+        Ok(())
+    }
+
+    fn states(
+        &self,
+        services: &Arc<Services>,
+        sequences: Vec<(Oid, Sequence)>,
+    ) -> SqlResult<Vec<(i64, bool)>> {
+        let tau = services.storage.watermark();
+        let mut states = Vec::with_capacity(sequences.len());
+        // Sequences whose newest block another node may hold, with their place in `states`.
+        let mut elsewhere = HashMap::new();
+        for (oid, definition) in sequences {
+            let stored = Stored::read(services, oid, tau)?;
+            let (mut last_value, is_called) = stored.counter(&definition)?.shown(&definition);
+            if let Some(own) = self.position(oid).filter(|own| own.stored == stored) {
+                last_value = own.last_value;
+            } else if is_called {
+                elsewhere.insert((oid, stored), states.len());
+            }
+            states.push((last_value, is_called));
+        }
+        if elsewhere.is_empty() || !services.node.others_commit() {
+            return Ok(states);
+        }
+        let request = Request::SequenceBlocks(elsewhere.keys().map(|(oid, _)| *oid).collect());
+        for response in services.block_on(services.ask_cluster(request))?.responses {
+            let Response::SequenceBlocks(positions) = response else { continue };
+            for BlockPosition { sequence, stored, last_value } in positions {
+                if let Some(place) = elsewhere.get(&(sequence, stored)) {
+                    states[*place].0 = last_value;
+                }
+            }
+        }
+        Ok(states)
+    }
+
+    fn forget(&self, oid: Oid) {
+        self.slots.remove(&oid);
+    }
+}

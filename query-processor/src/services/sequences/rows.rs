@@ -1,0 +1,100 @@
+//! The keys of a sequence, and which of its writers conflict.
+//!
+//! | key | value | reservation, `setval` | `RESTART`, `DROP` |
+//! | --- | --- | --- | --- |
+//! | counter | [`Counter`] | exclusive | unchecked |
+//! | epoch | random bytes; absent until first set | guarded by the counter | unchecked |
+//! | fence | never has one | read | exclusive |
+//!
+//! DDL overwrites the counter without reading it, so earlier reservations (its own transaction's among them) must not
+//! abort it. The fence aborts only the reservation that read the counter before the DDL and would commit after it.
+
+use bytes::Bytes;
+use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
+use protocol::transaction::{ConflictClass, Write};
+use protocol::{ClusterVersion, Timestamp};
+use serde::{Deserialize, Serialize};
+use types::{Oid, SqlResult};
+
+use crate::services::Services;
+use crate::services::sequences::counter::{Counter, decode, encode};
+
+/// Suffixes of the counter's key, so that all keys of a sequence belong to one shard.
+const EPOCH: u8 = 1;
+const FENCE: u8 = 2;
+
+/// Where a sequence's counter is stored.
+pub fn key(sequence: Oid) -> Bytes {
+    let mut key = prefix(SEQUENCE_TABLE, PRIMARY_INDEX).to_vec();
+    key.push(1);
+    key.extend_from_slice(&(u64::from(sequence) ^ (1 << 63)).to_be_bytes());
+    Bytes::from(key)
+}
+
+fn suffixed(sequence: Oid, suffix: u8) -> Bytes {
+    [&key(sequence)[..], &[suffix]].concat().into()
+}
+
+/// The stored rows of a sequence. The default is that of an unused or dropped one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Stored {
+    counter: Option<Bytes>,
+    epoch: Option<Bytes>,
+}
+
+impl Stored {
+    pub fn read(services: &Services, sequence: Oid, tau: Timestamp) -> SqlResult<Stored> {
+        Ok(Stored {
+            counter: services.read_row(&key(sequence), tau)?,
+            epoch: services.read_row(&suffixed(sequence, EPOCH), tau)?,
+        })
+    }
+
+    pub fn in_new_epoch(counter: Counter) -> Stored {
+        let epoch = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
+        Stored { counter: Some(encode(counter)), epoch: Some(epoch) }
+    }
+
+    pub fn advanced_to(self, counter: Counter) -> Stored {
+        Stored { counter: Some(encode(counter)), ..self }
+    }
+
+    pub fn counter(&self, definition: &catalog::Sequence) -> SqlResult<Counter> {
+        self.counter.as_deref().map_or_else(|| Ok(Counter::new(definition)), decode)
+    }
+
+    /// Whether the sequence is still in this epoch at `tau`.
+    pub fn has_current_epoch(
+        &self,
+        services: &Services,
+        sequence: Oid,
+        tau: Timestamp,
+    ) -> SqlResult<bool> {
+        Ok(services.read_row(&suffixed(sequence, EPOCH), tau)? == self.epoch)
+    }
+
+    /// The writes of a reservation or of `setval`.
+    pub fn update(&self, sequence: Oid) -> Vec<Write> {
+        self.writes(sequence, Some(ConflictClass::Exclusive), ConflictClass::Read)
+    }
+
+    /// The writes of DDL.
+    pub fn overwrite(&self, services: &Services, sequence: Oid) -> Vec<Write> {
+        // Nodes of version 1 do not read the fence.
+        let counter = (!services.allows(ClusterVersion::V2)).then_some(ConflictClass::Exclusive);
+        self.writes(sequence, counter, ConflictClass::Exclusive)
+    }
+
+    fn writes(
+        &self,
+        sequence: Oid,
+        counter: Option<ConflictClass>,
+        fence: ConflictClass,
+    ) -> Vec<Write> {
+        vec![
+            Write { key: key(sequence), value: self.counter.clone(), class: counter },
+            Write { key: suffixed(sequence, EPOCH), value: self.epoch.clone(), class: None },
+            Write { key: suffixed(sequence, FENCE), value: None, class: Some(fence) },
+        ]
+    }
+}

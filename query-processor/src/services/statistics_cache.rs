@@ -1,0 +1,152 @@
+//! Stores planner statistics as system rows and caches them.
+//!
+//! ```text
+//! STATISTICS_TABLE, index 1:  relation OID (4)  →  statistics
+//!                   index 2:  relation OID (4)  →  stamp (8)
+//! ```
+//!
+//! Every [`AGE`] the node compares the stamps and evicts what another node has analyzed since. The *epoch* counts such changes and
+//! invalidates cached plans.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use dashmap::DashMap;
+use planner::Statistics;
+use protocol::Timestamp;
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STATISTICS_TABLE, prefix};
+use protocol::storage::StoredRow;
+use protocol::transaction::{ConflictClass, Write};
+use types::{Oid, SqlResult};
+
+use crate::services::Services;
+use crate::statistics::analyzed::{Analyzed, decode, encode};
+
+/// Other nodes' statistics are known after this.
+pub const AGE: Duration = Duration::from_secs(10);
+
+const STAMPS: u16 = 2;
+
+/// What this node knows of statistics.
+#[derive(Default)]
+pub struct StatisticsCache {
+    /// Nothing for a relation that has none.
+    known: DashMap<Oid, Option<Arc<Analyzed>>>,
+    epoch: AtomicU64,
+}
+
+fn key(index: u16, relation: Oid) -> Bytes {
+    let mut key = prefix(STATISTICS_TABLE, index).to_vec();
+    key.put_u32(relation);
+    key.into()
+}
+
+impl StatisticsCache {
+    /// Changes with every change of any statistics.
+    pub fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Relaxed)
+    }
+
+    pub fn of(&self, services: &Services, relation: Oid) -> Option<Arc<Analyzed>> {
+        if let Some(known) = self.known.get(&relation) {
+            return known.clone();
+        }
+        let found = match read(services, relation) {
+            Ok(found) => found.map(Arc::new),
+            // A plan without statistics is better than none.
+            Err(error) => {
+                tracing::warn!(%error, relation, "could not read statistics");
+                None
+            }
+        };
+        self.known.insert(relation, found.clone());
+        found
+    }
+
+    /// Stores what an ANALYZE found. Has waited for the commit when it returns.
+    pub async fn keep(
+        &self,
+        services: &Services,
+        relation: Oid,
+        statistics: Statistics,
+        automatic: bool,
+    ) -> SqlResult<()> {
+        let statistics = Arc::new(statistics);
+        let now = services.now();
+        let analyzed = services
+            .run_small(|tau| {
+                let stored = services.read_row(&key(PRIMARY_INDEX, relation), tau)?;
+                let mut times = stored
+                    .and_then(|bytes| decode(&bytes))
+                    .map(|old| old.times)
+                    .unwrap_or_default();
+                if automatic {
+                    times.last_automatic = now;
+                    times.count_automatic += 1;
+                } else {
+                    times.last = now;
+                    times.count += 1;
+                }
+                let stamp = uuid::Uuid::new_v4().as_u64_pair().0;
+                let analyzed = Analyzed { statistics: Arc::clone(&statistics), times, stamp };
+                let write = |index, value: Vec<u8>| Write {
+                    key: key(index, relation),
+                    value: Some(value.into()),
+                    class: Some(ConflictClass::Exclusive),
+                };
+                let stamps = write(STAMPS, stamp.to_be_bytes().to_vec());
+                Ok((vec![write(PRIMARY_INDEX, encode(&analyzed)), stamps], analyzed))
+            })
+            .await?;
+        self.known.insert(relation, Some(Arc::new(analyzed)));
+        self.epoch.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Forgets what is not what storage has any more; returns the relations that have statistics there.
+    pub fn compare(&self, services: &Services) -> SqlResult<Vec<Oid>> {
+        let mut stored = std::collections::HashMap::new();
+        for row in rows(services, STAMPS, services.storage.watermark())? {
+            let (mut relation, mut stamp) = (&row.key[PREFIX_BYTES..], &row.value[..]);
+            if relation.len() == 4 && stamp.len() == 8 {
+                stored.insert(relation.get_u32(), stamp.get_u64());
+            }
+        }
+        let before = self.known.len();
+        self.known.retain(|relation, known| {
+            known.as_ref().map(|known| known.stamp) == stored.get(relation).copied()
+        });
+        if self.known.len() != before {
+            self.epoch.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(stored.into_keys().collect())
+    }
+
+    /// Removes the statistics of relations that are no more.
+    pub async fn remove(&self, services: &Services, relations: &[Oid]) -> SqlResult<()> {
+        let remove =
+            |index, relation| Write { key: key(index, relation), value: None, class: None };
+        services
+            .run_small(|_| {
+                let of =
+                    |relation: &Oid| [remove(PRIMARY_INDEX, *relation), remove(STAMPS, *relation)];
+                Ok((relations.iter().flat_map(of).collect(), ()))
+            })
+            .await?;
+        for relation in relations {
+            self.known.remove(relation);
+        }
+        Ok(())
+    }
+}
+
+fn rows(services: &Services, index: u16, tau: Timestamp) -> SqlResult<Vec<StoredRow>> {
+    services.rows_below(prefix(STATISTICS_TABLE, index).to_vec(), tau)
+}
+
+fn read(services: &Services, relation: Oid) -> SqlResult<Option<Analyzed>> {
+    let stored = services.read_row(&key(PRIMARY_INDEX, relation), services.storage.watermark())?;
+    Ok(stored.and_then(|bytes| decode(&bytes)))
+}

@@ -1,0 +1,120 @@
+//! Allocates storage ids for temporary tables.
+//!
+//! ```text
+//! table's number:  1 │ range (15 bits) │ number in the range (16 bits)
+//! SEQUENCE_TABLE:  2, range (2 bytes)  →  node (4) │ its start (8)
+//! ```
+//!
+//! Rows of temporary tables are stored like all others, but no stored definition names their tables. Each start of a node
+//! takes a range of numbers before its first temporary table, and writes down that it has. Sessions end with their node,
+//! so that whatever is in a range of an earlier start is garbage.
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use protocol::TableId;
+use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
+use protocol::transaction::{ConflictClass, Write};
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::services::node::Start;
+use crate::services::{Services, interruptible};
+
+/// Tables of one range.
+const RANGE: u32 = 1 << 16;
+const RANGES: u32 = (u32::MAX - FIRST_TEMPORARY_TABLE) / RANGE + 1;
+/// After the keys of the object counter (0) and of sequences (1).
+const TAG: u8 = 2;
+
+/// Numbers in hand: the next one and the end.
+#[derive(Default)]
+pub struct TemporaryTables {
+    range: Mutex<(u32, u32)>,
+}
+
+/// A range of a start of this node that is over.
+pub struct Abandoned {
+    key: Bytes,
+    /// All keys of the range's tables start with it.
+    pub prefix: Vec<u8>,
+}
+
+fn tagged() -> Vec<u8> {
+    let mut key = prefix(SEQUENCE_TABLE, PRIMARY_INDEX).to_vec();
+    key.push(TAG);
+    key
+}
+
+fn key(range: u16) -> Bytes {
+    let mut key = tagged();
+    key.extend_from_slice(&range.to_be_bytes());
+    key.into()
+}
+
+fn range_of(key: &[u8]) -> Option<u16> {
+    let bytes = key.get(tagged().len()..)?.try_into().ok()?;
+    Some(u16::from_be_bytes(bytes))
+}
+
+fn owner(start: Start) -> Bytes {
+    let mut owner = start.node.to_be_bytes().to_vec();
+    owner.extend_from_slice(&start.number.to_be_bytes());
+    owner.into()
+}
+
+impl TemporaryTables {
+    /// A number that no table with rows has. Runs on a thread that may wait for a commit.
+    pub fn allocate(&self, services: &Services) -> SqlResult<TableId> {
+        let mut range = interruptible::lock(&self.range)?;
+        if range.0 == range.1 {
+            let number = interruptible::block_on(
+                services,
+                services.run_small(|tau| {
+                    let rows = services.rows_below(tagged(), tau)?;
+                    let numbers: Vec<u16> =
+                        rows.iter().filter_map(|row| range_of(&row.key)).collect();
+                    let free = (0..RANGES as u16).find(|number| !numbers.contains(number));
+                    let free = free.ok_or_else(|| {
+                        SqlError::new(
+                            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                            "out of temporary table ids",
+                        )
+                    })?;
+                    let write = Write {
+                        key: key(free),
+                        value: Some(owner(services.node.start())),
+                        class: Some(ConflictClass::Exclusive),
+                    };
+                    Ok((vec![write], free))
+                }),
+            )?;
+            let first = FIRST_TEMPORARY_TABLE + u32::from(number) * RANGE;
+            // The very last number of all has no end that a scan could name.
+            *range = (first, first + (RANGE - 1));
+        }
+        let table = range.0;
+        range.0 += 1;
+        Ok(TableId(table))
+    }
+}
+
+/// What earlier starts of this node have left.
+pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
+    let start = services.node.start();
+    let (own, of_node) = (owner(start), start.node.to_be_bytes());
+    let rows = services.rows_below(tagged(), services.storage.watermark())?;
+    let left = rows.into_iter().filter(|row| row.value.starts_with(&of_node) && row.value != own);
+    Ok(left
+        .filter_map(|row| {
+            let range = range_of(&row.key)?;
+            let first = FIRST_TEMPORARY_TABLE + u32::from(range) * RANGE;
+            Some(Abandoned { key: row.key, prefix: first.to_be_bytes()[..2].to_vec() })
+        })
+        .collect())
+}
+
+/// The range is empty: its numbers may be given out again.
+pub async fn give_back(services: &Services, range: &Abandoned) -> SqlResult<()> {
+    let class = Some(ConflictClass::Exclusive);
+    let write = || Write { key: range.key.clone(), value: None, class };
+    services.run_small(|_| Ok((vec![write()], ()))).await
+}

@@ -1,0 +1,268 @@
+//! Commits or rolls back the session's transaction.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
+
+use protocol::Timestamp;
+use protocol::key::OUTCOME_TABLE;
+use protocol::transaction::Refusal;
+use types::{SqlResult, sqlstate};
+
+use crate::errors;
+use crate::execution::current_of::CursorPosition;
+use crate::execution::environment::describe_key;
+use crate::services::commit::CommitFailure;
+use crate::services::{advisory, interruptible, outcome};
+use crate::session::Session;
+use crate::session::block::{Block, BlockKind};
+use crate::transaction::{Transaction, notify};
+
+/// Looked up once: reading is what most transactions do.
+static READ_ONLY_COMMITTED: LazyLock<metrics::Counter> = LazyLock::new(
+    || metrics::counter!("quorate_txn_total", "type" => "ro", "outcome" => "committed"),
+);
+
+impl Session {
+    /// Ends an implicit block; explicit ones stay open.
+    pub async fn finish_implicit(&mut self) -> SqlResult<()> {
+        match &self.block {
+            Some(block) if block.kind == BlockKind::Implicit => {
+                if block.failed {
+                    self.roll_back();
+                    return Ok(());
+                }
+                self.commit().await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Drops the open transaction: nothing of it happened.
+    pub fn roll_back(&mut self) {
+        let Some(block) = self.block.take() else { return };
+        self.end_portals(false);
+        self.end_xid();
+        if let Some(transaction) = &block.transaction {
+            transaction.release_locks();
+            let garbage = self.unnamed(transaction.flushed_prefixes());
+            if !garbage.is_empty() {
+                self.services.node.rows_dropped(garbage);
+            }
+        }
+        self.cell.transaction_ended(false);
+        metrics::counter!("quorate_txn_total", "type" => "any", "outcome" => "rolled back")
+            .increment(1);
+    }
+
+    /// Commits the open transaction. On an error it did not happen, unless the error is 08007.
+    pub async fn commit(&mut self) -> SqlResult<()> {
+        let listening = self.begin_listening();
+        let must_reach_all_nodes = self.must_reach_all_nodes();
+        let mut notified = None;
+        let result = self.try_commit(&mut notified).await;
+        match (&notified, &result) {
+            (None, _) => {}
+            (Some(_), Ok(())) => Box::pin(self.deliver_notifications()).await,
+            // After an unknown outcome they may still come.
+            (Some(_), Err(error))
+                if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {}
+            (Some(key), Err(_)) => self.services.shared.notifications.refused(key),
+        }
+        if let (Err(_), Some(channels)) = (&result, listening) {
+            self.services.shared.notifications.restore(self.cell.mailbox(), channels);
+        }
+        match &result {
+            Ok(()) => {
+                self.definitions_committed();
+                if let Some(transaction) = self.block.take().and_then(|block| block.transaction) {
+                    transaction.release_locks();
+                }
+                self.end_portals(true);
+                self.end_xid();
+                self.cell.transaction_ended(true);
+                if must_reach_all_nodes {
+                    Box::pin(self.reach_all_nodes()).await;
+                }
+            }
+            Err(_) => self.roll_back(),
+        }
+        result
+    }
+
+    /// The transaction's definitions are in force.
+    fn definitions_committed(&mut self) {
+        self.keep_temporary_objects();
+        let Some(block) = &mut self.block else { return };
+        for sequence in block.sequences_changed.drain(..) {
+            self.services.shared.sequences.forget(sequence);
+        }
+        let drops = std::mem::take(&mut block.drops);
+        if !drops.is_empty() {
+            self.services.node.rows_dropped(drops);
+        }
+    }
+
+    /// LISTEN and UNLISTEN of the transaction come into force; the channels before.
+    fn begin_listening(&mut self) -> Option<BTreeMap<String, Timestamp>> {
+        let changes = std::mem::take(&mut self.block.as_mut()?.listening);
+        if changes.is_empty() {
+            return None;
+        }
+        let notifications = Arc::clone(&self.services.shared.notifications);
+        Some(notifications.change(&self.services, self.cell.mailbox(), &changes))
+    }
+
+    fn fold_notifications(&mut self, transaction: &Transaction) -> SqlResult<Option<bytes::Bytes>> {
+        let (process_id, database) = (self.state.process_id, self.cell.database_oid());
+        let key = notify::fold(&self.services, transaction, process_id, database)?;
+        if let Some(key) = &key {
+            self.services.shared.notifications.committing(key.clone());
+        }
+        Ok(key)
+    }
+
+    async fn deliver_notifications(&mut self) {
+        let notifications = Arc::clone(&self.services.shared.notifications);
+        if let Err(error) = notifications.deliver(Arc::clone(&self.services)).await {
+            // The commit stands; the next pump delivers.
+            tracing::warn!(%error, "could not read notifications");
+        }
+    }
+
+    /// A transaction without writes still records its outcome if it has asked for an id.
+    async fn commit_xid(&mut self) -> SqlResult<()> {
+        match self.cell.xid() {
+            Some(xid) => Box::pin(outcome::commit_read_only(&self.services, xid)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// `notified`: the key of the notifications that are committed.
+    async fn try_commit(&mut self, notified: &mut Option<bytes::Bytes>) -> SqlResult<()> {
+        let Some(block) = &self.block else { return Ok(()) };
+        let Some(transaction) = block.transaction.clone() else {
+            return self.commit_xid().await;
+        };
+        // A session lock outlives the transaction: reads with bounded staleness must not fall behind it.
+        self.state.last_commit = self.state.last_commit.max(transaction.lock_horizon.wanted());
+        if block.begun.elapsed() >= self.services.config.transaction_age {
+            return Err(errors::transaction_too_old(self.services.config.transaction_age));
+        }
+        let has_temporary = block.catalog.as_ref().is_some_and(|all| all.has_temporary_objects());
+        if transaction.has_only_read() && !has_temporary {
+            READ_ONLY_COMMITTED.increment(1);
+            return self.commit_xid().await;
+        }
+        transaction.finish_statement();
+        let deferred = transaction.take_deferred(|_| true);
+        if !deferred.is_empty() {
+            let environment = Box::pin(self.environment()).await?;
+            self.run_blocking(move || {
+                deferred.iter().try_for_each(|check| executor::run_deferred(&*environment, check))
+            })
+            .await?;
+        }
+        transaction.finish_statement();
+        if has_temporary {
+            Box::pin(self.end_temporary_rows(&transaction)).await?;
+        }
+        *notified = self.fold_notifications(&transaction)?;
+        if !transaction.has_effects() {
+            READ_ONLY_COMMITTED.increment(1);
+            return self.commit_xid().await;
+        }
+        let mut id = transaction.id(self.services.clock.now().latest);
+        let mut request = transaction.commit_request();
+        self.order_against_ddl(&transaction, &mut request).await?;
+        let started = Instant::now();
+        if let Some(xid) = self.cell.xid() {
+            outcome::record_commit(&self.services, xid, &mut request)?;
+            id = protocol::TransactionId(xid.to_uuid());
+        }
+        let acknowledgement = self.services.commit_for(Some(self.state.process_id), request);
+        let governor = &self.governor;
+        let result = match self.services.node.others_commit() {
+            true => interruptible::commit(acknowledgement, || governor.check()).await,
+            false => acknowledgement.await,
+        };
+        metrics::histogram!("quorate_txn_commit_seconds").record(started.elapsed().as_secs_f64());
+        match result {
+            Ok(tau) => {
+                self.state.last_commit = self.state.last_commit.max(tau);
+                metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "committed")
+                    .increment(1);
+                Ok(())
+            }
+            Err(CommitFailure::Refused(Refusal::Data { key, .. })) if advisory::is_fence(&key) => {
+                Err(advisory::lost())
+            }
+            Err(CommitFailure::Refused(Refusal::Data { table: OUTCOME_TABLE, .. })) => {
+                Err(outcome::declared_aborted())
+            }
+            Err(CommitFailure::Refused(refusal)) => {
+                let kind = match refusal {
+                    Refusal::Schema { .. } => "schema",
+                    _ => "data",
+                };
+                metrics::counter!("quorate_txn_conflicts_total", "kind" => kind).increment(1);
+                metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "refused")
+                    .increment(1);
+                if let Refusal::Data { key, .. } | Refusal::Fenced { key, .. } = &refusal {
+                    self.services.hot_keys.lost(key);
+                    self.retry.note_conflict(key.clone());
+                }
+                let catalog = self.current_catalog()?;
+                let formats = self.cell.with_settings(|settings| Arc::clone(settings.formats()));
+                let error = errors::from_refusal(refusal.clone(), |table, key| {
+                    describe_key(&catalog, table, key, &formats)
+                });
+                Err(self.note_refusal(&transaction, &refusal, error))
+            }
+            Err(CommitFailure::Unknown { reason, .. }) => {
+                metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "unknown")
+                    .increment(1);
+                Err(errors::outcome_unknown(id, &reason))
+            }
+        }
+    }
+
+    /// What a transaction's end does to portals: only cursors WITH HOLD outlive it, and if it is taken back, only those
+    /// that an earlier one has declared.
+    pub fn end_portals(&mut self, committed: bool) {
+        let cell = &self.cell;
+        self.portals.retain(|name, portal| match &mut portal.kept {
+            Some(kept) if kept.hold && (committed || kept.committed) => {
+                kept.committed = true;
+                let cursor_position = cell.cursor_position(name).map(CursorPosition::outliving);
+                cell.set_cursor_position(name, cursor_position);
+                true
+            }
+            _ => {
+                cell.set_cursor_position(name, None);
+                false
+            }
+        });
+    }
+
+    /// The transaction of a procedure ends and the next begins.
+    pub async fn end_inner(&mut self, commit: bool) -> SqlResult<()> {
+        let modes = self.block.as_ref().map(|block| (block.serializable, block.read_only));
+        if commit {
+            self.commit().await?;
+        } else {
+            self.roll_back();
+        }
+        let (serializable, read_only) = modes.unwrap_or_default();
+        let now = self.services.now();
+        self.block = Some(Block::new(BlockKind::Implicit, serializable, read_only, now));
+        Ok(())
+    }
+
+    /// The transaction has committed or can no longer commit, so it stops counting as in progress.
+    pub fn end_xid(&self) {
+        if self.cell.take_xid().is_some() {
+            self.live.set_transaction_number(None);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Applies evaluated DDL to the session's transaction, and the ON COMMIT actions of temporary tables.
+
+use std::sync::Arc;
+
+use catalog::{Catalog, Descriptor, DescriptorChange, OnCommit, Relation};
+use definition::{Definition, Work};
+use planner::plan::StatementKind;
+use protocol::TableId;
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use crate::execution::ddl::conflicts;
+use crate::execution::ddl::row_work::{perform, write_descriptors_as};
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::temporary::prefix_of;
+use crate::session::Session;
+use crate::session::block::dropped_prefixes;
+use crate::transaction::Transaction;
+
+/// The command tag that does not count the rows of the query.
+const REFRESHED: &str = "REFRESH MATERIALIZED VIEW";
+
+/// Writes a definition's changes, does its work, and makes the transaction see both; returns the command tag.
+pub async fn apply(
+    session: &mut Session,
+    environment: Arc<StatementEnvironment>,
+    mut made: Definition,
+) -> SqlResult<String> {
+    for notice in made.notices.drain(..) {
+        session.cell.notice(notice);
+    }
+    let transaction = Arc::clone(&environment.transaction);
+    let class_of = |object| conflicts::descriptor_class(&made, object);
+    write_descriptors_as(&environment, &made.changes, class_of)?;
+    conflicts::record(&environment, &made);
+    let catalog = Arc::new(environment.catalog.with_changes(&made.changes));
+    let is_own = |table: TableId| {
+        let known = environment.catalog.relation(table.0).or_else(|| catalog.relation(table.0));
+        known.is_some_and(|relation| relation.is_temporary())
+    };
+    for schema in made.schema.iter().filter(|schema| !is_own(schema.table())) {
+        transaction.schema_use(*schema);
+    }
+    let changed: Vec<Oid> = made
+        .changes
+        .iter()
+        .map(|change| match change {
+            DescriptorChange::Put(descriptor) => descriptor.oid(),
+            DescriptorChange::Remove(oid) => *oid,
+        })
+        .collect();
+    let defines_temporary = changed.iter().any(|oid| {
+        let known = environment.catalog.descriptor(*oid).or_else(|| catalog.descriptor(*oid));
+        known.is_some_and(|descriptor| descriptor.is_temporary())
+    });
+    let block = session.block.as_mut().expect("a definition runs in a block");
+    block.catalog = Some(Arc::clone(&catalog));
+    block.drops.extend(dropped_prefixes(&made.work));
+    block.sequences_changed.extend(changed);
+    block.defines_temporary |= defines_temporary;
+    // From here on the new definitions are in force.
+    transaction.finish_statement();
+    let environment = session.environment().await?;
+    let mut tag = made.tag.clone();
+    for item in made.work {
+        let context = Arc::clone(&environment);
+        if let Work::FreshTable { table } = item {
+            transaction.add_fresh_table(table);
+        }
+        let inserted = session.run_blocking(move || perform(&item, &context)).await?;
+        // A relation made from a query is answered as the query would be.
+        if let (Some(rows), true) = (inserted, made.tag != REFRESHED) {
+            tag = crate::execution::prepared::tag(StatementKind::Select, rows);
+        }
+        transaction.finish_statement();
+    }
+    Ok(tag)
+}
+
+impl Session {
+    /// Does what tables were made with: `ON COMMIT DROP` and `ON COMMIT DELETE ROWS`. Rows of such a table are never
+    /// sent to be stored.
+    pub async fn end_temporary_rows(&mut self, transaction: &Transaction) -> SqlResult<()> {
+        let catalog = self.block.as_ref().and_then(|block| block.catalog.clone());
+        let Some(catalog) = catalog.filter(|catalog| catalog.has_temporary_objects()) else {
+            return Ok(());
+        };
+        let dropped = tables_with(&catalog, OnCommit::Drop);
+        for table in &dropped {
+            transaction.take_written(&prefix_of(table.table_id));
+        }
+        if !dropped.is_empty() {
+            self.drop_quietly(&dropped).await?;
+        }
+        let ahead = transaction.flushed_prefixes();
+        for mut table in tables_with(&catalog, OnCommit::DeleteRows) {
+            require_same_end(&catalog, &table)?;
+            transaction.take_written(&prefix_of(table.table_id));
+            if ahead.contains(&prefix_of(table.table_id)) {
+                // Some of them are stored already.
+                let environment = self.environment().await?;
+                let services = Arc::clone(&environment.services);
+                let old = table.table_id;
+                table.table_id = self
+                    .run_blocking(move || services.shared.ids.temporary_table(&services))
+                    .await?;
+                let put = DescriptorChange::Put(Descriptor::Relation(Box::new(table)));
+                let work = vec![Work::DropRows { table: old }];
+                let made = Definition { changes: vec![put], work, ..Definition::default() };
+                crate::session::ddl::apply(self, environment, made).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn drop_quietly(&mut self, tables: &[Relation]) -> SqlResult<()> {
+        let names: Vec<String> =
+            tables.iter().map(|table| catalog::qualified("pg_temp", &table.name)).collect();
+        let text = format!("DROP TABLE {} CASCADE", names.join(", "));
+        let parsed =
+            syntax::parse(&text).map_err(|error| crate::errors::from_syntax(error, &text))?;
+        for one in parsed {
+            let environment = self.environment().await?;
+            let context = Arc::clone(&environment);
+            let made =
+                self.run_blocking(move || definition::execute(&one.statement, &*context)).await?;
+            let made = Definition { notices: Vec::new(), ..made };
+            crate::session::ddl::apply(self, environment, made).await?;
+        }
+        Ok(())
+    }
+
+    /// `DISCARD TEMP`.
+    pub async fn drop_temporary_objects(&mut self) -> SqlResult<()> {
+        let environment = self.environment().await?;
+        let objects: Vec<Descriptor> = environment.catalog.temporary_objects().collect();
+        if objects.is_empty() {
+            return Ok(());
+        }
+        let work = objects.iter().filter_map(|object| match object {
+            Descriptor::Relation(relation) if catalog::is_stored(relation.kind) => {
+                Some(Work::DropRows { table: relation.table_id })
+            }
+            _ => None,
+        });
+        let made = Definition {
+            work: work.collect(),
+            changes: objects.iter().map(|object| DescriptorChange::Remove(object.oid())).collect(),
+            ..Definition::default()
+        };
+        crate::session::ddl::apply(self, environment, made).await.map(drop)
+    }
+
+    /// What the transaction that has just committed defined comes into force.
+    pub fn keep_temporary_objects(&self) {
+        if let Some(block) = &self.block
+            && block.defines_temporary
+            && let Some(catalog) = &block.catalog
+        {
+            self.cell.temporary.keep(catalog);
+        }
+    }
+
+    /// Rows that the transaction committed ahead and nobody will name, now that it is rolled back.
+    pub fn unnamed(&self, mut prefixes: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+        // An index of a temporary table was being built: the shared catalog would not say that the table is there.
+        let kept = self.cell.temporary.prefixes();
+        prefixes.retain(|prefix| !kept.iter().any(|table| prefix.starts_with(table)));
+        prefixes
+    }
+}
+
+/// What COMMIT has to do with temporary tables.
+fn tables_with(catalog: &Catalog, wanted: OnCommit) -> Vec<Relation> {
+    let tables = catalog.temporary_objects().filter_map(|descriptor| match descriptor {
+        Descriptor::Relation(relation) if relation.on_commit == wanted => Some(*relation),
+        _ => None,
+    });
+    tables.collect()
+}
+
+fn require_same_end(catalog: &Catalog, table: &Relation) -> SqlResult<()> {
+    let children = table.referenced_by.iter().filter_map(|child| catalog.relation(*child));
+    match children.into_iter().find(|child| child.on_commit == OnCommit::PreserveRows) {
+        None => Ok(()),
+        Some(child) => Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "unsupported ON COMMIT and foreign key combination",
+        )
+        .detail(format!(
+            "Table \"{}\" references \"{}\", but they do not have the same ON COMMIT setting.",
+            child.name, table.name
+        ))),
+    }
+}

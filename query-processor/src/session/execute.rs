@@ -1,0 +1,208 @@
+//! Starts and steps planned statements.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use syntax::ast::Statement;
+use types::{Datum, SqlError, SqlResult, sqlstate};
+
+use crate::errors::{guarded, panicked};
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::prepared::{self, Prepared};
+use crate::execution::transaction_modes::check_read_only;
+use crate::session::portal::{Running, Source, Step};
+use crate::session::{READ_AHEAD_BYTES, Session};
+use crate::wire;
+
+/// A planned statement with all that running it needs.
+#[derive(Clone)]
+pub struct Ready {
+    plan: Arc<planner::plan::Statement>,
+    parameters: Vec<Datum>,
+    columns: Arc<[planner::plan::OutputColumn]>,
+    formats: Vec<wire::Format>,
+    pub environment: Arc<StatementEnvironment>,
+}
+
+impl Session {
+    /// Runs something that may take long on a thread of its own. Meanwhile the socket is read: a client that goes
+    /// away cancels what runs.
+    pub async fn run_blocking<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> SqlResult<T> + Send + 'static,
+    ) -> SqlResult<T> {
+        let _thread = self.governor.reserve_thread()?;
+        let mut task = tokio::task::spawn_blocking(limits::inherit(move || guarded(work)));
+        loop {
+            let may_read = !self.lifecycle.is_disconnected()
+                && self.connection.buffered_bytes() < READ_AHEAD_BYTES;
+            tokio::select! {
+                biased;
+                result = &mut task => {
+                    return result.unwrap_or_else(|_| Err(panicked()));
+                }
+                request = self.functions.next_request() => {
+                    if let Some(request) = request {
+                        let serve = self.functions.handler(); serve(self, request).await;
+                    }
+                }
+                read = self.connection.read_more(), if may_read => {
+                    if !matches!(read, Ok(true)) {
+                        self.lifecycle.disconnect();
+                        self.handle.cancel_statement();
+                    }
+                }
+            }
+        }
+    }
+
+    /// One step of a portal's statement.
+    pub async fn step(
+        &mut self,
+        mut running: Box<Running>,
+        limit: usize,
+        sent: u64,
+    ) -> SqlResult<(Box<Running>, Step)> {
+        if running.source.is_trivial() {
+            let step = guarded(|| running.source.step(limit, sent))?;
+            return Ok((running, step));
+        }
+        #[cfg(debug_assertions)]
+        let text = self.live.text();
+        Box::pin(self.run_blocking(move || {
+            #[cfg(debug_assertions)]
+            crate::fault_injection::reach(&text, "step");
+            let step = running.source.step(limit, sent)?;
+            Ok((running, step))
+        }))
+        .await
+    }
+
+    /// Starts a planned statement. Statements that change rows run to their end before their first row is shown.
+    pub async fn start_planned(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        parameters: Vec<Datum>,
+        formats: &[i16],
+    ) -> SqlResult<Box<Running>> {
+        let environment = self.environment().await?;
+        self.start_planned_in(environment, prepared, parameters, formats).await
+    }
+
+    /// As [`Session::start_planned`], in an environment that was not used yet.
+    pub async fn start_planned_in(
+        &mut self,
+        environment: Arc<StatementEnvironment>,
+        prepared: &Arc<Prepared>,
+        parameters: Vec<Datum>,
+        formats: &[i16],
+    ) -> SqlResult<Box<Running>> {
+        let plan = guarded(|| {
+            crate::fault_injection::reach(&prepared.text, "plan");
+            prepared.plan(&environment)
+        })?;
+        crate::fault_injection::reach(&prepared.text, "session");
+        self.start_plan(prepared, environment, plan, parameters, formats).await
+    }
+
+    /// As [`Session::start_planned`], in the environment that the plan was made or found in.
+    pub async fn start_plan(
+        &mut self,
+        prepared: &Prepared,
+        environment: Arc<StatementEnvironment>,
+        plan: Arc<planner::plan::Statement>,
+        parameters: Vec<Datum>,
+        formats: &[i16],
+    ) -> SqlResult<Box<Running>> {
+        let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
+        let formats = wire::expand_formats(formats, columns.len(), "result")?;
+        if let Some(told) = &prepared.columns {
+            let same = told.len() == columns.len()
+                && told.iter().zip(&*columns).all(|(a, b)| {
+                    (a.ty.oid, a.ty.modifier, &a.name) == (b.ty.oid, b.ty.modifier, &b.name)
+                });
+            if !same {
+                return Err(SqlError::new(
+                    sqlstate::FEATURE_NOT_SUPPORTED,
+                    "cached plan must not change result type",
+                ));
+            }
+        }
+        if environment.read_only {
+            check_read_only(&plan)?;
+        }
+        let whose = (environment.current_role, self.cell.database_oid());
+        self.timer.count_as(|range| prepared.counters(&self.services.usage, whose, range));
+        let names = ["pg_prepared_statements", "pg_cursors"];
+        if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {
+            self.publish_names();
+        }
+        environment.transaction.tables.note_plan(&plan);
+        // A trivial statement on its own takes no lock, so it need not pay for recording its reads.
+        if !plan.is_trivial || self.simple_query.is_multi_statement() {
+            environment.transaction.track_reads();
+        }
+        if plan.relations.is_empty() {
+            self.unpin_catalog(&environment);
+        }
+        let ready = Ready { plan, parameters, columns, formats, environment };
+        if ready.plan.kind != planner::plan::StatementKind::Select && self.services.hot_keys.any() {
+            return Box::pin(self.run_queued(ready)).await;
+        }
+        self.run_ready(ready).await
+    }
+
+    pub async fn run_ready(&mut self, ready: Ready) -> SqlResult<Box<Running>> {
+        let Ready { plan, parameters, columns, formats, environment } = ready;
+        let kind = plan.kind;
+        let context: Arc<dyn executor::Environment> = Arc::clone(&environment) as Arc<_>;
+        if plan.is_trivial {
+            let outcome = guarded(|| executor::execute_trivial(&plan, &parameters, &context))?;
+            let count = match kind {
+                planner::plan::StatementKind::Select => outcome.rows.len() as u64,
+                _ => outcome.affected,
+            };
+            let (rows, tag) = (outcome.rows.into(), prepared::tag(kind, count));
+            let source = Source::Rows { rows, tag, counts: false };
+            return Ok(Box::new(Running { columns, formats, environment, source }));
+        }
+        let execution = guarded(move || executor::Execution::start(plan, parameters, context))?;
+        let mut running = Box::new(Running {
+            columns,
+            formats,
+            environment,
+            source: Source::Plan { execution: Box::new(Mutex::new(execution)), kind },
+        });
+        if kind == planner::plan::StatementKind::Select {
+            return Ok(running);
+        }
+        let mut rows = std::collections::VecDeque::new();
+        loop {
+            let step;
+            (running, step) = self.step(running, crate::execution::prepared::BATCH_ROWS, 0).await?;
+            // A procedure without output arguments answers nothing.
+            if !running.columns.is_empty() || kind != planner::plan::StatementKind::Call {
+                rows.extend(step.rows);
+            }
+            if let Some(tag) = step.tag {
+                running.source = Source::Rows { rows, tag, counts: false };
+                return Ok(running);
+            }
+        }
+    }
+
+    /// Says what a statement without a plan is counted as. EXECUTE counts as what was prepared, PREPARE and DEALLOCATE do not.
+    pub fn measure_utility(&mut self, statement: &Statement, text: &str) {
+        if matches!(
+            statement,
+            Statement::Execute(_) | Statement::Prepare(_) | Statement::Deallocate(_)
+        ) {
+            return;
+        }
+        self.timer.count_as(|range| {
+            let text = range.and_then(|range| text.get(range)).unwrap_or(text);
+            let (user, database) = (self.cell.current_user().0, self.cell.database_oid());
+            self.services.usage.counters(user, database, text)
+        });
+    }
+}

@@ -1,0 +1,153 @@
+//! Prepared statements and held cursors as plain data, for a session that moves to another query processor.
+//!
+//! Restoring them reads no catalog and needs no quorum: the client keeps the parameter and result types it was told.
+
+use std::sync::Arc;
+
+use encoding::{read_datum, write_datum};
+use planner::plan::OutputColumn;
+use session::{HeldCursor, PreparedStatement, ResultColumn, SessionState};
+use syntax::ast::Statement;
+use types::{Row, SqlType, sqlstate};
+
+use crate::errors::warning;
+use crate::execution::current_of::CursorPosition;
+use crate::execution::prepared::Prepared;
+use crate::session::Session;
+use crate::session::portal::{CursorRows, Portal, PortalState};
+
+/// Between processes a session's state is one message. With more held rows than this, the session stays where it is.
+pub const MAXIMUM_MOVED_CURSOR_BYTES: usize = 192 << 20;
+
+impl Prepared {
+    pub fn saved(&self) -> PreparedStatement {
+        let column = |column: &OutputColumn| ResultColumn {
+            name: column.name.clone(),
+            type_oid: column.ty.oid,
+            modifier: column.ty.modifier,
+            table: column.table,
+            attribute: column.attribute,
+        };
+        PreparedStatement {
+            text: self.text.to_string(),
+            given_types: self.given_types.clone(),
+            from_sql: self.from_sql,
+            prepared_at: self.prepared_at,
+            parameters: self.parameters.iter().map(|ty| (ty.oid, ty.modifier)).collect(),
+            columns: self.columns.as_ref().map(|columns| columns.iter().map(column).collect()),
+        }
+    }
+
+    fn restored(saved: PreparedStatement, statement: Option<Statement>) -> Arc<Prepared> {
+        let PreparedStatement { text, given_types, from_sql, prepared_at, parameters, columns } =
+            saved;
+        let column = |ResultColumn { name, type_oid, modifier, table, attribute }| OutputColumn {
+            name,
+            ty: SqlType::with_modifier(type_oid, modifier),
+            table,
+            attribute,
+        };
+        let parameter = |(oid, modifier)| SqlType::with_modifier(oid, modifier);
+        let statement = statement.map(Arc::new);
+        let mut prepared =
+            Prepared::new(text.into(), statement, given_types, from_sql, prepared_at);
+        prepared.parameters = parameters.into_iter().map(parameter).collect();
+        prepared.columns = columns.map(|columns| columns.into_iter().map(column).collect());
+        Arc::new(prepared)
+    }
+}
+
+/// Finds a prepared statement in its text, where other statements may surround a PREPARE.
+fn parse_prepared(name: &str, saved: &PreparedStatement) -> Option<Statement> {
+    let mut statements = syntax::parse(&saved.text).ok()?.into_iter().map(|one| one.statement);
+    if !saved.from_sql {
+        return statements.next();
+    }
+    statements.rev().find_map(|statement| match statement {
+        Statement::Prepare(prepare) if prepare.name == name => Some(prepare.statement),
+        _ => None,
+    })
+}
+
+pub fn saved_cursor(portal: &Portal, kept: &CursorRows) -> HeldCursor {
+    let mut values = Vec::new();
+    kept.rows.iter().flatten().for_each(|value| write_datum(value, &mut values));
+    HeldCursor {
+        statement: portal.prepared.saved(),
+        formats: portal.formats.clone(),
+        tables: portal.tables.clone(),
+        scrolls: kept.scrolls,
+        created_at: portal.created_at,
+        position: portal.position,
+        row_count: kept.rows.len(),
+        row_width: kept.rows.first().map_or(0, Vec::len),
+        values: values.into(),
+    }
+}
+
+fn restored_cursor(saved: HeldCursor) -> Result<Portal, encoding::EncodingError> {
+    let mut values = &saved.values[..];
+    let row = |_| (0..saved.row_width).map(|_| read_datum(&mut values)).collect::<Result<Row, _>>();
+    let rows: Vec<Row> = (0..saved.row_count).map(row).collect::<Result<_, _>>()?;
+    let bytes = rows.iter().map(executor::memory::row_bytes).sum();
+    Ok(Portal {
+        prepared: Prepared::restored(saved.statement, None),
+        parameters: Vec::new(),
+        formats: saved.formats,
+        state: PortalState::Finished,
+        created_at: saved.created_at,
+        is_cursor: true,
+        position: saved.position,
+        kept: Some(CursorRows { rows, bytes, scrolls: saved.scrolls, hold: true, committed: true }),
+        tables: saved.tables,
+    })
+}
+
+impl Session {
+    /// Whether the session could move to another query processor now.
+    pub fn at_boundary(&self) -> bool {
+        let held_bytes = || self.portals.held().map(|(_, _, kept)| kept.bytes).sum::<usize>();
+        self.block.is_none()
+            && (self.reporter.is_none() || held_bytes() <= MAXIMUM_MOVED_CURSOR_BYTES)
+    }
+
+    /// Everything the next query processor needs. Call at a boundary only.
+    pub fn take_state(&mut self) -> Box<SessionState> {
+        let mut state = self.state.clone();
+        self.cell.save(&mut state);
+        let prepared = self.prepared.iter();
+        state.prepared = prepared.map(|(name, one)| (name.clone(), one.saved())).collect();
+        for (name, portal, kept) in self.portals.held() {
+            state.cursors.insert(name.to_owned(), saved_cursor(portal, kept));
+        }
+        state.unnamed_cursors = self.portals.generated_names();
+        state.last_statement = self.live.last_statement(self.services.now());
+        state
+    }
+
+    /// Takes over what came with the state of a session that has moved here.
+    pub fn restore_state(&mut self) {
+        for (name, saved) in std::mem::take(&mut self.state.prepared) {
+            let statement = parse_prepared(&name, &saved);
+            self.prepared.insert(name, Prepared::restored(saved, statement));
+        }
+        for (name, saved) in std::mem::take(&mut self.state.cursors) {
+            match restored_cursor(saved) {
+                Ok(portal) => {
+                    let cursor_position = CursorPosition::before(&portal.tables).outliving();
+                    self.cell.set_cursor_position(&name, Some(cursor_position));
+                    self.portals.insert(name, Box::new(portal));
+                }
+                Err(error) => {
+                    let message = format!("cursor \"{name}\" could not be restored: {error}");
+                    self.cell.notice(warning(sqlstate::WARNING, &message));
+                }
+            }
+        }
+        self.portals.restore_generated_names(self.state.unnamed_cursors);
+        if let Some(last) = self.state.last_statement.take() {
+            self.live.restore(last);
+        }
+        self.assume_state_reported();
+    }
+}

@@ -1,0 +1,140 @@
+//! Sends rows, command tags, errors, notices and notifications to the client.
+
+use std::time::Duration;
+
+use types::{Severity, SqlError, SqlResult, sqlstate};
+
+use crate::execution::prepared::BATCH_ROWS;
+use crate::session::Session;
+use crate::session::portal::Running;
+use crate::wire;
+
+impl Session {
+    /// Sends what came for the channels that the session listens on. Only between transactions.
+    pub fn send_notifications(&mut self) {
+        if self.block.is_some() {
+            return;
+        }
+        match self.cell.mailbox().take() {
+            Ok(waiting) => {
+                for one in waiting {
+                    wire::notification(&mut self.connection.output, one);
+                }
+            }
+            Err(error) => self.send_error(&error, ""),
+        }
+    }
+
+    /// Sends an error; fatal ones end the session.
+    pub fn send_error(&mut self, error: &SqlError, text: &str) {
+        wire::error(&mut self.connection.output, error, text);
+        if matches!(error.fields().severity, Severity::Fatal | Severity::Panic) {
+            self.lifecycle.terminate();
+        }
+    }
+
+    /// Sends notices and changed settings that have come up.
+    pub fn send_notices(&mut self) {
+        let notices = self.cell.take_notices();
+        if !notices.is_empty() {
+            let least = self.cell.with_settings(|settings| {
+                settings.get("client_min_messages").unwrap_or("notice").to_owned()
+            });
+            for notice in &notices {
+                wire::notice(&mut self.connection.output, notice, &least);
+            }
+        }
+    }
+
+    /// Tells the client of settings that changed.
+    pub fn send_reports(&mut self) {
+        for (name, value) in self.cell.take_reports() {
+            if name == "application_name" {
+                self.live.set_application_name(&value);
+            }
+            wire::put(
+                &mut self.connection.output,
+                &pgwire::messages::startup::ParameterStatus::new(name.to_owned(), value),
+            );
+        }
+    }
+
+    pub async fn send_rows(&mut self, running: &Running, rows: &[types::Row]) -> SqlResult<()> {
+        let mut scratch = String::new();
+        for row in rows {
+            wire::data_row(
+                &mut self.connection.output,
+                row,
+                &running.columns,
+                &running.formats,
+                &*running.environment,
+                &mut scratch,
+            )?;
+            if self.connection.output.len() >= session::connection::FLUSH_BYTES {
+                self.flush_rows(running).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends rows to a client that may be slow; a cancel or a stop ends the wait.
+    pub async fn flush_rows(&mut self, running: &Running) -> SqlResult<()> {
+        let handle = self.handle.clone();
+        loop {
+            running.environment.check_interrupts_now()?;
+            tokio::select! {
+                biased;
+                sent = self.connection.flush() => {
+                    if sent.is_err() {
+                        self.lifecycle.disconnect();
+                        return Err(SqlError::new(
+                            sqlstate::CONNECTION_FAILURE,
+                            "could not send data to client",
+                        ));
+                    }
+                    return Ok(());
+                }
+                () = handle.signalled() => {}
+                () = tokio::time::sleep(Duration::from_secs(1)) => {}
+            }
+        }
+    }
+
+    /// Tells the client that the statement is complete, unless the transaction has to end first.
+    pub fn complete(&mut self, tag: &str) {
+        self.timer.finish(tag);
+        self.send_notices();
+        if !self.simple_query.defer_tag(tag) {
+            wire::command_complete(&mut self.connection.output, tag);
+        }
+    }
+
+    pub fn complete_utility(&mut self, tag: &str) {
+        self.statement_succeeded();
+        self.complete(tag);
+    }
+
+    /// Announces and sends all rows of a statement, as the simple protocol does.
+    pub async fn stream_all(&mut self, running: Box<Running>) -> SqlResult<()> {
+        if running.is_query() || !running.columns.is_empty() {
+            wire::row_description(&mut self.connection.output, &running.columns, &running.formats);
+        }
+        self.stream_rows(running).await
+    }
+
+    /// Sends all rows of a statement to a client that knows what they are like.
+    pub async fn stream_rows(&mut self, mut running: Box<Running>) -> SqlResult<()> {
+        let mut sent = 0;
+        loop {
+            let step;
+            (running, step) = self.step(running, BATCH_ROWS, sent).await?;
+            sent += step.rows.len() as u64;
+            self.send_rows(&running, &step.rows).await?;
+            if let Some(tag) = step.tag {
+                self.statement_succeeded();
+                self.complete(&tag);
+                return Ok(());
+            }
+        }
+    }
+}

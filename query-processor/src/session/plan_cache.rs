@@ -1,0 +1,81 @@
+//! The plan cache of the simple query protocol, with automatic parameterization.
+//!
+//! When a text differs from an earlier one only in its constants, it is planned once with parameters in their place. Only
+//! statements whose best plan is the same for all constants qualify: unique key lookups and short VALUES lists. Any error before
+//! execution falls back to normal parsing, so that error positions refer to the client's text.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use syntax::ast::{Expr, OrderBy, Statement};
+use syntax::parameterize::{ConstantKind, Pattern};
+use types::{Oid, oid};
+
+use crate::errors::guarded;
+use crate::execution::prepared::{self, Prepared};
+
+/// Patterns that a session remembers; then it begins anew.
+const MAXIMUM_PATTERNS: usize = 64;
+
+/// What a session knows of the patterns it has seen.
+#[derive(Default)]
+pub struct PlanCache(HashMap<Pattern, Known>);
+
+enum Known {
+    Once,
+    /// The constants matter for the plan, or cannot be parameters.
+    Unfit,
+    Planned(Arc<Prepared>),
+}
+
+impl PlanCache {
+    /// The statement with parameters, if the pattern was seen before and may have them.
+    pub fn look_up(&mut self, pattern: &Pattern, now: i64) -> Option<Arc<Prepared>> {
+        let Some(known) = self.0.get_mut(pattern) else {
+            if self.0.len() == MAXIMUM_PATTERNS {
+                self.0.clear();
+            }
+            self.0.insert(pattern.clone(), Known::Once);
+            return None;
+        };
+        if let Known::Once = known {
+            *known = match with_parameters(pattern, now) {
+                Some(prepared) => Known::Planned(Arc::new(prepared)),
+                None => Known::Unfit,
+            };
+        }
+        match known {
+            Known::Planned(prepared) => Some(Arc::clone(prepared)),
+            _ => None,
+        }
+    }
+
+    /// Notes that the best plan for this pattern depends on its constants.
+    pub fn reject(&mut self, pattern: Pattern) {
+        self.0.insert(pattern, Known::Unfit);
+    }
+}
+
+fn with_parameters(pattern: &Pattern, now: i64) -> Option<Prepared> {
+    let mut parsed = guarded(|| Ok(syntax::parse(&pattern.text).ok())).ok()??;
+    let statement = parsed.pop().filter(|_| parsed.is_empty())?.statement;
+    let is_plain = match &statement {
+        // The number of a column cannot be a parameter.
+        Statement::Query(query) => {
+            let is_number = |by: &OrderBy| matches!(by.expr, Expr::Parameter { .. });
+            statement.as_of().is_none() && !query.order_by.iter().any(is_number)
+        }
+        Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => true,
+        _ => false,
+    };
+    if !is_plain || !prepared::is_planned(&statement) {
+        return None;
+    }
+    let types = pattern.kinds.iter().map(|kind| match kind {
+        ConstantKind::Int4 => oid::INT4,
+        ConstantKind::Int8 => oid::INT8,
+        ConstantKind::Unknown => 0,
+    });
+    let (text, types): (_, Vec<Oid>) = (pattern.text.as_str().into(), types.collect());
+    Some(Prepared::new(text, Some(Arc::new(statement)), types, false, now))
+}

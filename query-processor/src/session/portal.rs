@@ -1,0 +1,196 @@
+//! Portals: bound statements and their execution state.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use executor::Execution;
+use parking_lot::Mutex;
+use planner::plan::{OutputColumn, StatementKind};
+use types::{Datum, Oid, Row, SqlResult};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::prepared::{self, Prepared};
+use crate::wire::Format;
+
+/// A bound statement.
+pub struct Portal {
+    pub prepared: Arc<Prepared>,
+    pub parameters: Vec<Datum>,
+    pub formats: Vec<i16>,
+    pub state: PortalState,
+    /// Microseconds since 2000-01-01 UTC.
+    pub created_at: i64,
+    /// Made by DECLARE.
+    pub is_cursor: bool,
+    /// Rows handed out so far: the cursor's position.
+    pub position: u64,
+    /// Rows of cursors that go back or outlive their transaction.
+    pub kept: Option<CursorRows>,
+    /// The tables whose rows' keys stand behind the columns that a client sees, for `WHERE CURRENT OF`.
+    pub tables: Vec<Oid>,
+}
+
+/// The portals of a session by name. The unnamed one, which nearly every statement uses, lies apart: it is looked up, put back
+/// and taken away by each message.
+#[derive(Default)]
+pub struct Portals {
+    unnamed: Option<Box<Portal>>,
+    named: BTreeMap<String, Box<Portal>>,
+    generated_names: u64,
+}
+
+impl Portals {
+    pub fn get(&self, name: &str) -> Option<&Portal> {
+        if name.is_empty() { self.unnamed.as_deref() } else { self.named.get(name).map(|it| &**it) }
+    }
+
+    pub fn contains(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    /// Puts a portal in the place of what had its name.
+    pub fn insert(&mut self, name: String, portal: Box<Portal>) {
+        if name.is_empty() {
+            self.unnamed = Some(portal);
+        } else {
+            self.named.insert(name, portal);
+        }
+    }
+
+    pub fn remove(&mut self, name: &str) -> Option<Box<Portal>> {
+        if name.is_empty() { self.unnamed.take() } else { self.named.remove(name) }
+    }
+
+    /// In the order of their names.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Portal)> {
+        let unnamed = self.unnamed.iter().map(|portal| ("", &**portal));
+        unnamed.chain(self.named.iter().map(|(name, portal)| (name.as_str(), &**portal)))
+    }
+
+    /// The `WITH HOLD` cursors with their rows.
+    pub fn held(&self) -> impl Iterator<Item = (&str, &Portal, &CursorRows)> {
+        self.iter().filter_map(|(name, portal)| {
+            Some((name, portal, portal.kept.as_ref().filter(|kept| kept.hold)?))
+        })
+    }
+
+    pub fn retain(&mut self, mut keep: impl FnMut(&str, &mut Portal) -> bool) {
+        if self.unnamed.as_mut().is_some_and(|portal| !keep("", portal)) {
+            self.unnamed = None;
+        }
+        if !self.named.is_empty() {
+            self.named.retain(|name, portal| keep(name, portal));
+        }
+    }
+
+    pub fn clear(&mut self) {
+        self.unnamed = None;
+        self.named.clear();
+    }
+
+    /// An unused name for a cursor that a function opens.
+    pub fn generate_name(&mut self) -> String {
+        loop {
+            self.generated_names += 1;
+            let name = format!("<unnamed portal {}>", self.generated_names);
+            if !self.contains(&name) {
+                return name;
+            }
+        }
+    }
+
+    pub fn generated_names(&self) -> u64 {
+        self.generated_names
+    }
+
+    /// Continues the numbering of the previous query processor.
+    pub fn restore_generated_names(&mut self, count: u64) {
+        self.generated_names = count;
+    }
+}
+
+/// What a SCROLL or WITH HOLD cursor has read so far, in the memory of one query.
+#[derive(Default)]
+pub struct CursorRows {
+    pub rows: Vec<Row>,
+    pub bytes: usize,
+    pub scrolls: bool,
+    pub hold: bool,
+    /// The transaction that declared it has committed.
+    pub committed: bool,
+}
+
+/// How far a portal has got.
+pub enum PortalState {
+    Ready,
+    Running(Box<Running>),
+    /// All rows are handed out.
+    Finished,
+}
+
+/// A statement under way.
+pub struct Running {
+    pub columns: Arc<[OutputColumn]>,
+    pub formats: Vec<Format>,
+    pub environment: Arc<StatementEnvironment>,
+    pub source: Source,
+}
+
+/// Where rows come from.
+pub enum Source {
+    /// The mutex is never locked: it lets a reference to a portal cross threads while the execution itself has one owner.
+    Plan { execution: Box<Mutex<Execution>>, kind: StatementKind },
+    /// Computed at once: SHOW, EXPLAIN, RETURNING through a portal.
+    Rows { rows: VecDeque<Row>, tag: String, counts: bool },
+}
+
+/// What one step gave.
+pub struct Step {
+    pub rows: Vec<Row>,
+    /// Set when the statement is complete: its tag.
+    pub tag: Option<String>,
+}
+
+impl Running {
+    /// Whether the client is told of columns even if there are none: a query has rows nevertheless.
+    pub fn is_query(&self) -> bool {
+        match &self.source {
+            Source::Plan { kind, .. } => *kind == StatementKind::Select,
+            Source::Rows { tag, .. } => tag.starts_with("SELECT "),
+        }
+    }
+}
+
+impl Source {
+    /// Runs up to `limit` rows further, at least one. After the step that gave the tag there is no other.
+    pub fn step(&mut self, limit: usize, sent: u64) -> SqlResult<Step> {
+        match self {
+            Source::Plan { execution, kind } => match execution.get_mut().next_batch(limit)? {
+                Some(rows) => Ok(Step { rows, tag: None }),
+                None => {
+                    let execution = execution.get_mut();
+                    execution.finish()?;
+                    let rows = match kind {
+                        StatementKind::Select => sent,
+                        _ => execution.affected_rows(),
+                    };
+                    Ok(Step { rows: Vec::new(), tag: Some(prepared::tag(*kind, rows)) })
+                }
+            },
+            Source::Rows { rows, tag, counts } => {
+                if rows.len() >= limit {
+                    return Ok(Step { rows: rows.drain(..limit).collect(), tag: None });
+                }
+                let rows = Vec::from(std::mem::take(rows));
+                let tag = std::mem::take(tag);
+                let tag = if *counts { format!("{tag} {}", sent + rows.len() as u64) } else { tag };
+                Ok(Step { rows, tag: Some(tag) })
+            }
+        }
+    }
+
+    /// Nothing is left to compute: the connection's own task may go on.
+    pub fn is_trivial(&self) -> bool {
+        matches!(self, Source::Rows { .. })
+    }
+}

@@ -1,0 +1,115 @@
+//! The prepared statements of a session.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use session::PreparedStatement;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::execution::prepared::Prepared;
+use crate::session::Session;
+
+/// The prepared statements of a session, and which of them changed since that was asked last.
+#[derive(Default)]
+pub struct PreparedStatements {
+    by_name: BTreeMap<String, Arc<Prepared>>,
+    /// Kept only where somebody asks.
+    changed: Option<BTreeSet<String>>,
+}
+
+impl Deref for PreparedStatements {
+    type Target = BTreeMap<String, Arc<Prepared>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.by_name
+    }
+}
+
+impl PreparedStatements {
+    pub fn new(is_asked: bool) -> PreparedStatements {
+        PreparedStatements { changed: is_asked.then(BTreeSet::new), ..Default::default() }
+    }
+
+    fn note(&mut self, name: &str) {
+        if let Some(changed) = &mut self.changed
+            && !changed.contains(name)
+        {
+            changed.insert(name.to_owned());
+        }
+    }
+
+    pub fn insert(&mut self, name: String, prepared: Arc<Prepared>) {
+        self.note(&name);
+        self.by_name.insert(name, prepared);
+    }
+
+    pub fn remove(&mut self, name: &str) -> Option<Arc<Prepared>> {
+        let removed = self.by_name.remove(name);
+        if removed.is_some() {
+            self.note(name);
+        }
+        removed
+    }
+
+    pub fn clear(&mut self) {
+        for (name, _) in std::mem::take(&mut self.by_name) {
+            self.note(&name);
+        }
+    }
+
+    /// The node knows them all.
+    pub(super) fn told(&mut self) {
+        if let Some(changed) = &mut self.changed {
+            changed.clear();
+        }
+    }
+
+    /// As they are handed over.
+    pub(super) fn take_changed(&mut self) -> Vec<(String, Option<PreparedStatement>)> {
+        let changed = self.changed.as_mut().map(std::mem::take).unwrap_or_default();
+        let now = |name: String| {
+            let kept = self.by_name.get(&name).map(|prepared| prepared.saved());
+            (name, kept)
+        };
+        changed.into_iter().map(now).collect()
+    }
+}
+
+impl Session {
+    /// A prepared statement of the session, made again from its text after a hand-over if need be.
+    pub async fn prepared(&mut self, name: &str) -> SqlResult<Arc<Prepared>> {
+        if let Some(found) = self.prepared.get(name) {
+            return Ok(Arc::clone(found));
+        }
+        Err(SqlError::new(
+            sqlstate::INVALID_SQL_STATEMENT_NAME,
+            match name {
+                "" => "unnamed prepared statement does not exist".to_owned(),
+                name => format!("prepared statement \"{name}\" does not exist"),
+            },
+        ))
+    }
+
+    /// Puts what `pg_prepared_statements` and `pg_cursors` show where statements can read it.
+    pub fn publish_names(&self) {
+        let prepared = self.prepared.iter().filter(|(name, _)| !name.is_empty());
+        let rows = prepared.map(|(name, prepared)| catalog::PreparedRow {
+            name: name.clone(),
+            statement: prepared.text.to_string(),
+            prepared_at: prepared.prepared_at,
+            parameter_types: prepared.parameters.iter().map(|ty| ty.oid).collect(),
+            from_sql: prepared.from_sql,
+        });
+        self.cell.set_prepared_rows(rows.collect());
+        let cursors = self.portals.iter().map(|(name, portal)| catalog::CursorRow {
+            name: name.to_owned(),
+            statement: portal.prepared.text.to_string(),
+            is_holdable: portal.kept.as_ref().is_some_and(|kept| kept.hold),
+            is_binary: portal.formats == [1],
+            is_scrollable: portal.kept.as_ref().is_some_and(|kept| kept.scrolls),
+            created_at: portal.created_at,
+        });
+        self.cell.set_cursor_rows(cursors.collect());
+    }
+}

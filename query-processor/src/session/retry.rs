@@ -1,0 +1,119 @@
+//! Automatic retry of autocommit statements after a serialization failure.
+//!
+//! ```text
+//!   Query ──▶ run ──▶ commit ──▶ 40001 ──▶ discard the unsent response ──▶ run …
+//! ```
+//!
+//! A query string, or a single statement before Sync, is a whole transaction, so the client cannot notice the retry. Statements with
+//! non-transactional effects run only once, and an unknown outcome is never retried.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use syntax::ast::Statement;
+use types::{Datum, SqlError, sqlstate};
+
+use crate::execution::prepared::{self, Prepared};
+use crate::session::Session;
+
+/// How often a transaction runs again at most. Each time it first takes its permit for the key that it lost on.
+const MAXIMUM_RETRIES: u32 = 10;
+
+/// A series of migrations aborts a writer once each, so this many retries after DDL count as one.
+const DDL_RETRIES: u32 = 10;
+
+/// What [`Session::retry_cost`] is subtracted from.
+pub const RETRY_BUDGET: u32 = MAXIMUM_RETRIES * DDL_RETRIES;
+
+/// A transaction that begins this soon after a conflict counts as the retry.
+const RETRY_WINDOW: Duration = Duration::from_millis(500);
+
+/// A statement that has its answer, while its transaction is not at its end.
+pub struct RetryableStatement {
+    pub prepared: Arc<Prepared>,
+    pub parameters: Vec<Datum>,
+    pub formats: Vec<i16>,
+    /// Where the answer begins and ends in what the client is sent.
+    pub begins: u64,
+    pub ends: u64,
+}
+
+/// Whether a statement leaves nothing behind if its transaction does not happen.
+pub fn is_retryable(statement: &Statement) -> bool {
+    match statement {
+        // A procedure may commit on its way.
+        Statement::Call(_) => false,
+        _ => prepared::is_planned(statement) || definition::is_definition(statement),
+    }
+}
+
+impl Session {
+    /// Whether what ran may run again, after a commit that failed with this error.
+    pub fn may_retry_after(&self, error: &SqlError) -> bool {
+        error.sqlstate() == sqlstate::SERIALIZATION_FAILURE
+            && self.cell.may_retry.load(Ordering::Relaxed)
+            && !self.lifecycle.is_disconnected()
+    }
+
+    /// How much of the budget a retry of the last commit uses.
+    pub fn retry_cost(&mut self) -> u32 {
+        if self.lock_retry.take_lost_to_ddl() { 1 } else { DDL_RETRIES }
+    }
+
+    /// Remembers the only statement since the last Sync, if its transaction can fail.
+    pub fn answered(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        parameters: Vec<Datum>,
+        formats: &[i16],
+        begins: u64,
+    ) {
+        let transaction = self.block.as_ref().and_then(|block| block.transaction.as_ref());
+        let can_fail = transaction.is_some_and(|transaction| !transaction.has_only_read());
+        if can_fail && self.cell.may_retry.load(Ordering::Relaxed) {
+            let (prepared, formats) = (Arc::clone(prepared), formats.to_vec());
+            let ends = self.connection.position();
+            let answered = RetryableStatement { prepared, parameters, formats, begins, ends };
+            self.retry.remember(answered);
+        }
+    }
+}
+
+/// What the session remembers for an automatic retry.
+#[derive(Default)]
+pub struct RetryState {
+    conflict: Option<(Bytes, Instant)>,
+    has_executed: bool,
+    /// Set while exactly one statement has run since the last Sync.
+    only_statement: Option<Box<RetryableStatement>>,
+}
+
+impl RetryState {
+    pub fn note_conflict(&mut self, key: Bytes) {
+        self.conflict = Some((key, Instant::now()));
+    }
+
+    /// The key of a recent conflict. The retry queues on it before it takes its snapshot.
+    pub fn take_conflict_key(&mut self) -> Option<Bytes> {
+        let (key, at) = self.conflict.take()?;
+        (at.elapsed() < RETRY_WINDOW).then_some(key)
+    }
+
+    /// Notes an Execute message; whether it is the first since Sync.
+    pub fn begin_execute(&mut self) -> bool {
+        self.only_statement = None;
+        !std::mem::replace(&mut self.has_executed, true)
+    }
+
+    fn remember(&mut self, statement: RetryableStatement) {
+        self.only_statement = Some(Box::new(statement));
+    }
+
+    /// Notes a Sync message, and returns the statement that may be retried if the commit fails.
+    pub fn sync(&mut self) -> Option<Box<RetryableStatement>> {
+        self.has_executed = false;
+        self.only_statement.take()
+    }
+}

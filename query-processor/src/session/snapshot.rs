@@ -1,0 +1,191 @@
+//! Takes the transaction's snapshot and builds the context of each statement.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::Catalog;
+use types::{SqlError, SqlResult};
+
+use crate::errors;
+use crate::execution::environment::{StatementEnvironment, StatementScope};
+use crate::execution::lock_visibility::{catch_up, may_cross_ddl, move_past_ddl, stale_schema};
+use crate::services::interruptible;
+use crate::services::snapshots::Age;
+use crate::session::Session;
+use crate::session::block::BlockKind;
+use crate::session::portal::PortalState;
+use crate::session::table_locks::Wait;
+use crate::transaction::Transaction;
+
+/// How long a repeated transaction waits for its permit before it begins.
+const RETRY_QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Session {
+    /// Takes the snapshot if the transaction has none yet, and makes the statement's environment.
+    pub async fn environment(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
+        let open = self.block.as_ref().and_then(|block| block.transaction.as_ref());
+        if open.is_some_and(|open| open.lock_horizon.is_pending()) && !self.functions.is_active() {
+            Box::pin(self.catch_up_with_locks()).await?;
+        }
+        let (services, cell) = (Arc::clone(&self.services), Arc::clone(&self.cell));
+        let last_commit = self.state.last_commit;
+        let age = services.config.transaction_age;
+        let lost = self.retry.take_conflict_key();
+        let reads_on =
+            self.portals.iter().any(|(_, portal)| matches!(portal.state, PortalState::Running(_)));
+        let begins = self.block.is_none();
+        self.ensure_block();
+        let block = self.block.as_mut().expect("opened above");
+        if block.begun.elapsed() >= age {
+            return Err(errors::transaction_too_old(age));
+        }
+        if block.transaction.is_none() {
+            let mut id = None;
+            let permit = match lost {
+                Some(key) => {
+                    let id = *id.insert(crate::services::commit::submit::new_commit_id(
+                        services.clock.now().latest,
+                    ));
+                    let taking = Box::pin(services.hot_keys.take(&key, id, &[]));
+                    tokio::time::timeout(RETRY_QUEUE_TIMEOUT, taking).await.ok().flatten()
+                }
+                _ => None,
+            };
+            if block.read_only && block.age == Age::Now {
+                let staleness = cell.with_settings(|settings| settings.max_staleness_millis());
+                if staleness > 0 {
+                    block.age = Age::AtMost(Duration::from_millis(staleness));
+                }
+            }
+            let snapshot = std::pin::pin!(services.snapshot(block.age, last_commit));
+            let tau_start =
+                interruptible::check_on_wake(snapshot, || self.governor.check()).await?;
+            let transaction = Arc::new(Transaction::new(
+                id,
+                tau_start,
+                block.serializable,
+                block.kind == BlockKind::Explicit,
+                Arc::clone(&services.storage),
+                services.config.limits,
+            ));
+            if block.age != Age::Now {
+                services.still_kept(tau_start)?;
+                transaction.lock_horizon.set_age(block.age);
+            }
+            block.catalog =
+                Some(cell.temporary.over(services.catalog_of(cell.database_oid(), tau_start)?));
+            permit.into_iter().for_each(|permit| transaction.add_permit(permit));
+            block.transaction = Some(transaction);
+        }
+        let locked = block.transaction.as_ref().filter(|transaction| transaction.take_refreshes());
+        if let Some(transaction) = locked
+            && !reads_on
+        {
+            // The snapshot is older than the lock. It stays if something was read that has changed since.
+            transaction.refresh()?;
+            Box::pin(services.until_certain(transaction.tau_start())).await;
+        }
+        if let Some(catalog) = block.catalog.as_mut().filter(|_| block.age != Age::Now) {
+            services.apply_present_access(catalog)?;
+        }
+        block.statements += 1;
+        let transaction_timeout = block.timeout(&cell);
+        let scope = StatementScope {
+            transaction: Arc::clone(block.transaction.as_ref().expect("set above")),
+            catalog: Arc::clone(block.catalog.as_ref().expect("set above")),
+            transaction_time: block.started_at,
+            statement_time: if begins { block.started_at } else { services.now() },
+            read_only: block.read_only,
+            may_flush: block.savepoints.is_empty(),
+            transaction_deadline: block.begun + age,
+            constraint_timing: block.constraint_timing.clone(),
+            may_commit: block.kind == BlockKind::Implicit
+                && !self.simple_query.is_multi_statement(),
+        };
+        let mut environment = StatementEnvironment::new(services, cell, self.handle.clone(), scope);
+        environment.transaction_timeout = transaction_timeout;
+        self.governor.set_transaction_deadline(transaction_timeout);
+        if let Some((role, name)) = self.functions.role() {
+            environment.current_role = *role;
+            environment.current_role_name = Arc::clone(name);
+        }
+        let environment = Arc::new(environment);
+        if let Some(ids) = self.lock_retry.take_ids().filter(|_| !environment.read_only) {
+            Box::pin(self.lease_ids(&environment, ids, Wait::UntilFree)).await?;
+            return Box::pin(self.environment()).await;
+        }
+        Ok(environment)
+    }
+
+    /// As [`Session::environment`], for a message that belongs to the same statement as the one before: it takes over what that
+    /// one left.
+    pub async fn reused_environment(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
+        let transaction = self.block.as_ref().and_then(|block| block.transaction.as_ref());
+        let fits = |found: &Arc<StatementEnvironment>| {
+            transaction.is_some_and(|transaction| Arc::ptr_eq(transaction, &found.transaction))
+        };
+        match self.extended_query.take_environment().filter(fits) {
+            Some(found) => Ok(found),
+            None => self.environment().await,
+        }
+    }
+
+    /// When the statement began that the next message belongs to: now, unless an earlier message was of it.
+    pub fn statement_time(&self) -> i64 {
+        self.extended_query.statement_time().unwrap_or_else(|| self.services.now())
+    }
+
+    /// The catalog as the open transaction sees it, or as of now.
+    pub fn current_catalog(&self) -> SqlResult<Arc<Catalog>> {
+        match self.block.as_ref().and_then(|block| block.catalog.clone()) {
+            Some(catalog) => Ok(catalog),
+            None => {
+                let (services, database) = (&self.services, self.cell.database_oid());
+                let shared = services.catalog_of(database, services.storage.watermark())?;
+                Ok(self.cell.temporary.over(shared))
+            }
+        }
+    }
+
+    fn has_running_portal(&self) -> bool {
+        self.portals.iter().any(|(_, portal)| matches!(portal.state, PortalState::Running(_)))
+    }
+
+    /// Whether a statement failed with this error because its snapshot was behind a lock, and may run again.
+    pub fn may_retry_stale_read(&self, error: &SqlError) -> bool {
+        let transaction = self.block.as_ref().and_then(|block| block.transaction.as_ref());
+        self.may_retry_after(error)
+            && transaction.is_some_and(|open| open.lock_horizon.wanted() > open.tau_start())
+    }
+
+    /// Declares that the client's statement uses no relation, so a function that it calls may replace the catalog.
+    pub fn unpin_catalog(&self, environment: &StatementEnvironment) {
+        environment.catalog_pin.set_free(!self.functions.is_active());
+    }
+
+    /// Catches up with advisory locks while no statement that uses relations is running.
+    pub async fn catch_up_with_locks(&mut self) -> SqlResult<()> {
+        let Some(block) = &self.block else { return Ok(()) };
+        let Some((transaction, catalog)) = block.transaction.clone().zip(block.catalog.clone())
+        else {
+            return Ok(());
+        };
+        let may_reload = !block.defines_temporary && !self.has_running_portal();
+        let services = Arc::clone(&self.services);
+        let work = move || {
+            if may_reload
+                && may_cross_ddl(&services, &transaction)
+                && let Some(reloaded) = move_past_ddl(&services, &transaction, &catalog)?
+            {
+                return Ok(Some(reloaded));
+            }
+            catch_up(&services, &transaction, &catalog)?.then_some(None).ok_or_else(stale_schema)
+        };
+        if let Some(reloaded) = self.run_blocking(work).await?
+            && let Some(block) = &mut self.block
+        {
+            block.reload_catalog(self.cell.temporary.over(reloaded));
+        }
+        Ok(())
+    }
+}

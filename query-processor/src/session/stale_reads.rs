@@ -1,0 +1,279 @@
+//! Historical and bounded-staleness reads: `AS OF SYSTEM TIME` and `quorate.max_staleness`.
+//!
+//! Storage here has everything up to its watermark, and keeps superseded versions for a while. A transaction that reads
+//! at or below the watermark needs nobody else: no promise, no leader, no majority. It cannot write.
+//!
+//! | asked for | snapshot |
+//! | --- | --- |
+//! | nothing | all that was acknowledged before, on whatever node ([`Services::fresh_snapshot`]) |
+//! | `quorate.max_staleness`, in a transaction that only reads | what storage here has, unless that is older |
+//! | `AS OF SYSTEM TIME '-5s'` | exactly then; waits if storage here is not as far |
+//!
+//! Privileges are the newest that this node knows. A commit that changes them is acknowledged only after every reachable
+//! node has applied it, so these reads need not wait to learn of a REVOKE.
+
+use std::time::Duration;
+
+use planner::location_of;
+use protocol::Timestamp;
+use syntax::ast::{self, Expr, LiteralValue, SqlValueFunction, Statement};
+use types::datetime::{Zone, parse_interval, parse_timestamptz, timestamptz_plus_interval};
+use types::formats::Formats;
+use types::io::InputContext;
+use types::{Interval, SqlError, SqlResult, sqlstate};
+
+use crate::services::peers::Request;
+use crate::services::snapshots::Age;
+use crate::services::timestamp_of;
+use crate::session::Session;
+use crate::session::block::BlockKind;
+
+/// What AS OF SYSTEM TIME was given.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Moment {
+    Relative(Interval),
+    /// Microseconds since 2000-01-01 UTC.
+    Instant(i64),
+    /// Nanoseconds since 1970, as `sys.nodes` and CockroachDB's clocks count.
+    Nanos(u64),
+}
+
+impl Session {
+    /// Decides of when the snapshot is, before a statement takes it.
+    pub async fn choose_age(&mut self, statement: &Statement) -> SqlResult<()> {
+        let asked = statement.as_of();
+        let allowed = self.cell.with_settings(|settings| settings.max_staleness_millis());
+        if asked.is_none() && allowed == 0 {
+            return Ok(());
+        }
+        if let Some(expression) = asked {
+            return self.begin_as_of(expression);
+        }
+        let only_reads = matches!(statement, Statement::Query(query) if only_reads(query));
+        let block = self.ensure_block();
+        if block.kind == BlockKind::Explicit {
+            return Ok(());
+        }
+        match (block.transaction.is_some(), block.age) {
+            (false, Age::Now) if only_reads => {
+                block.age = Age::AtMost(Duration::from_millis(allowed));
+                block.read_only = true;
+            }
+            // What was sent together with a query that may be old, and is none: it needs a transaction of its own.
+            (_, Age::AtMost(_)) if !only_reads => self.finish_implicit().await?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the open transaction changes what other nodes use without a fresh snapshot: privileges or a sequence.
+    pub fn must_reach_all_nodes(&self) -> bool {
+        let block = self.block.as_ref().filter(|block| !block.sequences_changed.is_empty());
+        let Some(block) = block.filter(|_| self.services.node.others_commit()) else {
+            return false;
+        };
+        let Some(after) = &block.catalog else { return false };
+        let Ok(before) =
+            self.services.catalog_of(after.database, self.services.storage.watermark())
+        else {
+            return true;
+        };
+        block.sequences_changed.iter().any(|oid| {
+            before.differs_in_access(after, *oid)
+                || after
+                    .relation(*oid)
+                    .and(before.relation(*oid))
+                    .is_some_and(|one| one.sequence.is_some())
+        })
+    }
+
+    /// Waits until every reachable node has applied the session's last commit.
+    pub async fn reach_all_nodes(&mut self) {
+        // The commit stands whatever the answers are.
+        let _ = self.services.ask_cluster(Request::CatchUp(self.state.last_commit)).await;
+    }
+
+    fn begin_as_of(&mut self, expression: &Expr) -> SqlResult<()> {
+        let at = self.moment(expression)?;
+        let block = self.ensure_block();
+        if block.age == Age::At(at) {
+            return Ok(());
+        }
+        if block.kind == BlockKind::Explicit || block.transaction.is_some() {
+            return Err(SqlError::new(
+                sqlstate::ACTIVE_SQL_TRANSACTION,
+                "AS OF SYSTEM TIME must be the same for the whole transaction",
+            )
+            .hint("Begin the transaction with BEGIN AS OF SYSTEM TIME.")
+            .at(location_of(expression)));
+        }
+        block.age = Age::At(at);
+        block.read_only = true;
+        Ok(())
+    }
+
+    /// `BEGIN AS OF SYSTEM TIME`, `SET TRANSACTION AS OF SYSTEM TIME`.
+    pub fn set_as_of(&mut self, expression: &Expr) -> SqlResult<()> {
+        let at = self.moment(expression)?;
+        let block = self.ensure_block();
+        if block.transaction.is_some() && block.age != Age::At(at) {
+            return Err(SqlError::new(
+                sqlstate::ACTIVE_SQL_TRANSACTION,
+                "SET TRANSACTION AS OF SYSTEM TIME must be called before any query",
+            ));
+        }
+        block.age = Age::At(at);
+        block.read_only = true;
+        Ok(())
+    }
+
+    /// The time that an expression says, relative to the transaction's own.
+    fn moment(&mut self, expression: &Expr) -> SqlResult<Timestamp> {
+        let started_at = self.ensure_block().started_at;
+        let formats = self.cell.with_settings(|settings| settings.formats().clone());
+        let input = InputContext { formats: &formats, now: started_at };
+        let ahead = u64::try_from(self.services.clock.ahead_of_wall().as_nanos()).unwrap_or(0);
+        let timestamp_of = |micros| timestamp_of(micros).plus_nanos(ahead);
+        let at = match evaluate(expression, &input)? {
+            Moment::Nanos(nanos) => Timestamp(nanos),
+            Moment::Instant(instant) => timestamp_of(instant),
+            Moment::Relative(interval) => timestamp_of(plus(started_at, &interval, &formats)?),
+        };
+        let now = self.services.clock.now().latest;
+        if at > now {
+            let ahead = Duration::from_nanos(at.nanos_since(now));
+            return Err(SqlError::new(
+                sqlstate::INVALID_PARAMETER_VALUE,
+                "AS OF SYSTEM TIME cannot be in the future",
+            )
+            .detail(format!("The time given is {ahead:.0?} ahead."))
+            .at(location_of(expression)));
+        }
+        Ok(at)
+    }
+}
+
+/// Whether a query leaves no trace and takes no lock, as far as its text says.
+fn only_reads(query: &ast::Query) -> bool {
+    let writes = |with: &ast::With| {
+        with.tables.iter().any(|table| !matches!(*table.statement, Statement::Query(_)))
+    };
+    let into = matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some());
+    query.locking.is_empty() && !into && !query.with.as_ref().is_some_and(writes)
+}
+
+fn plus(instant: i64, interval: &Interval, formats: &Formats) -> SqlResult<i64> {
+    timestamptz_plus_interval(instant, interval, &Zone::parse(&formats.time_zone)?)
+}
+
+fn not_constant(expression: &Expr) -> SqlError {
+    SqlError::new(
+        sqlstate::FEATURE_NOT_SUPPORTED,
+        "AS OF SYSTEM TIME takes an interval, a time, or now() with an interval",
+    )
+    .at(location_of(expression))
+}
+
+/// There is no snapshot yet to look up functions and operators in, so only the usual forms are known.
+fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<Moment> {
+    let located = |error: SqlError| error.at(location_of(expression));
+    match expression {
+        Expr::Literal(literal) => match &literal.value {
+            LiteralValue::String(text) => from_text(text, input).map_err(located),
+            LiteralValue::Integer(nanos) => Ok(Moment::Nanos(u64::try_from(*nanos).unwrap_or(0))),
+            LiteralValue::Numeric(digits) => {
+                let nanos = digits.split('.').next().and_then(|whole| whole.parse().ok());
+                nanos.map(Moment::Nanos).ok_or_else(|| not_constant(expression))
+            }
+            _ => Err(not_constant(expression)),
+        },
+        Expr::TypeCast(cast) => {
+            let Expr::Literal(ast::Literal { value: LiteralValue::String(text), .. }) = &cast.expr
+            else {
+                return Err(not_constant(expression));
+            };
+            match cast.type_name.name() {
+                "interval" => {
+                    let read = parse_interval(text, -1, input.formats.interval_format);
+                    read.map(Moment::Relative).map_err(located)
+                }
+                "timestamptz" | "timestamp" => {
+                    parse_timestamptz(text, -1, input).map(Moment::Instant).map_err(located)
+                }
+                _ => Err(not_constant(expression)),
+            }
+        }
+        Expr::SqlValue { function: SqlValueFunction::CurrentTimestamp, .. } => {
+            Ok(Moment::Instant(input.now))
+        }
+        Expr::Function(call)
+            if call.arguments.is_empty()
+                && matches!(call.name.name(), "now" | "transaction_timestamp") =>
+        {
+            Ok(Moment::Instant(input.now))
+        }
+        Expr::Operator(operator) => {
+            let Some(left) = &operator.left else { return Err(not_constant(expression)) };
+            let (left, right) = (evaluate(left, input)?, evaluate(&operator.right, input)?);
+            match (left, operator.name.as_str(), right) {
+                (Moment::Instant(at), "-", Moment::Relative(interval)) => {
+                    let back = types::datetime::interval_neg(&interval)?;
+                    plus(at, &back, input.formats).map(Moment::Instant).map_err(located)
+                }
+                (Moment::Instant(at), "+", Moment::Relative(interval)) => {
+                    plus(at, &interval, input.formats).map(Moment::Instant).map_err(located)
+                }
+                _ => Err(not_constant(expression)),
+            }
+        }
+        _ => Err(not_constant(expression)),
+    }
+}
+
+/// `-5s` is an interval, `1766092800000000000` are nanoseconds, and everything else is a time.
+fn from_text(text: &str, input: &InputContext<'_>) -> SqlResult<Moment> {
+    let text = text.trim();
+    if let Ok(nanos) = text.parse::<u64>()
+        && text.len() > 14
+    {
+        return Ok(Moment::Nanos(nanos));
+    }
+    if text.starts_with(['-', '+']) {
+        return parse_interval(text, -1, input.formats.interval_format).map(Moment::Relative);
+    }
+    parse_timestamptz(text, -1, input).map(Moment::Instant)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: i64 = 1_000_000;
+
+    fn given(text: &str) -> SqlResult<Moment> {
+        let query = format!("SELECT 1 FROM t AS OF SYSTEM TIME {text}");
+        let parsed = syntax::parse(&query).expect("parses");
+        let formats = Formats::default();
+        let input = InputContext { formats: &formats, now: 100 * SECOND };
+        evaluate(parsed[0].statement.as_of().expect("has a time"), &input)
+    }
+
+    #[test]
+    fn intervals_times_and_nanoseconds_are_told_apart() {
+        let back = |seconds: i64| Interval { months: 0, days: 0, microseconds: -seconds * SECOND };
+        assert_eq!(given("'-5s'").ok(), Some(Moment::Relative(back(5))));
+        assert_eq!(given("interval '-1 minute'").ok(), Some(Moment::Relative(back(60))));
+        assert_eq!(given("'2000-01-01 00:00:07+00'").ok(), Some(Moment::Instant(7 * SECOND)));
+        assert_eq!(given("now() - interval '3s'").ok(), Some(Moment::Instant(97 * SECOND)));
+        let nanos = Moment::Nanos(1_766_092_800_000_000_000);
+        assert_eq!(given("1766092800000000000").ok(), Some(nanos));
+        assert_eq!(given("'1766092800000000000'").ok(), Some(nanos));
+    }
+
+    #[test]
+    fn what_would_need_a_snapshot_is_refused() {
+        for text in ["a", "(SELECT now())", "clock()", "now() * 2", "'yesterdayish'"] {
+            assert!(given(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Reports changes of the session state to the node, so that an idle session survives its query processor process.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+use session::{HeldCursor, LastStatement, PreparedStatement, SessionState, TemporaryState};
+use types::Oid;
+
+use crate::execution::prepared::Prepared;
+use crate::session::Session;
+use crate::session::handover::saved_cursor;
+use crate::session::portal::Portals;
+
+/// What the node was told last.
+pub struct StateReporter {
+    slot: Arc<Slot>,
+    taken: Option<u64>,
+    settings: Option<(u64, types::Oid)>,
+    sequences: u64,
+    temporary: u64,
+    /// Held cursors whose rows the node has. The statement tells a cursor from a later one of the same name.
+    cursors: BTreeMap<String, Weak<Prepared>>,
+}
+
+impl StateReporter {
+    pub fn new(slot: Arc<Slot>) -> StateReporter {
+        StateReporter {
+            slot,
+            taken: None,
+            settings: None,
+            sequences: 0,
+            temporary: 0,
+            cursors: BTreeMap::new(),
+        }
+    }
+
+    fn cursor_updates(&mut self, portals: &Portals) -> Vec<(String, CursorUpdate)> {
+        let mut updates = Vec::new();
+        for (name, portal, kept) in portals.held() {
+            let told = self.cursors.get(name).map(Weak::as_ptr);
+            let update = match told == Some(Arc::as_ptr(&portal.prepared)) {
+                true => CursorUpdate::Position(portal.position),
+                false => CursorUpdate::Declared(Box::new(saved_cursor(portal, kept))),
+            };
+            updates.push((name.to_owned(), update));
+        }
+        self.cursors_told(portals);
+        updates
+    }
+
+    fn cursors_told(&mut self, portals: &Portals) {
+        self.cursors.clear();
+        for (name, portal, _) in portals.held() {
+            self.cursors.insert(name.to_owned(), Arc::downgrade(&portal.prepared));
+        }
+    }
+}
+
+impl Session {
+    /// The node already has what the session was restored from.
+    pub fn assume_state_reported(&mut self) {
+        self.prepared.told();
+        if let Some(reporter) = &mut self.reporter {
+            reporter.cursors_told(&self.portals);
+        }
+    }
+
+    /// Whether the node knows all temporary tables, and so discards their rows itself. A query processor process must
+    /// leave that to the node: it cannot tell a session that ends from one that moves.
+    pub fn node_tracks_temporary_tables(&self) -> bool {
+        let is_current =
+            |reporter: &StateReporter| self.cell.temporary.since(reporter.temporary).1.is_none();
+        self.reporter.as_ref().is_some_and(is_current)
+    }
+
+    /// Tells the node with the next output what the session is now. Called when it waits for its client and is
+    /// at a boundary.
+    pub fn report_state(&mut self) {
+        let Some(reporter) = &mut self.reporter else { return };
+        let taken = reporter.slot.received() - self.connection.unread() as u64;
+        if reporter.taken.replace(taken) == Some(taken) {
+            return;
+        }
+        let user = self.cell.current_user();
+        let settings = (self.cell.settings_epoch(), user.0);
+        let settings = (reporter.settings.replace(settings) != Some(settings)).then(|| {
+            self.cell.with_settings(|settings| ChangedSettings {
+                settings: settings.values().clone(),
+                reset_settings: self.state.reset_settings.clone(),
+                current_user: user.1.to_string(),
+                current_user_oid: user.0,
+            })
+        });
+        let (used, sequences) = self.cell.sequences_since(reporter.sequences);
+        reporter.sequences = used;
+        let (changes, temporary) = self.cell.temporary.since(reporter.temporary);
+        reporter.temporary = changes;
+        let cursors = reporter.cursor_updates(&self.portals);
+        reporter.slot.put(StateUpdate {
+            taken,
+            last_commit: self.state.last_commit,
+            // The channel fills this in.
+            commits: 0,
+            settings,
+            prepared: self.prepared.take_changed(),
+            sequences,
+            temporary,
+            cursors,
+            unnamed_cursors: self.portals.generated_names(),
+            random: self.cell.random_state(),
+            last_statement: self.live.last_statement(self.services.now()),
+        });
+    }
+}
+
+/// What a session is since it rests, as far as it differs from what was told last.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateUpdate {
+    /// Bytes of the client that were used, since the session came to this processor.
+    pub taken: u64,
+    pub last_commit: Timestamp,
+    /// Commits that the processor had asked for by then: all of the session's are among them.
+    pub commits: u64,
+    pub settings: Option<ChangedSettings>,
+    /// Gone where there is none.
+    pub prepared: Vec<(String, Option<PreparedStatement>)>,
+    pub sequences: Option<(BTreeMap<Oid, i64>, Option<Oid>)>,
+    pub temporary: Option<TemporaryState>,
+    /// All held cursors; those not named are closed.
+    pub cursors: Vec<(String, CursorUpdate)>,
+    pub unnamed_cursors: u64,
+    pub random: u64,
+    pub last_statement: Option<LastStatement>,
+}
+
+/// The rows of a held cursor are sent once.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CursorUpdate {
+    Declared(Box<HeldCursor>),
+    Position(u64),
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangedSettings {
+    pub settings: BTreeMap<String, String>,
+    pub reset_settings: BTreeMap<String, String>,
+    pub current_user: String,
+    pub current_user_oid: Oid,
+}
+
+impl StateUpdate {
+    /// Puts what changed into the node's copy.
+    pub fn apply(self, state: &mut SessionState) {
+        state.last_commit = self.last_commit;
+        if let Some(changed) = self.settings {
+            state.settings = changed.settings;
+            state.reset_settings = changed.reset_settings;
+            state.current_user = changed.current_user;
+            state.current_user_oid = changed.current_user_oid;
+        }
+        for (name, prepared) in self.prepared {
+            match prepared {
+                Some(prepared) => drop(state.prepared.insert(name, prepared)),
+                None => drop(state.prepared.remove(&name)),
+            }
+        }
+        if let Some((values, last)) = self.sequences {
+            (state.sequence_values, state.last_sequence) = (values, last);
+        }
+        if let Some(temporary) = self.temporary {
+            state.temporary = temporary;
+        }
+        let mut before = std::mem::take(&mut state.cursors);
+        for (name, update) in self.cursors {
+            let cursor = match update {
+                CursorUpdate::Declared(cursor) => Some(*cursor),
+                CursorUpdate::Position(position) => {
+                    before.remove(&name).map(|cursor| HeldCursor { position, ..cursor })
+                }
+            };
+            state.cursors.extend(cursor.map(|cursor| (name, cursor)));
+        }
+        state.unnamed_cursors = self.unnamed_cursors;
+        state.random = Some(self.random);
+        state.last_statement = self.last_statement;
+    }
+}
+
+/// What the session has to say about itself with its next output.
+#[derive(Default)]
+pub struct Slot(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    update: Option<StateUpdate>,
+    received: u64,
+}
+
+impl Slot {
+    pub fn put(&self, update: StateUpdate) {
+        self.0.lock().update = Some(update);
+    }
+
+    /// Bytes of the client that came so far.
+    pub fn received(&self) -> u64 {
+        self.0.lock().received
+    }
+
+    pub fn add_received(&self, bytes: usize) {
+        self.0.lock().received += bytes as u64;
+    }
+
+    pub fn take(&self) -> Option<StateUpdate> {
+        self.0.lock().update.take()
+    }
+}

@@ -1,0 +1,297 @@
+//! How a session takes table lock leases, and how its COMMIT waits for those of others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use catalog::Catalog;
+use catalog::databases::{cluster_descriptors, own_rows};
+use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, table_of};
+use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal, SchemaUse};
+use protocol::{TableId, Timestamp, TransactionId};
+use types::{SqlError, SqlResult, sqlstate};
+use uuid::Uuid;
+
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
+use crate::services::Services;
+use crate::services::commit::CommitFailure;
+use crate::session::Session;
+use crate::session::portal::PortalState;
+use crate::transaction::Transaction;
+use crate::transaction::table_locks::{Lease, Leases, TableLock};
+
+/// The first and the longest interval between two polls of the leases.
+const POLL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
+/// Leases are released in the background, so even NOWAIT allows time for that.
+const RELEASE_TIME: Duration = Duration::from_millis(500);
+/// A transaction that begins this soon after refused DDL of its session counts as the retry.
+const RETRY_WINDOW: Duration = Duration::from_secs(10);
+const BARRIER_ATTEMPTS: usize = 10;
+
+/// What to do if another transaction holds a lease.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    UntilFree,
+    No,
+}
+
+/// The result of asking for a lease.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Locked {
+    SameCatalog,
+    /// The transaction now has a newer catalog: names must be resolved again.
+    NewCatalog,
+    Busy,
+}
+
+/// What a refused commit leaves for its retry.
+#[derive(Default)]
+pub struct LockRetry {
+    ids: Option<(BTreeSet<TableId>, Instant)>,
+    lost_to_ddl: bool,
+}
+
+impl LockRetry {
+    /// The locks of the refused DDL, to be leased before the retry reads anything.
+    pub fn take_ids(&mut self) -> Option<BTreeSet<TableId>> {
+        let (ids, refused_at) = self.ids.take()?;
+        (refused_at.elapsed() < RETRY_WINDOW).then_some(ids)
+    }
+
+    /// Whether the last commit was refused because of another transaction's DDL.
+    pub fn take_lost_to_ddl(&mut self) -> bool {
+        std::mem::take(&mut self.lost_to_ddl)
+    }
+}
+
+/// Sleeps between polls, and ends the wait on a cancel or a timeout.
+struct Poller<'a> {
+    environment: &'a StatementEnvironment,
+    began: Instant,
+    interval: Duration,
+}
+
+impl Poller<'_> {
+    fn new(environment: &StatementEnvironment) -> Poller<'_> {
+        Poller { environment, began: Instant::now(), interval: POLL.0 }
+    }
+
+    async fn sleep(&mut self) -> SqlResult<()> {
+        self.environment.check_interrupts_now()?;
+        let timeout = self.environment.with_waiter(|waiter| Ok(waiter.timeout))?;
+        if timeout.is_some_and(|timeout| self.began.elapsed() >= timeout) {
+            let message = "canceling statement due to lock timeout";
+            return Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message));
+        }
+        if let Some(lease) = self.environment.transaction.tables.lease() {
+            lease.note_wait();
+        }
+        tokio::time::sleep(self.interval).await;
+        self.interval = (self.interval * 2).min(POLL.1);
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Makes writers of the locked tables wait, and advances the snapshot past their last commit if possible.
+    pub async fn lease_tables(
+        &mut self,
+        environment: &StatementEnvironment,
+        locks: &[TableLock],
+        wait: Wait,
+    ) -> SqlResult<Locked> {
+        let ids = environment.transaction.tables.unleased(locks);
+        // A read-only transaction may be reading the past, and keeps its snapshot.
+        if ids.is_empty() || environment.read_only {
+            return Ok(Locked::SameCatalog);
+        }
+        self.lease_ids(environment, ids, wait).await
+    }
+
+    /// As [`Session::lease_tables`], for lock ids.
+    pub async fn lease_ids(
+        &mut self,
+        environment: &StatementEnvironment,
+        ids: BTreeSet<TableId>,
+        wait: Wait,
+    ) -> SqlResult<Locked> {
+        let (services, transaction) = (&environment.services, &environment.transaction);
+        let database = environment.catalog.database;
+        let lease = transaction.tables.lease().unwrap_or_else(|| {
+            let (session, deadline) = (Arc::clone(&self.live), environment.transaction_deadline);
+            Arc::new(Lease::new(services, database, Some(session), deadline))
+        });
+        let mut poller = Poller::new(environment);
+        loop {
+            let leases = Leases::read(services, database, services.storage.watermark())?;
+            let is_free = !ids.iter().any(|id| leases.blocks(Some(lease.holder()), *id));
+            if is_free && lease.try_add(services, &ids).await.map_err(errors::not_committed)? {
+                break;
+            }
+            if wait == Wait::No && poller.began.elapsed() >= RELEASE_TIME {
+                return Ok(Locked::Busy);
+            }
+            poller.sleep().await?;
+        }
+        let restarts = self.can_restart(transaction);
+        let tau = match restarts {
+            true => barrier(services, &ids).await?,
+            false => validating_barrier(environment, &ids).await?,
+        };
+        transaction.tables.add_lease(lease, &ids, tau.is_some());
+        let Some(tau) = tau else { return Ok(Locked::SameCatalog) };
+        services.reached(tau).await?;
+        services.until_certain(tau).await;
+        let newer = restarts.then(|| services.catalog_of(database, tau)).transpose()?;
+        transaction.advance_snapshot(tau);
+        let Some(newer) = newer.filter(|newer| newer.version != environment.catalog.version) else {
+            return Ok(Locked::SameCatalog);
+        };
+        let catalog = self.cell.temporary.over(newer);
+        let block = self.ensure_block();
+        let saved = block.savepoints.iter_mut().filter_map(|saved| saved.catalog.as_mut());
+        saved.for_each(|saved| *saved = Arc::clone(&catalog));
+        block.catalog = Some(catalog);
+        Ok(Locked::NewCatalog)
+    }
+
+    /// Whether nothing depends on the transaction's snapshot or catalog yet.
+    fn can_restart(&self, transaction: &Transaction) -> bool {
+        let mut portals = self.portals.iter();
+        transaction.has_only_read()
+            && transaction.tables.has_read_nothing()
+            && self.functions.role().is_none()
+            && self.block.as_ref().is_some_and(|block| !block.defines_temporary)
+            && !portals.any(|(_, portal)| matches!(portal.state, PortalState::Running(_)))
+    }
+
+    /// Adds the table-level checks to a commit, and waits until no other transaction has leased its tables.
+    pub async fn order_against_ddl(
+        &mut self,
+        transaction: &Transaction,
+        request: &mut CommitRequest,
+    ) -> SqlResult<()> {
+        let catalog = self.current_catalog()?;
+        transaction.tables.add_checks(&catalog, request);
+        if request.schema.is_empty() || !must_wait(&self.services, &catalog, transaction, request)?
+        {
+            return Ok(());
+        }
+        metrics::counter!("quorate_table_lock_waits_total").increment(1);
+        // The holder of the lease may need these keys.
+        transaction.leave_hot_key_queues();
+        let environment = Box::pin(self.environment()).await?;
+        let mut poller = Poller::new(&environment);
+        while must_wait(&environment.services, &catalog, transaction, request)? {
+            Box::pin(poller.sleep()).await?;
+        }
+        Ok(())
+    }
+
+    /// Prepares the retry of a refused commit, and adds advice to the error of DDL.
+    pub fn note_refusal(
+        &mut self,
+        transaction: &Transaction,
+        refusal: &Refusal,
+        error: SqlError,
+    ) -> SqlError {
+        let ids = transaction.tables.locked_ids();
+        let ran_ddl = self.block.as_ref().is_some_and(|block| !block.sequences_changed.is_empty());
+        self.lock_retry.lost_to_ddl = ids.is_empty() && matches!(refusal, Refusal::Schema { .. });
+        if ids.is_empty() || !ran_ddl || error.sqlstate() != sqlstate::SERIALIZATION_FAILURE {
+            return error;
+        }
+        self.lock_retry.ids = Some((ids, Instant::now()));
+        error.hint(
+            "The transaction was rolled back. Retry it in this session, or begin it with LOCK TABLE, \
+             so that writers wait for it.",
+        )
+    }
+}
+
+/// Whether another transaction has leased a table of the commit, or an online rewrite is about to replace one.
+fn must_wait(
+    services: &Services,
+    catalog: &Catalog,
+    transaction: &Transaction,
+    request: &CommitRequest,
+) -> SqlResult<bool> {
+    let (database, tau) = (catalog.database, services.storage.watermark());
+    let ids = || request.schema.iter().map(|used| used.table());
+    let leases = Leases::read(services, database, tau)?;
+    let holder = transaction.tables.lease().map(|lease| lease.holder());
+    if ids().any(|id| leases.blocks(holder, id)) {
+        return Ok(true);
+    }
+    let is_replaced = |catalog: &Catalog| {
+        let mut until = ids().filter_map(|id| Some(catalog.relation(id.0)?.writers_wait_until));
+        until.any(|until| until > 0 && until > services.now())
+    };
+    Ok(is_replaced(catalog) && is_replaced(&*services.catalog_of(database, tau)?))
+}
+
+/// A commit without writes that claims `ids`.
+fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
+    CommitRequest {
+        id: TransactionId(Uuid::now_v7()),
+        tau_start,
+        writes: Vec::new(),
+        additions: Vec::new(),
+        checks: Vec::new(),
+        ranges: Vec::new(),
+        schema: ids.iter().copied().map(SchemaUse::Definition).collect(),
+    }
+}
+
+/// A timestamp after which only transactions that have seen the lease can commit on `ids`.
+async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
+    for _ in 0..BARRIER_ATTEMPTS {
+        let tau_start = services.fresh_snapshot(Timestamp::ZERO).await?;
+        if let Ok(tau) = services.commit_visibly(claim(tau_start, ids)).await {
+            return Ok(Some(tau));
+        }
+    }
+    Ok(None)
+}
+
+/// As [`barrier`], if the catalog and all that the transaction has read are unchanged at that timestamp.
+///
+/// Claim and validation are one commit: a claim that the snapshot cannot pass would abort this transaction too.
+async fn validating_barrier(
+    environment: &StatementEnvironment,
+    ids: &BTreeSet<TableId>,
+) -> SqlResult<Option<Timestamp>> {
+    let services = &environment.services;
+    match services.commit_visibly(validation(environment, ids)).await {
+        Ok(tau) => Ok(Some(tau)),
+        // An earlier holder's claim is already in the way, so a separate one costs nothing.
+        Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
+            barrier(services, ids).await?;
+            Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())
+        }
+        Err(CommitFailure::Refused(_)) => Ok(None),
+    }
+}
+
+fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> CommitRequest {
+    let transaction = &environment.transaction;
+    let mut request = claim(transaction.tau_start(), ids);
+    request.checks = transaction.checks_of_system_writes();
+    // Secondary index entries are not adjudicated, so a range counts as a read of its whole table.
+    let scanned = match transaction.recorded_reads() {
+        Some((keys, range_starts)) => {
+            let read = |key| Check { key, class: ConflictClass::Read };
+            request.checks.extend(keys.into_iter().map(read));
+            range_starts.iter().filter_map(|start| table_of(start)).collect()
+        }
+        None => transaction.tables.tables_read(),
+    };
+    let [own_descriptors, _] = own_rows(environment.catalog.database);
+    let rows = scanned.into_iter().map(|table| prefix(table, PRIMARY_INDEX).to_vec());
+    for start in rows.chain([cluster_descriptors(), own_descriptors]) {
+        let end = prefix_end(&start).expect("not the last key");
+        request.ranges.push(RangeCheck { start: start.into(), end: end.into() });
+    }
+    request
+}

@@ -1,0 +1,127 @@
+//! Runs a DDL statement: evaluates it, locks its tables, then applies it or starts a job.
+
+use std::sync::Arc;
+
+use definition::{Definition, Work};
+use protocol::transaction::SchemaUse;
+use syntax::ast::Statement;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::execution::ddl::conflicts::table_locks;
+use crate::execution::ddl::job_record::Job;
+use crate::execution::ddl::truncate;
+use crate::execution::environment::StatementEnvironment;
+use crate::jobs::automatic_analyze::has_rows;
+use crate::session::Session;
+use crate::session::table_locks::{Locked, Wait};
+use crate::statements::Answer;
+use crate::statements::online_ddl::SMALL_ROWS;
+
+impl Session {
+    pub(super) async fn define(&mut self, statement: &Statement) -> SqlResult<Answer> {
+        self.ensure_block();
+        if self.block.as_ref().is_some_and(|block| block.read_only) {
+            return Err(self.refused_definition(statement).await);
+        }
+        if let Statement::CreateIndex(create) = statement {
+            self.check_index_build(create)?;
+        }
+        self.check_alone(statement)?;
+        let again = Arc::new(statement.clone());
+        let (environment, made, jobs) = self.plan_ddl(&again).await?;
+        let emptied = match statement {
+            Statement::Truncate(truncate) => truncate::fires(truncate, &environment),
+            _ => Vec::new(),
+        };
+        if !jobs.is_empty() {
+            return self.define_online(statement, environment, made, jobs).await;
+        }
+        if emptied.is_empty() {
+            return crate::session::ddl::apply(self, environment, made).await.map(Answer::Tag);
+        }
+        // The statement may run. Triggers go first, and what they define must not be lost.
+        made.notices.into_iter().for_each(|notice| self.cell.notice(notice));
+        let tables = emptied.clone();
+        self.run_blocking(move || truncate::before(&environment, &tables)).await?;
+        let environment = self.environment().await?;
+        let context = Arc::clone(&environment);
+        let mut made = self.run_blocking(move || definition::execute(&again, &*context)).await?;
+        made.notices.clear();
+        let answer = crate::session::ddl::apply(self, environment, made).await.map(Answer::Tag)?;
+        let environment = self.environment().await?;
+        self.run_blocking(move || truncate::after(&environment, &emptied)).await?;
+        Ok(answer)
+    }
+
+    /// The error for a definition in a read-only transaction, which is told by its command tag. Only an attempt knows that.
+    async fn refused_definition(&mut self, statement: &Statement) -> SqlError {
+        let has_effects = matches!(statement, Statement::DropDatabase(_));
+        let tag = match self.environment().await {
+            Ok(environment) if !has_effects => {
+                let statement = statement.clone();
+                let made =
+                    self.run_blocking(move || definition::execute(&statement, &*environment)).await;
+                made.map_or_else(|_| "DDL".to_owned(), |made| made.tag)
+            }
+            _ => "DDL".to_owned(),
+        };
+        crate::transaction::read_only_error(&tag)
+    }
+
+    /// Evaluates a DDL statement, and leases its tables unless background jobs will do its work on rows.
+    pub async fn plan_ddl(
+        &mut self,
+        statement: &Arc<Statement>,
+    ) -> SqlResult<(Arc<StatementEnvironment>, Definition, Vec<Job>)> {
+        loop {
+            let environment = self.environment().await?;
+            let (shared, context) = (Arc::clone(statement), Arc::clone(&environment));
+            let made = self.run_blocking(move || definition::execute(&shared, &*context)).await?;
+            let jobs = self.jobs_for(statement, &environment, &made)?;
+            // A short autocommit statement tries without a lease. Its retry takes one.
+            if jobs.is_empty() && (!self.is_alone() || scans_many_rows(&environment, &made)?) {
+                let locks = table_locks(&environment.catalog, &made);
+                let locked = self.lease_tables(&environment, &locks, Wait::UntilFree).await?;
+                if locked == Locked::NewCatalog {
+                    continue;
+                }
+            }
+            return Ok((environment, made, jobs));
+        }
+    }
+
+    /// Refuses in a transaction block what makes or drops a database.
+    pub fn check_alone(&self, statement: &Statement) -> SqlResult<()> {
+        let name = match statement {
+            Statement::CreateDatabase(_) => "CREATE DATABASE",
+            Statement::DropDatabase(_) => "DROP DATABASE",
+            _ => return Ok(()),
+        };
+        if self.is_alone() {
+            return Ok(());
+        }
+        let message = match self.functions.role() {
+            Some(_) => format!("{name} cannot be executed from a function"),
+            None => format!("{name} cannot run inside a transaction block"),
+        };
+        Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
+    }
+}
+
+fn scans_many_rows(environment: &StatementEnvironment, made: &Definition) -> SqlResult<bool> {
+    let reads_no_table = |work: &Work| {
+        matches!(work, Work::DropRows { .. } | Work::FreshTable { .. } | Work::Populate { .. })
+    };
+    if made.work.iter().all(reads_no_table) {
+        return Ok(false);
+    }
+    for used in &made.schema {
+        if let SchemaUse::DefinitionAndRows(table) = used
+            && let Some(relation) = environment.catalog.relation(table.0)
+            && has_rows(&environment.services, relation, SMALL_ROWS)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,86 @@
+//! Runs utility statements and cursor operations on behalf of a function.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use catalog::Catalog;
+use procedures::Rows;
+use syntax::ast::{Statement, Transaction as Control};
+use types::{Oid, SqlResult};
+
+use crate::execution::routines::session_requests::{Changed, Operation, Request};
+use crate::session::Session;
+use crate::statements::Answer;
+
+impl Session {
+    /// Serves one request of a function, between two steps of waiting for it.
+    pub fn serve(&mut self, request: Request) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async move {
+            let Request { operation, reply } = request;
+            self.functions.enter();
+            let answered = match operation {
+                Operation::CatchUp => self.catch_up_inner().await.map(|()| Rows::default()),
+                Operation::Run { statement, role } => {
+                    self.run_inner(&statement, role).await.map(|()| Rows::default())
+                }
+                Operation::Restore { catalog, drops } => {
+                    self.restore(catalog, drops).await.map(|()| Rows::default())
+                }
+                Operation::Open(cursor) => self.open_inner(cursor),
+                Operation::Fetch { cursor, direction, is_move } => {
+                    self.fetch_inner(cursor, direction, is_move).await
+                }
+                Operation::Close { cursor } => {
+                    self.close_cursor(Some(&cursor)).map(|_| Rows::default())
+                }
+            };
+            self.functions.leave();
+            // A function that no longer waits was cancelled.
+            let _ = reply.send(answered);
+        })
+    }
+
+    async fn run_inner(&mut self, statement: &Statement, role: (Oid, Arc<str>)) -> SqlResult<()> {
+        let result = match statement {
+            Statement::Transaction(Control::Commit { .. }) => self.end_inner(true).await,
+            Statement::Transaction(Control::Rollback { .. }) => self.end_inner(false).await,
+            other => {
+                let before = self.functions.replace_role(Some(role));
+                let text: Arc<str> = Arc::from("");
+                let answered = self.utility(other, &text).await;
+                self.functions.replace_role(before);
+                answered.map(|_: Answer| ())
+            }
+        };
+        if result.is_ok() {
+            self.publish_change().await?;
+        }
+        result
+    }
+
+    async fn catch_up_inner(&mut self) -> SqlResult<()> {
+        self.catch_up_with_locks().await?;
+        self.publish_change().await
+    }
+
+    async fn restore(&mut self, catalog: Arc<Catalog>, drops: usize) -> SqlResult<()> {
+        if let Some(block) = &mut self.block {
+            block.restore_catalog(catalog);
+            block.drops.truncate(drops);
+        }
+        self.publish_change().await
+    }
+
+    async fn publish_change(&mut self) -> SqlResult<()> {
+        let environment = self.environment().await?;
+        environment.transaction.track_reads();
+        let drops = self.block.as_ref().map_or(0, |block| block.drops.len());
+        self.cell.set_changed(Changed {
+            catalog: Arc::clone(&environment.catalog),
+            transaction: Arc::clone(&environment.transaction),
+            drops,
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! PREPARE, EXECUTE and DEALLOCATE, and the analysis that they share with the Parse message.
+
+use std::sync::Arc;
+
+use syntax::ast::{self, Statement};
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::errors::guarded;
+use crate::execution::prepared::{self, Prepared};
+use crate::session::Session;
+use crate::statements::{Answer, tag};
+use crate::wire;
+
+/// Prepared statements and portals of one session.
+const MAXIMUM_PREPARED: usize = 10_000;
+
+impl Session {
+    /// Parses and analyzes a statement for later use.
+    pub async fn prepare(
+        &mut self,
+        text: Arc<str>,
+        statement: Option<Arc<Statement>>,
+        given_types: Vec<types::Oid>,
+        from_sql: bool,
+    ) -> SqlResult<Prepared> {
+        if self.prepared.len() >= MAXIMUM_PREPARED {
+            return Err(SqlError::new(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                format!("a session may hold at most {MAXIMUM_PREPARED} prepared statements"),
+            ));
+        }
+        let now = self.services.now();
+        let mut prepared = Prepared::new(text, statement, given_types, from_sql, now);
+        let Some(statement) = prepared.statement.clone() else { return Ok(prepared) };
+        self.choose_age(&statement).await?;
+        if prepared::is_planned(&statement) {
+            let environment = self.environment().await?;
+            let plan = guarded(|| prepared.plan(&environment))?;
+            prepared.parameters = plan.parameters.clone();
+            if plan.kind == planner::plan::StatementKind::Select || !plan.root.columns.is_empty() {
+                let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
+                prepared.columns = Some(columns);
+            }
+        } else {
+            prepared.columns = Box::pin(self.utility_columns(&statement)).await?;
+        }
+        Ok(prepared)
+    }
+
+    pub(super) async fn prepare_statement(
+        &mut self,
+        prepare: &ast::Prepare,
+        text: &Arc<str>,
+    ) -> SqlResult<Answer> {
+        if self.prepared.contains_key(&prepare.name) {
+            return Err(SqlError::new(
+                sqlstate::DUPLICATE_PREPARED_STATEMENT,
+                format!("prepared statement \"{}\" already exists", prepare.name),
+            ));
+        }
+        let environment = self.environment().await?;
+        let given = prepare
+            .types
+            .iter()
+            .map(|name| planner::resolve_type(name, &*environment).map(|ty| ty.oid))
+            .collect::<SqlResult<Vec<_>>>()?;
+        let statement = Arc::new(prepare.statement.clone());
+        let prepared = self.prepare(Arc::clone(text), Some(statement), given, true).await?;
+        self.prepared.insert(prepare.name.clone(), Arc::new(prepared));
+        tag("PREPARE")
+    }
+
+    pub(super) async fn execute_prepared(&mut self, execute: &ast::Execute) -> SqlResult<Answer> {
+        let prepared = self.prepared(&execute.name).await?;
+        if execute.arguments.len() != prepared.parameters.len() {
+            return Err(SqlError::new(
+                sqlstate::SYNTAX_ERROR,
+                format!("wrong number of parameters for prepared statement \"{}\"", execute.name),
+            )
+            .detail(format!(
+                "Expected {} parameters but got {}.",
+                prepared.parameters.len(),
+                execute.arguments.len()
+            )));
+        }
+        let environment = self.environment().await?;
+        let types = prepared.parameters.clone();
+        let arguments = execute.arguments.clone();
+        let parameters = guarded(move || {
+            arguments
+                .iter()
+                .zip(&types)
+                .zip(1..)
+                .map(|((argument, ty), number)| {
+                    crate::execution::expressions::argument(argument, number, *ty, &environment)
+                })
+                .collect::<SqlResult<Vec<_>>>()
+        })?;
+        Ok(Answer::Planned { prepared, parameters })
+    }
+
+    pub(super) fn deallocate(&mut self, name: Option<&str>) -> SqlResult<Answer> {
+        match name {
+            None => {
+                self.prepared.clear();
+                tag("DEALLOCATE ALL")
+            }
+            Some(name) => match self.prepared.remove(name) {
+                Some(_) => tag("DEALLOCATE"),
+                None => Err(SqlError::new(
+                    sqlstate::INVALID_SQL_STATEMENT_NAME,
+                    format!("prepared statement \"{name}\" does not exist"),
+                )),
+            },
+        }
+    }
+}

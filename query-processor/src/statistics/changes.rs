@@ -1,0 +1,59 @@
+//! Counts the rows written to each table, to trigger auto-analyze.
+
+use dashmap::DashMap;
+use protocol::TableId;
+use protocol::key::{
+    FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, table_of,
+};
+use protocol::transaction::CommitRequest;
+
+/// The system's own tables are not analyzed, and temporary ones by their session only.
+fn is_counted(table: TableId) -> bool {
+    (FIRST_USER_TABLE..FIRST_TEMPORARY_TABLE).contains(&table.0)
+}
+
+/// Rows written through this node to each table since its last ANALYZE.
+#[derive(Default)]
+pub struct ChangeCounts {
+    changes: DashMap<TableId, u64>,
+}
+
+impl ChangeCounts {
+    /// Takes note of the rows of a transaction that is about to commit.
+    pub fn count(&self, request: &CommitRequest) {
+        let mut run: Option<(TableId, u64)> = None;
+        for write in &request.writes {
+            let index = write.key.get(4..PREFIX_BYTES);
+            let Some(table) = table_of(&write.key).filter(|table| is_counted(*table)) else {
+                continue;
+            };
+            if index != Some(&PRIMARY_INDEX.to_be_bytes()[..]) {
+                continue;
+            }
+            run = match run {
+                Some((same, rows)) if same == table => Some((table, rows + 1)),
+                other => {
+                    self.add_changes(other);
+                    Some((table, 1))
+                }
+            };
+        }
+        self.add_changes(run);
+    }
+
+    fn add_changes(&self, run: Option<(TableId, u64)>) {
+        if let Some((table, rows)) = run {
+            *self.changes.entry(table).or_default() += rows;
+        }
+    }
+
+    /// Rows written through this node since the table was analyzed.
+    pub fn changes(&self, table: TableId) -> u64 {
+        self.changes.get(&table).map_or(0, |rows| *rows)
+    }
+
+    /// So many of them are in the statistics.
+    pub fn forget_changes(&self, table: TableId, rows: u64) {
+        self.changes.entry(table).and_modify(|left| *left -= rows.min(*left));
+    }
+}

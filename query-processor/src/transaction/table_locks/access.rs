@@ -1,0 +1,186 @@
+//! The relations that one transaction has read and locked, and the conflict checks that follow from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use catalog::{Catalog, Relation};
+use definition::locks::excludes_writers;
+use parking_lot::Mutex;
+use protocol::TableId;
+use protocol::key::{FIRST_TEMPORARY_TABLE, table_of};
+use protocol::transaction::{CommitRequest, SchemaUse};
+use syntax::ast::LockMode;
+use types::Oid;
+
+use crate::services::commit::read_id;
+use crate::transaction::table_locks::lease::Lease;
+
+/// A lock that excludes writers.
+#[derive(Clone, Copy, Debug)]
+pub struct TableLock {
+    relation: Oid,
+    /// Where the rows were when the lock was taken.
+    rows: TableId,
+    mode: LockMode,
+}
+
+impl TableLock {
+    /// `None` if the mode allows writers, or if no other transaction can write rows of the relation.
+    pub fn new(relation: &Relation, mode: LockMode) -> Option<TableLock> {
+        let is_shared = !relation.is_temporary() && relation.sequence.is_none();
+        let lock = TableLock { relation: relation.oid, rows: relation.table_id, mode };
+        (is_shared && excludes_writers(mode)).then_some(lock)
+    }
+
+    fn ids(&self) -> impl Iterator<Item = TableId> + use<> {
+        let readers = (self.mode == LockMode::AccessExclusive).then(|| read_id(self.relation));
+        [TableId(self.relation)].into_iter().chain(readers)
+    }
+}
+
+/// The table-level state of one transaction.
+#[derive(Default)]
+pub struct TableAccess(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Tables in storage that were read.
+    read: BTreeSet<TableId>,
+    /// Views and partitioned tables that statements used.
+    named: BTreeSet<Oid>,
+    /// Relations created by this transaction, which need no lock.
+    created: BTreeSet<Oid>,
+    locks: Vec<TableLock>,
+    lease: Option<Arc<Lease>>,
+    /// The leased ids, and whether the snapshot advanced past their barrier.
+    leased: BTreeMap<TableId, bool>,
+}
+
+impl TableAccess {
+    pub fn note_key(&self, key: &[u8]) {
+        if let Some(table) = table_of(key).filter(|table| table.0 < FIRST_TEMPORARY_TABLE) {
+            self.0.lock().read.insert(table);
+        }
+    }
+
+    /// Records the relations of a plan that have no keys of their own.
+    pub fn note_plan(&self, plan: &planner::plan::Statement) {
+        for relation in plan.relations.iter().map(|used| &used.relation) {
+            if relation.view.is_some() || relation.is_partitioned() {
+                self.note_relation(relation);
+            }
+        }
+    }
+
+    pub fn note_relation(&self, relation: &Relation) {
+        if !relation.is_temporary() && !relation.is_virtual() {
+            self.0.lock().named.insert(relation.oid);
+        }
+    }
+
+    pub fn note_created(&self, relation: Oid) {
+        self.0.lock().created.insert(relation);
+    }
+
+    pub fn lock(&self, locks: impl IntoIterator<Item = TableLock>) {
+        let state = &mut *self.0.lock();
+        let existing = locks.into_iter().filter(|lock| !state.created.contains(&lock.relation));
+        state.locks.extend(existing);
+    }
+
+    /// The position that [`TableAccess::roll_back_to`] returns to.
+    pub fn mark(&self) -> usize {
+        self.0.lock().locks.len()
+    }
+
+    /// Forgets later locks. The lease ends with the last lock.
+    pub fn roll_back_to(&self, mark: usize) {
+        let undone = self.mark() > mark;
+        self.0.lock().locks.truncate(mark);
+        if undone && mark == 0 {
+            self.release();
+        }
+    }
+
+    /// Ends the lease.
+    pub fn release(&self) {
+        let mut state = self.0.lock();
+        state.lease = None;
+        state.leased.clear();
+    }
+
+    pub fn tables_read(&self) -> BTreeSet<TableId> {
+        self.0.lock().read.clone()
+    }
+
+    pub fn has_read_nothing(&self) -> bool {
+        let state = self.0.lock();
+        state.read.is_empty() && state.named.is_empty()
+    }
+
+    pub fn locked_ids(&self) -> BTreeSet<TableId> {
+        self.0.lock().locks.iter().flat_map(TableLock::ids).collect()
+    }
+
+    /// The ids of `locks` that the lease does not cover yet.
+    pub fn unleased(&self, locks: &[TableLock]) -> BTreeSet<TableId> {
+        let state = self.0.lock();
+        let existing = locks.iter().filter(|lock| !state.created.contains(&lock.relation));
+        existing.flat_map(TableLock::ids).filter(|id| !state.leased.contains_key(id)).collect()
+    }
+
+    pub fn lease(&self) -> Option<Arc<Lease>> {
+        self.0.lock().lease.clone()
+    }
+
+    pub fn add_lease(&self, lease: Arc<Lease>, ids: &BTreeSet<TableId>, advanced: bool) {
+        let mut state = self.0.lock();
+        state.lease = Some(lease);
+        state.leased.extend(ids.iter().map(|id| (*id, advanced)));
+    }
+
+    /// Adds the table-level checks to a commit.
+    pub fn add_checks(&self, catalog: &Catalog, request: &mut CommitRequest) {
+        let state = self.0.lock();
+        if !state.locks.is_empty() {
+            state.add_claims(&mut request.schema);
+        }
+        // To others, a transaction that wrote only temporary tables is read-only.
+        if request.schema.is_empty() && request.checks.is_empty() {
+            return;
+        }
+        request.schema.sort_by_key(|used| used.table());
+        let stored = state.read.iter().filter_map(|table| catalog.relation_of_table(*table));
+        let relations = stored.map(|relation| relation.oid).chain(state.named.iter().copied());
+        // Whoever claims a read id claims the write id too, so one of them is enough.
+        let is_unlisted =
+            |oid: &Oid| request.schema.binary_search_by_key(oid, |used| used.table().0).is_err();
+        let reads = relations.filter(is_unlisted).map(|oid| SchemaUse::Rows(read_id(oid)));
+        let reads: Vec<SchemaUse> = reads.collect();
+        request.schema.extend(reads);
+    }
+}
+
+impl State {
+    /// DDL that read no rows is ordered after concurrent writers. Otherwise it may have missed their rows, and
+    /// conflicts with them. Where the snapshot is older than the lock, only a read of the locked relation counts.
+    fn add_claims(&self, schema: &mut Vec<SchemaUse>) {
+        let mut claims: BTreeMap<TableId, bool> = BTreeMap::new();
+        for lock in &self.locks {
+            let was_read = self.read.contains(&lock.rows) || self.named.contains(&lock.relation);
+            for id in lock.ids() {
+                let is_current = self.leased.get(&id).copied().unwrap_or(true);
+                *claims.entry(id).or_default() |= was_read || is_current && !self.read.is_empty();
+            }
+        }
+        schema.retain(|used| {
+            let Some(needs_rows) = claims.get_mut(&used.table()) else { return true };
+            *needs_rows |= matches!(used, SchemaUse::DefinitionAndRows(_));
+            false
+        });
+        schema.extend(claims.into_iter().map(|(id, needs_rows)| match needs_rows {
+            true => SchemaUse::DefinitionAndRows(id),
+            false => SchemaUse::Definition(id),
+        }));
+    }
+}

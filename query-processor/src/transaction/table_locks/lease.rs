@@ -1,0 +1,195 @@
+//! Table lock leases: one system row per database lists who holds which lock ids, and until when.
+//!
+//! A lease is renewed only while its transaction makes progress. That one rule frees the tables of a dead node, of a
+//! client that is idle in its transaction, and of transactions that wait for each other.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use protocol::key::{LOCK_TABLE, prefix};
+use protocol::transaction::{ConflictClass, Write};
+use protocol::{TableId, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use types::{Oid, SqlResult};
+use uuid::Uuid;
+
+use crate::services::Services;
+use crate::statistics::activity::LiveSession;
+
+const LEASE_MICROSECONDS: i64 = 5_000_000;
+const RENEWAL: Duration = Duration::from_secs(1);
+/// The index of [`LOCK_TABLE`] that holds the rows. Older binaries never read it.
+const LEASE_INDEX: u16 = 100;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Entry {
+    holder: Uuid,
+    /// Microseconds since 2000-01-01 UTC.
+    until: i64,
+    ids: BTreeSet<TableId>,
+}
+
+/// The leases of one database.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Leases(Vec<Entry>);
+
+fn key(database: Oid) -> Bytes {
+    [&prefix(LOCK_TABLE, LEASE_INDEX)[..], &database.to_be_bytes()].concat().into()
+}
+
+impl Leases {
+    /// The unexpired leases as of `tau`.
+    pub fn read(services: &Services, database: Oid, tau: Timestamp) -> SqlResult<Leases> {
+        let Some(row) = services.read_row(&key(database), tau)? else {
+            return Ok(Leases::default());
+        };
+        // Leases give progress only, so an unreadable row must not stop commits.
+        let mut leases: Leases = postcard::from_bytes(&row).unwrap_or_default();
+        leases.expire(services.now());
+        Ok(leases)
+    }
+
+    /// An expiry far in the future comes from a clock that was wrong.
+    fn expire(&mut self, now: i64) {
+        self.0.retain(|entry| (now..now + 4 * LEASE_MICROSECONDS).contains(&entry.until));
+    }
+
+    /// Whether a transaction other than `holder` has leased `id`.
+    pub fn blocks(&self, holder: Option<Uuid>, id: TableId) -> bool {
+        self.0.iter().any(|entry| Some(entry.holder) != holder && entry.ids.contains(&id))
+    }
+
+    /// Grants all of `ids` or none.
+    fn grant(&mut self, holder: Uuid, ids: &BTreeSet<TableId>, now: i64) -> bool {
+        if ids.iter().any(|id| self.blocks(Some(holder), *id)) {
+            return false;
+        }
+        let mut held = self.remove(holder).unwrap_or_default();
+        held.extend(ids);
+        self.0.push(Entry { holder, until: now + LEASE_MICROSECONDS, ids: held });
+        true
+    }
+
+    fn renew(&mut self, holder: Uuid, now: i64) -> bool {
+        self.remove(holder).is_some_and(|ids| self.grant(holder, &ids, now))
+    }
+
+    fn remove(&mut self, holder: Uuid) -> Option<BTreeSet<TableId>> {
+        let position = self.0.iter().position(|entry| entry.holder == holder)?;
+        Some(self.0.remove(position).ids)
+    }
+}
+
+/// Commits `change` if it returns true.
+async fn update(
+    services: &Services,
+    database: Oid,
+    change: impl Fn(&mut Leases) -> bool,
+) -> SqlResult<bool> {
+    let make = |tau| {
+        let mut leases = Leases::read(services, database, tau)?;
+        if !change(&mut leases) {
+            return Ok((Vec::new(), false));
+        }
+        let encode = || postcard::to_stdvec(&leases).expect("leases always serialize").into();
+        let value = (!leases.0.is_empty()).then(encode);
+        Ok((vec![Write { key: key(database), value, class: Some(ConflictClass::Exclusive) }], true))
+    };
+    services.run_small(make).await
+}
+
+/// One transaction's lease. Dropping it releases the lease in the background.
+pub struct Lease {
+    holder: Uuid,
+    database: Oid,
+    waited: Arc<AtomicBool>,
+    _release: oneshot::Sender<()>,
+}
+
+impl Lease {
+    /// A lease without ids, renewed until `deadline`; that of a session only while the session makes progress.
+    pub fn new(
+        services: &Arc<Services>,
+        database: Oid,
+        session: Option<Arc<LiveSession>>,
+        deadline: Instant,
+    ) -> Lease {
+        let (holder, waited) = (Uuid::new_v4(), Arc::new(AtomicBool::new(false)));
+        let (release, mut released) = oneshot::channel();
+        let lease = Lease { holder, database, waited: Arc::clone(&waited), _release: release };
+        let services = Arc::clone(services);
+        Arc::clone(&services).spawn(async move {
+            let mut last_change = 0;
+            while tokio::time::timeout(RENEWAL, &mut released).await.is_err() {
+                let is_running = session.as_ref().is_none_or(|session| {
+                    let activity = session.shown();
+                    let changed_at = std::mem::replace(&mut last_change, activity.state_changed_at);
+                    (activity.state == "active" || activity.state_changed_at != changed_at)
+                        && services.shared.locks.blockers_of(activity.process_id).is_empty()
+                });
+                if !waited.swap(false, Ordering::Relaxed) && is_running && Instant::now() < deadline
+                {
+                    let renew = |leases: &mut Leases| leases.renew(holder, services.now());
+                    if let Err(error) = update(&services, database, renew).await {
+                        tracing::debug!(%error, "could not renew a table lock lease");
+                    }
+                }
+            }
+            let remove = |leases: &mut Leases| leases.remove(holder).is_some();
+            if let Err(error) = update(&services, database, remove).await {
+                tracing::debug!(%error, "could not release a table lock lease; it will expire");
+            }
+        });
+        lease
+    }
+
+    pub fn holder(&self) -> Uuid {
+        self.holder
+    }
+
+    /// The transaction waits for another lease: the next renewal is skipped.
+    pub fn note_wait(&self) {
+        self.waited.store(true, Ordering::Relaxed);
+    }
+
+    /// Adds `ids` to the lease, unless another transaction holds one of them.
+    pub async fn try_add(&self, services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<bool> {
+        update(services, self.database, |leases| leases.grant(self.holder, ids, services.now()))
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: Uuid = Uuid::from_u128(1);
+    const TWO: Uuid = Uuid::from_u128(2);
+
+    #[test]
+    fn a_grant_takes_all_ids_or_none() {
+        let mut leases = Leases::default();
+        assert!(leases.grant(ONE, &[TableId(1)].into(), 0));
+        assert!(!leases.grant(TWO, &[TableId(1), TableId(2)].into(), 0));
+        assert!(leases.grant(ONE, &[TableId(2)].into(), 0));
+        assert!(leases.blocks(None, TableId(1)) && leases.blocks(Some(TWO), TableId(2)));
+        assert!(!leases.blocks(Some(ONE), TableId(1)));
+    }
+
+    #[test]
+    fn a_lease_ends_without_renewal_and_when_the_clock_is_set_back() {
+        for end in [2 * LEASE_MICROSECONDS + 1, -3_600_000_000] {
+            let mut leases = Leases::default();
+            assert!(leases.grant(ONE, &[TableId(1)].into(), 0));
+            assert!(leases.renew(ONE, LEASE_MICROSECONDS));
+            leases.expire(2 * LEASE_MICROSECONDS);
+            assert!(leases.blocks(None, TableId(1)));
+            leases.expire(end);
+            assert!(!leases.blocks(None, TableId(1)) && !leases.renew(ONE, end));
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Table locks of DDL and LOCK TABLE: validation at COMMIT for safety, leases for progress.
+//!
+//! Each relation has two lock ids in the adjudicators' schema memory ([`access`]). A transaction that commits writes
+//! reports the *write id* of the relations it wrote and the *read id* of those it only read. DDL claims the write id
+//! from mode SHARE upwards, and both ids in ACCESS EXCLUSIVE. Of two overlapping transactions, the second to commit
+//! gets 40001.
+//!
+//! Under steady writers the second one would always be the migration. So it also does this :
+//!
+//! ```text
+//!  1. lease      publish the lock ids in a system row; other transactions wait for it at COMMIT
+//!  2. barrier    commit an empty claim of the ids, which aborts writers that did not see the lease
+//!  3. advance    move the snapshot to the barrier, which also validated everything read so far
+//! ```
+//!
+//! Example with a crash: the node of a migration is killed after step 2. Its lease expires ([`lease`]) and the writers
+//! go on. If the node was only paused, its COMMIT finds their writes and fails with 40001. No result depends on a lease.
+
+mod access;
+mod lease;
+
+pub use access::{TableAccess, TableLock};
+pub use lease::{Lease, Leases};
