@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use catalog::{Catalog, Relation, UserType, UserTypeKind};
 use definition::DefinitionContext;
-use protocol::TableId;
+use protocol::{ClusterVersion, TableId};
 use types::{Datum, Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::expressions;
 use crate::settings::Settings;
 
 /// A relation's row type as a composite type.
@@ -32,6 +33,14 @@ pub fn row_type(relation: &Relation) -> Arc<UserType> {
 impl DefinitionContext for StatementEnvironment {
     fn catalog(&self) -> &Catalog {
         &self.catalog
+    }
+
+    fn require_version(&self, version: ClusterVersion, feature: &str) -> SqlResult<()> {
+        self.services.require_version(version, feature)
+    }
+
+    fn evaluate(&self, expr: &planner::expression::Expr) -> SqlResult<Option<Datum>> {
+        expressions::value(expr, &[], self).map(Some)
     }
 
     fn allocate_oid(&self) -> SqlResult<Oid> {
