@@ -56,7 +56,7 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<(), String> {
-    if options.random.random {
+    if options.random.random || options.random.random_changes {
         let servers = start(options)?;
         return random::run(&options.random, &servers);
     }

@@ -4,7 +4,9 @@
 //! number of queries; so a finding is replayed by its round alone, whatever ran before it. Some queries run on both servers
 //! and are compared, others run on Quorate only and are judged by the oracles of SQLancer.
 
+mod changes;
 mod generate;
+mod grammar;
 mod oracles;
 
 use std::sync::Mutex;
@@ -32,6 +34,12 @@ pub struct Options {
     /// Random schemas, rows and queries in place of the corpus.
     #[arg(long)]
     pub random: bool,
+    /// Random DDL and DML in place of the corpus, comparing table contents after each step.
+    #[arg(long, conflicts_with = "random")]
+    pub random_changes: bool,
+    /// Print a short script for each difference in random changes.
+    #[arg(long, requires = "random_changes")]
+    shrink: bool,
     /// How long random queries run.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
@@ -58,6 +66,16 @@ struct Progress {
     findings: Mutex<Vec<String>>,
     /// Why a job could not go on.
     stopped: Mutex<Option<String>>,
+}
+
+impl Progress {
+    fn report(&self, text: &str, flags: &str, seed: u64) {
+        let mut findings = self.findings.lock().expect("no job panics");
+        println!(
+            "{text}\n    replay: cargo xtask diff-postgres {flags} --seed {seed} --rounds 1\n"
+        );
+        findings.push(text.to_owned());
+    }
 }
 
 pub fn run(options: &Options, servers: &Servers) -> Result<(), String> {
@@ -125,6 +143,15 @@ fn run_job(
             return Ok(());
         }
         let round_seed = seed.wrapping_add(round);
+        if options.random_changes {
+            let summary = changes::run(round_seed, &schema, servers, options.shrink)?;
+            progress.queries.fetch_add(summary.steps, Ordering::Relaxed);
+            progress.refused.fetch_add(summary.refused, Ordering::Relaxed);
+            if let Some(difference) = summary.difference {
+                progress.report(&difference, "--random-changes --shrink", round_seed);
+            }
+            continue;
+        }
         let mut open = Round {
             seed: round_seed,
             generator: Generator::new(round_seed),
@@ -207,13 +234,7 @@ impl Round<'_> {
     }
 
     fn report(&self, text: &str) {
-        let mut findings = self.progress.findings.lock().expect("no job panics");
-        println!("{text}");
-        println!(
-            "    replay: cargo xtask diff-postgres --random --seed {} --rounds 1\n",
-            self.seed
-        );
-        findings.push(text.to_owned());
+        self.progress.report(text, "--random", self.seed);
     }
 }
 
