@@ -1,140 +1,23 @@
-//! The data directory: whose it is, which format it has, and that only one process uses it.
+//! The data directory: its lock, its identity file, and the file through which commands find the running node.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use membership::identity::{ClusterConfig, FORMAT, Identity, NEWEST_FORMAT};
+use membership::record::Role;
 use parking_lot::Mutex;
-use protocol::ClusterVersion;
-use protocol::key::ShardMap;
 use protocol::share::Share;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use crate::exit::{Code, Exit, from_io};
-use crate::record::Role;
 
-/// The format at cluster version 1. From version 2 on, the format is this plus the version.
-pub const FORMAT: u32 = 3;
-/// That of a directory whose tables may have homes: programs that do not know of them would look for rows in the wrong
-/// journals.
-const FORMAT_WITH_HOMES: u32 = 4;
-const NEWEST_FORMAT: u32 = FORMAT + ClusterVersion::LATEST.0;
 const MARKER: &str = "quorate.json";
 const LOCK: &str = "lock";
 /// The folder of the node's certificates, unless it is told another.
 pub const CERTIFICATES: &str = "certs";
-
-/// What the marker file says.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Identity {
-    pub product: String,
-    pub format: u32,
-    pub cluster_id: Uuid,
-    pub node_id: u32,
-    /// Adjudicator shards, and so journals; fixed when the directory is made.
-    pub adjudicators: u32,
-    /// Regions that tables may have as their home, each with a shard behind those; fixed as well.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub home_regions: Vec<String>,
-    /// TLS and passwords, or neither.
-    pub secure: bool,
-    /// Where this node is in joining a cluster that another node founded; `None` for the founder.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub joined: Option<Joined>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub role: Role,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub share: Share,
-    /// The node has left its cluster: what is here must never be served again.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub gone: bool,
-    /// The active cluster version.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub cluster_version: ClusterVersion,
-    /// An operator has turned automatic finalization off.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub hold_version: bool,
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
-}
-
-/// How far a node that did not found its cluster has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Joined {
-    /// It has a number, and perhaps half a copy of the data: the copy begins anew.
-    Halfway,
-    Wholly,
-}
-
-/// What is fixed when a cluster is founded.
-#[derive(Clone, Debug, Default)]
-pub struct Shape {
-    /// 4 unless it is said.
-    pub adjudicators: Option<u32>,
-    pub home_regions: Vec<String>,
-    pub secure: bool,
-}
-
-impl Identity {
-    /// A new cluster, founded by this node.
-    pub fn found(shape: &Shape) -> Identity {
-        Identity::at_version(shape, ClusterVersion::LATEST)
-    }
-
-    /// A new directory for a cluster that runs at `version`.
-    pub fn at_version(shape: &Shape, version: ClusterVersion) -> Identity {
-        let mut identity = Identity {
-            product: "quorate".to_owned(),
-            format: if shape.home_regions.is_empty() { FORMAT } else { FORMAT_WITH_HOMES },
-            cluster_id: Uuid::new_v4(),
-            node_id: 1,
-            adjudicators: shape.adjudicators.unwrap_or(4),
-            home_regions: shape.home_regions.clone(),
-            secure: shape.secure,
-            joined: None,
-            role: Role::Full,
-            share: Share::ALL,
-            gone: false,
-            cluster_version: ClusterVersion::V1,
-            hold_version: false,
-        };
-        identity.activate(version);
-        identity
-    }
-
-    /// The version that a binary must support to open the directory.
-    pub fn prepared_version(&self) -> ClusterVersion {
-        ClusterVersion(self.format.saturating_sub(FORMAT)).max(ClusterVersion::V1)
-    }
-
-    /// Shuts out binaries that do not support `version`.
-    pub fn prepare(&mut self, version: ClusterVersion) {
-        if version > self.prepared_version() {
-            self.format = FORMAT + version.0;
-        }
-    }
-
-    pub fn activate(&mut self, version: ClusterVersion) {
-        self.prepare(version);
-        self.cluster_version = self.cluster_version.max(version);
-        self.hold_version = false;
-    }
-
-    pub fn shards(&self) -> ShardMap {
-        // No more than there can be homes.
-        ShardMap::new(self.adjudicators).with_homes(self.home_regions.len() as u32)
-    }
-
-    fn text(&self) -> String {
-        serde_json::to_string_pretty(self).expect("plain data")
-    }
-}
 
 /// How to reach the running node, for the commands of the same program.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -160,15 +43,15 @@ pub struct DataDirectory {
 }
 
 /// A locked directory whose identity is still to be read or made.
-pub struct Claim {
+pub struct DirectoryLock {
     path: PathBuf,
     marker: PathBuf,
     lock: File,
 }
 
-impl Claim {
+impl DirectoryLock {
     /// Makes the directory if there is none, and locks it.
-    pub fn take(path: &Path) -> Result<Claim, Exit> {
+    pub fn take(path: &Path) -> Result<DirectoryLock, Exit> {
         let marker = path.join(MARKER);
         if !path.exists() {
             std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
@@ -186,7 +69,7 @@ impl Claim {
         let lock = take_lock(&path.join(LOCK))?;
         // After a crash it names ports that may belong to another node by now. Usually there is none to remove.
         let _ = std::fs::remove_file(path.join("running.json"));
-        Ok(Claim { path: path.to_owned(), marker, lock })
+        Ok(DirectoryLock { path: path.to_owned(), marker, lock })
     }
 
     /// Whose directory it is; `None` if it is new. That of a node that has left its cluster is refused.
@@ -196,7 +79,10 @@ impl Claim {
         }
         let identity = read_identity(&self.marker)?;
         if identity.gone {
-            return Err(Exit::new(Code::DataDirectory, gone(&self.path, identity.node_id)));
+            return Err(Exit::new(
+                Code::DataDirectory,
+                removed_message(&self.path, identity.node_id),
+            ));
         }
         Ok(Some(identity))
     }
@@ -204,7 +90,7 @@ impl Claim {
     /// Opens the directory; a new one becomes that of `new`.
     pub fn open(
         self,
-        shape: &Shape,
+        config: &ClusterConfig,
         new: impl FnOnce() -> Identity,
     ) -> Result<DataDirectory, Exit> {
         let path = &self.path;
@@ -212,59 +98,60 @@ impl Claim {
             Some(identity) => (identity, false),
             None => {
                 let identity = new();
-                write_private(&self.marker, identity.text().as_bytes())?;
+                write_private(&self.marker, identity.to_json().as_bytes())?;
                 (identity, true)
             }
         };
         let other = |option: &str, was: String, asked: String| {
             let path = path.display();
-            let message =
-                format!("{path} was made with {option} {was}; it cannot be started with {asked}");
+            let message = format!(
+                "{path} was initialized with {option} {was}; it cannot be started with {asked}"
+            );
             Err(Exit::new(Code::DataDirectory, message))
         };
-        if let Some(asked) = shape.adjudicators.filter(|asked| *asked != identity.adjudicators) {
+        if let Some(asked) = config.adjudicators.filter(|asked| *asked != identity.adjudicators) {
             return other("--adjudicators", identity.adjudicators.to_string(), asked.to_string());
         }
-        let asked = &shape.home_regions;
+        let asked = &config.home_regions;
         if !asked.is_empty() && *asked != identity.home_regions {
             let was = match identity.home_regions.join(",") {
-                none if none.is_empty() => "no".to_owned(),
+                none if none.is_empty() => "(none)".to_owned(),
                 some => some,
             };
             return other("--home-regions", was, asked.join(","));
         }
-        if identity.secure != shape.secure {
+        if identity.secure != config.secure {
             let (was, flag) = match identity.secure {
                 true => ("with TLS and passwords", "without --insecure"),
                 false => ("with --insecure", "with --insecure"),
             };
             return Err(Exit::new(
                 Code::DataDirectory,
-                format!("{} was made {was}; start it {flag}", path.display()),
+                format!("{} was initialized {was}; start it {flag}", path.display()),
             ));
         }
         Ok(DataDirectory { path: self.path, identity, is_new, _lock: self.lock })
     }
 }
 
-/// Makes a directory that of a new cluster's first node, also while a node waits on it to join one.
-pub fn found(path: &Path, shape: &Shape) -> Result<Identity, Exit> {
+/// Initializes a new cluster, even while a node with `--join` is waiting on the directory.
+pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit> {
     let marker = path.join(MARKER);
     std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
     if !marker.exists() && !is_empty(path)? {
         let message = format!("{} is not empty and not a Quorate data directory", path.display());
         return Err(Exit::new(Code::DataDirectory, message));
     }
-    let identity = Identity::found(shape);
+    let identity = Identity::new_cluster(config);
     let draft = path.join("founding");
-    write_private(&draft, identity.text().as_bytes())?;
+    write_private(&draft, identity.to_json().as_bytes())?;
     let linked = std::fs::hard_link(&draft, &marker);
     let _ = std::fs::remove_file(&draft);
     match linked {
         Ok(()) => Ok(identity),
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(Exit::new(
             Code::DataDirectory,
-            format!("{} belongs to a cluster already", path.display()),
+            format!("{} already belongs to a cluster", path.display()),
         )),
         Err(error) => Err(from_io(&marker, "write", &error)),
     }
@@ -277,15 +164,15 @@ pub fn update(path: &Path, change: impl FnOnce(&mut Identity)) -> Result<Identit
     let marker = path.join(MARKER);
     let mut identity = read_identity(&marker)?;
     change(&mut identity);
-    write_private(&marker, identity.text().as_bytes())?;
+    write_private(&marker, identity.to_json().as_bytes())?;
     Ok(identity)
 }
 
-/// What is said of the directory of a node that has left.
-pub fn gone(path: &Path, node: u32) -> String {
+/// The error message for the directory of a removed node.
+pub fn removed_message(path: &Path, node: u32) -> String {
     format!(
-        "node {node} was taken out of its cluster, and {} is of no use any more: remove it, and start with --join to enter \
-         as a new node",
+        "node {node} was removed from its cluster; delete {} and start with --join to add it as a \
+                 new node",
         path.display()
     )
 }
@@ -308,18 +195,12 @@ impl DataDirectory {
         adjudicators: Option<u32>,
         secure: bool,
     ) -> Result<DataDirectory, Exit> {
-        let shape = Shape { adjudicators, secure, ..Shape::default() };
-        Claim::take(path)?.open(&shape, || Identity::found(&shape))
-    }
-
-    /// Notes how far joining has come.
-    pub fn note_joined(&mut self, joined: Joined) -> Result<(), Exit> {
-        self.identity = update(&self.path, |identity| identity.joined = Some(joined))?;
-        Ok(())
+        let config = ClusterConfig { adjudicators, secure, ..ClusterConfig::default() };
+        DirectoryLock::take(path)?.open(&config, || Identity::new_cluster(&config))
     }
 
     /// Notes that the node has left its cluster: it will not start again.
-    pub fn note_gone(&mut self) -> Result<(), Exit> {
+    pub fn mark_removed(&mut self) -> Result<(), Exit> {
         self.identity = update(&self.path, |identity| identity.gone = true)?;
         Ok(())
     }
@@ -419,7 +300,8 @@ fn read_identity(marker: &Path) -> Result<Identity, Exit> {
         return Err(Exit::new(
             Code::DataDirectory,
             format!(
-                "{} was written by a newer Quorate (format {format}, this program knows {NEWEST_FORMAT}); start that version",
+                "{} was written by a newer Quorate (format {format}; this binary supports up to \
+                 {NEWEST_FORMAT}); use that version",
                 marker.parent().unwrap_or(marker).display()
             ),
         ));
@@ -428,8 +310,8 @@ fn read_identity(marker: &Path) -> Result<Identity, Exit> {
         return Err(Exit::new(
             Code::DataDirectory,
             format!(
-                "{} was written by a Quorate before its first release (format {format}, this program knows {FORMAT}); \
-                 take the data out with pg_dump and that program",
+                "{} was written by a pre-release Quorate (format {format}; this binary needs {FORMAT}); \
+                 export the data with pg_dump using that version",
                 marker.parent().unwrap_or(marker).display()
             ),
         ));
@@ -462,6 +344,9 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Exit> {
 
 #[cfg(test)]
 mod tests {
+    use membership::identity::{FORMAT_WITH_HOMES, JoinProgress};
+    use protocol::ClusterVersion;
+
     use super::*;
 
     #[test]
@@ -480,8 +365,8 @@ mod tests {
         let again = DataDirectory::open(&path, None, true).expect("unlocked");
         assert_eq!((again.identity.cluster_id, again.identity.adjudicators), (id, 2));
         drop(again);
-        let shape = Shape { secure: true, ..Shape::default() };
-        let taken = found(&path, &shape).expect_err("it is a cluster's already");
+        let config = ClusterConfig { secure: true, ..ClusterConfig::default() };
+        let taken = initialize(&path, &config).expect_err("it is a cluster's already");
         assert!(taken.message.contains("already"), "{}", taken.message);
         std::fs::write(path.join(MARKER), r#"{"format": 99}"#).expect("writable");
         let newer = DataDirectory::open(&path, None, true).err().expect("newer");
@@ -490,32 +375,34 @@ mod tests {
         std::fs::create_dir(&foreign).expect("writable");
         std::fs::write(foreign.join("x"), "x").expect("writable");
         assert!(DataDirectory::open(&foreign, None, true).is_err());
-        assert!(found(&foreign, &shape).is_err());
+        assert!(initialize(&foreign, &config).is_err());
     }
 
     #[test]
     fn a_node_that_waits_to_join_can_be_told_to_found_the_cluster() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let path = parent.path().join("data");
-        let waiting = Claim::take(&path).expect("new");
+        let waiting = DirectoryLock::take(&path).expect("new");
         assert!(waiting.identity().expect("readable").is_none());
         let homes = vec!["eu".to_owned(), "us".to_owned()];
-        let shape = Shape { adjudicators: Some(2), home_regions: homes.clone(), secure: false };
-        let identity = found(&path, &shape).expect("founded");
+        let config =
+            ClusterConfig { adjudicators: Some(2), home_regions: homes.clone(), secure: false };
+        let identity = initialize(&path, &config).expect("founded");
         assert_eq!((identity.format, identity.shards().shard_count()), (NEWEST_FORMAT, 4));
-        assert_eq!(Identity::at_version(&shape, ClusterVersion::V1).format, FORMAT_WITH_HOMES);
+        assert_eq!(Identity::at_version(&config, ClusterVersion::V1).format, FORMAT_WITH_HOMES);
         let other = || panic!("the directory is not new any more");
-        let mut directory = waiting.open(&Shape::default(), other).expect("founded");
+        let directory = waiting.open(&ClusterConfig::default(), other).expect("founded");
         assert_eq!(directory.identity.home_regions, homes);
         assert_eq!(directory.identity.cluster_id, identity.cluster_id);
         assert_eq!((directory.identity.adjudicators, directory.identity.joined), (2, None));
-        directory.note_joined(Joined::Halfway).expect("written");
+        update(&path, |identity| identity.joined = Some(JoinProgress::Admitted)).expect("written");
         drop(directory);
         let again = DataDirectory::open(&path, None, false).expect("opens");
-        assert_eq!(again.identity.joined, Some(Joined::Halfway));
+        assert_eq!(again.identity.joined, Some(JoinProgress::Admitted));
         drop(again);
-        let other = Shape { home_regions: vec!["us".to_owned()], ..Shape::default() };
-        let claim = Claim::take(&path).expect("unlocked");
+        let other =
+            ClusterConfig { home_regions: vec!["us".to_owned()], ..ClusterConfig::default() };
+        let claim = DirectoryLock::take(&path).expect("unlocked");
         let refused = claim.open(&other, || panic!("not new")).err().expect("fixed");
         assert!(refused.message.contains("--home-regions eu,us"), "{}", refused.message);
     }
@@ -526,7 +413,7 @@ mod tests {
         let path = parent.path().join("data");
         let mut directory = DataDirectory::open(&path, None, false).expect("new");
         assert!(!has_left(&path));
-        directory.note_gone().expect("written");
+        directory.mark_removed().expect("written");
         drop(directory);
         let refused = DataDirectory::open(&path, None, false).err().expect("refused");
         assert_eq!(refused.code, Code::DataDirectory);

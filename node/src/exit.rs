@@ -1,7 +1,8 @@
-//! Why the program ends, and the exit code that says so.
+//! Fatal errors and their exit codes.
 
-use std::fmt;
 use std::process::ExitCode;
+
+use membership::NodeError;
 
 /// Exit codes, as `quorate --help` and the manual list them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,12 +15,13 @@ pub enum Code {
     DiskFull = 7,
     Corrupt = 8,
     Clock = 9,
-    /// Never an exit code: the process starts again in place ([`crate::resync::restart`]).
+    /// Never an exit code: the process starts again in place ([`crate::server::restart::exec`]).
     Restart = 255,
 }
 
 /// One clear line, and a code.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct Exit {
     pub code: Code,
     pub message: String,
@@ -46,9 +48,32 @@ impl Exit {
     }
 }
 
-impl fmt::Display for Exit {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.message)
+impl From<NodeError> for Exit {
+    fn from(error: NodeError) -> Exit {
+        let code = match error {
+            NodeError::Failed(_) => Code::Failure,
+            NodeError::DataDirectory(_) | NodeError::Removed => Code::DataDirectory,
+            NodeError::DiskFull(_) => Code::DiskFull,
+            NodeError::Corrupt(_) => Code::Corrupt,
+            NodeError::Clock(_) => Code::Clock,
+            NodeError::Restart(_) => Code::Restart,
+        };
+        Exit::new(code, error.to_string())
+    }
+}
+
+impl From<Exit> for NodeError {
+    fn from(Exit { code, message }: Exit) -> NodeError {
+        match code {
+            Code::Failure | Code::Usage | Code::NotReady | Code::PortInUse => {
+                NodeError::Failed(message)
+            }
+            Code::DataDirectory => NodeError::DataDirectory(message),
+            Code::DiskFull => NodeError::DiskFull(message),
+            Code::Corrupt => NodeError::Corrupt(message),
+            Code::Clock => NodeError::Clock(message),
+            Code::Restart => NodeError::Restart(message),
+        }
     }
 }
 

@@ -1,59 +1,25 @@
-//! The `quorate` program: all roles in one binary.
+//! The `quorate` binary. It only wires the other crates together.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`cli`] | options, and the commands that talk to a running node |
+//! | [`server`] | `quorate start`: startup, serving and shutdown |
+//! | [`http`] | health, status, metrics and admin routes |
+//! | [`sql`] | the connection between query processors and the node |
+//! | [`security`] | certificates and `pg_hba.conf` |
 
 use std::process::ExitCode;
 
 use clap::Parser;
 
-mod access;
-mod admin;
-mod announcement;
-mod book;
-mod bootstrap;
-mod cert;
-mod certificates;
-mod check;
-mod clocks;
-mod cluster_version;
-mod command_line;
-mod commits;
-mod convoy;
-mod copies;
+mod cli;
 mod data_directory;
-mod demo;
 mod exit;
-mod garbage;
-#[cfg(test)]
-mod golden_tests;
 mod http;
-mod http_client;
-mod join;
-mod keeper;
-mod local_cluster;
-mod local_node;
 mod logging;
-mod memory;
-mod node_view;
-mod open_files;
-mod orders;
-mod placement;
-mod processors;
-mod pulse;
-mod quorum;
-mod record;
-mod recovery;
-mod replicas;
-mod resync;
-mod retention;
-mod rollback;
-mod roster;
-mod serving;
-mod space;
-mod start;
-mod status;
-mod tolerance;
-mod trimming;
-mod wire;
-mod writers;
+mod security;
+mod server;
+mod sql;
 
 #[global_allocator]
 static ALLOCATOR: limits::CountingAllocator<mimalloc::MiMalloc> =
@@ -70,7 +36,7 @@ const _: () = assert!(
 const BLOCKING_THREADS: usize = 512;
 
 fn main() -> ExitCode {
-    let command_line = command_line::CommandLine::parse();
+    let command_line = cli::CommandLine::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(limits::STACK_BYTES)
@@ -78,14 +44,16 @@ fn main() -> ExitCode {
         .build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&exit::Exit::failure(format!("no threads: {error}"))),
+        Err(error) => {
+            return failed(&exit::Exit::failure(format!("could not start the runtime: {error}")));
+        }
     };
-    let result = runtime.block_on(command_line::run(command_line));
+    let result = runtime.block_on(cli::run(command_line));
     // Statements that still run are not waited for: the journal has all that was acknowledged.
     runtime.shutdown_background();
     match result {
         Ok(code) => code,
-        Err(exit) if exit.code == exit::Code::Restart => failed(&resync::restart(&exit)),
+        Err(exit) if exit.code == exit::Code::Restart => failed(&server::restart::exec(&exit)),
         Err(exit) => failed(&exit),
     }
 }

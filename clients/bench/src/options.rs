@@ -276,22 +276,11 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     }
 }
 
-/// `500ms`, `30s`, `5m`, `1h`; a number without a unit is in seconds.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|character: char| character.is_ascii_alphabetic());
-    let seconds_per_unit = match &text[digits.len()..] {
-        "ms" => 0.001,
-        "" | "s" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3_600.0,
-        unit => return Err(format!("unknown unit \"{unit}\" (one of ms, s, m, h)")),
-    };
-    match digits.parse::<f64>() {
-        Ok(number) if (0.0..=1e9).contains(&number) => {
-            Ok(Duration::from_secs_f64(number * seconds_per_unit))
-        }
-        _ => Err(format!("\"{text}\" is not a time such as 500ms, 30s, 5m or 1h")),
-    }
+/// Bounded, because the result is added to an `Instant`.
+fn parse_duration(text: &str) -> Result<Duration, units::ParseError> {
+    const MAXIMUM: Duration = Duration::from_secs(1_000_000_000 * 3_600);
+    let duration = units::parse_duration(text)?;
+    if duration <= MAXIMUM { Ok(duration) } else { Err(units::ParseError::OutOfRange) }
 }
 
 #[cfg(test)]
@@ -331,7 +320,7 @@ mod tests {
         assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse_duration("1.5m"), Ok(Duration::from_secs(90)));
         assert_eq!(parse_duration("7"), Ok(Duration::from_secs(7)));
-        for bad in ["", "s", "-1s", "1d", "x"] {
+        for bad in ["", "s", "-1s", "1e19", "x"] {
             assert!(parse_duration(bad).is_err(), "{bad}");
         }
         assert_eq!(parse_rate("250/s"), Ok(250.0));

@@ -158,20 +158,18 @@ impl CertificateStore {
     }
 }
 
+/// The certificates of a PEM file; at least one.
+pub fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+        Ok(chain) if chain.is_empty() => Err("the file contains no certificate".to_owned()),
+        chain => chain.map_err(|error| error.to_string()),
+    }
+}
+
 fn read(files: &CertificateFiles) -> Result<Configs, OpenError> {
     let unusable =
         |file: &Path, reason: String| OpenError::Certificate { file: file.to_owned(), reason };
-    let certificates = |file: &PathBuf| {
-        let read =
-            CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        match read {
-            Ok(read) if read.is_empty() => {
-                Err(unusable(file, "the file contains no certificate".to_owned()))
-            }
-            Ok(read) => Ok(read),
-            Err(error) => Err(unusable(file, error.to_string())),
-        }
-    };
+    let certificates = |file: &Path| read_chain(file).map_err(|reason| unusable(file, reason));
     let mut roots = RootCertStore::empty();
     for authority in certificates(&files.authority)? {
         roots.add(authority).map_err(|error| unusable(&files.authority, error.to_string()))?;

@@ -47,7 +47,7 @@ pub use certificates::{CertificateFiles, CertificateStore, node_name};
 pub use config::{Class, Dismissals, Security, TransportConfig};
 pub use error::{CallError, OpenError, Refusal};
 pub use in_process::{InProcess, InProcessNode};
-pub use network::{Network, Unheard, is_foreign, knock};
+pub use network::{Network, Unheard, is_foreign, knock, knock_over};
 pub use service::{Caller, Route, STRANGERS, Service, Services, Transport};
 pub use sockets::{Io, Sockets};
 pub use stream::{Stream, StreamEnded, StreamReceiver, StreamSender};

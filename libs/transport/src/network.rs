@@ -82,7 +82,18 @@ pub async fn knock(
     body: Bytes,
     timeout: Duration,
 ) -> Result<(u64, Bytes), Unheard> {
-    let introduced = handshake::dial(config, None, address, 0, Class::Control).await;
+    knock_over(config, None, address, body, timeout).await
+}
+
+/// Like [`knock`], over `sockets` instead of TCP if they are given.
+pub async fn knock_over(
+    config: &TransportConfig,
+    sockets: Option<&Arc<dyn Sockets>>,
+    address: &str,
+    body: Bytes,
+    timeout: Duration,
+) -> Result<(u64, Bytes), Unheard> {
+    let introduced = handshake::dial(config, sockets, address, 0, Class::Control).await;
     let introduced = introduced
         .map_err(|failure| Unheard { reason: failure.to_string(), is_final: failure.is_final() })?;
     let node = introduced.node;

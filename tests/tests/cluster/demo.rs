@@ -122,25 +122,25 @@ fn three_regions_serve_and_survive_and_end_with_the_demo() {
     assert_eq!(before.len(), 3, "{list:#?}");
     assert!(first(&list).contains("2: 4 ms"), "{list:#?}");
     // One that dies is not missed; it comes back with all rows.
-    demo.ask("\\demo kill 3", "node 3 is dead");
+    demo.ask("\\demo kill 3", "node 3 killed");
     assert!(!sql(&urls[2], "select 1").status.success());
     demo.ask(
         "insert into transfers (source, target, amount) values (4, 9, 1) returning 'written' as w;",
         "written",
     );
-    demo.ask("\\demo restart 3", "node 3 starts");
+    demo.ask("\\demo restart 3", "node 3 is starting");
     let is_back = tests::wait::poll(ANSWER_LIMIT, || (counted(&urls[2]) == "4").then_some(()));
     assert!(is_back.is_some(), "node 3 does not serve");
     // A region that is cut off does not commit; the others do, and afterwards all agree.
-    demo.ask("\\demo partition ap-south eu-west", "nothing passes");
-    demo.ask("\\demo partition 3 2", "nothing passes");
+    demo.ask("\\demo partition ap-south eu-west", "partitioned");
+    demo.ask("\\demo partition 3 2", "partitioned");
     let cut = demo.ask("\\demo ls", "ap-south");
     assert!(first(&cut).contains("2: 4 ms, 3: cut"), "{cut:#?}");
     demo.ask(
         "insert into transfers (source, target, amount) values (5, 9, 1) returning 'alone' as w;",
         "alone",
     );
-    demo.ask("\\demo heal", "as it was");
+    demo.ask("\\demo heal", "links restored");
     let is_back = tests::wait::poll(ANSWER_LIMIT, || (counted(&urls[2]) == "5").then_some(()));
     assert!(is_back.is_some(), "node 3 does not catch up");
     demo.ask("\\demo latency eu-west us-east 10ms", "10 ms between");
@@ -193,10 +193,10 @@ fn commands_run_and_mistakes_are_told() {
     let two = demo(&["--regions", "2"]);
     assert_eq!(two.status.code(), Some(2));
     let told = String::from_utf8_lossy(&two.stderr).into_owned();
-    assert!(told.contains("journals want three voters"), "{told}");
+    assert!(told.contains("cannot run 2 nodes"), "{told}");
     let there = demo(&["--data-dir", "/tmp"]);
     assert_eq!(there.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&there.stderr).contains("exists already"));
+    assert!(String::from_utf8_lossy(&there.stderr).contains("already exists"));
 }
 
 /// The founder has tuned its heartbeats before there was anybody to be far from.

@@ -111,7 +111,7 @@ async fn a_cluster_grows_to_five_and_shrinks_to_three_under_load() {
     done(&second, &["cluster", "set", "--journal-replicas", "3"]);
     // Through another node and through the one that leaves.
     let said = done(&founder, &["node", "decommission", "4"]);
-    assert!(said.contains("leaving") && said.ends_with("done\n"), "{said}");
+    assert!(said.contains("decommissioning") && said.ends_with("done\n"), "{said}");
     done(&fifth, &["node", "decommission", "5"]);
     for gone in [&mut fourth, &mut fifth] {
         assert!(gone.wait_exit().success(), "{}", gone.log());
@@ -134,7 +134,7 @@ async fn a_lost_disk_is_replaced_and_old_data_does_not_come_back() {
     client.batch_execute("create table t (id int primary key)").await.expect("made");
     let early = order(&servers[0], &["node", "decommission", "3"]);
     assert_eq!(early.status.code(), Some(FAILED));
-    assert!(error(&early).contains("2 reachable nodes would be left"), "{}", error(&early));
+    assert!(error(&early).contains("2 reachable nodes would remain"), "{}", error(&early));
     // Its machine is gone; another one takes its place.
     servers[2].kill();
     let fourth = joining(&servers[0], "region=here,zone=z2");
@@ -146,7 +146,7 @@ async fn a_lost_disk_is_replaced_and_old_data_does_not_come_back() {
     for _ in 0..2 {
         let refused = start_on(&servers[2].data_directory(), &[]);
         assert_eq!(refused.status.code(), Some(DIRECTORY), "{}", error(&refused));
-        assert!(error(&refused).contains("node 3 was taken out"), "{}", error(&refused));
+        assert!(error(&refused).contains("node 3 was removed"), "{}", error(&refused));
     }
     // Nor does somebody else's data serve beside it, started with a member's address by mistake.
     let home = tempfile::tempdir().expect("a temporary directory");
@@ -268,7 +268,7 @@ async fn three_of_six_voters_read_the_past_and_recover_without_a_loss() {
         let said = || error(&order(&servers[1], arguments));
         assert!(poll(LIMIT, || said().contains(reason).then_some(())).is_some(), "{}", said());
     };
-    refusal(&recover, "must run and agree");
+    refusal(&recover, "must be running and agree");
     let other =
         forming::voters(&servers[1]).into_iter().filter(|node| *node != number(&servers[1]));
     let five: Vec<String> = other.map(|node| node.to_string()).collect();
@@ -289,7 +289,7 @@ async fn three_of_six_voters_read_the_past_and_recover_without_a_loss() {
         assert_eq!(bank::violations(server, &acknowledged).await, [""; 0]);
     }
     let back = start_on(&servers[0].data_directory(), &[]);
-    assert!(error(&back).contains("was taken out"), "{}", error(&back));
+    assert!(error(&back).contains("was removed"), "{}", error(&back));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -315,7 +315,7 @@ async fn a_gateway_serves_rows_of_storage_nodes_that_each_keep_a_share() {
     // A share is split while it is written, and the nearest replica of the other one dies.
     let [near, far] = [0, 2].map(|index| number(&storage[index]).to_string());
     let too_early = order(&gateway, &["node", "decommission", &near, &far, "--force"]);
-    assert!(error(&too_early).contains("rows would be on no node"), "{}", error(&too_early));
+    assert!(error(&too_early).contains("no reachable replica"), "{}", error(&too_early));
     let _quarters =
         forming::join(&gateway, [("zone=a", "1/4"), ("zone=a", "2/4")].map(keeping).to_vec());
     done(&gateway, &["node", "decommission", &near]);

@@ -27,6 +27,8 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "adjudicator/src/service.rs",
             "adjudicator/src/ahead.rs",
             "libs/transport/",
+            // tokio's clock, which the simulator controls.
+            "membership/",
             "node/",
             "clients/",
             // How long a campaign took; the simulator itself reads no clock.

@@ -17,7 +17,8 @@ use crate::layout::Seat;
 
 const OLD_DATA: Exit = Exit { code: 6, words: &["older than"] };
 const OTHER_CLUSTER: Exit = Exit { code: 6, words: &["belongs to another cluster"] };
-const WIPED: Exit = Exit { code: 6, words: &["is not its own", "quorate node decommission"] };
+const WIPED: Exit =
+    Exit { code: 6, words: &["a different data directory", "quorate node decommission"] };
 const EXPIRED: Exit = Exit { code: 2, words: &["expired", "quorate cert rotate"] };
 
 /// So many nodes join beyond those that are wanted: enough for the next odd number of voters.

@@ -49,7 +49,10 @@ async fn a_witness_does_not_pin_the_log() {
     write_until_trimmed(&client, 10, &servers.iter().collect::<Vec<_>>()).await;
     servers[2].kill();
     servers[2].restart();
-    assert!(!servers[2].log().contains("copying"), "it had stored the positions it reported");
+    assert!(
+        !servers[2].log().contains("fetching a snapshot"),
+        "it had stored the positions it reported"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,7 +76,7 @@ async fn a_node_left_behind_waits_for_a_copy_and_then_has_every_row() {
     until("it says what it waits for", || {
         let (code, reason) = readiness(&absent);
         assert_ne!(code, 200, "it would serve old rows");
-        reason.contains("resyncing") && absent.log().contains("no node could give a copy")
+        reason.contains("resyncing") && absent.log().contains("no node could supply")
     });
     assert!(absent.stop().success());
 

@@ -16,7 +16,7 @@ fn assert_no_node(directory: &Path) {
         (&["check"], 4),
     ] {
         let finished = command::run(directory, arguments);
-        assert!(finished.stderr.contains("no node runs on"), "{arguments:?}: {finished:?}");
+        assert!(finished.stderr.contains("no node is running on"), "{arguments:?}: {finished:?}");
         assert_eq!(finished.code, Some(code), "{arguments:?}");
     }
 }

@@ -1,0 +1,104 @@
+//! Parses durations and sizes on the command line, using `humantime` and `bytesize`.
+//!
+//! Two conventions differ from those libraries: a duration without a unit is in seconds, and `kB`, `MB` and `GB` are powers
+//! of 1024, as in PostgreSQL.
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseError {
+    #[error("expected a duration such as 500ms, 30s, 1h30min or 35d")]
+    Duration,
+    #[error("expected a size such as 64MiB or 1.5GiB")]
+    Size,
+    #[error("value is out of range")]
+    OutOfRange,
+}
+
+fn split_unit(text: &str) -> (&str, &str) {
+    let text = text.trim();
+    let number = text.trim_end_matches(char::is_alphabetic);
+    (number.trim_end(), &text[number.len()..])
+}
+
+pub fn parse_duration(text: &str) -> Result<Duration, ParseError> {
+    // humantime reads `5M` as five months, which is more likely a typo for minutes.
+    if text.contains('M') {
+        return Err(ParseError::Duration);
+    }
+    let parse = |text: &str| humantime::parse_duration(text).map_err(|_| ParseError::Duration);
+    let (number, unit) = split_unit(text);
+    // humantime rejects some fractions, such as `.5s` and `0.001h`, so a single number is scaled here.
+    let Ok(number) = number.parse::<f64>() else { return parse(text) };
+    let seconds = if unit.is_empty() { 1.0 } else { parse(&format!("1{unit}"))?.as_secs_f64() };
+    Duration::try_from_secs_f64(number * seconds).map_err(|_| ParseError::OutOfRange)
+}
+
+/// Returns bytes.
+pub fn parse_size(text: &str) -> Result<u64, ParseError> {
+    let (number, unit) = split_unit(text);
+    let binary = match unit.strip_suffix(['b', 'B']).unwrap_or(unit) {
+        "" => return number.parse().map_err(|_| ParseError::Size),
+        prefix if prefix.len() == 1 => format!("{number}{prefix}iB"),
+        _ => format!("{number}{unit}"),
+    };
+    match binary.parse().map_err(|_| ParseError::Size)? {
+        // bytesize saturates.
+        ByteSize(u64::MAX) => Err(ParseError::OutOfRange),
+        ByteSize(bytes) => Ok(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_spellings_keep_their_exact_value() {
+        let units = [
+            ("ms", 0.001),
+            ("", 1.0),
+            ("s", 1.0),
+            (" sec ", 1.0),
+            ("m", 60.0),
+            ("min", 60.0),
+            ("h", 3_600.0),
+        ];
+        for (unit, seconds) in units {
+            for number in ["0", "007", "1.", ".5", "0.001", "1.23456789012", "1e3", "+2"] {
+                let expected = number.parse::<f64>().expect("a number") * seconds;
+                let text = format!("{number}{unit}");
+                assert_eq!(parse_duration(&text), Ok(Duration::from_secs_f64(expected)), "{text}");
+            }
+        }
+        for (units, shift) in [(",b, B ", 0), ("k,kB,KiB", 10), ("M,mb, mib", 20), ("g,GB,GIB", 30)]
+        {
+            for unit in units.split(',') {
+                for number in [0, 3, u64::MAX >> shift] {
+                    let text = format!("{number}{unit}");
+                    assert_eq!(parse_size(&text), Ok(number << shift), "{text}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn large_units_fractions_and_sums_are_accepted() {
+        assert_eq!(parse_duration("35d"), Ok(Duration::from_secs(35 * 86_400)));
+        assert_eq!(parse_duration("1h30min"), Ok(Duration::from_secs(5_400)));
+        assert_eq!(parse_size("1.5GiB"), Ok(3 << 29));
+        assert_eq!(parse_size("2TB"), Ok(2 << 40));
+    }
+
+    #[test]
+    fn invalid_and_overflowing_values_are_rejected() {
+        for text in ["", "s", "-1s", "inf", "nan s", "5M", "2 fortnights", "1e30h"] {
+            assert!(parse_duration(text).is_err(), "{text}");
+        }
+        for text in ["", "MiB", "-1", "1.5", "1x", "1bb", "17179869184GiB"] {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
+}

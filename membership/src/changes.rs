@@ -1,0 +1,137 @@
+//! Commits changes to the membership table as optimistic read-modify-write transactions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use protocol::adjudication::Commit;
+use protocol::storage::ReadStorage;
+use protocol::transaction::{CommitRequest, Outcome, Write};
+use protocol::{Timestamp, TransactionId};
+use tokio::time::Instant;
+
+use crate::member::Context;
+use crate::view::{self, MembershipSnapshot};
+use crate::{ChangeError, Command, NodeRecord, NodeState, commands, recovery};
+
+/// How long a change is retried across conflicts and elections.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Write access to the membership table.
+pub struct MembershipChanges {
+    context: Arc<Context>,
+    commits: Arc<dyn Commit>,
+    is_enabled: AtomicBool,
+}
+
+fn unavailable(reason: impl ToString) -> ChangeError {
+    ChangeError::Unavailable(reason.to_string())
+}
+
+impl MembershipChanges {
+    pub(crate) fn new(context: Arc<Context>, commits: Arc<dyn Commit>) -> MembershipChanges {
+        MembershipChanges { context, commits, is_enabled: AtomicBool::new(false) }
+    }
+
+    /// Called once the node has caught up and can commit.
+    pub(crate) fn enable(&self) {
+        self.is_enabled.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Acquire)
+    }
+
+    /// Commits the writes that `decide` derives from the current table. It is called again after a conflict.
+    pub async fn transact<T>(
+        &self,
+        decide: impl Fn(&MembershipSnapshot) -> Result<(Vec<Write>, T), ChangeError>,
+    ) -> Result<T, ChangeError> {
+        if !self.is_enabled() {
+            return Err(unavailable("the node is starting"));
+        }
+        let storage = &self.context.storage;
+        let started = Instant::now();
+        loop {
+            self.wait_for(self.context.clock.now().latest).await?;
+            // The watermark may be ahead of the clock, and a new leader refuses snapshots below its floor.
+            let tau_start = storage.watermark();
+            let snapshot = view::read(storage.as_ref(), tau_start).map_err(unavailable)?;
+            let (writes, result) = decide(&snapshot)?;
+            if writes.is_empty() {
+                return Ok(result);
+            }
+            match self.commits.commit(self.request(tau_start, writes)).await {
+                Outcome::Committed { tau_commit } => {
+                    return self.wait_for(tau_commit).await.map(|()| result);
+                }
+                Outcome::Unknown { reason } => return Err(unavailable(reason)),
+                Outcome::Refused(refusal) if started.elapsed() >= TIMEOUT => {
+                    let reason = format!("could not update the membership table: {refusal:?}");
+                    return Err(unavailable(reason));
+                }
+                Outcome::Refused(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn wait_for(&self, tau: Timestamp) -> Result<(), ChangeError> {
+        let reached = tokio::time::timeout(TIMEOUT, self.context.storage.wait_for(tau)).await;
+        reached.map_err(|_| unavailable("a journal has no leader"))?.map_err(unavailable)
+    }
+
+    fn request(&self, tau_start: Timestamp, writes: Vec<Write>) -> CommitRequest {
+        let now_ms = self.context.clock.time_of_day().0 / 1_000_000;
+        let id = uuid::Builder::from_unix_timestamp_millis(now_ms, &rand::random()).into_uuid();
+        CommitRequest {
+            id: TransactionId(id),
+            tau_start,
+            writes,
+            additions: Vec::new(),
+            checks: Vec::new(),
+            ranges: Vec::new(),
+            schema: Vec::new(),
+        }
+    }
+
+    /// Commits an operator's command and returns a message for the operator. It takes effect asynchronously.
+    pub async fn execute(&self, command: &Command) -> Result<String, ChangeError> {
+        let membership = &self.context.membership;
+        let is_reachable = &|node| membership.is_reachable(node);
+        if let Command::Recover { lost } = command {
+            // Declaring nodes lost cannot be undone, so validate the command first.
+            let known =
+                MembershipSnapshot { nodes: membership.all(), settings: membership.settings() };
+            commands::decide(&known, command, is_reachable)?;
+            recovery::declare_lost(&self.context, lost).await?;
+        }
+        self.transact(|snapshot| commands::decide(snapshot, command, is_reachable)).await
+    }
+
+    /// Replaces a leaving node's row with a tombstone. Peers reject the node from then on.
+    pub(crate) async fn finish_removal(&self, node: u32) -> Result<(), ChangeError> {
+        self.transact(|snapshot| {
+            let is_leaving =
+                |record: &&NodeRecord| record.node == node && record.state == NodeState::Leaving;
+            let leaving = snapshot.nodes.iter().filter(is_leaving);
+            Ok((leaving.map(|_| NodeRecord::gone(node).write()).collect(), ()))
+        })
+        .await
+    }
+
+    /// Updates this node's row. A joining node becomes a member; any other state is kept.
+    pub(crate) async fn register(&self, own: &NodeRecord) -> Result<(), ChangeError> {
+        self.transact(|snapshot| {
+            let known = snapshot.nodes.iter().find(|record| record.node == own.node);
+            let state = match known.map(|record| record.state) {
+                None | Some(NodeState::Joining) => NodeState::Member,
+                Some(state) => state,
+            };
+            let wanted = NodeRecord { state, ..own.clone() };
+            let is_current = state == NodeState::Gone || known == Some(&wanted);
+            Ok((if is_current { Vec::new() } else { vec![wanted.write()] }, ()))
+        })
+        .await
+    }
+}

@@ -1,0 +1,370 @@
+//! Clock synchronization between nodes: sends and answers probes, and calibrates the node's clock.
+//!
+//! The rules are in [`estimator`]. A node that has always been alone probes nobody and follows its wall clock.
+
+mod estimator;
+mod peer;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use protocol::{JournalId, Timestamp};
+use runtime::clock::{counter_nanos, machine_time};
+use runtime::{Clock, SystemClock, kernel_clock_error};
+use tokio::sync::Notify;
+use transport::{CallError, Caller, Class, Network, Refusal, Route, Service, Transport};
+
+use self::estimator::{CEILING_MARGIN, Estimator, Local};
+pub use self::peer::Report;
+use self::peer::{Bounds, SECOND, Source};
+use crate::heartbeat::{HEARTBEAT_SERVICE, Heartbeat};
+use crate::{Membership, NodeError, NodeRecord, wire};
+
+pub const CLOCK_SERVICE: u16 = 20;
+const INTERVAL: Duration = Duration::from_millis(900);
+/// Between rounds while this node or another is not settled.
+const SHORT_INTERVAL: Duration = Duration::from_millis(50);
+/// A round waits this long for answers. Later ones count in the next round.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first probe of a round also wakes the peer, so it measures worse than the second.
+const PROBES: usize = 2;
+/// A node that was outvoted for this long exits.
+const OUTVOTED_NANOS: i64 = SECOND * 3 / 4;
+/// A stored watermark is never this far ahead of cluster time.
+const WATERMARK_MARGIN_NANOS: u64 = 60 * SECOND.unsigned_abs();
+/// Status reports a wall clock that is further than this from cluster time.
+const WARNING_NANOS: i64 = SECOND / 10;
+
+/// Keeps this node's clock in agreement with the others'.
+pub struct ClockSync {
+    clock: Arc<SystemClock>,
+    membership: Arc<Membership>,
+    network: Network,
+    journals: OnceLock<Arc<journal::Node>>,
+    declared_error: Option<Duration>,
+    is_loopback: bool,
+    /// `None` while the node is alone.
+    estimator: Mutex<Option<Estimator>>,
+    wake: Notify,
+}
+
+/// How a node's clock compares with this one's.
+pub struct ClockStatus {
+    /// How far its wall clock is ahead of this machine's.
+    pub offset_ms: f64,
+    pub warning: Option<String>,
+}
+
+/// Capped at a day, to keep arithmetic in range.
+fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX).min(86_400 * SECOND)
+}
+
+/// A clock minus the counter. Preemption between the two readings only lowers it, so the largest of a few is the best.
+fn offset_of(time: impl Fn() -> Timestamp) -> i64 {
+    let read = || time().0.cast_signed() - counter_nanos();
+    read().max(read()).max(read())
+}
+
+fn local() -> Local {
+    // A node must be able to report any wall clock, however wrong.
+    let wall = offset_of(|| machine_time().min(Timestamp(4_000_000_000 * SECOND.unsigned_abs())));
+    Local { wall, counter: counter_nanos(), kernel_error: None }
+}
+
+impl ClockSync {
+    /// `declared_error` is `--max-clock-offset`, `advertised` this node's HOST:PORT, and `watermark` that of its storage.
+    pub fn new(
+        membership: Arc<Membership>,
+        network: Network,
+        declared_error: Option<Duration>,
+        advertised: &str,
+        watermark: Timestamp,
+    ) -> Arc<ClockSync> {
+        let sync = ClockSync {
+            clock: Arc::new(SystemClock::new(0)),
+            membership,
+            network,
+            journals: OnceLock::new(),
+            declared_error,
+            is_loopback: is_loopback(advertised),
+            estimator: Mutex::new(None),
+            wake: Notify::new(),
+        };
+        if sync.membership.is_multi_node() {
+            // The wall clock may be wrong, and a timestamp from the future could never be taken back.
+            let mut estimator =
+                sync.new_estimator(offset_of(|| watermark.minus_nanos(WATERMARK_MARGIN_NANOS)));
+            sync.clock.calibrate(estimator.update(local(), &[]));
+            *sync.estimator.lock() = Some(estimator);
+        }
+        Arc::new(sync)
+    }
+
+    fn new_estimator(&self, offset: i64) -> Estimator {
+        Estimator::new(
+            self.membership.node_id(),
+            self.is_loopback,
+            self.declared_error.map(nanos),
+            offset,
+        )
+    }
+
+    pub fn clock(&self) -> Arc<SystemClock> {
+        self.clock.clone()
+    }
+
+    pub fn connect(&self, journals: Arc<journal::Node>) {
+        self.journals.get_or_init(|| journals);
+    }
+
+    /// The voters of the first journal. No transaction begins without a majority of them, so needing one here costs no
+    /// availability.
+    fn voters(&self) -> Vec<u32> {
+        let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
+        let members =
+            status.iter().flat_map(|status| &status.members).filter(|member| member.votes);
+        let voters: Vec<u32> =
+            members.filter_map(|member| u32::try_from(member.node).ok()).collect();
+        if !voters.is_empty() {
+            return voters;
+        }
+        self.membership
+            .nodes()
+            .into_iter()
+            .filter(NodeRecord::may_vote)
+            .map(|record| record.node)
+            .collect()
+    }
+
+    /// Runs `act` on the estimator, which is created when a lone node first meets another.
+    fn with_estimator<T>(&self, act: impl FnOnce(&mut Estimator) -> T) -> T {
+        let mut estimator = self.estimator.lock();
+        act(estimator.get_or_insert_with(|| {
+            let offset = offset_of(|| self.clock.now().latest);
+            let mut estimator = self.new_estimator(offset);
+            estimator.set(offset);
+            self.clock.calibrate(estimator.update(local(), &[self.membership.node_id()]));
+            estimator
+        }))
+    }
+
+    fn update(&self) {
+        // Containers may forbid the system call.
+        let kernel_error = kernel_clock_error().ok().flatten().map(nanos);
+        let voters = self.voters();
+        self.with_estimator(|estimator| {
+            // Others rely on the `latest` they were told. Reading it makes sure that it never falls.
+            self.clock.now();
+            self.clock.calibrate(estimator.update(Local { kernel_error, ..local() }, &voters));
+        });
+    }
+
+    async fn probe(&self, node: u64, is_urgent: bool) -> Option<(Report, Bounds)> {
+        let route = Route { node, class: Class::Control, service: CLOCK_SERVICE };
+        let ask = || self.network.request(route, wire::encode(&is_urgent), PROBE_TIMEOUT);
+        let is_missing =
+            |error: &CallError| matches!(error, CallError::Refused(Refusal::NoService { .. }));
+        let low = counter_nanos();
+        match ask().await {
+            Ok(body) => Some((wire::decode(&body).ok()?, Bounds { low, high: counter_nanos() })),
+            Err(error) if is_missing(&error) => {
+                let legacy =
+                    self.probe_legacy(Route { service: HEARTBEAT_SERVICE, ..route }).await?;
+                // A current binary lacks the service for a moment too, while it starts.
+                ask().await.is_err_and(|error| is_missing(&error)).then_some(legacy)
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// Binaries of cluster version 1 tell their wall clock and its bound in their heartbeat.
+    async fn probe_legacy(&self, route: Route) -> Option<(Report, Bounds)> {
+        let low = counter_nanos();
+        let heartbeat: Heartbeat = self.membership.call(route, &(), PROBE_TIMEOUT).await.ok()?;
+        let round_trip = Bounds { low, high: counter_nanos() };
+        // Assuming that its wall clock is ours gives a counter that is ours, if it runs on this machine.
+        let (wall, wall_error) = (local().wall, nanos(heartbeat.clock_error));
+        let record = self.membership.get(u32::try_from(route.node).ok()?)?;
+        let report = Report {
+            counter: heartbeat.time.0.cast_signed().checked_sub(wall)?,
+            is_loopback: is_loopback(&record.node_addr),
+            wall,
+            wall_error,
+            source: Source::LegacyWall,
+            clock: wall,
+            bounds: Bounds::exact(wall).widened(wall_error),
+        };
+        Some((report, round_trip))
+    }
+
+    async fn round(self: &Arc<Self>, timeout: Duration) {
+        let is_urgent = !self.with_estimator(|estimator| estimator.is_settled());
+        let probes = self.membership.peers().into_iter().map(|node| {
+            let sync = self.clone();
+            tokio::spawn(async move {
+                for _ in 0..PROBES {
+                    let (report, round_trip) = sync.probe(node, is_urgent).await?;
+                    let node = u32::try_from(node).ok()?;
+                    sync.with_estimator(|estimator| estimator.record(node, report, round_trip));
+                }
+                Some(())
+            })
+        });
+        // Probes that take longer go on by themselves.
+        let _ = tokio::time::timeout(timeout, join_all(probes)).await;
+        self.update();
+    }
+
+    fn check_declared_error(&self, own_votes: usize) -> Result<(), NodeError> {
+        let Some(others) =
+            self.with_estimator(|estimator| estimator.outvoted_by(local(), own_votes))
+        else {
+            return Ok(());
+        };
+        let others = others
+            .iter()
+            .map(|(node, offset)| format!("node {node}: {:+.1} s", *offset as f64 / 1e9));
+        let message = format!(
+            "this machine's clock is far from those of other nodes ({}); correct it, or start the node without \
+             --max-clock-offset",
+            others.collect::<Vec<_>>().join(", ")
+        );
+        Err(NodeError::Clock(message))
+    }
+
+    /// The first round, before the journals open. Fails if running nodes disprove `--max-clock-offset`.
+    pub async fn begin(self: &Arc<Self>) -> Result<(), NodeError> {
+        if !self.membership.is_multi_node() {
+            return Ok(());
+        }
+        self.round(FIRST_ROUND_TIMEOUT).await;
+        self.check_declared_error(0)
+    }
+
+    /// Returns only if other nodes disprove `--max-clock-offset`. Sleeps while the node is alone.
+    pub async fn run(self: Arc<Self>) -> NodeError {
+        // The sender lives in `membership`.
+        let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
+        let mut outvoted_since = None;
+        loop {
+            self.round(ROUND_TIMEOUT).await;
+            let now = counter_nanos();
+            match self.check_declared_error(1) {
+                Ok(()) => outvoted_since = None,
+                Err(error) if now - *outvoted_since.get_or_insert(now) > OUTVOTED_NANOS => {
+                    return error;
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(SHORT_INTERVAL).await;
+            if self.with_estimator(|estimator| estimator.is_settled()) {
+                let _ = tokio::time::timeout(INTERVAL, self.wake.notified()).await;
+            }
+        }
+    }
+
+    /// At start: makes the clock resume from the journals' highest timestamp if the wall clock was set back.
+    pub async fn resume_from(&self, floor: Timestamp) {
+        if !self.membership.is_multi_node() {
+            if floor > self.clock.now().latest.plus_nanos(CEILING_MARGIN.unsigned_abs()) {
+                tracing::warn!(
+                    "the clock was set back; timestamps continue from the last one stored"
+                );
+                self.clock.advance_to(floor);
+            }
+            return;
+        }
+        self.wait_until(Timestamp::ZERO).await;
+        self.with_estimator(|estimator| {
+            estimator.observe_floor(floor.0.cast_signed(), counter_nanos())
+        });
+        self.update();
+        self.wake.notify_one();
+    }
+
+    /// Waits until the clock is synchronized and new snapshots include `time`. Those of a lone node always do.
+    pub async fn wait_until(&self, time: Timestamp) {
+        while self.membership.is_multi_node()
+            && !(self.clock.is_synchronized() && self.clock.now().latest >= time)
+        {
+            tokio::time::sleep(SHORT_INTERVAL / 10).await;
+        }
+    }
+
+    /// Cluster time and its error bound, for heartbeats.
+    pub fn time_and_error(&self) -> (Timestamp, Duration) {
+        let local = local();
+        let report = self.estimator.lock().as_ref().map(|estimator| estimator.report(local));
+        let Some(report) = report.filter(|report| report.source != Source::Unset) else {
+            return (machine_time(), self.declared_error.unwrap_or_default());
+        };
+        let time = u64::try_from(local.counter + report.bounds.middle()).unwrap_or(0);
+        let declared = self.declared_error.filter(|_| report.source == Source::Wall);
+        (
+            Timestamp(time),
+            declared.unwrap_or(Duration::from_nanos(report.bounds.radius().unsigned_abs())),
+        )
+    }
+
+    /// `None` for a node that has not answered recently.
+    pub fn status(&self, node: u32) -> Option<ClockStatus> {
+        let (local, estimator) = (local(), self.estimator.lock());
+        let Some(estimator) = estimator.as_ref() else {
+            let warning = wall_warning(node, -nanos(self.clock.ahead_of_wall()));
+            return Some(ClockStatus { offset_ms: 0.0, warning });
+        };
+        let own = estimator.report(local);
+        let (report, wall) = match node == self.membership.node_id() {
+            true => (own, Bounds::exact(own.wall)),
+            false => estimator
+                .peer(node)
+                .map(|peer| (peer.report, peer.translate(peer.report.wall, local.counter)))?,
+        };
+        let offset_ms = (wall.middle() - own.wall) as f64 / 1e6;
+        let errors = report.bounds.radius() + own.bounds.radius() + SECOND / 1_000;
+        let is_explained =
+            own.source != Source::Wall || wall.widened(errors).contains(Bounds::exact(own.wall));
+        let warning = match report.source {
+            Source::Unset => None,
+            Source::Measured => wall_warning(node, report.wall - report.clock),
+            Source::Wall | Source::LegacyWall => (!is_explained).then(|| {
+                format!("The clock of node {node} is {offset_ms:+.1} ms from this one's, beyond their bounds: reads may be stale.")
+            }),
+        };
+        Some(ClockStatus { offset_ms, warning })
+    }
+}
+
+fn wall_warning(node: u32, offset: i64) -> Option<String> {
+    (offset.abs() > WARNING_NANOS).then(|| {
+        let seconds = offset as f64 / 1e9;
+        format!("The wall clock of node {node} is {seconds:+.1} s from cluster time. Transactions are not affected.")
+    })
+}
+
+impl Service for ClockSync {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let answer = wire::decode(&body).map(|is_urgent: bool| {
+            if is_urgent {
+                self.wake.notify_one();
+            }
+            wire::encode(&self.with_estimator(|estimator| estimator.report(local())))
+        });
+        Box::pin(std::future::ready(answer))
+    }
+}
+
+fn is_loopback(advertised: &str) -> bool {
+    let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}

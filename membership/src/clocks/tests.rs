@@ -1,0 +1,256 @@
+//! Estimators on simulated machines, whose kernel clocks behave as they do under common time daemons.
+//!
+//! Checks: L1
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use runtime::clock::Calibration;
+
+use super::estimator::{Estimator, Local};
+use super::is_loopback;
+use super::peer::{Bounds, MILLISECOND, SECOND, Source};
+
+const EPOCH: i64 = 1_800_000_000 * SECOND;
+const HOUR: i64 = 3_600 * SECOND;
+const TICK: i64 = 50 * MILLISECOND;
+const VOTERS: [u32; 3] = [0, 1, 2];
+const LAN: i64 = MILLISECOND / 5;
+const WAN: i64 = 30 * MILLISECOND;
+
+#[derive(Clone, Copy)]
+enum Daemon {
+    /// Up to 0.4 s off after each poll, with `maxerror` reset to zero.
+    Timesyncd,
+    /// Correct, with a true bound.
+    Chrony,
+    /// No bound: chrony without `rtcsync`, or a container that forbids `adjtimex`.
+    Unsynchronized,
+    /// Drifts, while `maxerror` grows by 500 µs a second.
+    Outage,
+}
+
+struct Machine {
+    estimator: Estimator,
+    calibration: Calibration,
+    daemon: Daemon,
+    uptime: i64,
+    rate_ppm: i64,
+    wall_error: i64,
+    next_round: i64,
+    latest: u64,
+    is_cut_off: bool,
+}
+
+impl Machine {
+    fn local(&self, now: i64) -> Local {
+        let drift = now / 1_000_000 * self.rate_ppm;
+        let counter = self.uptime + now + drift;
+        let (error, kernel_error) = match self.daemon {
+            Daemon::Timesyncd => (0, Some(now % (32 * SECOND) / 2_000)),
+            Daemon::Chrony => (0, Some(MILLISECOND)),
+            Daemon::Unsynchronized => (0, None),
+            Daemon::Outage => (drift, Some(MILLISECOND + now / 2_000)),
+        };
+        Local { counter, wall: EPOCH + now + self.wall_error + error - counter, kernel_error }
+    }
+}
+
+/// Three voters and one other node.
+struct World {
+    machines: Vec<Machine>,
+    random: StdRng,
+    replay: String,
+    now: i64,
+    delay: i64,
+    /// The highest `earliest` of any synchronized node so far.
+    acknowledged: u64,
+}
+
+fn worlds(daemon: Daemon, delay: i64, declared: [Option<i64>; 4]) -> impl Iterator<Item = World> {
+    let seed = std::env::var("SEED").ok().map(|seed| seed.parse::<u64>().expect("a number"));
+    seed.map_or(0..=63, |seed| seed..=seed).map(move |seed| {
+        let mut random = StdRng::seed_from_u64(seed);
+        let machine = |(node, declared)| Machine {
+            estimator: Estimator::new(node, false, declared, 0),
+            calibration: Calibration::default(),
+            daemon,
+            uptime: random.random_range(SECOND..1_000 * HOUR),
+            rate_ppm: random.random_range(-100..=100),
+            wall_error: 0,
+            next_round: 0,
+            latest: 0,
+            is_cut_off: false,
+        };
+        let machines = (0..).zip(declared).map(machine).collect();
+        let replay = format!("replay: SEED={seed} cargo test -p membership clocks");
+        let mut world = World { machines, random, replay, now: 0, delay, acknowledged: 0 };
+        world.run(10 * SECOND);
+        world
+    })
+}
+
+impl World {
+    fn round(&mut self, node: usize) {
+        for other in (0..self.machines.len()).filter(|other| *other != node) {
+            if self.machines[node].is_cut_off || self.machines[other].is_cut_off {
+                continue;
+            }
+            let [out, back] =
+                [(); 2].map(|()| self.random.random_range(self.delay / 2..self.delay));
+            let peer = &self.machines[other];
+            let report = peer.estimator.report(peer.local(self.now - back));
+            let own = &mut self.machines[node];
+            let [low, high] = [out + back, 0].map(|ago| own.local(self.now - ago).counter);
+            own.estimator.record(other as u32, report, Bounds { low, high });
+        }
+        let own = &mut self.machines[node];
+        own.calibration = own.estimator.update(own.local(self.now), &VOTERS);
+        let pause = self.random.random_range(SECOND * 9 / 10..SECOND * 11 / 10);
+        own.next_round = self.now + if own.estimator.is_settled() { pause } else { 0 };
+    }
+
+    /// Checks at every tick that no node could miss a commit that another has acknowledged.
+    fn run(&mut self, duration: i64) {
+        for _ in 0..duration / TICK {
+            self.now += TICK;
+            for node in 0..self.machines.len() {
+                if self.machines[node].next_round <= self.now {
+                    self.round(node);
+                }
+            }
+            let mut lowest = u64::MAX;
+            for machine in &mut self.machines {
+                let counter = machine.local(self.now).counter;
+                let reading = machine.calibration.reading(counter);
+                machine.latest = machine.latest.max(reading.latest.0);
+                if counter < machine.calibration.expires {
+                    self.acknowledged = self.acknowledged.max(reading.earliest.0);
+                    lowest = lowest.min(machine.latest);
+                }
+            }
+            let stale = self.acknowledged.saturating_sub(lowest);
+            assert_eq!(
+                stale,
+                0,
+                "stale nanoseconds at {} ms; {}",
+                self.now / MILLISECOND,
+                self.replay
+            );
+        }
+    }
+
+    /// Every connected node serves, within `bound`, and its time of day is within a second of `wall_error`.
+    fn assert_healthy(&self, bound: i64, wall_error: i64) {
+        for machine in self.machines.iter().filter(|machine| !machine.is_cut_off) {
+            let (local, calibration) = (machine.local(self.now), machine.calibration);
+            let radius = machine.estimator.report(local).bounds.radius();
+            assert!(
+                local.counter < calibration.expires && radius <= bound,
+                "±{radius} ns; {}",
+                self.replay
+            );
+            let time = machine.latest.cast_signed() - calibration.ahead_of_wall;
+            let error = time - (EPOCH + self.now + wall_error);
+            assert!(error.abs() < SECOND, "{error} ns off; {}", self.replay);
+        }
+    }
+
+    fn set_walls(&mut self, errors: [i64; 4]) {
+        self.machines
+            .iter_mut()
+            .zip(errors)
+            .for_each(|(machine, error)| machine.wall_error = error);
+    }
+
+    fn outvoted(&self) -> Vec<bool> {
+        let is_outvoted =
+            |one: &Machine| one.estimator.outvoted_by(one.local(self.now), 1).is_some();
+        self.machines.iter().map(is_outvoted).collect()
+    }
+}
+
+#[test]
+fn timesyncd_with_partitions_and_restarts_keeps_reads_fresh() {
+    for mut world in worlds(Daemon::Timesyncd, LAN, [None; 4]) {
+        for _ in 0..20 {
+            let errors = [(); 4].map(|()| world.random.random_range(-400..400) * MILLISECOND);
+            world.set_walls(errors);
+            let victim = world.random.random_range(0..4);
+            world.machines[victim].is_cut_off = world.random.random();
+            world.run(22 * SECOND);
+            world.assert_healthy(3 * MILLISECOND, 0);
+            let machine = &mut world.machines[victim];
+            machine.is_cut_off = false;
+            if world.random.random() {
+                machine.estimator = Estimator::new(victim as u32, false, None, 0);
+                (machine.calibration, machine.latest) = Default::default();
+            }
+            world.run(10 * SECOND);
+        }
+    }
+}
+
+#[test]
+fn an_hour_without_ntp_costs_no_more_than_the_network_delay() {
+    for delay in [LAN, WAN] {
+        for mut world in worlds(Daemon::Outage, delay, [None; 4]).take(3) {
+            world.run(HOUR);
+            world.assert_healthy(delay + 2 * MILLISECOND, 0);
+        }
+    }
+}
+
+#[test]
+fn jumps_are_followed_only_when_a_majority_makes_them() {
+    let declared = Some(5 * MILLISECOND);
+    for declared in [[None; 4], [declared; 4], [None, declared, None, None]] {
+        for mut world in worlds(Daemon::Unsynchronized, LAN, declared) {
+            let jumps =
+                [([HOUR, 0, 0, HOUR], 0), ([-HOUR, 0, 0, 0], 0), ([HOUR; 4], HOUR), ([0; 4], 0)];
+            for (errors, followed) in jumps {
+                world.set_walls(errors);
+                world.run(10 * SECOND);
+                world.assert_healthy(8 * MILLISECOND, followed);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_kernels_bound_is_used_between_regions_unless_probes_disprove_it() {
+    for mut world in worlds(Daemon::Chrony, WAN, [None; 4]) {
+        world.assert_healthy(2 * MILLISECOND, 0);
+        world.set_walls([-150 * MILLISECOND, 0, 0, 0]);
+        world.run(10 * SECOND);
+        let source = |one: &Machine| one.estimator.report(one.local(world.now)).source;
+        let sources: Vec<Source> = world.machines.iter().map(source).collect();
+        assert_eq!(
+            sources,
+            [Source::Measured, Source::Wall, Source::Wall, Source::Wall],
+            "{}",
+            world.replay
+        );
+    }
+}
+
+#[test]
+fn only_nodes_that_agree_with_each_other_disprove_a_declared_bound() {
+    for mut world in worlds(Daemon::Unsynchronized, LAN, [Some(MILLISECOND); 4]) {
+        world.set_walls([HOUR, 0, 0, 0]);
+        world.run(3 * SECOND);
+        assert_eq!(world.outvoted(), [true, false, false, false]);
+        world.set_walls([HOUR, 0, -HOUR, 2 * HOUR]);
+        world.run(3 * SECOND);
+        assert_eq!(world.outvoted(), [false; 4]);
+    }
+}
+
+#[test]
+fn loopback_addresses_are_recognized() {
+    assert!(
+        ["127.0.0.1:7432", "127.9.8.7:1", "[::1]:7432", "localhost:7432"]
+            .into_iter()
+            .all(is_loopback)
+    );
+    assert!(!is_loopback("db1.example.com:7432") && !is_loopback("0.0.0.0:7432"));
+}

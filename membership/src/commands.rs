@@ -1,0 +1,267 @@
+//! Operator commands as pure functions from the membership table to the rows to write.
+//!
+//! ```text
+//!              undrain                          no longer a voter,
+//!            ┌─────────┐                       and stopped or dead
+//! joining ▶ member ▶ drained ──▶ leaving ─────────────▶ gone
+//!              └──── decommission ──▲
+//! ```
+//!
+//! A command only records the desired state; the placement reconciler and the affected node act on it. Commands are
+//! idempotent. Each also writes the settings row, so concurrent commands conflict and are serialized.
+
+use protocol::transaction::Write;
+use serde::{Deserialize, Serialize};
+
+use crate::fault_tolerance::minimum_replicas;
+use crate::view::MembershipSnapshot;
+use crate::{ChangeError, NodeRecord, NodeState};
+
+/// Allowed voter counts. The only useful even count is six, over three zones.
+const REPLICAS: [u32; 3] = [3, 5, 6];
+
+/// An operator's request; the JSON body of `POST /api/v1/cluster`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Command {
+    Drain {
+        node: u32,
+    },
+    Undrain {
+        node: u32,
+    },
+    Decommission {
+        nodes: Vec<u32>,
+        force: bool,
+    },
+    /// Restores quorum without the lost nodes, then decommissions them.
+    Recover {
+        lost: Vec<u32>,
+    },
+    /// `None` leaves a setting unchanged.
+    Set {
+        journal_replicas: Option<u32>,
+        leader_regions: Option<Vec<String>>,
+    },
+}
+
+fn refused(reason: String) -> ChangeError {
+    ChangeError::Refused(reason)
+}
+
+fn present(snapshot: &MembershipSnapshot, node: u32) -> Result<NodeRecord, ChangeError> {
+    let found = snapshot.nodes.iter().find(|record| record.node == node);
+    match found {
+        Some(record) if record.state == NodeState::Gone => {
+            Err(refused(format!("node {node} has left the cluster")))
+        }
+        Some(record) => Ok(record.clone()),
+        None => Err(refused(format!("there is no node {node}; see quorate node ls"))),
+    }
+}
+
+/// Validates a command. Returns the rows to write and a message for the operator.
+pub(crate) fn decide(
+    snapshot: &MembershipSnapshot,
+    command: &Command,
+    is_reachable: &(dyn Fn(u32) -> bool + Sync),
+) -> Result<(Vec<Write>, String), ChangeError> {
+    let mut settings = snapshot.settings.clone();
+    let (mut writes, message) = match command {
+        Command::Drain { node } => drain(snapshot, *node)?,
+        Command::Undrain { node } => undrain(snapshot, *node)?,
+        Command::Decommission { nodes, force } => {
+            decommission(snapshot, nodes, *force, is_reachable)?
+        }
+        Command::Recover { lost } => decommission(snapshot, lost, true, is_reachable)?,
+        Command::Set { journal_replicas, leader_regions } => {
+            if let Some(replicas) = journal_replicas {
+                if !REPLICAS.contains(replicas) {
+                    return Err(refused(format!("journals have 3, 5 or 6 voters, not {replicas}")));
+                }
+                settings.journal_replicas = *replicas;
+            }
+            if let Some(regions) = leader_regions {
+                let is_known = |region: &String| {
+                    snapshot.present().any(|record| record.locality.region == *region)
+                };
+                if let Some(unknown) = regions.iter().find(|region| !is_known(region)) {
+                    return Err(refused(format!("there is no node in region \"{unknown}\"")));
+                }
+                settings.leader_regions.clone_from(regions);
+            }
+            if settings == snapshot.settings {
+                return Ok((Vec::new(), "cluster settings are unchanged".to_owned()));
+            }
+            (Vec::new(), "cluster settings updated".to_owned())
+        }
+    };
+    if !writes.is_empty() || settings != snapshot.settings {
+        writes.push(settings.write());
+    }
+    Ok((writes, message))
+}
+
+type Decision = Result<(Vec<Write>, String), ChangeError>;
+
+fn drain(snapshot: &MembershipSnapshot, node: u32) -> Decision {
+    let record = present(snapshot, node)?;
+    match record.state {
+        NodeState::Drained => Ok((Vec::new(), format!("node {node} is already drained"))),
+        NodeState::Member => {
+            let still_serves = |other: &NodeRecord| {
+                other.role.serves_sql() && other.state == NodeState::Member && other.node != node
+            };
+            if !snapshot.present().any(still_serves) {
+                return Err(refused(format!(
+                    "cannot drain node {node}: no other node would serve SQL"
+                )));
+            }
+            let drained = NodeRecord { state: NodeState::Drained, ..record };
+            Ok((vec![drained.write()], format!("node {node} is being drained")))
+        }
+        other => Err(refused(format!("node {node} is {}", other.name()))),
+    }
+}
+
+fn undrain(snapshot: &MembershipSnapshot, node: u32) -> Decision {
+    let record = present(snapshot, node)?;
+    match record.state {
+        NodeState::Member => Ok((Vec::new(), format!("node {node} is not drained"))),
+        NodeState::Drained => {
+            let member = NodeRecord { state: NodeState::Member, ..record };
+            Ok((vec![member.write()], format!("node {node} is back in service")))
+        }
+        NodeState::Leaving => {
+            let advice = "this cannot be undone; wait for it to exit, then join with an empty data directory";
+            Err(refused(format!("node {node} is leaving: {advice}")))
+        }
+        other => Err(refused(format!("node {node} is {}", other.name()))),
+    }
+}
+
+fn decommission(
+    snapshot: &MembershipSnapshot,
+    nodes: &[u32],
+    force: bool,
+    is_reachable: &(dyn Fn(u32) -> bool + Sync),
+) -> Decision {
+    let mut writes = Vec::new();
+    for node in nodes {
+        let found = snapshot.nodes.iter().find(|record| record.node == *node);
+        if found.is_some_and(|record| record.state == NodeState::Gone) {
+            continue;
+        }
+        let record = present(snapshot, *node)?;
+        if record.state != NodeState::Leaving {
+            writes.push(NodeRecord { state: NodeState::Leaving, ..record }.write());
+        }
+    }
+    let stays = |record: &&NodeRecord| {
+        let is_member = record.may_vote() && !nodes.contains(&record.node);
+        is_member && is_reachable(record.node)
+    };
+    let left: Vec<NodeRecord> = snapshot.present().filter(stays).cloned().collect();
+    let minimum_replicas = minimum_replicas(&left);
+    if minimum_replicas == 0 {
+        return Err(refused("some rows would have no reachable replica".to_owned()));
+    }
+    let wanted = snapshot.settings.journal_replicas as usize;
+    if left.len() < wanted && !force && !writes.is_empty() {
+        return Err(refused(format!(
+            "only {} reachable nodes would remain, but journals need {wanted} voters; add nodes first, \
+                 or use --force to continue with fewer voters",
+            left.len()
+        )));
+    }
+    if minimum_replicas == 1 && !force && !writes.is_empty() {
+        return Err(refused(
+            "some rows would be on one node only; add a node first, or use --force".to_owned(),
+        ));
+    }
+    let message = if writes.is_empty() {
+        "decommissioning has already started"
+    } else {
+        "decommissioning started"
+    };
+    Ok((writes, message.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::ClusterSettings;
+
+    fn snapshot(states: &[NodeState]) -> MembershipSnapshot {
+        let record = |(node, state): (u32, &NodeState)| NodeRecord {
+            node,
+            state: *state,
+            ..NodeRecord::default()
+        };
+        let nodes = (1..).zip(states).map(record).collect();
+        MembershipSnapshot { nodes, settings: ClusterSettings::default() }
+    }
+
+    /// The node states that a command writes.
+    fn after(
+        snapshot: &MembershipSnapshot,
+        command: &Command,
+        dead: u32,
+    ) -> Result<Vec<(u32, NodeState)>, String> {
+        let decided = decide(snapshot, command, &|node| node != dead);
+        let (writes, _) = decided.map_err(|refused| refused.to_string())?;
+        let nodes = writes.iter().filter(|write| !ClusterSettings::is_key(&write.key));
+        let records = nodes.filter_map(|write| NodeRecord::decode(write.value.as_ref()?));
+        Ok(records.map(|record| (record.node, record.state)).collect())
+    }
+
+    #[test]
+    fn nodes_leave_unless_too_few_voters_would_be_left() {
+        use NodeState::{Drained, Gone, Leaving, Member};
+        let leave = |nodes: &[u32], force| Command::Decommission { nodes: nodes.to_vec(), force };
+        let four = snapshot(&[Member, Member, Drained, Member]);
+        assert_eq!(after(&four, &leave(&[4], false), 0), Ok(vec![(4, Leaving)]));
+        for (command, dead) in [(leave(&[3, 4], false), 0), (leave(&[4], false), 2)] {
+            let reason = after(&four, &command, dead).expect_err("too few");
+            assert!(reason.contains("2 reachable nodes") && reason.contains("--force"), "{reason}");
+        }
+        assert_eq!(after(&four, &leave(&[4], false), 4), Ok(vec![(4, Leaving)]), "a dead one");
+        let forced = after(&four, &leave(&[3, 4], true), 0);
+        assert_eq!(forced, Ok(vec![(3, Leaving), (4, Leaving)]));
+        assert!(after(&four, &leave(&[1, 2, 3, 4], true), 0).is_err(), "not all of them");
+        assert!(after(&four, &leave(&[7], true), 0).is_err(), "there is none");
+        let left = snapshot(&[Member, Member, Gone, Leaving]);
+        assert_eq!(after(&left, &leave(&[3, 4], false), 0), Ok(Vec::new()), "repeated");
+        assert!(after(&left, &Command::Undrain { node: 4 }, 0).is_err());
+        assert!(after(&left, &Command::Drain { node: 3 }, 0).is_err());
+    }
+
+    #[test]
+    fn a_node_is_drained_and_serves_again_unless_it_is_the_last() {
+        use NodeState::{Drained, Member};
+        let two = snapshot(&[Member, Member]);
+        assert_eq!(after(&two, &Command::Drain { node: 2 }, 0), Ok(vec![(2, Drained)]));
+        let one = snapshot(&[Member, Drained]);
+        assert_eq!(after(&one, &Command::Drain { node: 2 }, 0), Ok(Vec::new()), "repeated");
+        assert!(after(&one, &Command::Drain { node: 1 }, 0).is_err());
+        assert_eq!(after(&one, &Command::Undrain { node: 2 }, 0), Ok(vec![(2, Member)]));
+    }
+
+    #[test]
+    fn settings_are_checked_and_what_is_not_given_stays() {
+        let set = |replicas, regions: Option<&str>| Command::Set {
+            journal_replicas: replicas,
+            leader_regions: regions.map(|region| vec![region.to_owned()]),
+        };
+        let mut snapshot = snapshot(&[NodeState::Member]);
+        snapshot.nodes[0].locality.region = "eu".to_owned();
+        let reachable = &|_| true;
+        let (writes, _) = decide(&snapshot, &set(Some(6), None), reachable).expect("set");
+        let row = writes[0].value.as_deref().and_then(ClusterSettings::decode).expect("settings");
+        assert_eq!((row.journal_replicas, row.leader_regions.len()), (6, 0));
+        assert!(decide(&snapshot, &set(Some(4), None), reachable).is_err());
+        assert!(decide(&snapshot, &set(None, Some("mars")), reachable).is_err());
+        assert!(decide(&snapshot, &set(None, Some("eu")), reachable).is_ok());
+        assert_eq!(decide(&snapshot, &set(Some(3), None), reachable).expect("same").0, []);
+    }
+}

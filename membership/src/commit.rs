@@ -1,0 +1,179 @@
+//! The node's commit path: admission checks, batching, submission to the adjudicators, and in-doubt resolution.
+//!
+//! If an adjudicator fails before it answers, the outcome is recovered from its successor and from what storage has applied. A
+//! client is told "unknown" only when that times out or the node has lost its quorum.
+
+mod batching;
+mod key_guard;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use adjudicator::Cluster;
+use adjudicator::cluster::Unsettled;
+use protocol::adjudication::Commit;
+use protocol::journal::BoxFuture;
+use protocol::storage::ReadStorage;
+use protocol::transaction::{
+    CommitRequest, Outcome, Refusal, TransactionStatus, size_of_additions,
+};
+use protocol::{Timestamp, TransactionId};
+use storage::Storage;
+
+use self::batching::CommitBatcher;
+use crate::hooks::Event;
+use crate::member::Context;
+
+/// How long an in-doubt commit is investigated.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+const SETTLE_POLL: Duration = Duration::from_millis(50);
+/// How long a "too old" refusal is delayed so that the retry gets a snapshot above the new leader's floor.
+const FLOOR_TIMEOUT: Duration = Duration::from_secs(3);
+/// A commit is reported as unknown after this long without a quorum. One that was never sent is refused sooner.
+const ISOLATION_TIMEOUT: Duration = Duration::from_secs(10);
+const ISOLATION_POLL: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Lists all ids under which the caller may have submitted one transaction.
+pub type AttemptIds = fn(TransactionId) -> Vec<TransactionId>;
+
+pub(crate) struct CommitService {
+    context: Arc<Context>,
+    adjudicators: Cluster,
+    batcher: Arc<CommitBatcher>,
+    attempt_ids: AttemptIds,
+}
+
+impl CommitService {
+    pub fn new(
+        context: Arc<Context>,
+        adjudicators: Cluster,
+        attempt_ids: AttemptIds,
+    ) -> CommitService {
+        CommitService { context, adjudicators, batcher: Arc::default(), attempt_ids }
+    }
+}
+
+/// The commit timestamp, if the transaction committed by `up_to`. The outer `None` means that storage cannot tell.
+async fn delivered(
+    storage: Arc<Storage>,
+    id: TransactionId,
+    up_to: Timestamp,
+) -> Option<Option<Timestamp>> {
+    storage.wait_for(up_to).await.ok()?;
+    storage.outcome(id).ok()
+}
+
+/// Polls the shard's leader until the outcome is certain; `None` on timeout.
+async fn settle(
+    adjudicators: &Cluster,
+    storage: &Arc<Storage>,
+    unsettled: Unsettled,
+) -> Option<Outcome> {
+    let look = async {
+        loop {
+            let found = |up_to| delivered(storage.clone(), unsettled.id, up_to);
+            if let Some(outcome) = adjudicators.settle(&unsettled, found).await {
+                return outcome;
+            }
+            tokio::time::sleep(SETTLE_POLL).await;
+        }
+    };
+    tokio::time::timeout(SETTLE_TIMEOUT, look).await.ok()
+}
+
+/// Resolves when this node reaches no majority and its watermark has stalled.
+async fn isolated(context: Arc<Context>) {
+    let Context { heartbeats, storage, clock, .. } = &*context;
+    loop {
+        tokio::time::sleep(ISOLATION_POLL).await;
+        let present = storage.wait_for(clock.now().latest);
+        if tokio::time::timeout(ISOLATION_TIMEOUT, present).await.is_err()
+            && !heartbeats.reaches_majority()
+        {
+            return;
+        }
+    }
+}
+
+impl Commit for CommitService {
+    fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
+        let has_old_nodes = || {
+            self.context.membership.is_multi_node()
+                && !self.context.membership.version().allows(protocol::ClusterVersion::V2)
+        };
+        let is_stored =
+            |key: &[u8]| matches!(self.context.storage.get(key, request.tau_start), Ok(Some(_)));
+        if let Err(refusal) = key_guard::check(&request, has_old_nodes, is_stored) {
+            return Box::pin(std::future::ready(Outcome::Refused(refusal)));
+        }
+        let sizes = request
+            .writes
+            .iter()
+            .map(|write| write.key.len() + write.value.as_ref().map_or(0, bytes::Bytes::len))
+            .chain([size_of_additions(&request.additions)]);
+        let now_ms = self.context.clock.now().latest.0 / 1_000_000;
+        if !self.context.platform.has_space(sizes.sum::<usize>() as u64, now_ms) {
+            let reason = "the disk is full (53100)".to_owned();
+            let refused = Outcome::Refused(Refusal::Unavailable { reason });
+            return Box::pin(std::future::ready(refused));
+        }
+        if !self.context.membership.is_multi_node() {
+            return self.adjudicators.commit(request);
+        }
+        let unsettled = self.adjudicators.unsettled(&request);
+        if unsettled.is_some_and(|one| self.context.shards.home_of_shard(one.leader).is_none()) {
+            self.context.heartbeats.count_commit();
+        }
+        let adjudicators = self.adjudicators.clone();
+        let context = self.context.clone();
+        let batcher = self.batcher.clone();
+        let isolated = isolated(context.clone());
+        let deciding = async move {
+            let in_flight = batcher.join().await;
+            let outcome = adjudicators.commit(request).await;
+            drop(in_flight);
+            match (outcome, unsettled) {
+                (Outcome::Unknown { reason }, Some(unsettled)) => {
+                    context.hooks.observe(Event::CommitInDoubt);
+                    let settled = settle(&adjudicators, &context.storage, unsettled).await;
+                    let settled = settled.inspect(|_| context.hooks.observe(Event::DoubtResolved));
+                    settled.unwrap_or(Outcome::Unknown { reason })
+                }
+                (Outcome::Refused(Refusal::TooOld { floor }), _) => {
+                    // On timeout the retry is refused again.
+                    let _ =
+                        tokio::time::timeout(FLOOR_TIMEOUT, context.storage.wait_for(floor)).await;
+                    Outcome::Refused(Refusal::TooOld { floor })
+                }
+                (outcome, _) => outcome,
+            }
+        };
+        let adjudicators = self.adjudicators.clone();
+        Box::pin(async move {
+            let outcome = tokio::select! {
+                biased;
+                outcome = deciding => outcome,
+                () = isolated => Outcome::Unknown { reason: "this node cannot reach a majority".to_owned() },
+            };
+            // A status query relies on the snapshot being in the past.
+            if let (Outcome::Unknown { .. }, Some(unsettled)) = (&outcome, unsettled) {
+                adjudicators.until_past(unsettled.tau_start).await;
+            }
+            outcome
+        })
+    }
+
+    fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus> {
+        let (adjudicators, storage) = (self.adjudicators.clone(), self.context.storage.clone());
+        let (shards, cutoff) =
+            (self.context.shards, self.context.clock.now().latest.max(storage.watermark()));
+        let attempt_ids = self.attempt_ids;
+        Box::pin(async move {
+            let status = status::resolve(&adjudicators, &storage, shards, id, attempt_ids, cutoff);
+            let status = tokio::time::timeout(STATUS_TIMEOUT, status).await;
+            status.ok().flatten().unwrap_or(TransactionStatus::InProgress)
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! The final status of a commit that was submitted, from its id alone.
+//!
+//! Storage lists every commit up to its watermark, so it answers for the time up to a *cutoff*, which is now. For the time
+//! after the cutoff every shard is asked as if the transaction's snapshot were the cutoff. A shard that has not committed it
+//! refuses it from then on, and so do its successors, whose floors lie above the cutoff. A commit is reported as unknown only
+//! when its snapshot is in the past, so the real snapshot is not after the cutoff.
+//!
+//! Storage must be asked first: a shard does not know what its predecessors committed, and would record a wrong refusal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use adjudicator::Cluster;
+use adjudicator::cluster::Unsettled;
+use futures::future::join_all;
+use protocol::key::ShardMap;
+use protocol::storage::ReadStorage;
+use protocol::transaction::{OUTCOME_RETENTION_NANOS, Outcome, TransactionStatus};
+use protocol::{Timestamp, TransactionId};
+use storage::Storage;
+
+use super::{AttemptIds, settle};
+
+/// The time in an id comes from the system clock, which may differ from commit timestamps by this much.
+const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
+
+/// Whether storage would still list the commit at `now`.
+fn is_retained(id: TransactionId, now: Timestamp) -> bool {
+    let Some((seconds, _)) = id.0.get_timestamp().map(|time| time.to_unix()) else { return false };
+    let Ok(created) = u64::try_from(Duration::from_secs(seconds).as_nanos()) else { return false };
+    let latest = now.plus_nanos(CLOCK_MARGIN_NANOS);
+    (latest.minus_nanos(OUTCOME_RETENTION_NANOS)..latest).contains(&Timestamp(created))
+}
+
+/// When one of the commit's attempts was applied here; the outer `None` if storage cannot be read.
+fn applied(storage: &Storage, attempts: &[TransactionId]) -> Option<Option<Timestamp>> {
+    attempts.iter().find_map(|attempt| storage.outcome(*attempt).transpose()).transpose().ok()
+}
+
+/// `None` if the status cannot be determined now.
+pub async fn resolve(
+    adjudicators: &Cluster,
+    storage: &Arc<Storage>,
+    shards: ShardMap,
+    id: TransactionId,
+    attempt_ids: AttemptIds,
+    cutoff: Timestamp,
+) -> Option<TransactionStatus> {
+    let attempts = attempt_ids(id);
+    let mut found = applied(storage, &attempts)?;
+    if found.is_none() {
+        storage.wait_for(cutoff).await.ok()?;
+        found = applied(storage, &attempts)?;
+    }
+    if let Some(tau_commit) = found {
+        adjudicators.until_past(tau_commit).await;
+        return Some(TransactionStatus::Committed { tau_commit });
+    }
+    if !is_retained(id, cutoff) {
+        return Some(TransactionStatus::Forgotten);
+    }
+    let questions = attempts.into_iter().flat_map(|id| {
+        shards.shards().map(move |leader| Unsettled { id, tau_start: cutoff, leader })
+    });
+    let questions: Vec<_> = questions.map(|one| settle(adjudicators, storage, one)).collect();
+    for outcome in join_all(questions).await {
+        match outcome? {
+            Outcome::Committed { tau_commit } => {
+                return Some(TransactionStatus::Committed { tau_commit });
+            }
+            Outcome::Refused(_) => {}
+            Outcome::Unknown { .. } => return None,
+        }
+    }
+    Some(TransactionStatus::NotCommitted)
+}

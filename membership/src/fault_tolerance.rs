@@ -1,0 +1,61 @@
+//! Computes how many more node failures the cluster survives in the worst case.
+
+use protocol::share::{SLOTS, Share};
+use serde::{Deserialize, Serialize};
+
+use crate::record::NodeRecord;
+
+/// In addition to the nodes that are unreachable now.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FaultTolerance {
+    pub max_node_failures_without_losing_availability: usize,
+    pub max_node_failures_without_losing_data: usize,
+}
+
+/// The replica count of the least replicated storage shard.
+pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
+    let copies = |start| {
+        nodes.iter().filter(|one| one.rows().includes(Share { start, end: start + 1 })).count()
+    };
+    (0..SLOTS).map(copies).min().unwrap_or(0)
+}
+
+impl FaultTolerance {
+    /// Commits need a majority of each journal's voters, and half of them have all that was committed. Journals are trimmed, so
+    /// both need a copy of every row as well.
+    pub fn of(running: &[NodeRecord], voters_of_journals: &[&[u64]]) -> FaultTolerance {
+        let spare_copies = minimum_replicas(running).saturating_sub(1);
+        let spare = |needed: fn(usize) -> usize| {
+            let spare_voters = voters_of_journals.iter().map(|voters| {
+                let there = running.iter().filter(|one| voters.contains(&one.node.into()));
+                there.count().saturating_sub(needed(voters.len()))
+            });
+            spare_voters.fold(spare_copies, usize::min)
+        };
+        FaultTolerance {
+            max_node_failures_without_losing_availability: spare(|voters| voters / 2 + 1),
+            max_node_failures_without_losing_data: spare(|voters| voters.div_ceil(2)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_have_failed_and_rows_with_few_copies_count() {
+        let spare = |running: &[NodeRecord]| {
+            let found = FaultTolerance::of(running, &[&[1, 2, 3, 4, 5, 6]]);
+            (
+                found.max_node_failures_without_losing_availability,
+                found.max_node_failures_without_losing_data,
+            )
+        };
+        let mut six: Vec<_> =
+            (1..=6).map(|node| NodeRecord { node, ..NodeRecord::default() }).collect();
+        assert_eq!([6, 4, 3].map(|running| spare(&six[..running])), [(2, 3), (0, 1), (0, 0)]);
+        six[2..].iter_mut().for_each(|one| one.share = "1/2".parse().expect("a share"));
+        assert_eq!(spare(&six), (1, 1));
+    }
+}

@@ -1,0 +1,125 @@
+//! A node's durable identity: its cluster, id, role and data format. Stored as JSON in the data directory.
+
+use protocol::ClusterVersion;
+use protocol::key::ShardMap;
+use protocol::share::Share;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::Role;
+
+/// The format at cluster version 1. From version 2 on, the format is this plus the version.
+pub const FORMAT: u32 = 3;
+/// The same with home regions. A binary without them would look for rows in the wrong journals.
+pub const FORMAT_WITH_HOMES: u32 = 4;
+pub const NEWEST_FORMAT: u32 = FORMAT + ClusterVersion::LATEST.0;
+
+/// The contents of `quorate.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Identity {
+    pub product: String,
+    pub format: u32,
+    pub cluster_id: Uuid,
+    pub node_id: u32,
+    /// The number of adjudicator shards and journals, without those of home regions.
+    pub adjudicators: u32,
+    /// Each home region has one more shard.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub home_regions: Vec<String>,
+    /// TLS and passwords, or neither.
+    pub secure: bool,
+    /// `None` on the node that initialized the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub joined: Option<JoinProgress>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub role: Role,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub share: Share,
+    /// The node was removed from its cluster and must never serve again.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub gone: bool,
+    /// The active cluster version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cluster_version: ClusterVersion,
+    /// An operator has turned automatic finalization off.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hold_version: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The progress of a joining node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+
+pub enum JoinProgress {
+    /// It has an id. Its storage snapshot may be incomplete and is fetched again.
+    #[serde(rename = "halfway")]
+    Admitted,
+    #[serde(rename = "wholly")]
+    Complete,
+}
+
+/// What is fixed when a cluster is initialized.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterConfig {
+    /// Defaults to 4.
+    pub adjudicators: Option<u32>,
+    pub home_regions: Vec<String>,
+    pub secure: bool,
+}
+
+impl Identity {
+    /// The first node of a new cluster.
+    pub fn new_cluster(config: &ClusterConfig) -> Identity {
+        Identity::at_version(config, ClusterVersion::LATEST)
+    }
+
+    /// A new directory for a cluster that runs at `version`.
+    pub fn at_version(config: &ClusterConfig, version: ClusterVersion) -> Identity {
+        let mut identity = Identity {
+            product: "quorate".to_owned(),
+            format: if config.home_regions.is_empty() { FORMAT } else { FORMAT_WITH_HOMES },
+            cluster_id: Uuid::new_v4(),
+            node_id: 1,
+            adjudicators: config.adjudicators.unwrap_or(4),
+            home_regions: config.home_regions.clone(),
+            secure: config.secure,
+            joined: None,
+            role: Role::Full,
+            share: Share::ALL,
+            gone: false,
+            cluster_version: ClusterVersion::V1,
+            hold_version: false,
+        };
+        identity.activate(version);
+        identity
+    }
+
+    /// The version that a binary must support to open the directory.
+    pub fn prepared_version(&self) -> ClusterVersion {
+        ClusterVersion(self.format.saturating_sub(FORMAT)).max(ClusterVersion::V1)
+    }
+
+    /// Shuts out binaries that do not support `version`.
+    pub fn prepare(&mut self, version: ClusterVersion) {
+        if version > self.prepared_version() {
+            self.format = FORMAT + version.0;
+        }
+    }
+
+    pub fn activate(&mut self, version: ClusterVersion) {
+        self.prepare(version);
+        self.cluster_version = self.cluster_version.max(version);
+        self.hold_version = false;
+    }
+
+    pub fn shards(&self) -> ShardMap {
+        ShardMap::new(self.adjudicators).with_homes(self.home_regions.len() as u32)
+    }
+
+    pub fn to_json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("plain data")
+    }
+}

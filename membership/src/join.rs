@@ -1,0 +1,175 @@
+//! Adding a node to a cluster. This file is the new node's side.
+//!
+//! 1. The node sends a [`JoinRequest`] to any member, which commits its row in state *joining*.
+//! 2. The member waits until every journal has the node as a Raft learner. From then on logs are kept for it.
+//! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
+//! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as *member*.
+//!
+//! With TLS the node id comes from the certificate; otherwise the member assigns it. A node that crashes in step 3 repeats
+//! the request with the same id and fetches the snapshot again.
+
+mod messages;
+mod service;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use transport::{Network, Security, Sockets, TransportConfig, knock_over};
+
+use self::messages::Reply;
+pub use self::messages::{JoinRequest, JoinResponse};
+pub(crate) use self::service::JoinService;
+use crate::identity::{ClusterConfig, JoinProgress};
+use crate::platform::Folder;
+use crate::snapshot::{self, FetchError};
+use crate::{Identity, NodeError, NodeRecord, Platform};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+const FOREIGN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const SNAPSHOT_ATTEMPTS: usize = 10;
+
+/// An accepted join request.
+pub struct Admission {
+    identity: Identity,
+    nodes: Vec<NodeRecord>,
+    sources: Vec<u64>,
+}
+
+/// Tries the addresses in turn until one admits this node. Returns `None` if `is_cancelled` is true after a round.
+/// `sockets` replaces TCP.
+pub async fn request_admission(
+    addresses: &[String],
+    request: &JoinRequest,
+    security: &Security,
+    sockets: Option<&Arc<dyn Sockets>>,
+    mut is_cancelled: impl FnMut() -> bool,
+) -> Result<Option<Admission>, NodeError> {
+    let config = TransportConfig::new([0; 16], request.node.unwrap_or(0).into(), security.clone());
+    let mut last_logged = String::new();
+    loop {
+        for address in addresses {
+            let rejected = |reason| {
+                NodeError::DataDirectory(format!("{address} rejected the join request: {reason}"))
+            };
+            let reply = knock_over(&config, sockets, address, request.encode(), REQUEST_TIMEOUT);
+            let reason = match reply.await.map(|(member, body)| (member, Reply::decode(&body))) {
+                Ok((member, Ok(Reply::Accepted(response)))) => {
+                    return Ok(Some(Admission::new(member, request, response)));
+                }
+                Ok((member, Ok(Reply::AcceptedWithHomes(response, home_regions)))) => {
+                    let response = JoinResponse { home_regions, ..response };
+                    return Ok(Some(Admission::new(member, request, response)));
+                }
+                Ok((_, Ok(Reply::Retry(reason)))) => reason,
+                Ok((_, Ok(Reply::Rejected(reason)))) => return Err(rejected(reason)),
+                Ok((_, Err(error))) => format!("invalid response: {error}"),
+                Err(error) if error.is_final => return Err(rejected(error.reason)),
+                Err(error) => error.reason,
+            };
+            if last_logged != reason {
+                tracing::warn!(address, reason, "not joined yet; retrying");
+                last_logged = reason;
+            }
+        }
+        if is_cancelled() {
+            return Ok(None);
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+impl Admission {
+    fn new(member: u64, request: &JoinRequest, response: JoinResponse) -> Admission {
+        let (active, prepared) = response.versions;
+        let config = ClusterConfig {
+            adjudicators: Some(response.adjudicators),
+            home_regions: response.home_regions,
+            secure: request.secure,
+        };
+        let mut identity = Identity {
+            cluster_id: response.cluster_id,
+            node_id: response.node,
+            joined: Some(JoinProgress::Admitted),
+            role: request.role,
+            share: request.share,
+            ..Identity::at_version(&config, active)
+        };
+        identity.prepare(prepared);
+        let sources = snapshot_sources(member, &response.nodes, request);
+        Admission { identity, nodes: response.nodes, sources }
+    }
+
+    /// The identity to store before [`Admission::fetch_snapshot`].
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Fills storage from a member's snapshot, and returns the identity with the join marked complete.
+    pub async fn fetch_snapshot(
+        self,
+        network: &Network,
+        platform: &Arc<dyn Platform>,
+    ) -> Result<Identity, NodeError> {
+        for record in &self.nodes {
+            network.set_address(record.node.into(), record.node_addr.clone());
+        }
+        platform.remove(Folder::Journal)?;
+        let mut failure = "no member stores this node's rows".to_owned();
+        for &source in self.sources.iter().cycle().take(SNAPSHOT_ATTEMPTS) {
+            platform.remove(Folder::Storage)?;
+            let fetched =
+                snapshot::fetch(network, source, platform, Folder::Storage, &self.identity);
+            let Err(error) = fetched.await else {
+                return platform
+                    .update_identity(&|identity| identity.joined = Some(JoinProgress::Complete));
+            };
+            failure = format!("could not fetch a storage snapshot from node {source}: {error}");
+            if let FetchError::Local(_) = error {
+                break;
+            }
+            tracing::warn!(source, %error, "storage snapshot interrupted; retrying");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Err(NodeError::Failed(failure))
+    }
+}
+
+/// The nodes that have the new node's rows: first the member that admitted it, then those in its region.
+fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec<u64> {
+    let mut sources: Vec<_> =
+        nodes.iter().filter(|one| one.can_seed(new.role, new.share)).collect();
+    sources.sort_by_key(|one| {
+        (u64::from(one.node) != member, one.locality.region != new.locality.region)
+    });
+    sources.into_iter().map(|one| u64::from(one.node)).collect()
+}
+
+/// Resolves if a `--join` address of an existing member belongs to a different cluster, which means that
+/// directories or addresses were mixed up.
+pub async fn detect_foreign_cluster(
+    config: &TransportConfig,
+    addresses: &[String],
+    own: &str,
+) -> NodeError {
+    let mut unknown: Vec<&String> = addresses.iter().filter(|address| *address != own).collect();
+    while !unknown.is_empty() {
+        let mut silent = Vec::new();
+        for address in unknown {
+            match transport::is_foreign(config, address).await {
+                None => silent.push(address),
+                Some(false) => {}
+                Some(true) => {
+                    let message = format!(
+                        "this data directory belongs to another cluster than {address}; start without --join to \
+                 serve it, or remove it to join as a new node"
+                    );
+                    return NodeError::DataDirectory(message);
+                }
+            }
+        }
+        unknown = silent;
+        tokio::time::sleep(FOREIGN_CHECK_INTERVAL).await;
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,113 @@
+//! The join request and its response.
+//!
+//! Fields marked `serde(skip)` are appended after the message in the order shown, because older binaries omit them.
+
+use bytes::Bytes;
+use protocol::ClusterVersion;
+use protocol::share::Share;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::wire::{decode_prefix, encode, take_optional};
+use crate::{Locality, NodeRecord, NodeState, Role};
+
+/// How a node describes itself when it joins or restarts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinRequest {
+    pub format: u32,
+    pub version: String,
+    pub secure: bool,
+    /// The id from its certificate, or from an earlier attempt.
+    pub node: Option<u32>,
+    pub node_addr: String,
+    pub sql_addr: String,
+    pub http_addr: String,
+    pub locality: Locality,
+    #[serde(skip)]
+    pub role: Role,
+    #[serde(skip)]
+    pub tags: Vec<String>,
+    #[serde(skip)]
+    pub share: Share,
+    /// The newest cluster version that its binary supports.
+    #[serde(skip)]
+    pub supported: ClusterVersion,
+}
+
+impl JoinRequest {
+    pub(super) fn encode(&self) -> Bytes {
+        encode(&(self, self.role, &self.tags, self.share, self.supported))
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<JoinRequest, String> {
+        let (request, mut more) = decode_prefix::<JoinRequest>(bytes)?;
+        let (role, tags) = (take_optional(&mut more)?, take_optional(&mut more)?);
+        let (share, supported) = (take_optional(&mut more)?, take_optional(&mut more)?);
+        Ok(JoinRequest { role, tags, share, supported, ..request })
+    }
+
+    /// The node's row in the membership table.
+    pub fn record(&self, node: u32) -> NodeRecord {
+        NodeRecord {
+            node,
+            node_addr: self.node_addr.clone(),
+            sql_addr: self.sql_addr.clone(),
+            http_addr: self.http_addr.clone(),
+            locality: self.locality.clone(),
+            version: self.version.clone(),
+            role: self.role,
+            state: NodeState::Joining,
+            tags: self.tags.clone(),
+            share: self.share,
+        }
+    }
+}
+
+/// What an admitted node learns about its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinResponse {
+    pub cluster_id: Uuid,
+    pub node: u32,
+    pub adjudicators: u32,
+    pub nodes: Vec<NodeRecord>,
+    /// Carried by its own reply variant.
+    #[serde(skip)]
+    pub home_regions: Vec<String>,
+    /// The active and the prepared cluster version.
+    #[serde(skip)]
+    pub versions: (ClusterVersion, ClusterVersion),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Reply {
+    Accepted(JoinResponse),
+    Retry(String),
+    Rejected(String),
+    /// For a cluster with home regions. Binaries without them cannot decode it, and so do not join.
+    AcceptedWithHomes(JoinResponse, Vec<String>),
+}
+
+impl Reply {
+    /// Appends the complete node rows and the cluster versions.
+    pub(super) fn encode(&self) -> Bytes {
+        let (rows, versions): (Vec<Vec<u8>>, _) = match self {
+            Reply::Accepted(response) | Reply::AcceptedWithHomes(response, _) => {
+                (response.nodes.iter().map(NodeRecord::encode).collect(), response.versions)
+            }
+            Reply::Retry(_) | Reply::Rejected(_) => Default::default(),
+        };
+        encode(&(self, rows, versions))
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Reply, String> {
+        let (mut reply, mut more) = decode_prefix::<Reply>(bytes)?;
+        let rows: Vec<Vec<u8>> = take_optional(&mut more)?;
+        if let Reply::Accepted(response) | Reply::AcceptedWithHomes(response, _) = &mut reply
+            && !rows.is_empty()
+        {
+            response.nodes = rows.iter().filter_map(|row| NodeRecord::decode(row)).collect();
+            response.versions = take_optional(&mut more)?;
+        }
+        Ok(reply)
+    }
+}

@@ -1,0 +1,242 @@
+//! The member's side of a join: validates the request, assigns an id, and waits until the node is a Raft learner.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use protocol::ClusterVersion;
+use protocol::transaction::Write;
+use transport::{Caller, Service};
+
+use super::messages::{JoinRequest, JoinResponse, Reply};
+use crate::changes::MembershipChanges;
+use crate::cluster_version::Versions;
+use crate::identity::FORMAT;
+use crate::member::Context;
+use crate::view::{MembershipSnapshot, NODES_MAX};
+use crate::{ChangeError, Identity, NodeState};
+
+const LEARNER_TIMEOUT: Duration = Duration::from_secs(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Clone)]
+pub(crate) struct JoinService {
+    pub identity: Identity,
+    pub context: Arc<Context>,
+    pub changes: Arc<MembershipChanges>,
+    pub versions: Arc<Versions>,
+}
+
+impl JoinService {
+    async fn admit(
+        &self,
+        caller: Caller,
+        request: JoinRequest,
+    ) -> Result<JoinResponse, ChangeError> {
+        let (identity, membership) = (&self.identity, &self.context.membership);
+        if request.format != FORMAT {
+            return Err(ChangeError::Refused(format!(
+                "the cluster uses data format {FORMAT}, but version {} writes format {}",
+                request.version, request.format
+            )));
+        }
+        if request.secure != identity.secure {
+            let mode = if identity.secure { "without" } else { "with" };
+            return Err(ChangeError::Refused(format!("the cluster's nodes run {mode} --insecure")));
+        }
+        let wanted = if identity.secure { u32::try_from(caller.node).ok() } else { request.node };
+        // The new node looks up its snapshot source in the membership table.
+        if membership.get(identity.node_id).is_none() {
+            return Err(ChangeError::Unavailable("the first node is still starting".to_owned()));
+        }
+        let assigned = self.changes.transact(|snapshot| {
+            check_version(&request, self.versions.prepared())?;
+            assign_id(snapshot, identity.node_id, wanted, &request)
+        });
+        let node = assigned.await?;
+        tokio::time::timeout(LEARNER_TIMEOUT, self.wait_until_learner(node.into()))
+            .await
+            .map_err(|_| ChangeError::Unavailable("a journal has no leader".to_owned()))?;
+        Ok(JoinResponse {
+            cluster_id: identity.cluster_id,
+            node,
+            adjudicators: identity.adjudicators,
+            nodes: membership.nodes(),
+            home_regions: Vec::new(),
+            versions: (membership.version().get(), self.versions.prepared()),
+        })
+    }
+
+    async fn wait_until_learner(&self, node: u64) {
+        for journal in self.context.journal_ids() {
+            let is_member = || {
+                let status = self.context.journals.status(journal);
+                status.is_ok_and(|status| status.members.iter().any(|member| member.node == node))
+            };
+            while !is_member() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+}
+
+impl Service for JoinService {
+    fn request(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let service = self.clone();
+        Box::pin(async move {
+            let request = JoinRequest::decode(&body)
+                .map_err(|error| format!("invalid join request: {error}"))?;
+            let homes = &service.identity.home_regions;
+            let reply = match service.admit(caller, request).await {
+                Ok(response) if homes.is_empty() => Reply::Accepted(response),
+                Ok(response) => Reply::AcceptedWithHomes(response, homes.clone()),
+                Err(ChangeError::Refused(reason)) => Reply::Rejected(reason),
+                Err(ChangeError::Unavailable(reason)) => Reply::Retry(reason),
+            };
+            Ok(reply.encode())
+        })
+    }
+}
+
+fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), ChangeError> {
+    if request.supported >= needed {
+        return Ok(());
+    }
+    Err(ChangeError::Refused(format!(
+        "the cluster is at cluster version {needed}, and this binary supports only {}; use a newer binary",
+        request.supported
+    )))
+}
+
+/// The joining node's row and id. An id that may have voted is never reused: a Raft voter that forgets its log can
+/// lose committed entries.
+fn assign_id(
+    snapshot: &MembershipSnapshot,
+    own: u32,
+    wanted: Option<u32>,
+    request: &JoinRequest,
+) -> Result<(Vec<Write>, u32), ChangeError> {
+    let refused = |reason: String| Err(ChangeError::Refused(reason));
+    let next = snapshot.nodes.iter().map(|known| known.node).max().unwrap_or(0) + 1;
+    let node = wanted.unwrap_or(next);
+    let hint =
+        format!("create a certificate for a new id (quorate cert create-node --node-id {next})");
+    let known = snapshot.nodes.iter().find(|known| known.node == node);
+    match known.map(|known| known.state) {
+        _ if node == own => return refused(format!("node id {node} is in use; {hint}")),
+        Some(NodeState::Gone) => {
+            return refused(format!("node {node} has left the cluster; {hint}"));
+        }
+        None | Some(NodeState::Joining) => {}
+        Some(_) => {
+            return refused(format!(
+                "node {node} is a member with a different data directory. If its data is lost, join a new \
+                 node and run quorate node decommission {node}; {hint}"
+            ));
+        }
+    }
+    if known.is_none() && snapshot.present().count() >= NODES_MAX {
+        return refused(format!("a cluster has at most {NODES_MAX} nodes"));
+    }
+    if !snapshot.nodes.iter().any(|known| known.can_seed(request.role, request.share)) {
+        return refused(format!(
+            "no single node stores the requested rows ({}); join with --role storage and a --share that \
+                 an existing node covers",
+            request.share
+        ));
+    }
+    // Writing the settings makes this conflict with the finalization of a cluster version.
+    Ok((vec![request.record(node).write(), snapshot.settings.write()], node))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::share::Share;
+
+    use super::*;
+    use crate::join::snapshot_sources;
+    use crate::wire::encode;
+    use crate::{Locality, NodeRecord, Role};
+
+    fn request() -> JoinRequest {
+        JoinRequest {
+            format: FORMAT,
+            version: "1".to_owned(),
+            secure: false,
+            node: None,
+            node_addr: "a:1".to_owned(),
+            sql_addr: String::new(),
+            http_addr: "a:3".to_owned(),
+            locality: Locality::default(),
+            role: Role::Witness,
+            tags: vec!["batch".to_owned()],
+            share: Share::ALL,
+            supported: ClusterVersion::V2,
+        }
+    }
+
+    #[test]
+    fn a_request_decodes_with_and_without_appended_fields() {
+        let whole = request();
+        let bytes = whole.encode();
+        assert_eq!(JoinRequest::decode(&bytes), Ok(whole.clone()));
+        let plain = encode(&whole).len();
+        assert!(check_version(&whole, ClusterVersion::V2).is_ok());
+        let untagged = JoinRequest { tags: Vec::new(), supported: ClusterVersion::V1, ..whole };
+        assert!(check_version(&untagged, ClusterVersion::V2).is_err());
+        assert_eq!(JoinRequest::decode(&bytes[..plain + 1]), Ok(untagged.clone()));
+        let earlier = JoinRequest { role: Role::Full, ..untagged };
+        assert_eq!(JoinRequest::decode(&bytes[..plain]), Ok(earlier));
+    }
+
+    #[test]
+    fn rows_come_from_nodes_that_have_them() {
+        use NodeState::{Drained, Gone, Joining, Leaving, Member};
+        let record = |(node, state): (u32, NodeState)| {
+            let region = if node > 4 { "w" } else { "e" };
+            let locality = Locality { region: region.to_owned(), zone: String::new() };
+            NodeRecord { node, state, locality, ..NodeRecord::default() }
+        };
+        let states = [Member, Member, Gone, Joining, Drained, Leaving];
+        let mut nodes: Vec<NodeRecord> = (1..).zip(states).map(record).collect();
+        nodes[0].role = Role::Witness;
+        let mut new = JoinRequest { role: Role::Full, ..request() };
+        new.locality.region = "w".to_owned();
+        assert_eq!(snapshot_sources(1, &nodes, &new), [5, 6, 2], "not the witness that let it in");
+        assert_eq!(snapshot_sources(2, &nodes, &new), [2, 5, 6]);
+        new.role = Role::Witness;
+        assert_eq!(
+            snapshot_sources(1, &nodes, &new),
+            [1, 5, 6, 2],
+            "every node has the membership table"
+        );
+    }
+
+    #[test]
+    fn an_id_is_never_reused() {
+        let record = |(node, state)| NodeRecord { node, state, ..NodeRecord::default() };
+        let states = [NodeState::Member, NodeState::Member, NodeState::Joining, NodeState::Gone];
+        let nodes = (1..).zip(states).map(record).collect();
+        let snapshot = MembershipSnapshot { nodes, ..MembershipSnapshot::default() };
+        let number = |wanted| assign_id(&snapshot, 1, wanted, &request()).map(|(_, node)| node);
+        assert_eq!(number(None), Ok(5), "not that of one who has left");
+        assert_eq!((number(Some(3)), number(Some(9))), (Ok(3), Ok(9)));
+        for (taken, why) in [(1, "in use"), (2, "decommission 2"), (4, "has left")] {
+            let Err(ChangeError::Refused(reason)) = number(Some(taken)) else {
+                panic!("node {taken} was let in again");
+            };
+            assert!(reason.contains(why) && reason.contains("--node-id 5"), "{reason}");
+        }
+    }
+
+    #[test]
+    fn messages_of_another_version_are_refused() {
+        let reply = Reply::Retry("later".to_owned());
+        let bytes = encode(&reply);
+        assert_eq!(Reply::decode(&bytes), Ok(reply));
+        assert!(Reply::decode(&bytes[..1]).is_err());
+        assert!(Reply::decode(&[9, 1]).is_err());
+        assert!(Reply::decode(&[]).is_err());
+    }
+}

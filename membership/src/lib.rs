@@ -1,0 +1,65 @@
+//! Cluster membership: what turns the roles on several nodes into one cluster.
+//!
+//! The *desired* membership is a system table with one row per node, changed by ordinary transactions. The *actual*
+//! membership is the Raft configuration of each journal. Every journal's leader reconciles the two, one step at a time.
+//!
+//! ```text
+//!  join request, operator command ──commit──▶ membership table ──▶ view on every node ──▶ placement reconciler
+//!                                                                                              │
+//!                                    add learner, change voters, transfer leadership, remove ◀─┘
+//! ```
+//!
+//! | concern | modules |
+//! | --- | --- |
+//! | starting and stopping a node's roles | [`member`], [`identity`], [`platform`] |
+//! | the membership table | [`record`], [`view`], [`changes`], [`commands`] |
+//! | adding a node | [`join`], `snapshot` |
+//! | choosing voters and leaders | `placement`, `witness` |
+//! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check` |
+//! | log compaction | [`trimming`], [`resync`] |
+//! | loss of quorum | `recovery` |
+//! | requests that cross nodes | [`commit`], [`remote_reads`] |
+//! | agreement on time and formats | [`clocks`], [`cluster_version`] |
+//!
+//! Example with a crash: an operator decommissions node 3, which commits its state as *leaving*. Node 1 leads a journal,
+//! enters joint consensus to move the vote to node 4, and loses power. Node 2 is elected, sees the joint configuration and
+//! the same table, and finishes the change. No progress is recorded anywhere else, so there is nothing to clean up.
+//!
+//! Disks and threads are behind [`Platform`], sockets behind `transport`, and timers are tokio's, so the cluster simulator
+//! runs this code unchanged. The exception is [`clocks`], which reads the machine's clocks and has its own simulation.
+
+pub mod changes;
+pub mod clocks;
+pub mod cluster_version;
+pub mod commands;
+pub mod commit;
+mod error;
+pub mod fault_tolerance;
+#[cfg(test)]
+mod golden_tests;
+pub mod heartbeat;
+pub mod hooks;
+pub mod identity;
+pub mod join;
+pub mod member;
+mod placement;
+pub mod platform;
+pub mod quorum;
+pub mod record;
+mod recovery;
+pub mod remote_reads;
+pub mod resync;
+mod snapshot;
+mod stale_data_check;
+pub mod trimming;
+pub mod view;
+pub mod wire;
+mod witness;
+
+pub use commands::Command;
+pub use error::{ChangeError, FailureSignal, NodeError};
+pub use identity::Identity;
+pub use member::Member;
+pub use platform::Platform;
+pub use record::{ClusterSettings, Locality, NodeRecord, NodeState, Role};
+pub use view::Membership;

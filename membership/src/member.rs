@@ -1,0 +1,325 @@
+//! One running cluster member: its journals, adjudicators, crossbar and storage, and their lifecycle.
+//!
+//! ```text
+//! open ──▶ become_ready ──▶ register ──▶ (serving) ──▶ try_leave, if decommissioned ──▶ shutdown
+//!   └────▶ resync ──▶ restart
+//! ```
+//!
+//! The caller watches [`Member::failed`] throughout and ends the process when it resolves.
+
+mod routing;
+mod startup;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use adjudicator::Cluster;
+use adjudicator::ahead::Ahead;
+use crossbar::Crossbar;
+use futures::future::BoxFuture;
+use journal::Node as Journals;
+use protocol::JournalId;
+use protocol::adjudication::Commit;
+use protocol::key::ShardMap;
+use protocol::share::Share;
+use protocol::storage::ReadStorage;
+use runtime::Clock;
+use storage::scattered::Scattered;
+use storage::{Storage, StorageOptions};
+use transport::Network;
+
+use self::startup::Startup;
+use crate::changes::MembershipChanges;
+use crate::clocks::{ClockStatus, ClockSync};
+use crate::cluster_version::Versions;
+use crate::commit::AttemptIds;
+use crate::heartbeat::Heartbeats;
+use crate::hooks::Hooks;
+use crate::join::JoinRequest;
+use crate::placement::MAX_LAG_TO_LEAD;
+use crate::platform::blocking;
+use crate::quorum::QuorumMonitor;
+use crate::remote_reads::RemoteReplicas;
+use crate::resync::Resync;
+use crate::{
+    ChangeError, FailureSignal, Identity, Locality, Membership, NodeError, NodeState, Platform,
+};
+
+/// How long a lone node may take to replay its journals.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const LEADER_POLL: Duration = Duration::from_millis(2);
+const REGISTER_RETRY: Duration = Duration::from_secs(1);
+/// How long a leaving node waits for the commit of its own removal.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a failed node waits for the crossbar, which may be stuck on the failed disk.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where cluster time comes from.
+pub enum ClockSource {
+    /// The machine's clock, [synchronized](crate::clocks) with the peers. `max_offset` is the operator's error bound.
+    System { max_offset: Option<Duration> },
+    /// A clock whose bounds are trusted as they are.
+    External(Arc<dyn Clock>),
+}
+
+/// The arguments of [`Member::open`].
+pub struct MemberConfig {
+    pub identity: Identity,
+    pub platform: Arc<dyn Platform>,
+    pub network: Network,
+    /// The RPC registry of `network`.
+    pub services: transport::Services,
+    /// Where peers reach this node.
+    pub node_addr: String,
+    pub clock: ClockSource,
+    /// The storage shard is taken from `identity`.
+    pub storage: StorageOptions,
+    pub finalize_after: Option<Duration>,
+    pub max_journal_retention: Option<u64>,
+    pub attempt_ids: AttemptIds,
+    pub hooks: Arc<dyn Hooks>,
+}
+
+/// The result of opening a data directory.
+pub enum Opened {
+    Running(Arc<Member>),
+    /// Storage ends before the log begins.
+    Behind(Box<Resync>),
+}
+
+/// The handles that this crate's services share.
+pub(crate) struct Context {
+    pub shards: ShardMap,
+    pub storage: Arc<Storage>,
+    pub journals: Arc<Journals>,
+    pub membership: Arc<Membership>,
+    pub heartbeats: Arc<Heartbeats>,
+    pub clock: Arc<dyn Clock>,
+    pub platform: Arc<dyn Platform>,
+    pub hooks: Arc<dyn Hooks>,
+}
+
+impl Context {
+    pub fn journal_ids(&self) -> impl Iterator<Item = JournalId> + use<> {
+        (0..self.shards.shard_count()).map(JournalId)
+    }
+
+    /// Whether every journal has a committed configuration in which the node does not vote, as far as this node knows.
+    pub fn is_non_voter(&self, node: u32) -> bool {
+        let votes = |member: &journal::Member| member.node == u64::from(node) && member.votes;
+        self.journal_ids().all(|journal| {
+            self.journals.status(journal).is_ok_and(|status| {
+                !status.is_changing && !status.is_joint && !status.members.iter().any(votes)
+            })
+        })
+    }
+}
+
+/// A node's running roles. End them with [`Member::shutdown`] or [`Member::abort`].
+pub struct Member {
+    context: Arc<Context>,
+    adjudicators: Cluster,
+    crossbar: Arc<Crossbar>,
+    ahead: Arc<Ahead>,
+    commits: Arc<dyn Commit>,
+    changes: Arc<MembershipChanges>,
+    versions: Arc<Versions>,
+    quorum: Arc<QuorumMonitor>,
+    clock_sync: Option<Arc<ClockSync>>,
+    network: Network,
+    failure: FailureSignal,
+}
+
+impl Member {
+    /// Opens the roles without waiting for a quorum.
+    pub fn open(config: MemberConfig) -> BoxFuture<'static, Result<Opened, NodeError>> {
+        // Boxed so that openraft's generics are compiled once here, not in every caller.
+        Box::pin(async { Startup::begin(config).await?.finish().await })
+    }
+
+    pub fn storage(&self) -> &Arc<Storage> {
+        &self.context.storage
+    }
+
+    pub fn journals(&self) -> &Arc<Journals> {
+        &self.context.journals
+    }
+
+    pub fn membership(&self) -> &Arc<Membership> {
+        &self.context.membership
+    }
+
+    pub fn heartbeats(&self) -> &Arc<Heartbeats> {
+        &self.context.heartbeats
+    }
+
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.context.clock
+    }
+
+    pub fn ahead(&self) -> &Arc<Ahead> {
+        &self.ahead
+    }
+
+    pub fn commits(&self) -> &Arc<dyn Commit> {
+        &self.commits
+    }
+
+    pub fn changes(&self) -> &Arc<MembershipChanges> {
+        &self.changes
+    }
+
+    pub fn versions(&self) -> &Arc<Versions> {
+        &self.versions
+    }
+
+    pub fn quorum(&self) -> &Arc<QuorumMonitor> {
+        &self.quorum
+    }
+
+    pub fn network(&self) -> &Network {
+        &self.network
+    }
+
+    pub fn shards(&self) -> ShardMap {
+        self.context.shards
+    }
+
+    /// `None` for a node that has not answered a clock probe recently.
+    pub fn clock_status(&self, node: u32) -> Option<ClockStatus> {
+        self.clock_sync.as_ref()?.status(node)
+    }
+
+    /// A reader of all rows, local or remote.
+    pub fn rows(&self) -> Arc<dyn ReadStorage> {
+        let here = self.storage().clone();
+        if here.options().share == Share::ALL {
+            return here;
+        }
+        let replicas = RemoteReplicas::new(self.membership().clone(), self.heartbeats().clone());
+        Arc::new(Scattered { here, replicas: Arc::new(replicas) })
+    }
+
+    /// Waits until every shard has a leader and storage has reached the leaders' floor, so that new snapshots can commit.
+    pub async fn become_ready(&self) -> Result<(), NodeError> {
+        let catch_up = async {
+            for shard in self.shards().shards() {
+                while !self.adjudicators.standing(shard).await.is_some_and(|state| state.leading) {
+                    tokio::time::sleep(LEADER_POLL).await;
+                }
+            }
+            let floor = self.adjudicators.floor().await;
+            if let Some(sync) = &self.clock_sync {
+                sync.resume_from(floor).await;
+            }
+            let reached = self.storage().wait_for(floor).await;
+            if let Some(sync) = &self.clock_sync {
+                sync.wait_until(floor.min(self.storage().changed_at())).await;
+            }
+            reached.map_err(|error| error.to_string())
+        };
+        // A cluster node waits for a quorum indefinitely.
+        let timeout = if self.membership().is_multi_node() { Duration::MAX } else { READY_TIMEOUT };
+        let caught_up = tokio::time::timeout(timeout, catch_up).await;
+        caught_up.unwrap_or_else(|_| Err("timed out".to_owned())).map_err(|reason| {
+            NodeError::Failed(format!("storage did not catch up with the journals: {reason}"))
+        })?;
+        self.changes.enable();
+        Ok(())
+    }
+
+    /// Publishes this node's addresses in the membership table, which also completes a join.
+    pub async fn register(&self, description: &JoinRequest) -> Result<(), NodeError> {
+        let mut own = description.record(self.membership().node_id());
+        // The stored locality is kept unless a new one is given.
+        if own.locality == Locality::default()
+            && let Some(known) = self.membership().get(own.node)
+        {
+            own.locality = known.locality;
+        }
+        while let Err(error) = self.changes.register(&own).await {
+            if matches!(error, ChangeError::Refused(_)) || !self.membership().is_multi_node() {
+                return Err(NodeError::Failed(format!("could not register this node: {error}")));
+            }
+            tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
+            tokio::time::sleep(REGISTER_RETRY).await;
+        }
+        tokio::spawn(self.quorum.clone().run());
+        Ok(())
+    }
+
+    /// Completes this node's decommissioning once it no longer votes. Returns whether the node has left.
+    ///
+    /// Peers reject a node as soon as they apply its removal, so it may never see that commit and a timeout counts as
+    /// success. If the commit was lost, the placement reconciler removes the node once it has stopped.
+    pub async fn try_leave(&self) -> bool {
+        let (node, state) = (self.membership().node_id(), self.membership().own_state());
+        if state != NodeState::Leaving || !self.context.is_non_voter(node) {
+            return state == NodeState::Gone;
+        }
+        match tokio::time::timeout(LEAVE_TIMEOUT, self.changes.finish_removal(node)).await {
+            Ok(Ok(())) | Err(_) => true,
+            Ok(Err(reason)) => {
+                tracing::info!(%reason, "could not commit this node's removal; retrying");
+                false
+            }
+        }
+    }
+
+    /// Resolves when the node must stop: a role has failed, or peers report that the node was removed.
+    pub async fn failed(&self) -> NodeError {
+        let (mut log, mut removed) = (self.journals().failure(), self.network.dismissed());
+        tokio::select! {
+            biased;
+            _ = removed.wait_for(|removed| *removed) => NodeError::Removed,
+            error = self.failure.wait() => error,
+            failed = log.wait_for(Option::is_some) => NodeError::Failed(match failed.as_deref() {
+                Ok(Some(reason)) => format!("the journal failed: {reason}"),
+                _ => "the journal has stopped".to_owned(),
+            }),
+        }
+    }
+
+    /// Whether a peer has reported that this node was removed.
+    pub fn is_removed(&self) -> bool {
+        *self.network.dismissed().borrow()
+    }
+
+    async fn transfer_leaderships(&self) {
+        let (journals, own) = (self.journals(), u64::from(self.membership().node_id()));
+        for journal in self.context.journal_ids() {
+            let Ok(status) = journals.status(journal) else { continue };
+            let successor = status.members.iter().find(|member| {
+                let is_caught_up = member.lacks.is_some_and(|lag| lag < MAX_LAG_TO_LEAD);
+                member.node != own && member.votes && is_caught_up
+            });
+            if let Some(successor) = successor
+                && journals.transfer_leader(journal, successor.node).await.is_ok()
+            {
+                while journals.leader(journal) == Some(own) {
+                    tokio::time::sleep(LEADER_POLL).await;
+                }
+            }
+        }
+    }
+
+    /// Transfers leaderships, stops the roles and flushes storage.
+    pub async fn shutdown(&self) {
+        // On timeout the peers hold an election instead.
+        let _ = tokio::time::timeout(TRANSFER_TIMEOUT, self.transfer_leaderships()).await;
+        self.journals().shutdown().await;
+        self.network.close();
+        self.crossbar.stop();
+        let platform = self.context.platform.clone();
+        // A worker's panic was logged when it happened.
+        let _ =
+            blocking(&*self.context.platform, move || platform.stop_workers(Duration::MAX)).await;
+    }
+
+    /// Stops the worker threads, which must not outlive the async runtime. Blocks briefly.
+    pub fn abort(&self) {
+        self.crossbar.stop();
+        self.context.platform.stop_workers(ABORT_TIMEOUT);
+    }
+}

@@ -1,0 +1,368 @@
+//! Opens a node's roles and registers its RPC services.
+//!
+//! The order is the reverse of the data flow: storage reports what it has applied, the crossbar merges from there, the
+//! journals replay from there, and the adjudicators append to the journals.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use adjudicator::Cluster;
+use adjudicator::ahead::{AHEAD_SERVICE, Ahead};
+use adjudicator::wire::{SHARD_SERVICE, ShardService, WireElsewhere};
+use bytes::Bytes;
+use crossbar::Crossbar;
+use journal::{
+    Candidacy, JOURNAL_SERVICE, JournalConfig, JournalService, Node as Journals, OpenError,
+    WireTransport,
+};
+use protocol::delivery::DeliverySink;
+use protocol::journal::Position;
+use protocol::{ClusterVersion, JournalId};
+use runtime::Clock;
+use storage::{Storage, StorageOptions};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use transport::{CallError, Class, Network, Refusal, Route, Transport};
+
+use super::routing::{DeferredAdjudicators, ShardLeaders};
+use super::{ClockSource, Context, Member, MemberConfig, Opened};
+use crate::changes::MembershipChanges;
+use crate::clocks::{CLOCK_SERVICE, ClockSync};
+use crate::cluster_version::{VERSION_SERVICE, VersionService, Versions};
+use crate::commit::CommitService;
+use crate::heartbeat::{HEARTBEAT_SERVICE, Heartbeats};
+use crate::join::JoinService;
+use crate::placement::reconciler::Reconciler;
+use crate::platform::{Folder, open_storage};
+use crate::quorum::QuorumMonitor;
+use crate::recovery::{RECOVERY_SERVICE, RecoveryService};
+use crate::remote_reads::{READ_SERVICE, ReadService};
+use crate::resync::{self, Resync};
+use crate::snapshot::{SNAPSHOT_SERVICE, SnapshotService};
+use crate::stale_data_check::{self, STALE_DATA_SERVICE, StaleDataService};
+use crate::trimming::{GapGuard, StorageEvents, TRIM_SERVICE, TrimService, Trimmer};
+use crate::view::{self, ADDRESS_SERVICE, AddressService};
+use crate::witness::WitnessSink;
+use crate::{FailureSignal, Identity, Membership, NodeError, Role};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const ROUND_TRIPS: usize = 4;
+
+/// The parts of a node that exist before its journals open.
+pub(super) struct Startup {
+    config: MemberConfig,
+    storage: Arc<Storage>,
+    /// What storage has applied of each journal.
+    positions: BTreeMap<JournalId, Position>,
+    membership: Arc<Membership>,
+    clock: Arc<dyn Clock>,
+    clock_sync: Option<Arc<ClockSync>>,
+    heartbeats: Arc<Heartbeats>,
+    adjudicators: Arc<DeferredAdjudicators>,
+    has_remote_readers: watch::Sender<bool>,
+    failure: FailureSignal,
+}
+
+impl Startup {
+    /// Opens storage and the membership view, and starts to answer clock probes and heartbeats.
+    pub async fn begin(config: MemberConfig) -> Result<Startup, NodeError> {
+        let MemberConfig { identity, platform, network, services, .. } = &config;
+        resync::install_snapshot(&**platform)?;
+        let share = identity.role.rows(identity.share);
+        let options = StorageOptions { share, ..config.storage.clone() };
+        let storage = open_storage(platform, Folder::Storage, options).await?;
+        let applied = storage.applied();
+        let position =
+            |journal| (journal, applied.positions.get(&journal).copied().unwrap_or_default());
+        let positions =
+            identity.shards().shards().map(|shard| position(JournalId(shard.0))).collect();
+        let stored = view::read(storage.as_ref(), applied.watermark).map_err(|error| {
+            NodeError::Corrupt(format!("could not read the membership table: {error}"))
+        })?;
+        let membership = Membership::open(
+            identity.node_id,
+            network.clone(),
+            platform.clone(),
+            stored,
+            identity.cluster_version,
+        );
+        let (clock, clock_sync) = match &config.clock {
+            ClockSource::External(clock) => (clock.clone(), None),
+            ClockSource::System { max_offset } => {
+                let sync = ClockSync::new(
+                    membership.clone(),
+                    network.clone(),
+                    *max_offset,
+                    &config.node_addr,
+                    applied.watermark,
+                );
+                services.register(CLOCK_SERVICE, sync.clone());
+                (sync.clock() as Arc<dyn Clock>, Some(sync))
+            }
+        };
+        let version = membership.version().clone();
+        network.relay_when(move || version.allows(ClusterVersion::V2));
+        let heartbeats = Heartbeats::new(membership.clone(), clock_sync.clone(), storage.clone());
+        services.register(HEARTBEAT_SERVICE, heartbeats.clone());
+        Ok(Startup {
+            config,
+            storage,
+            positions,
+            membership,
+            clock,
+            clock_sync,
+            heartbeats,
+            adjudicators: Arc::default(),
+            has_remote_readers: watch::Sender::new(false),
+            failure: FailureSignal::default(),
+        })
+    }
+
+    /// Checks this node against its peers, then opens the remaining roles.
+    pub async fn finish(self) -> Result<Opened, NodeError> {
+        let clock_check = async {
+            let Some(sync) = &self.clock_sync else { return Ok(()) };
+            sync.begin().await
+        };
+        let (clock_check, (), acknowledged, round_trip) = tokio::join!(
+            clock_check,
+            self.heartbeats.round(),
+            stale_data_check::ask_peers(&self.membership),
+            longest_round_trip(&self.config.network, &self.membership)
+        );
+        clock_check?;
+        let crossbar = self.start_crossbar()?;
+        let journals = match self.open_journals(&crossbar, round_trip).await {
+            Err(OpenError::Trimmed { journal, trimmed, .. })
+                if !self.membership.peers().is_empty() =>
+            {
+                crossbar.stop();
+                let resync = self.into_resync(JournalId(journal), Position(trimmed));
+                return Ok(Opened::Behind(Box::new(resync)));
+            }
+            opened => opened.map_err(|error| open_failed(&error))?,
+        };
+        let node = self.membership.node_id();
+        if let Err(error) = stale_data_check::check(node, &acknowledged, &journals, &self.positions)
+        {
+            crossbar.stop();
+            journals.shutdown().await;
+            return Err(error);
+        }
+        let member = self.assemble(crossbar, Arc::new(journals));
+        let trimmer = Trimmer::new(&self.config, member.context.clone(), self.failure.clone());
+        self.register_services(&member, &trimmer);
+        self.spawn_tasks(&member);
+        self.config.platform.start_maintenance(self.storage, StorageEvents(trimmer))?;
+        Ok(Opened::Running(Arc::new(member)))
+    }
+
+    fn start_crossbar(&self) -> Result<Arc<Crossbar>, NodeError> {
+        let (config, storage) = (&self.config, self.storage.clone());
+        let rows: Arc<dyn DeliverySink> = match config.identity.role {
+            Role::Full | Role::Storage | Role::Gateway => storage,
+            Role::Witness => Arc::new(WitnessSink { storage, mutation: config.hooks.mutation() }),
+        };
+        let subscribers: Vec<Arc<dyn DeliverySink>> =
+            vec![rows, self.adjudicators.clone(), self.membership.clone()];
+        let closed_timestamps = config.hooks.closed_timestamps(self.adjudicators.clone());
+        let watermark = self.storage.applied().watermark;
+        let (crossbar, driver) =
+            Crossbar::new(&self.positions, watermark, closed_timestamps, subscribers);
+        self.storage.connect(crossbar.clone());
+        config.platform.start_crossbar(driver, self.failure.clone())?;
+        Ok(crossbar)
+    }
+
+    async fn open_journals(
+        &self,
+        crossbar: &Arc<Crossbar>,
+        round_trip: Duration,
+    ) -> Result<Journals, OpenError> {
+        let MemberConfig { identity, platform, network, hooks, .. } = &self.config;
+        let (files, directory) = platform.journal_files();
+        let config = hooks.journal_config(JournalConfig {
+            far_readers: Some(self.has_remote_readers.subscribe()),
+            ..journal_config(directory, identity, round_trip)
+        });
+        let sink = GapGuard::new(hooks.journal_sink(crossbar.clone()), self.failure.clone());
+        let transport = Arc::new(WireTransport::new(Arc::new(network.clone())));
+        let positions = self.positions.clone().into_iter().collect();
+        Journals::open(config, files, positions, Arc::new(sink), Some(transport)).await
+    }
+
+    fn into_resync(self, journal: JournalId, trimmed: Position) -> Resync {
+        let MemberConfig { identity, platform, network, services, .. } = self.config;
+        // The node does not vote, so peers must not count it towards their quorum or wait for its clock.
+        services.remove(HEARTBEAT_SERVICE);
+        services.remove(CLOCK_SERVICE);
+        let mut required = self.positions;
+        required.insert(journal, trimmed);
+        Resync { identity, membership: self.membership, network, platform, required }
+    }
+
+    fn assemble(&self, crossbar: Arc<Crossbar>, journals: Arc<Journals>) -> Member {
+        let Startup { config, clock, membership, .. } = self;
+        let context = Arc::new(Context {
+            shards: config.identity.shards(),
+            storage: self.storage.clone(),
+            journals: journals.clone(),
+            membership: membership.clone(),
+            heartbeats: self.heartbeats.clone(),
+            clock: clock.clone(),
+            platform: config.platform.clone(),
+            hooks: config.hooks.clone(),
+        });
+        let logs = context.journal_ids().map(|id| journals.journal(id).expect("opened")).collect();
+        let transport: Arc<dyn Transport> = Arc::new(config.network.clone());
+        let leaders = Arc::new(ShardLeaders { membership: membership.clone(), journals });
+        let remote = Arc::new(WireElsewhere::new(transport.clone(), leaders));
+        let limits = config.hooks.adjudicator_config();
+        let adjudicators =
+            Cluster::start_with(context.shards, logs, clock.clone(), limits, Some(remote));
+        let ahead = Ahead::start(
+            adjudicators.clone(),
+            transport,
+            clock.clone(),
+            crossbar.clone(),
+            self.has_remote_readers.clone(),
+        );
+        self.adjudicators.0.get_or_init(|| adjudicators.clone());
+        let commits =
+            Arc::new(CommitService::new(context.clone(), adjudicators.clone(), config.attempt_ids));
+        let changes = Arc::new(MembershipChanges::new(context.clone(), commits.clone()));
+        let identity = config.identity.clone();
+        Member {
+            versions: Versions::new(
+                context.clone(),
+                changes.clone(),
+                identity,
+                config.finalize_after,
+            ),
+            quorum: QuorumMonitor::new(context.clone()),
+            clock_sync: self.clock_sync.clone(),
+            network: config.network.clone(),
+            failure: self.failure.clone(),
+            context,
+            adjudicators,
+            crossbar,
+            ahead,
+            commits,
+            changes,
+        }
+    }
+
+    fn register_services(&self, member: &Member, trimmer: &Arc<Trimmer>) {
+        let Member { context, adjudicators, ahead, changes, versions, .. } = member;
+        let join = JoinService {
+            identity: self.config.identity.clone(),
+            context: context.clone(),
+            changes: changes.clone(),
+            versions: versions.clone(),
+        };
+        let reads = ReadService {
+            platform: context.platform.clone(),
+            storage: context.storage.clone(),
+            ahead: ahead.clone(),
+        };
+        let stale_data = StaleDataService {
+            shards: context.shards,
+            journals: context.journals.clone(),
+            trimmer: trimmer.clone(),
+        };
+        let rpc = &self.config.services;
+        rpc.register(JOURNAL_SERVICE, Arc::new(JournalService::new(context.journals.receiver())));
+        rpc.register(
+            SHARD_SERVICE,
+            Arc::new(ShardService::new(adjudicators.clone(), ahead.clone())),
+        );
+        rpc.register(AHEAD_SERVICE, ahead.clone());
+        rpc.register(TRIM_SERVICE, Arc::new(TrimService(trimmer.clone())));
+        rpc.register(VERSION_SERVICE, Arc::new(VersionService(versions.clone())));
+        rpc.register(transport::STRANGERS, Arc::new(join));
+        rpc.register(SNAPSHOT_SERVICE, Arc::new(SnapshotService(context.clone())));
+        rpc.register(ADDRESS_SERVICE, Arc::new(AddressService(self.membership.clone())));
+        rpc.register(RECOVERY_SERVICE, Arc::new(RecoveryService(context.clone())));
+        rpc.register(READ_SERVICE, Arc::new(reads));
+        rpc.register(STALE_DATA_SERVICE, Arc::new(stale_data));
+    }
+
+    fn spawn_tasks(&self, member: &Member) {
+        tokio::spawn(member.versions.clone().run());
+        tokio::spawn(self.heartbeats.clone().run());
+        if let Some(sync) = self.clock_sync.clone() {
+            sync.connect(member.journals().clone());
+            let failure = self.failure.clone();
+            tokio::spawn(async move { failure.raise(sync.run().await) });
+        }
+        let (changes, homes) = (member.changes.clone(), self.config.identity.home_regions.clone());
+        tokio::spawn(Reconciler::new(member.context.clone(), changes.clone(), homes).run());
+        let (membership, address) = (self.membership.clone(), self.config.node_addr.clone());
+        tokio::spawn(view::announce_address(membership, address, move || changes.is_enabled()));
+    }
+}
+
+fn open_failed(error: &OpenError) -> NodeError {
+    let kind = match error {
+        OpenError::Foreign { .. } | OpenError::Newer { .. } => NodeError::DataDirectory,
+        OpenError::Corrupt { .. } | OpenError::Trimmed { .. } => NodeError::Corrupt,
+        OpenError::Full { .. } => NodeError::DiskFull,
+        _ => NodeError::Failed,
+    };
+    kind(error.to_string())
+}
+
+fn journal_config(
+    directory: PathBuf,
+    identity: &Identity,
+    longest_round_trip: Duration,
+) -> JournalConfig {
+    let timing = journal::timing::for_round_trip(longest_round_trip);
+    // A witness campaigns last, because it would have to transfer leadership at once. With a much longer timeout
+    // its leader lease would make it reject other candidates.
+    let (election_ms, candidacy) = match identity.role {
+        Role::Witness => (timing.election_ms * 3 / 2, Candidacy::Last),
+        _ => (timing.election_ms, Candidacy::InTurn),
+    };
+    JournalConfig {
+        identity: identity.cluster_id.as_u64_pair().0,
+        node: u64::from(identity.node_id),
+        // A joining node is added to existing Raft groups.
+        voters: match identity.joined {
+            None => vec![u64::from(identity.node_id)],
+            Some(_) => Vec::new(),
+        },
+        heartbeat_ms: timing.heartbeat_ms,
+        election_ms,
+        candidacy,
+        ..JournalConfig::single(directory)
+    }
+}
+
+/// The minimum of several round trips, which filters out scheduling delays.
+async fn round_trip(network: &Network, node: u64) -> Option<Duration> {
+    let route = Route { node, class: Class::Control, service: ADDRESS_SERVICE };
+    let mut shortest = None;
+    // The first also connects.
+    for _ in 0..=ROUND_TRIPS {
+        let begun = Instant::now();
+        match network.request(route, Bytes::new(), PROBE_TIMEOUT).await {
+            // The peer is starting too.
+            Err(CallError::Refused(Refusal::NoService { .. })) => {}
+            Err(CallError::Refused(_)) => break,
+            _ => {}
+        }
+        shortest = Some(shortest.unwrap_or(Duration::MAX).min(begun.elapsed()));
+    }
+    shortest
+}
+
+/// The round trip to the farthest reachable peer, which determines the election timeout.
+async fn longest_round_trip(network: &Network, membership: &Membership) -> Duration {
+    let others = membership.peers();
+    let measured = others.iter().map(|node| round_trip(network, *node));
+    let measured = futures::future::join_all(measured).await;
+    measured.into_iter().flatten().max().unwrap_or_default()
+}

@@ -1,0 +1,374 @@
+//! Replica placement: a pure function that picks the next Raft configuration change or leadership transfer for a journal.
+//!
+//! Voters are spread over regions first, then over zones:
+//!
+//! | nodes | voters | survives |
+//! | --- | --- | --- |
+//! | one in each of three zones | 3 | loss of a zone |
+//! | two in each of three zones | 6; the quorum is 4 | loss of a zone; of a zone and a node without data loss |
+//! | two regions and a witness in a third | 3 | loss of a region |
+//!
+//! With fewer nodes than the configured voter count, the largest odd number votes. All other nodes are learners. A voter
+//! keeps its vote unless another node improves the spread. A leaving node keeps its vote until a replacement has caught up,
+//! so redundancy never drops in between.
+
+pub mod reconciler;
+pub mod write_locality;
+
+use std::collections::BTreeSet;
+
+use journal::{GroupStatus, Member};
+
+use crate::record::{ClusterSettings, NodeRecord, NodeState, Role};
+
+/// A learner that is more entries behind is not promoted.
+const MAX_LAG_TO_VOTE: u64 = 1_000;
+/// A voter that is more entries behind is not made leader: commits would stall while it catches up.
+pub const MAX_LAG_TO_LEAD: u64 = 100;
+
+/// The inputs of a placement decision. Node `own` is the journal's leader.
+pub struct Placement<'a> {
+    pub own: u64,
+    pub status: &'a GroupStatus,
+    /// All rows of the membership table, including removed nodes.
+    pub nodes: &'a [NodeRecord],
+    pub settings: &'a ClusterSettings,
+    /// The journal's home region, or else the region that most commits come from.
+    pub home: Option<&'a str>,
+    pub is_reachable: &'a (dyn Fn(u32) -> bool + Sync),
+}
+
+/// The next change that a journal needs.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    Done,
+    /// A change is in progress, or a learner must catch up first.
+    Wait,
+    AddLearner(u64),
+    SetVoters(BTreeSet<u64>),
+    RemoveLearner(u64),
+    TransferLeader(u64),
+}
+
+fn voter_count(eligible: usize, replicas: usize) -> usize {
+    match eligible {
+        _ if eligible >= replicas => replicas,
+        0 => 0,
+        _ => eligible - 1 + eligible % 2,
+    }
+}
+
+impl Placement<'_> {
+    fn member(&self, node: u32) -> Option<&Member> {
+        self.status.members.iter().find(|member| member.node == u64::from(node))
+    }
+
+    fn votes(&self, node: u32) -> bool {
+        self.member(node).is_some_and(|member| member.votes)
+    }
+
+    fn is_own(&self, node: u32) -> bool {
+        u64::from(node) == self.own
+    }
+
+    /// Whether the node can vote immediately.
+    fn is_eligible(&self, record: &NodeRecord) -> bool {
+        let is_caught_up = || {
+            let lacks = self.member(record.node).and_then(|member| member.lacks);
+            lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_VOTE) && (self.is_reachable)(record.node)
+        };
+        let is_voter = self.is_own(record.node) || self.votes(record.node);
+        record.may_vote() && (is_voter || is_caught_up())
+    }
+
+    /// The target voter count once all remaining nodes have caught up.
+    fn wanted(&self) -> usize {
+        let staying = self.nodes.iter().filter(|record| record.may_vote()).count();
+        voter_count(staying, self.settings.journal_replicas as usize)
+    }
+
+    /// The desired voters.
+    fn voters(&self) -> BTreeSet<u64> {
+        let leaves = |one: &NodeRecord| one.state == NodeState::Leaving;
+        let can = |one: &&NodeRecord| self.is_eligible(one) || leaves(one) && self.votes(one.node);
+        let eligible: Vec<&NodeRecord> = self.nodes.iter().filter(can).collect();
+        let voter_count = voter_count(eligible.len(), self.wanted());
+        let mut chosen: Vec<&NodeRecord> = Vec::new();
+        while chosen.len() < voter_count {
+            let rank = |record: &&&NodeRecord| {
+                let here = &record.locality;
+                let in_region = chosen.iter().filter(|one| one.locality.region == here.region);
+                let in_zone = chosen.iter().filter(|one| one.locality == *here);
+                // A sole voter must be able to lead.
+                let cannot_lead =
+                    voter_count == 1 && self.leader_rank(u64::from(record.node)).is_none();
+                (
+                    leaves(record),
+                    cannot_lead,
+                    in_region.count(),
+                    in_zone.count(),
+                    record.role == Role::Witness,
+                    !self.is_at_home(record),
+                    !self.votes(record.node),
+                    !(self.is_own(record.node) || (self.is_reachable)(record.node)),
+                    !self.is_own(record.node),
+                    record.node,
+                )
+            };
+            let is_unchosen =
+                |one: &&&NodeRecord| chosen.iter().all(|other| other.node != one.node);
+            let next = eligible.iter().filter(is_unchosen).min_by_key(rank);
+            chosen.push(next.expect("there are more than are chosen"));
+        }
+        chosen.into_iter().map(|record| u64::from(record.node)).collect()
+    }
+
+    fn is_at_home(&self, record: &NodeRecord) -> bool {
+        self.home.is_some_and(|home| home == record.locality.region)
+    }
+
+    /// Lower is better; `None` if the node should not lead.
+    fn leader_rank(&self, node: u64) -> Option<usize> {
+        let record = self.nodes.iter().find(|record| u64::from(record.node) == node)?;
+        let regions = &self.settings.leader_regions;
+        let place = regions.iter().position(|region| *region == record.locality.region);
+        let leads = record.role.keeps_rows() && record.state == NodeState::Member;
+        leads.then(|| match self.is_at_home(record) {
+            true => 0,
+            false => 1 + place.unwrap_or(regions.len()),
+        })
+    }
+
+    /// A caught-up voter that ranks better as leader than this node.
+    fn successor(&self) -> Option<u64> {
+        let own = self.leader_rank(self.own).unwrap_or(usize::MAX);
+        let voters = self.status.members.iter().filter(|member| {
+            let is_caught_up = member.lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
+            let is_reachable = || u32::try_from(member.node).is_ok_and(|n| (self.is_reachable)(n));
+            member.votes && member.node != self.own && is_caught_up && is_reachable()
+        });
+        let ranked =
+            voters.filter_map(|member| Some((self.leader_rank(member.node)?, member.node)));
+        ranked.filter(|(leader_rank, _)| *leader_rank < own).min().map(|(_, node)| node)
+    }
+
+    pub fn next_step(&self) -> Step {
+        if self.status.is_changing {
+            return Step::Wait;
+        }
+        if self.status.is_joint {
+            // A previous leader stopped in joint consensus. Finish the change.
+            return Step::SetVoters(self.voters());
+        }
+        let is_missing = |record: &&NodeRecord| {
+            let stays = !matches!(record.state, NodeState::Leaving | NodeState::Gone);
+            stays && self.member(record.node).is_none()
+        };
+        if let Some(missing) = self.nodes.iter().find(is_missing) {
+            return Step::AddLearner(u64::from(missing.node));
+        }
+        // Transfer leadership first: the next change may demote this node.
+        if let Some(next) = self.successor() {
+            return Step::TransferLeader(next);
+        }
+        let members = self.status.members.iter();
+        let voting: BTreeSet<u64> =
+            members.filter(|member| member.votes).map(|member| member.node).collect();
+        let voters = self.voters();
+        if !voters.is_empty() && voters != voting {
+            return Step::SetVoters(voters);
+        }
+        let is_removed = |record: &&NodeRecord| {
+            let is_learner = self.member(record.node).is_some_and(|member| !member.votes);
+            record.state == NodeState::Gone && is_learner
+        };
+        if let Some(gone) = self.nodes.iter().find(is_removed) {
+            return Step::RemoveLearner(u64::from(gone.node));
+        }
+        if voting.len() < self.wanted() { Step::Wait } else { Step::Done }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+    use crate::record::Locality;
+
+    fn record(node: u32, region: &str, zone: &str) -> NodeRecord {
+        let locality = Locality { region: region.to_owned(), zone: zone.to_owned() };
+        NodeRecord { node, locality, ..NodeRecord::default() }
+    }
+
+    fn zones(all: &[&str]) -> Vec<NodeRecord> {
+        (1..).zip(all).map(|(node, zone)| record(node, "r", zone)).collect()
+    }
+
+    fn status(members: &[(u64, bool, Option<u64>)]) -> GroupStatus {
+        let members = members.iter().map(|&(node, votes, lacks)| Member { node, votes, lacks });
+        let members = members.collect();
+        GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false }
+    }
+
+    /// All nodes are caught up, and the given ones vote.
+    fn all_caught_up(nodes: &[NodeRecord], voting: &[u64]) -> GroupStatus {
+        let member = |record: &NodeRecord| {
+            let node = u64::from(record.node);
+            (node, voting.contains(&node), Some(0))
+        };
+        status(&nodes.iter().map(member).collect::<Vec<_>>())
+    }
+
+    fn settings(journal_replicas: u32, leader_regions: &[&str]) -> ClusterSettings {
+        let leader_regions = leader_regions.iter().map(|region| (*region).to_owned()).collect();
+        ClusterSettings { journal_replicas, leader_regions }
+    }
+
+    fn step(status: &GroupStatus, nodes: &[NodeRecord], settings: &ClusterSettings) -> Step {
+        step_without(status, nodes, settings, 0)
+    }
+
+    fn step_without(
+        status: &GroupStatus,
+        nodes: &[NodeRecord],
+        settings: &ClusterSettings,
+        dead: u32,
+    ) -> Step {
+        let is_reachable = &|node| node != dead;
+        Placement { own: 1, status, nodes, settings, home: None, is_reachable }.next_step()
+    }
+
+    fn vote(voters: &[u64]) -> Step {
+        Step::SetVoters(voters.iter().copied().collect())
+    }
+
+    #[test]
+    fn a_node_learns_and_three_vote_when_they_have_caught_up() {
+        let three = zones(&["a", "b", "c"]);
+        let plain = ClusterSettings::default();
+        assert_eq!(step(&status(&[(1, true, None)]), &three[..2], &plain), Step::AddLearner(2));
+        let learned = status(&[(1, true, None), (2, false, Some(0))]);
+        assert_eq!(step(&learned, &three[..2], &plain), Step::Done, "two do not vote");
+        assert_eq!(step(&learned, &three, &plain), Step::AddLearner(3));
+        let silent = status(&[(1, true, None), (2, false, Some(0)), (3, false, None)]);
+        assert_eq!(step(&silent, &three, &plain), Step::Wait);
+        let near = status(&[(1, true, None), (2, false, Some(0)), (3, false, Some(9))]);
+        assert_eq!(step(&near, &three, &plain), vote(&[1, 2, 3]));
+        assert_eq!(step_without(&near, &three, &plain, 3), Step::Wait, "nobody votes who is dead");
+        let mut done = all_caught_up(&three, &[1, 2, 3]);
+        assert_eq!(step(&done, &three, &plain), Step::Done);
+        done.is_joint = true;
+        assert_eq!(step(&done, &three, &plain), vote(&[1, 2, 3]), "an earlier leader's is ended");
+        let mut joining = three.clone();
+        joining[2].state = NodeState::Joining;
+        assert_eq!(step(&near, &joining, &plain), Step::Done, "not before it has joined");
+    }
+
+    #[test]
+    fn voters_stand_where_the_loss_of_a_place_takes_few() {
+        let plain = ClusterSettings::default();
+        let nodes = zones(&["a", "a", "b", "c"]);
+        assert_eq!(step(&all_caught_up(&nodes, &[1]), &nodes, &plain), vote(&[1, 3, 4]));
+        assert_eq!(step(&all_caught_up(&nodes, &[1, 2, 3]), &nodes, &plain), vote(&[1, 3, 4]));
+        let six = zones(&["a", "a", "a", "b", "b", "c", "c", "c"]);
+        let wanted = vote(&[1, 2, 4, 5, 6, 7]);
+        assert_eq!(step(&all_caught_up(&six, &[1, 4, 6]), &six, &settings(6, &[])), wanted);
+        let mut regions = [record(1, "e", "a"), record(2, "e", "b"), record(3, "w", "a")].to_vec();
+        regions.extend([record(4, "w", "b"), record(5, "n", "a"), record(6, "e", "c")]);
+        regions[4].role = Role::Witness;
+        assert_eq!(step(&all_caught_up(&regions, &[1]), &regions, &plain), vote(&[1, 3, 5]));
+        let five = vote(&[1, 2, 3, 4, 5]);
+        assert_eq!(step(&all_caught_up(&regions, &[1]), &regions, &settings(5, &[])), five);
+    }
+
+    #[test]
+    fn who_leaves_loses_the_vote_to_another_and_then_the_journal() {
+        let plain = ClusterSettings::default();
+        let mut nodes = zones(&["a", "b", "c", "c"]);
+        nodes[2].state = NodeState::Leaving;
+        assert_eq!(step(&all_caught_up(&nodes, &[1, 2, 3]), &nodes, &plain), vote(&[1, 2, 4]));
+        let voted = all_caught_up(&nodes, &[1, 2, 4]);
+        assert_eq!(step(&voted, &nodes, &plain), Step::Done, "it may still read");
+        nodes[2] = NodeRecord::gone(3);
+        assert_eq!(step(&voted, &nodes, &plain), Step::RemoveLearner(3));
+        let left = status(&[(1, true, None), (2, true, Some(0)), (4, true, Some(0))]);
+        assert_eq!(step(&left, &nodes, &plain), Step::Done);
+        // The one that takes its place has not caught up, and after a crash nobody knows how far it is.
+        nodes[2].state = NodeState::Leaving;
+        let mut early = all_caught_up(&nodes, &[1, 2, 3]);
+        for lacks in [Some(MAX_LAG_TO_VOTE + 1), None] {
+            early.members[3].lacks = lacks;
+            assert_eq!(step_without(&early, &nodes, &plain, 3), Step::Done, "three go on voting");
+        }
+        nodes[2] = NodeRecord::gone(3);
+        // Forced, with nobody to take the place: one votes rather than two.
+        let two = [nodes[0].clone(), nodes[1].clone(), NodeRecord::gone(3)];
+        assert_eq!(step(&all_caught_up(&two, &[1, 2, 3]), &two, &plain), vote(&[1]));
+    }
+
+    #[test]
+    fn the_leader_hands_over_when_another_is_wanted_more() {
+        let plain = ClusterSettings::default();
+        let mut nodes = vec![record(1, "e", "a"), record(2, "w", "a"), record(3, "n", "a")];
+        let all = all_caught_up(&nodes, &[1, 2, 3]);
+        assert_eq!(step(&all, &nodes, &settings(3, &["e", "w"])), Step::Done);
+        assert_eq!(step(&all, &nodes, &settings(3, &["n", "w"])), Step::TransferLeader(3));
+        assert_eq!(
+            step_without(&all, &nodes, &settings(3, &["n", "w"]), 3),
+            Step::TransferLeader(2)
+        );
+        nodes[1].role = Role::Witness;
+        for state in [NodeState::Drained, NodeState::Leaving] {
+            nodes[0].state = state;
+            assert_eq!(step(&all, &nodes, &plain), Step::TransferLeader(3), "no witness");
+        }
+        let two = [nodes[0].clone(), nodes[2].clone()];
+        assert_eq!(
+            step(&all_caught_up(&two, &[1]), &two, &plain),
+            vote(&[3]),
+            "who votes alone leads"
+        );
+    }
+
+    #[test]
+    fn a_home_has_a_voter_of_its_journal_and_that_one_leads() {
+        let regions = ["e", "w", "n", "s"];
+        let nodes: Vec<NodeRecord> =
+            (1..).zip(regions).map(|(node, region)| record(node, region, "a")).collect();
+        let next = |voting: &[u64], home, dead| {
+            let (status, settings) = (all_caught_up(&nodes, voting), settings(3, &["e"]));
+            let is_reachable = &|node| node != dead;
+            let (status, settings, home) = (&status, &settings, Some(home));
+            Placement { own: 1, status, nodes: &nodes, settings, home, is_reachable }.next_step()
+        };
+        assert_eq!(next(&[1], "s", 0), vote(&[1, 2, 4]));
+        assert_eq!(next(&[1, 2, 4], "s", 0), Step::TransferLeader(4));
+        assert_eq!(next(&[1, 2, 4], "s", 4), Step::Done, "who is wanted next leads meanwhile");
+        assert_eq!(next(&[1, 2, 3], "e", 0), Step::Done);
+    }
+
+    #[test]
+    fn what_was_chosen_is_chosen_again() {
+        for seed in 0..2_000 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut nodes: Vec<NodeRecord> = Vec::new();
+            for node in 1..=random.random_range(3..12) {
+                let region = ["e", "w", "n"][random.random_range(0..3)];
+                let mut one = record(node, region, ["a", "b", "c"][random.random_range(0..3)]);
+                if node > 1 && random.random_ratio(1, 5) {
+                    one.role = Role::Witness;
+                }
+                nodes.push(one);
+            }
+            let set = settings([3, 5, 6][random.random_range(0..3)], &[]);
+            let mut voting = vec![1];
+            if let Step::SetVoters(voters) = step(&all_caught_up(&nodes, &voting), &nodes, &set) {
+                voting = voters.into_iter().collect();
+            }
+            let again = step(&all_caught_up(&nodes, &voting), &nodes, &set);
+            assert_eq!(again, Step::Done, "seed {seed}: {nodes:?} with {voting:?}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The placement reconciler: moves each journal's Raft configuration towards the membership table.
+//!
+//! Every node reconciles the journals that it leads. Each step is derived from the current configuration, so a new leader
+//! continues where the old one stopped. The leader of journal 0 also completes the removal of leaving nodes that are dead.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use journal::MembershipError;
+use protocol::{JournalId, ShardId};
+use tokio::time::Instant;
+
+use super::{Placement, Step};
+use crate::NodeState;
+use crate::changes::MembershipChanges;
+use crate::member::Context;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+/// A leaving node that is unreachable for this long counts as dead.
+const DEAD_AFTER: Duration = Duration::from_secs(2);
+
+pub struct Reconciler {
+    context: Arc<Context>,
+    changes: Arc<MembershipChanges>,
+    home_regions: Vec<String>,
+    /// Leaving nodes only.
+    unreachable_since: BTreeMap<u32, Instant>,
+}
+
+impl Reconciler {
+    pub fn new(
+        context: Arc<Context>,
+        changes: Arc<MembershipChanges>,
+        home_regions: Vec<String>,
+    ) -> Reconciler {
+        Reconciler { context, changes, home_regions, unreachable_since: BTreeMap::new() }
+    }
+
+    /// Runs until the process ends. Sleeps while the node is alone.
+    pub async fn run(mut self) {
+        let context = self.context.clone();
+        let membership = &context.membership;
+        // The sender lives in `membership`.
+        let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
+        let own = Some(u64::from(membership.node_id()));
+        loop {
+            for journal in context.journal_ids() {
+                if context.journals.leader(journal) == own
+                    && let Err(error) = self.reconcile(journal).await
+                    && !matches!(error, MembershipError::NotLeader { .. })
+                {
+                    tracing::info!(%journal, %error, "Raft configuration change failed; retrying");
+                }
+            }
+            if context.journals.leader(JournalId(0)) == own
+                && let Some(node) = self.find_dead_node(Instant::now())
+                && let Err(reason) = self.changes.finish_removal(node).await
+            {
+                tracing::info!(node, %reason, "could not remove a dead node; retrying");
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn reconcile(&self, journal: JournalId) -> Result<(), MembershipError> {
+        let journals = &self.context.journals;
+        match self.next_step(journal)? {
+            Step::Done | Step::Wait => Ok(()),
+            Step::AddLearner(node) => journals.add_learner(journal, node).await,
+            Step::SetVoters(voters) => journals.change_voters(journal, voters).await,
+            Step::RemoveLearner(node) => journals.remove(journal, node).await,
+            Step::TransferLeader(node) => journals.transfer_leader(journal, node).await,
+        }
+    }
+
+    fn next_step(&self, journal: JournalId) -> Result<Step, MembershipError> {
+        let Context { journals, membership, heartbeats, shards, .. } = &*self.context;
+        let status = journals.status(journal)?;
+        if let Some(survivors) = journals.survivors(journal) {
+            return Ok(if status.is_changing { Step::Wait } else { Step::SetVoters(survivors) });
+        }
+        let settings = membership.settings();
+        let writing = heartbeats.writing_region().filter(|_| settings.leader_regions.is_empty());
+        let home = shards.home_of_shard(ShardId(journal.0));
+        let home = home.and_then(|home| self.home_regions.get(home as usize));
+        let placement = Placement {
+            own: membership.node_id().into(),
+            status: &status,
+            nodes: &membership.all(),
+            settings: &settings,
+            home: home.or(writing.as_ref()).map(String::as_str),
+            is_reachable: &|node| membership.is_reachable(node),
+        };
+        Ok(placement.next_step())
+    }
+
+    /// A leaving node that is dead and no longer votes.
+    fn find_dead_node(&mut self, now: Instant) -> Option<u32> {
+        let membership = &self.context.membership;
+        let mut nodes = membership.nodes();
+        nodes.retain(|one| one.state == NodeState::Leaving && !membership.is_reachable(one.node));
+        let since = |node| self.unreachable_since.get(&node).copied().unwrap_or(now);
+        self.unreachable_since = nodes.iter().map(|one| (one.node, since(one.node))).collect();
+        let dead = self.unreachable_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
+        dead.map(|(node, _)| *node).find(|node| self.context.is_non_voter(*node))
+    }
+}

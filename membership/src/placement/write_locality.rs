@@ -1,0 +1,69 @@
+//! Follow-the-workload leadership: finds the region that most commits come from.
+//!
+//! Journals without a home region are led from there, unless the operator has set leader regions. A leadership transfer stalls
+//! commits for about a second, so a region must dominate for a while. All nodes see the same counts and only one region can
+//! dominate, so leaders agree.
+
+use std::collections::{BTreeMap, VecDeque};
+
+/// The window, in heartbeat rounds.
+const ROUNDS: usize = 20;
+/// In this many rounds the region must have [`PERCENT`] of the commits, and at least [`COMMITS_MIN`].
+const ROUNDS_WON: usize = 15;
+const PERCENT: u64 = 80;
+const COMMITS_MIN: u64 = 5;
+
+/// Recent commit counts by region.
+#[derive(Default)]
+pub struct WriteLocality {
+    /// Each node's counter in its last heartbeat.
+    counted: BTreeMap<u32, u64>,
+    winners: VecDeque<Option<String>>,
+}
+
+impl WriteLocality {
+    /// Each item is a node, its region and its commits since it started.
+    pub fn record_round(&mut self, round: impl IntoIterator<Item = (u32, String, u64)>) {
+        let mut regions = BTreeMap::<String, u64>::new();
+        for (node, region, commits) in round {
+            let before = self.counted.insert(node, commits).unwrap_or(commits);
+            *regions.entry(region).or_default() += commits.saturating_sub(before);
+        }
+        let least = (regions.values().sum::<u64>() * PERCENT).div_ceil(100).max(COMMITS_MIN);
+        let winner = regions.into_iter().find(|(_, commits)| *commits >= least);
+        self.winners.push_front(winner.map(|(region, _)| region));
+        self.winners.truncate(ROUNDS);
+    }
+
+    /// The region that should lead, if one stands out.
+    pub fn region(&self) -> Option<&String> {
+        let winners = || self.winners.iter().flatten();
+        winners().find(|region| winners().filter(|other| other == region).count() >= ROUNDS_WON)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_leads_when_it_has_written_nearly_alone_for_a_while() {
+        let (mut writers, mut counts) = (WriteLocality::default(), (0, 0));
+        let mut after = |rounds: usize, east: u64, west: u64| {
+            for _ in 0..rounds {
+                counts = (counts.0 + east, counts.1 + west);
+                writers.record_round([
+                    (1, "east".to_owned(), counts.0),
+                    (2, "west".to_owned(), counts.1),
+                ]);
+            }
+            writers.region().cloned().unwrap_or_default()
+        };
+        assert_eq!(after(50, 70, 30), "", "both write");
+        assert_eq!(after(50, 0, 1), "", "hardly anybody does");
+        assert_eq!(after(3, 0, 100_000), "", "a burst");
+        assert_eq!(after(ROUNDS_WON, 10, 90), "west");
+        assert_eq!(after(ROUNDS / 2, 90, 10), "", "it stays where it is meanwhile");
+        assert_eq!(after(ROUNDS / 2, 90, 10), "east");
+    }
+}

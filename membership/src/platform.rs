@@ -1,0 +1,94 @@
+//! What a node needs from its machine: a data directory and threads.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use runtime::files::Files;
+use storage::{KvEngine, Storage, StorageOptions};
+
+use crate::trimming::StorageEvents;
+use crate::{FailureSignal, Identity, NodeError};
+
+/// A folder of the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Folder {
+    Journal,
+    Storage,
+    /// A storage snapshot that a resync is receiving.
+    PartialSnapshot,
+    /// A durable snapshot that replaces storage at the next start.
+    CompleteSnapshot,
+}
+
+/// Implemented by the binary and by the simulator. Methods may block.
+pub trait Platform: Send + Sync {
+    /// Changes the stored identity atomically and durably, and returns the result.
+    fn update_identity(&self, change: &dyn Fn(&mut Identity)) -> Result<Identity, NodeError>;
+
+    /// The last value given to [`Platform::store_address_cache`].
+    fn load_address_cache(&self) -> Option<Vec<u8>>;
+
+    /// Atomic and durable.
+    fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError>;
+
+    /// The file system and path of [`Folder::Journal`].
+    fn journal_files(&self) -> (Arc<dyn Files>, PathBuf);
+
+    /// Creates an empty engine if the folder does not exist.
+    fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError>;
+
+    fn exists(&self, folder: Folder) -> bool;
+
+    /// Succeeds if the folder does not exist.
+    fn remove(&self, folder: Folder) -> Result<(), NodeError>;
+
+    /// Atomic and durable. `to` must not exist.
+    fn rename(&self, from: Folder, to: Folder) -> Result<(), NodeError>;
+
+    /// Whether the disk has room for a transaction of this size. Called for every commit.
+    fn has_space(&self, bytes: u64, now_ms: u64) -> bool;
+
+    /// Runs `work` where it may block.
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// Runs the crossbar until it is stopped, and raises its error if it fails.
+    fn start_crossbar(
+        &self,
+        driver: crossbar::Driver,
+        failure: FailureSignal,
+    ) -> Result<(), NodeError>;
+
+    /// Flushes storage and collects its garbage periodically.
+    fn start_maintenance(
+        &self,
+        storage: Arc<Storage>,
+        events: StorageEvents,
+    ) -> Result<(), NodeError>;
+
+    /// Waits up to `timeout` for the stopped crossbar, then ends maintenance. Later calls do nothing.
+    fn stop_workers(&self, timeout: Duration);
+}
+
+/// Awaits blocking work. Fails if it panics or the runtime is shutting down.
+pub(crate) async fn blocking<T: Send + 'static>(
+    platform: &dyn Platform,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, String> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    platform.spawn_blocking(Box::new(move || drop(sender.send(work()))));
+    result.await.map_err(|_| "a background task ended unexpectedly".to_owned())
+}
+
+pub(crate) async fn open_storage(
+    platform: &Arc<dyn Platform>,
+    folder: Folder,
+    options: StorageOptions,
+) -> Result<Arc<Storage>, NodeError> {
+    let owned = platform.clone();
+    let open = move || {
+        Storage::open(owned.open_engine(folder)?, options)
+            .map_err(|error| NodeError::Corrupt(format!("storage: {error}")))
+    };
+    blocking(&**platform, open).await.map_err(NodeError::Failed)?
+}

@@ -1,0 +1,86 @@
+//! Whether this node reaches a quorum, for `/readyz` and the status document.
+//!
+//! A snapshot needs every journal, so each must have a leader and a majority of voters that answer this node's heartbeats.
+//! Raft's own view is not enough: a leader that has lost its followers still names itself. Nothing is written or sent.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use journal::GroupStatus;
+
+use crate::member::Context;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Failed checks in a row before the quorum counts as lost: longer than an election or one missed heartbeat.
+const FAILED_CHECKS_MAX: u32 = 10;
+
+pub struct QuorumMonitor {
+    context: Arc<Context>,
+
+    failed_checks: AtomicU32,
+}
+
+impl QuorumMonitor {
+    pub(crate) fn new(context: Arc<Context>) -> Arc<QuorumMonitor> {
+        Arc::new(QuorumMonitor { context, failed_checks: AtomicU32::new(0) })
+    }
+
+    pub fn is_lost(&self) -> bool {
+        self.failed_checks.load(Ordering::Relaxed) >= FAILED_CHECKS_MAX && !self.check()
+    }
+
+    /// Checks until the process ends. Sleeps while the node is alone.
+    pub async fn run(self: Arc<Self>) {
+        let membership = &self.context.membership;
+        // The sender lives in `membership`.
+        let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if !self.check() {
+                if self.failed_checks.fetch_add(1, Ordering::Relaxed) + 1 == FAILED_CHECKS_MAX {
+                    tracing::warn!("this node has lost its quorum; see quorate node ls");
+                }
+            } else if self.failed_checks.swap(0, Ordering::Relaxed) >= FAILED_CHECKS_MAX {
+                tracing::warn!("this node has a quorum again");
+            }
+        }
+    }
+
+    fn check(&self) -> bool {
+        let answers = |node| {
+            u32::try_from(node)
+                .is_ok_and(|node| self.context.heartbeats.last_response(node).is_some())
+        };
+        self.context.journal_ids().all(|journal| {
+            let status = self.context.journals.status(journal);
+            status.is_ok_and(|status| has_quorum(&status, answers))
+        })
+    }
+}
+
+fn has_quorum(journal: &GroupStatus, answers: impl Fn(u64) -> bool) -> bool {
+    let voters = || journal.members.iter().filter(|member| member.votes);
+    let answering = voters().filter(|voter| answers(voter.node)).count();
+    journal.leader.is_some_and(answers) && answering * 2 > voters().count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quorum_is_the_leader_and_most_voters_whatever_learners_do() {
+        let has = |leader, answering: &[u64]| {
+            let member = |node| journal::Member { node, votes: node <= 4, lacks: None };
+            let members = (1..=7).map(member).collect();
+            let status =
+                GroupStatus { leader, term: 1, members, is_changing: false, is_joint: false };
+            has_quorum(&status, |node| answering.contains(&node))
+        };
+        assert!(has(Some(1), &[1, 2, 3]));
+        assert!(!has(Some(1), &[1, 2, 5, 6, 7]));
+        assert!(!has(Some(4), &[1, 2, 3]));
+        assert!(!has(None, &[1, 2, 3, 4]));
+    }
+}

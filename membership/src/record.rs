@@ -1,0 +1,305 @@
+//! Rows of the membership table: one per node, and one for the cluster settings.
+//!
+//! ```text
+//! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard
+//! settings   version │ voters per journal, leader regions
+//! ```
+//!
+//! A full member without tags is written in version 1, which older binaries also read.
+
+use bytes::Bytes;
+use protocol::key::{NODE_TABLE, PRIMARY_INDEX, prefix};
+use protocol::share::Share;
+use protocol::transaction::{ConflictClass, Write};
+use serde::{Deserialize, Serialize};
+
+use crate::wire::take_optional;
+
+const PLAIN_VERSION: u8 = 1;
+const EXTENDED_VERSION: u8 = 2;
+const SETTINGS_VERSION: u8 = 1;
+/// The settings row sorts after the node rows.
+const SETTINGS_INDEX: u16 = PRIMARY_INDEX + 1;
+
+/// A node's failure domain, from `--locality`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Locality {
+    pub region: String,
+    pub zone: String,
+}
+
+impl std::fmt::Display for Locality {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "region={},zone={}", self.region, self.zone)
+    }
+}
+
+impl std::str::FromStr for Locality {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Locality, String> {
+        let mut locality = Locality::default();
+        for pair in text.split(',').filter(|pair| !pair.is_empty()) {
+            let field = match pair.split_once('=') {
+                Some(("region", value)) if !value.is_empty() => (&mut locality.region, value),
+                Some(("zone", value)) if !value.is_empty() => (&mut locality.zone, value),
+                _ => return Err(format!("\"{pair}\": expected region=NAME,zone=NAME")),
+            };
+            *field.0 = field.1.to_owned();
+        }
+        Ok(locality)
+    }
+}
+
+/// What a node stores and serves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Stores all rows, votes, leads and serves SQL.
+    #[default]
+    Full,
+    /// Keeps journals and votes; has no rows and serves no SQL.
+    Witness,
+    /// Keeps journals and rows, all or a --share of them; votes and leads; serves no SQL.
+    Storage,
+    /// Serves SQL with the rows of the nearest nodes that have them; never votes.
+    Gateway,
+}
+
+impl Role {
+    pub fn name(self) -> &'static str {
+        match self {
+            Role::Full => "full",
+            Role::Witness => "witness",
+            Role::Storage => "storage",
+            Role::Gateway => "gateway",
+        }
+    }
+
+    pub fn serves_sql(self) -> bool {
+        matches!(self, Role::Full | Role::Gateway)
+    }
+
+    /// Only nodes that store rows are chosen as leaders.
+    pub fn keeps_rows(self) -> bool {
+        matches!(self, Role::Full | Role::Storage)
+    }
+
+    /// The rows that this role stores, given its `--share`.
+    pub fn rows(self, share: Share) -> Share {
+        if self.keeps_rows() { share } else { Share::NONE }
+    }
+}
+
+/// A node's lifecycle state.
+///
+/// | state | receives the journals | may vote | leads | serves SQL |
+/// | --- | --- | --- | --- | --- |
+/// | joining | yes | no | no | not yet |
+/// | member | yes | yes | yes | yes |
+/// | drained | yes | yes | no | no |
+/// | leaving | yes | until another does | no | no |
+/// | gone | no | no | no | no, and never again |
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeState {
+    Joining,
+    #[default]
+    Member,
+    Drained,
+    Leaving,
+    Gone,
+}
+
+impl NodeState {
+    pub fn name(self) -> &'static str {
+        match self {
+            NodeState::Joining => "joining",
+            NodeState::Member => "member",
+            NodeState::Drained => "drained",
+            NodeState::Leaving => "leaving",
+            NodeState::Gone => "gone",
+        }
+    }
+
+    /// Whether the node has finished joining and is not leaving.
+    pub fn is_established(self) -> bool {
+        matches!(self, NodeState::Member | NodeState::Drained)
+    }
+}
+
+/// One node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRecord {
+    pub node: u32,
+    pub node_addr: String,
+    /// Empty where no SQL is served.
+    pub sql_addr: String,
+    pub http_addr: String,
+    pub locality: Locality,
+    pub version: String,
+    /// This and the following fields are appended by [`NodeRecord::encode`].
+    #[serde(skip)]
+    pub role: Role,
+    #[serde(skip)]
+    pub state: NodeState,
+    #[serde(skip)]
+    pub tags: Vec<String>,
+    /// The storage shard; see [`NodeRecord::rows`].
+    #[serde(skip)]
+    pub share: Share,
+}
+
+impl NodeRecord {
+    pub fn key(node: u32) -> Bytes {
+        let mut key = prefix(NODE_TABLE, PRIMARY_INDEX).to_vec();
+        key.extend_from_slice(&node.to_be_bytes());
+        key.into()
+    }
+
+    /// The tombstone of a removed node, which keeps its id from being reused.
+    pub fn gone(node: u32) -> NodeRecord {
+        NodeRecord { node, state: NodeState::Gone, ..NodeRecord::default() }
+    }
+
+    /// Whether it may keep, or be given, a vote.
+    pub fn may_vote(&self) -> bool {
+        self.state.is_established() && self.role != Role::Gateway
+    }
+
+    /// The rows that this node can serve.
+    pub fn rows(&self) -> Share {
+        match self.state {
+            NodeState::Joining | NodeState::Gone => Share::NONE,
+            _ => self.role.rows(self.share),
+        }
+    }
+
+    /// Whether this node can supply the storage snapshot for a node with that role and shard.
+    pub fn can_seed(&self, role: Role, share: Share) -> bool {
+        let has_storage = !matches!(self.state, NodeState::Joining | NodeState::Gone);
+        let has_catalog = self.role != Role::Witness;
+        has_storage
+            && (role == Role::Witness || has_catalog && self.rows().includes(role.rows(share)))
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let more = (self.role, self.state);
+        if more == (Role::Full, NodeState::Member) && self.tags.is_empty() {
+            return postcard::to_extend(self, vec![PLAIN_VERSION]).expect("plain data");
+        }
+        postcard::to_extend(&(self, more, &self.tags, self.share), vec![EXTENDED_VERSION])
+            .expect("plain data")
+    }
+
+    /// The row as a transaction writes it.
+    pub fn write(&self) -> Write {
+        let class = Some(ConflictClass::Exclusive);
+        Write { key: NodeRecord::key(self.node), value: Some(self.encode().into()), class }
+    }
+
+    pub fn decode(value: &[u8]) -> Option<NodeRecord> {
+        let (version, rest) = value.split_first()?;
+        let (record, more) = postcard::take_from_bytes::<NodeRecord>(rest).ok()?;
+        match *version {
+            PLAIN_VERSION => Some(record),
+            EXTENDED_VERSION => {
+                let ((role, state), mut more) = postcard::take_from_bytes(more).ok()?;
+                let (tags, share) =
+                    (take_optional(&mut more).ok()?, take_optional(&mut more).ok()?);
+                Some(NodeRecord { role, state, tags, share, ..record })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Cluster-wide settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterSettings {
+    /// The target number of voters per journal.
+    pub journal_replicas: u32,
+    /// Preferred regions for leaders, best first; empty for no preference.
+    pub leader_regions: Vec<String>,
+}
+
+impl Default for ClusterSettings {
+    fn default() -> ClusterSettings {
+        ClusterSettings { journal_replicas: 3, leader_regions: Vec::new() }
+    }
+}
+
+impl ClusterSettings {
+    pub fn is_key(key: &[u8]) -> bool {
+        key.starts_with(&prefix(NODE_TABLE, SETTINGS_INDEX))
+    }
+
+    pub fn write(&self) -> Write {
+        let value = postcard::to_extend(self, vec![SETTINGS_VERSION]).expect("plain data");
+        let class = Some(ConflictClass::Exclusive);
+        let key = Bytes::copy_from_slice(&prefix(NODE_TABLE, SETTINGS_INDEX));
+        Write { key, value: Some(value.into()), class }
+    }
+
+    pub fn decode(value: &[u8]) -> Option<ClusterSettings> {
+        match value.split_first() {
+            Some((&SETTINGS_VERSION, rest)) => postcard::from_bytes(rest).ok(),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn localities_are_named_or_refused() {
+        let locality: Locality = "region=eu-west,zone=a".parse().expect("well formed");
+        assert_eq!((locality.region.as_str(), locality.zone.as_str()), ("eu-west", "a"));
+        assert_eq!(locality.to_string().parse(), Ok(locality));
+        for wrong in ["zone", "zone=", "rack=3", "region=a,zone"] {
+            assert!(wrong.parse::<Locality>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_record_survives_its_bytes_and_a_plain_one_is_what_earlier_programs_wrote() {
+        let plain = NodeRecord {
+            node: 7,
+            node_addr: "10.0.0.7:7432".to_owned(),
+            sql_addr: "10.0.0.7:5432".to_owned(),
+            http_addr: "10.0.0.7:8432".to_owned(),
+            locality: Locality { region: "r".to_owned(), zone: "z".to_owned() },
+            version: "0.1.0".to_owned(),
+            ..NodeRecord::default()
+        };
+        let mut earlier = vec![1, 7];
+        for text in ["10.0.0.7:7432", "10.0.0.7:5432", "10.0.0.7:8432", "r", "z", "0.1.0"] {
+            earlier.push(u8::try_from(text.len()).expect("short"));
+            earlier.extend_from_slice(text.as_bytes());
+        }
+        assert_eq!(plain.encode(), earlier);
+        let drained = NodeRecord { state: NodeState::Drained, ..plain.clone() };
+        let witness = NodeRecord { role: Role::Witness, ..plain.clone() };
+        let tagged = NodeRecord { tags: vec!["batch".to_owned()], ..plain.clone() };
+        let share = "3/4".parse().expect("a share");
+        let storage = NodeRecord { role: Role::Storage, share, ..plain.clone() };
+        for record in [plain, storage, drained, witness, tagged, NodeRecord::gone(9)] {
+            let written = record.write();
+            assert_eq!(written.key, NodeRecord::key(record.node));
+            assert_eq!(NodeRecord::decode(&written.value.expect("a value")), Some(record));
+        }
+        assert_eq!(NodeRecord::decode(&[9, 1, 2]), None);
+    }
+
+    #[test]
+    fn settings_survive_their_bytes_and_are_no_node() {
+        let leader_regions = vec!["eu".to_owned()];
+        let settings = ClusterSettings { journal_replicas: 6, leader_regions };
+        let written = settings.write();
+        assert!(ClusterSettings::is_key(&written.key));
+        assert!(!ClusterSettings::is_key(&NodeRecord::key(1)));
+        assert_eq!(ClusterSettings::decode(&written.value.expect("a value")), Some(settings));
+    }
+}

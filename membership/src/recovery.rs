@@ -1,0 +1,78 @@
+//! Quorum recovery (`quorate cluster recover`): continues after exactly half of the voters are permanently lost.
+//!
+//! Nothing can commit without a quorum, so the command goes to all survivors directly, in two phases. Each checks that it
+//! cannot reach the lost nodes, then lets its Raft groups treat all survivors together as a quorum
+//! ([`Journals::declare_lost`]). The new leaders make the survivors the voters, and an ordinary decommission follows.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use journal::Node as Journals;
+use transport::{Caller, Class, Route, Service};
+
+use crate::member::Context;
+use crate::{ChangeError, wire};
+
+pub const RECOVERY_SERVICE: u16 = 10;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// `Ask` only validates; `Declare` takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Phase {
+    Ask,
+    Declare,
+}
+
+fn run_phase(context: &Context, phase: Phase, lost: &BTreeSet<u64>) -> Result<(), String> {
+    let membership = &context.membership;
+    let mut named = membership.nodes().into_iter().filter(|one| lost.contains(&one.node.into()));
+    if let Some(alive) = named.find(|one| membership.is_reachable(one.node)) {
+        return Err(format!(
+            "node {} is not lost: node {} can reach it",
+            alive.node,
+            membership.node_id()
+        ));
+    }
+    let step = match phase {
+        Phase::Ask => Journals::check_lost,
+        Phase::Declare => Journals::declare_lost,
+    };
+    context
+        .journal_ids()
+        .try_for_each(|journal| step(&context.journals, journal, lost))
+        .map_err(|error| error.to_string())
+}
+
+/// Declares the nodes lost on every survivor. Nothing changes unless all survivors agree first.
+pub async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), ChangeError> {
+    let lost: BTreeSet<u64> = lost.iter().copied().map(u64::from).collect();
+    for phase in [Phase::Ask, Phase::Declare] {
+        run_phase(context, phase, &lost).map_err(ChangeError::Refused)?;
+        let request = (phase, &lost);
+        let survivors = context.membership.peers().into_iter().filter(|node| !lost.contains(node));
+        let asked = survivors.map(|node| {
+            let route = Route { node, class: Class::Control, service: RECOVERY_SERVICE };
+            context.membership.call::<()>(route, &request, REQUEST_TIMEOUT)
+        });
+        if let Some(reason) = join_all(asked).await.into_iter().find_map(Result::err) {
+            return Err(ChangeError::Refused(format!(
+                "all surviving nodes must be running and agree; {reason}"
+            )));
+        }
+    }
+    tracing::warn!(?lost, "continuing without the nodes that the operator declared lost");
+    Ok(())
+}
+
+/// Runs a phase on behalf of the coordinating node.
+pub struct RecoveryService(pub Arc<Context>);
+
+impl Service for RecoveryService {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let done = wire::decode(&body).and_then(|(phase, lost)| run_phase(&self.0, phase, &lost));
+        Box::pin(std::future::ready(done.map(|()| wire::encode(&()))))
+    }
+}

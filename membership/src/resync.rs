@@ -1,0 +1,109 @@
+//! Replaces the storage of a member that needs journal entries which the others have trimmed.
+//!
+//! 1. A leader sends a Raft snapshot instead of the entries. The node stops applying and restarts its process.
+//! 2. At startup the log begins after storage ends. The node copies another node's storage to `storage.partial`.
+//! 3. If the copy reaches the log, it is renamed to `storage.new`, and the process restarts again.
+//! 4. At startup `storage.new` replaces `storage`.
+//!
+//! Each step follows from what is on disk, so a crash anywhere repeats it. The log and its votes are kept, and with them
+//! the node's id. The old rows stay until the copy is durable, and are never served.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::JournalId;
+use protocol::journal::Position;
+use storage::StorageOptions;
+use transport::Network;
+
+use crate::platform::{Folder, open_storage};
+use crate::snapshot::{self, FetchError};
+use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform};
+
+/// Between two rounds through the sources.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A node whose storage must be replaced before it can run.
+pub struct Resync {
+    pub(crate) identity: Identity,
+    pub(crate) membership: Arc<Membership>,
+    pub(crate) network: Network,
+    pub(crate) platform: Arc<dyn Platform>,
+    /// The positions that a snapshot must have reached.
+    pub(crate) required: BTreeMap<JournalId, Position>,
+}
+
+impl Resync {
+    /// Retries until a snapshot is stored. Returns [`NodeError::Restart`] on success.
+    pub async fn run(self) -> NodeError {
+        let mut removed = self.network.dismissed();
+        tokio::select! {
+            fetched = self.fetch() => {
+                fetched.err().unwrap_or_else(|| NodeError::Restart("storage was copied".to_owned()))
+            }
+            _ = removed.wait_for(|removed| *removed) => NodeError::Removed,
+        }
+    }
+
+    async fn fetch(&self) -> Result<(), NodeError> {
+        let Resync { identity, network, platform, .. } = self;
+        let partial = Folder::PartialSnapshot;
+        loop {
+            for source in self.sources() {
+                tracing::warn!(source, "storage is behind the journals; fetching a snapshot");
+                platform.remove(partial)?;
+                match snapshot::fetch(network, source, platform, partial, identity).await {
+                    Ok(()) if self.is_recent(partial).await? => {
+                        return platform.rename(partial, Folder::CompleteSnapshot);
+                    }
+                    Ok(()) => tracing::warn!(source, "that node's storage is behind too"),
+                    Err(FetchError::Remote(reason)) => {
+                        tracing::warn!(source, reason, "could not fetch the snapshot");
+                    }
+                    Err(FetchError::Local(reason)) => {
+                        platform.remove(partial)?;
+                        return Err(NodeError::Failed(format!(
+                            "could not store a snapshot from node {source}: {reason}; the data directory needs free \
+                             space for a second copy of this node's rows"
+                        )));
+                    }
+                }
+            }
+            tracing::warn!(
+                "no node could supply this node's rows; retrying. Start a node that has them, or join a new node \
+                 and run quorate node decommission {}",
+                identity.node_id
+            );
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Nodes that store this node's rows, those in its region first.
+    fn sources(&self) -> Vec<u64> {
+        let Identity { node_id, role, share, .. } = self.identity;
+        let region = self.membership.get(node_id).unwrap_or_default().locality.region;
+        let mut nodes = self.membership.nodes();
+        // The membership here is old: a node that was joining may be a member by now. If not, it refuses.
+        let as_member = |one: &NodeRecord| NodeRecord { state: NodeState::Member, ..one.clone() };
+        nodes.retain(|one| one.node != node_id && as_member(one).can_seed(role, share));
+        nodes.sort_by_key(|one| one.locality.region != region);
+        nodes.iter().map(|one| u64::from(one.node)).collect()
+    }
+
+    async fn is_recent(&self, folder: Folder) -> Result<bool, NodeError> {
+        let storage = open_storage(&self.platform, folder, StorageOptions::default()).await?;
+        let positions = storage.applied().positions;
+        let reached = |journal| positions.get(journal).copied().unwrap_or_default();
+        Ok(self.required.iter().all(|(journal, required)| reached(journal) >= *required))
+    }
+}
+
+/// Replaces storage with a complete snapshot, if there is one. Must run before storage is opened.
+pub(crate) fn install_snapshot(platform: &dyn Platform) -> Result<(), NodeError> {
+    if !platform.exists(Folder::CompleteSnapshot) {
+        return Ok(());
+    }
+    platform.remove(Folder::Storage)?;
+    platform.rename(Folder::CompleteSnapshot, Folder::Storage)
+}

@@ -1,0 +1,84 @@
+//! Detects a node that starts on an old copy of its data directory, such as a restored disk snapshot.
+//!
+//! Such a node has lost Raft entries that it acknowledged, so its vote could elect a leader without committed entries. Before
+//! it handles any Raft message, it asks its peers what it has acknowledged and exits if it has less. Peers keep this only in
+//! memory: if they have all restarted, an old copy looks like a node that was down.
+//!
+//! Upholds: D1
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use journal::Node as Journals;
+use protocol::JournalId;
+use protocol::journal::Position;
+use protocol::key::ShardMap;
+use serde::{Deserialize, Serialize};
+use transport::{Caller, Class, Route, Service};
+
+use crate::trimming::Trimmer;
+use crate::{Membership, NodeError, wire};
+
+pub const STALE_DATA_SERVICE: u16 = 9;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How much of a journal a node has reported as durable.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Acknowledged {
+    pub journal: JournalId,
+    pub log_index: Option<u64>,
+    pub in_storage: Position,
+}
+
+/// Tells a starting peer what it has acknowledged to this node.
+pub struct StaleDataService {
+    pub shards: ShardMap,
+    pub journals: Arc<Journals>,
+    pub trimmer: Arc<Trimmer>,
+}
+
+impl Service for StaleDataService {
+    fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let journals = self.shards.shards().map(|shard| JournalId(shard.0));
+        let acknowledged = journals.map(|journal| Acknowledged {
+            journal,
+            log_index: self.journals.confirmed_index(journal, caller.node),
+            in_storage: self.trimmer.durable_position(caller.node, journal),
+        });
+        Box::pin(std::future::ready(Ok(wire::encode(&acknowledged.collect::<Vec<_>>()))))
+    }
+}
+
+/// What the reachable peers remember about this node.
+pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
+    let asked = membership.peers().into_iter().map(|node| {
+        let route = Route { node, class: Class::Control, service: STALE_DATA_SERVICE };
+        membership.call::<Vec<Acknowledged>>(route, &(), REQUEST_TIMEOUT)
+    });
+    join_all(asked).await.into_iter().flatten().flatten().collect()
+}
+
+/// Fails if the local log or storage is behind what was acknowledged.
+pub fn check(
+    own: u32,
+    acknowledged: &[Acknowledged],
+    journals: &Journals,
+    stored: &BTreeMap<JournalId, Position>,
+) -> Result<(), NodeError> {
+    let is_forgotten = |one: &&Acknowledged| {
+        one.log_index > journals.last_index(one.journal)
+            || stored.get(&one.journal).is_some_and(|stored| one.in_storage > *stored)
+    };
+    let Some(Acknowledged { journal, .. }) = acknowledged.iter().find(is_forgotten) else {
+        return Ok(());
+    };
+    let message = format!(
+        "this data directory is older than what node {own} acknowledged for journal {journal}: it \
+                 is an earlier copy, or the disk lost writes. Start the node on its latest data directory, \
+                 or join a new node and run quorate node decommission {own}"
+    );
+    Err(NodeError::DataDirectory(message))
+}

@@ -1,0 +1,193 @@
+//! Raft log compaction: trims each journal to what all of its members have flushed to storage.
+//!
+//! A journal's Raft snapshot holds no rows, so a member that misses trimmed entries needs a full [resync](crate::resync). Each
+//! node reports its durable positions to its peers; a member that has not reported is assumed to need everything. `retention`
+//! caps how much is kept for a lagging member.
+
+pub mod retention;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use protocol::journal::{BoxFuture, JournalSink, Position};
+use protocol::{ClusterVersion, JournalId};
+use serde::{Deserialize, Serialize};
+use storage::{Applied, EngineError, MaintenanceEvents};
+use transport::{Caller, Class, Network, Route, Service, Transport};
+
+use self::retention::Progress;
+use crate::hooks::Event;
+use crate::member::{Context, MemberConfig};
+use crate::{FailureSignal, NodeError, wire};
+
+pub const TRIM_SERVICE: u16 = 3;
+
+type Positions = BTreeMap<JournalId, Position>;
+
+#[derive(Serialize, Deserialize)]
+struct DurablePositions {
+    positions: Vec<(JournalId, Position)>,
+}
+
+/// Tracks every node's durable positions and trims the local log.
+pub(crate) struct Trimmer {
+    context: Arc<Context>,
+    network: Network,
+    /// `--max-journal-retention`.
+    retention_bytes: Option<u64>,
+    durable: Mutex<HashMap<u64, Positions>>,
+
+    failure: FailureSignal,
+    /// Storage reports from a thread outside the runtime.
+    runtime: tokio::runtime::Handle,
+}
+
+impl Trimmer {
+    pub fn new(
+        config: &MemberConfig,
+        context: Arc<Context>,
+        failure: FailureSignal,
+    ) -> Arc<Trimmer> {
+        Arc::new(Trimmer {
+            context,
+            network: config.network.clone(),
+            retention_bytes: config.max_journal_retention,
+            durable: Mutex::default(),
+            failure,
+            runtime: tokio::runtime::Handle::current(),
+        })
+    }
+
+    /// The last position that a node has reported as durable since this node started.
+    pub fn durable_position(&self, node: u64, journal: JournalId) -> Position {
+        let durable = self.durable.lock();
+        durable
+            .get(&node)
+            .and_then(|positions| positions.get(&journal))
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// Where the size limit would cut each journal.
+    fn at_limit(&self) -> Positions {
+        // Older binaries cannot resync.
+        let may_limit = self.context.membership.is_multi_node()
+            && self.context.membership.version().allows(ClusterVersion::V2);
+        if !may_limit {
+            return Positions::new();
+        }
+        let limit =
+            retention::limit_bytes(self.retention_bytes, self.context.storage.approximate_bytes());
+        self.context.journals.positions_to_keep(limit)
+    }
+
+    fn record(&self, node: u64, positions: Positions, at_limit: &Positions) {
+        self.durable.lock().insert(node, positions.clone());
+        let journals = &self.context.journals;
+        let own = u64::from(self.context.membership.node_id());
+        for journal in positions.into_keys() {
+            let Ok(status) = journals.status(journal) else { continue };
+            let progress = |node| Progress {
+                record: u32::try_from(node).ok().and_then(|node| self.context.membership.get(node)),
+                durable: self.durable_position(node, journal),
+            };
+            let others = status.members.iter().filter(|member| member.node != own);
+            let others: Vec<Progress> = others.map(|member| progress(member.node)).collect();
+            let at_limit = at_limit.get(&journal).copied().unwrap_or_default();
+            let position = retention::trim_position(&progress(own), &others, at_limit);
+            if position > Position::default() {
+                self.context.hooks.observe(Event::Trimmed { journal, position });
+                journals.trim(journal, position);
+            }
+        }
+    }
+}
+
+/// Receives storage's flushes and failures.
+pub struct StorageEvents(pub(crate) Arc<Trimmer>);
+
+impl MaintenanceEvents for StorageEvents {
+    fn durable(&self, applied: &Applied) {
+        let trimmer = &self.0;
+        let _entered = trimmer.runtime.enter();
+        let others = trimmer.context.membership.peers();
+        if !others.is_empty() {
+            let positions = applied.positions.iter().map(|(journal, at)| (*journal, *at)).collect();
+            let body = wire::encode(&DurablePositions { positions });
+            for node in others {
+                let route = Route { node, class: Class::Control, service: TRIM_SERVICE };
+                if let Err(error) = trimmer.network.notify(route, body.clone()) {
+                    // The next flush reports again.
+                    tracing::debug!(node, %error, "could not report durable positions");
+                }
+            }
+        }
+        trimmer.record(
+            u64::from(trimmer.context.membership.node_id()),
+            applied.positions.clone(),
+            &trimmer.at_limit(),
+        );
+    }
+
+    fn failed(&self, error: &EngineError) {
+        self.0.failure.raise(NodeError::Failed(format!("storage failed: {error}")));
+    }
+}
+
+/// Receives the durable positions of peers.
+pub(crate) struct TrimService(pub Arc<Trimmer>);
+
+impl Service for TrimService {
+    fn notice(&self, caller: Caller, body: Bytes) {
+        match wire::decode::<DurablePositions>(&body).ok() {
+            Some(durable) => self.0.record(
+                caller.node,
+                durable.positions.into_iter().collect(),
+                &Positions::new(),
+            ),
+            None => tracing::warn!(node = caller.node, "could not decode a trim report"),
+        }
+    }
+}
+
+/// Stops delivery and starts a resync when a journal skips entries. Storage must never apply anything after a gap.
+pub(crate) struct GapGuard {
+    sink: Arc<dyn JournalSink>,
+    failure: FailureSignal,
+    has_gap: AtomicBool,
+}
+
+impl GapGuard {
+    pub fn new(sink: Arc<dyn JournalSink>, failure: FailureSignal) -> GapGuard {
+        GapGuard { sink, failure, has_gap: AtomicBool::new(false) }
+    }
+}
+
+impl JournalSink for GapGuard {
+    fn deliver(
+        &self,
+        journal: JournalId,
+        entries: Vec<(Position, Arc<protocol::journal::JournalEntry>)>,
+    ) {
+        if !self.has_gap.load(Ordering::Acquire) {
+            self.sink.deliver(journal, entries);
+        }
+    }
+
+    fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
+        self.sink.back_pressure(journal)
+    }
+
+    fn skipped(&self, journal: JournalId, from: Position, to: Position) {
+        self.has_gap.store(true, Ordering::Release);
+        let message = format!(
+            "this node is missing entries {} to {} of journal {journal}, which the leader has trimmed",
+            from.0 + 1,
+            to.0
+        );
+        self.failure.raise(NodeError::Restart(message));
+    }
+}

@@ -1,0 +1,85 @@
+//! How much of a journal is kept for members that lag behind.
+//!
+//! The log is kept until every member's storage has it, up to a size limit. Beyond the limit a member is left behind and
+//! later copies another node's storage ([`crate::resync`]). So entries are dropped only once a node that can give that copy
+//! has them durably: for a member without such a node the log is the only way to its rows, and it is kept at any size.
+
+use protocol::journal::Position;
+
+use crate::record::NodeRecord;
+
+/// The least default limit.
+const DEFAULT_LIMIT_BYTES: u64 = 1 << 30;
+
+/// The size limit. The default grows with storage: until the log is larger, replaying it is cheaper than a copy.
+pub fn limit_bytes(configured: Option<u64>, storage_bytes: u64) -> u64 {
+    configured.unwrap_or(storage_bytes.max(DEFAULT_LIMIT_BYTES))
+}
+
+/// A member of a journal, and up to where its storage is known to be durable.
+pub struct Progress {
+    /// `None` if this node has not applied the member's row yet.
+    pub record: Option<NodeRecord>,
+    pub durable: Position,
+}
+
+/// Where to trim a journal. `at_limit` is the position that would bring the log down to its size limit.
+pub fn trim_position(own: &Progress, others: &[Progress], at_limit: Position) -> Position {
+    let in_snapshot = |member: &NodeRecord| {
+        let can_seed = |source: &NodeRecord| source.can_seed(member.role, member.share);
+        let sources = others.iter().chain([own]);
+        let sources = sources.filter(|source| source.record.as_ref().is_some_and(can_seed));
+        sources.map(|source| source.durable).max()
+    };
+    let needs_after = |member: &Progress| {
+        if member.durable >= at_limit {
+            return member.durable;
+        }
+        let in_snapshot = member.record.as_ref().and_then(in_snapshot).unwrap_or_default();
+        member.durable.max(at_limit.min(in_snapshot))
+    };
+    others.iter().map(needs_after).fold(own.durable, Position::min)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{NodeState, Role};
+
+    fn progress((kind, durable): (&str, u64)) -> Progress {
+        let full = NodeRecord::default();
+        let record = match kind {
+            "full" => Some(full),
+            "joining" => Some(NodeRecord { state: NodeState::Joining, ..full }),
+            "witness" => Some(NodeRecord { role: Role::Witness, ..full }),
+            "unknown" => None,
+            share => Some(NodeRecord {
+                role: Role::Storage,
+                share: share.parse().expect("a share"),
+                ..full
+            }),
+        };
+        Progress { record, durable: Position(durable) }
+    }
+
+    #[test]
+    fn a_member_is_left_behind_only_beyond_the_limit_and_if_its_rows_can_be_copied() {
+        // This node first; the position at the limit; the result.
+        for (members, at_limit, expected) in [
+            ([("full", 90), ("full", 80), ("full", 10)], 0, 10),
+            ([("full", 90), ("full", 80), ("full", 10)], 50, 50),
+            ([("full", 90), ("full", 80), ("full", 70)], 50, 70),
+            ([("full", 20), ("full", 80), ("full", 70)], 50, 20),
+            ([("full", 90), ("witness", 5), ("joining", 0)], 50, 50),
+            ([("witness", 90), ("full", 30), ("full", 10)], 50, 30),
+            ([("witness", 90), ("joining", 90), ("full", 10)], 50, 10),
+            ([("1/2", 90), ("1/2", 90), ("2/2", 10)], 50, 10),
+            ([("1/2", 90), ("2/2", 90), ("4/4", 10)], 50, 50),
+            ([("full", 90), ("full", 90), ("unknown", 0)], 50, 0),
+        ] {
+            let [own, others @ ..] = members.map(progress);
+            let found = trim_position(&own, &others, Position(at_limit));
+            assert_eq!(found, Position(expected), "{members:?} with the limit at {at_limit}");
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! This node's view of the membership table.
+//!
+//! The table is replicated like any other, so all nodes see the same changes in the same order. [`Membership`] subscribes to
+//! the crossbar and passes addresses and removals on to the transport.
+//!
+//! It also caches the node list in the data directory. Storage is flushed lazily, so after a crash it may lack the very rows
+//! that say where to fetch the missing journal entries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use protocol::delivery::{ApplyError, Delivery, DeliverySink};
+use protocol::key::{NODE_TABLE, PREFIX_BYTES, prefix_end};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::{ActiveVersion, ClusterVersion, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use transport::{Caller, Class, Network, Route, Service, Transport};
+
+use crate::record::{ClusterSettings, NodeRecord, NodeState, Role};
+use crate::{Platform, wire};
+
+/// The maximum number of nodes in a cluster.
+pub const NODES_MAX: usize = 64;
+
+/// An entry of the address cache.
+#[derive(Serialize, Deserialize)]
+struct CachedNode {
+    #[serde(flatten)]
+    record: NodeRecord,
+    role: Role,
+    #[serde(rename = "standing")]
+    state: NodeState,
+}
+
+/// A missing or damaged cache counts as empty: the table is authoritative.
+fn load_cache(platform: &dyn Platform) -> Vec<NodeRecord> {
+    let Some(text) = platform.load_address_cache() else { return Vec::new() };
+    match serde_json::from_slice::<Vec<CachedNode>>(&text) {
+        Ok(all) => all
+            .into_iter()
+            .map(|CachedNode { record, role, state }| NodeRecord { role, state, ..record })
+            .collect(),
+        Err(error) => {
+            tracing::warn!( %error, "ignoring the damaged address cache (nodes.json)");
+            Vec::new()
+        }
+    }
+}
+
+/// The membership table at one timestamp.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MembershipSnapshot {
+    /// Ordered by id, including removed nodes.
+    pub nodes: Vec<NodeRecord>,
+    pub settings: ClusterSettings,
+}
+
+impl MembershipSnapshot {
+    /// Returns `false` if the row cannot be decoded.
+    fn insert_row(&mut self, key: &[u8], value: &[u8]) -> bool {
+        if ClusterSettings::is_key(key) {
+            return ClusterSettings::decode(value).map(|new| self.settings = new).is_some();
+        }
+        NodeRecord::decode(value).map(|record| self.nodes.push(record)).is_some()
+    }
+
+    /// The nodes that have not been removed.
+    pub fn present(&self) -> impl Iterator<Item = &NodeRecord> {
+        self.nodes.iter().filter(|record| record.state != NodeState::Gone)
+    }
+}
+
+/// Reads the table at a timestamp that storage has reached.
+pub fn read(storage: &dyn ReadStorage, tau: Timestamp) -> Result<MembershipSnapshot, ReadError> {
+    let start = NODE_TABLE.0.to_be_bytes();
+    let end = prefix_end(&start).expect("not the last table");
+    let request = ScanRequest {
+        start: Bytes::copy_from_slice(&start),
+        end: end.into(),
+        tau,
+        direction: Direction::Ascending,
+        filter: None,
+        limit: None,
+    };
+    let mut cursor = storage.scan(request)?;
+    let mut rows = Vec::new();
+    while cursor.next_batch(&mut rows, NODES_MAX)? {}
+    let mut snapshot = MembershipSnapshot::default();
+    for row in &rows {
+        if !snapshot.insert_row(&row.key, &row.value) {
+            let what = "a row of the membership table has an unsupported version";
+            return Err(ReadError::Corrupt(what.to_owned()));
+        }
+    }
+    Ok(snapshot)
+}
+
+/// The latest membership that this node has applied.
+pub struct Membership {
+    node_id: u32,
+    platform: Arc<dyn Platform>,
+    network: Network,
+    nodes: RwLock<BTreeMap<u32, NodeRecord>>,
+    settings: RwLock<ClusterSettings>,
+    is_multi_node: AtomicBool,
+    version: ActiveVersion,
+    changed: watch::Sender<u64>,
+}
+
+impl Membership {
+    /// Starts from the stored table, plus cached nodes that storage does not have yet.
+    pub(crate) fn open(
+        node_id: u32,
+        network: Network,
+        platform: Arc<dyn Platform>,
+        known: MembershipSnapshot,
+        version: ClusterVersion,
+    ) -> Arc<Membership> {
+        let mut nodes = load_cache(&*platform);
+        nodes.retain(|one| known.nodes.iter().all(|node| node.node != one.node));
+        nodes.extend(known.nodes);
+        let membership = Membership {
+            node_id,
+            platform,
+            network,
+            nodes: RwLock::default(),
+            settings: RwLock::default(),
+            is_multi_node: AtomicBool::new(false),
+            version: ActiveVersion::new(version),
+            changed: watch::Sender::new(0),
+        };
+        membership.update(known.settings, nodes);
+        Arc::new(membership)
+    }
+
+    /// Runs before subscribers are notified, so a node's address is durable before it becomes a voter.
+    fn store_cache(&self) {
+        let cached = |record: NodeRecord| {
+            let (role, state) = (record.role, record.state);
+            CachedNode { record, role, state }
+        };
+        let all: Vec<CachedNode> = self.all().into_iter().map(cached).collect();
+        let text = serde_json::to_vec_pretty(&all).expect("plain data");
+        if let Err(error) = self.platform.store_address_cache(&text) {
+            tracing::warn!(%error, "could not write the address cache (nodes.json)");
+        }
+    }
+
+    fn update(&self, settings: ClusterSettings, records: Vec<NodeRecord>) {
+        *self.settings.write() = settings;
+        let is_changed =
+            records.iter().any(|record| self.get(record.node).as_ref() != Some(record));
+        for record in records {
+            let node = u64::from(record.node);
+            if record.node != self.node_id {
+                match record.state {
+                    NodeState::Gone => self.network.dismiss(node),
+                    _ => self.network.set_address(node, record.node_addr.clone()),
+                }
+                self.is_multi_node.store(true, Ordering::SeqCst);
+            }
+            self.nodes.write().insert(record.node, record);
+        }
+        if is_changed {
+            self.store_cache();
+        }
+        self.changed.send_modify(|version| *version += 1);
+    }
+
+    /// Whether there is, or ever was, another node than this one.
+    pub fn is_multi_node(&self) -> bool {
+        self.is_multi_node.load(Ordering::SeqCst)
+    }
+
+    /// The active cluster version.
+    pub fn version(&self) -> &ActiveVersion {
+        &self.version
+    }
+
+    pub fn node_id(&self) -> u32 {
+        self.node_id
+    }
+
+    pub fn settings(&self) -> ClusterSettings {
+        self.settings.read().clone()
+    }
+
+    /// The current nodes.
+    pub fn nodes(&self) -> Vec<NodeRecord> {
+        let nodes = self.nodes.read();
+        nodes.values().filter(|record| record.state != NodeState::Gone).cloned().collect()
+    }
+
+    /// The current and the removed nodes.
+    pub fn all(&self) -> Vec<NodeRecord> {
+        self.nodes.read().values().cloned().collect()
+    }
+
+    pub fn get(&self, node: u32) -> Option<NodeRecord> {
+        self.nodes.read().get(&node).cloned()
+    }
+
+    /// A node without a row counts as a member.
+    pub fn own_state(&self) -> NodeState {
+        self.get(self.node_id).map_or(NodeState::Member, |record| record.state)
+    }
+
+    /// `None` if the node is connected, or no connection was attempted.
+    pub fn connection_error(&self, node: u32) -> Option<String> {
+        let node = u64::from(node);
+        let classes = [Class::Control, Class::Journal];
+        classes.into_iter().find_map(|class| self.network.problem(node, class))
+    }
+
+    /// False only if the last attempt to connect to the node failed.
+    pub fn is_reachable(&self, node: u32) -> bool {
+        node == self.node_id || self.connection_error(node).is_none()
+    }
+
+    /// The node that relays this one's messages to `node`, if the direct link is cut.
+    pub fn relay_to(&self, node: u32) -> Option<u64> {
+        self.network.relay_to(node.into(), Class::Control)
+    }
+
+    /// For status output: `ready` for this node, otherwise `reachable` or `unreachable`.
+    pub fn reachability(&self, node: u32) -> &'static str {
+        match self.connection_error(node) {
+            _ if node == self.node_id => "ready",
+            None => "reachable",
+            Some(_) => "unreachable",
+        }
+    }
+
+    /// Opens the route's connection in the background.
+    pub fn connect(&self, route: Route) {
+        // Fails until the connection is established.
+        let _ = self.network.notify(route, Bytes::new());
+    }
+
+    /// Sends an RPC to another node.
+    pub async fn call<T: serde::de::DeserializeOwned>(
+        &self,
+        route: Route,
+        request: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<T, String> {
+        let response = self.network.request(route, wire::encode(request), timeout).await;
+        let response =
+            response.map_err(|error| error.to_string()).and_then(|body| wire::decode(&body));
+        response.map_err(|reason| format!("node {}: {reason}", route.node))
+    }
+
+    /// The ids of the other current nodes.
+    pub fn peers(&self) -> Vec<u64> {
+        let nodes = self.nodes();
+        let peers = nodes.iter().filter(|record| record.node != self.node_id);
+        peers.map(|record| u64::from(record.node)).collect()
+    }
+
+    /// A counter that increases with every change.
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+}
+
+pub const ADDRESS_SERVICE: u16 = 5;
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Sends a starting node's address to its peers. If the address has changed, the node cannot update its row until
+/// they reach it and replicate the journals to it.
+pub(crate) async fn announce_address(
+    membership: Arc<Membership>,
+    address: String,
+    is_registered: impl Fn() -> bool,
+) {
+    let body = Bytes::from(address);
+    while !is_registered() {
+        for node in membership.peers() {
+            let route = Route { node, class: Class::Control, service: ADDRESS_SERVICE };
+            // Unreachable peers are retried in the next round.
+            let _ = membership.network.notify(route, body.clone());
+        }
+        tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+    }
+}
+
+/// Receives address announcements.
+pub(crate) struct AddressService(pub Arc<Membership>);
+
+impl Service for AddressService {
+    fn notice(&self, caller: Caller, body: Bytes) {
+        let Ok(address) = std::str::from_utf8(&body) else { return };
+        if self.0.nodes.read().contains_key(&u32::try_from(caller.node).unwrap_or(0)) {
+            self.0.network.set_address(caller.node, address);
+        }
+    }
+}
+
+impl DeliverySink for Membership {
+    fn apply(&self, delivery: &Delivery) -> Result<(), ApplyError> {
+        let table = NODE_TABLE.0.to_be_bytes();
+        let writes = delivery.transactions.iter().flat_map(|one| one.writes.iter());
+        let mut snapshot = None;
+        for write in writes.filter(|write| write.key.starts_with(&table)) {
+            let snapshot = snapshot.get_or_insert_with(|| MembershipSnapshot {
+                nodes: Vec::new(),
+                settings: self.settings(),
+            });
+            if !write.value.as_deref().is_some_and(|value| snapshot.insert_row(&write.key, value)) {
+                let key = &write.key[PREFIX_BYTES..];
+                tracing::error!(?key, "could not decode a row of the membership table");
+            }
+        }
+        if let Some(MembershipSnapshot { settings, nodes }) = snapshot {
+            self.update(settings, nodes);
+        }
+        Ok(())
+    }
+}

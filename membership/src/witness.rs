@@ -1,0 +1,43 @@
+//! Storage on a witness: a Raft voter that keeps the log but applies only the membership table.
+
+use std::sync::Arc;
+
+use protocol::delivery::{ApplyError, DeliveredTransaction, Delivery, DeliverySink};
+use protocol::journal::JournalEntry;
+use protocol::key::{NODE_TABLE, table_of};
+use protocol::transaction::{DecidedTransaction, DecidedWrite};
+use storage::Storage;
+
+use crate::hooks::Mutation;
+
+/// Discards user rows, but still records how far each journal was applied.
+pub struct WitnessSink {
+    pub storage: Arc<Storage>,
+    pub mutation: Option<Mutation>,
+}
+
+impl DeliverySink for WitnessSink {
+    fn apply(&self, delivery: &Delivery) -> Result<(), ApplyError> {
+        let is_membership = |write: &DecidedWrite| table_of(&write.key) == Some(NODE_TABLE);
+        let transactions = delivery.transactions.iter().filter_map(|transaction| {
+            let writes = transaction.writes.iter().filter(|write| is_membership(write));
+            let writes: Vec<DecidedWrite> = writes.cloned().collect();
+            let kept = DecidedTransaction { writes, additions: Vec::new(), ..**transaction };
+            let is_empty = kept.writes.is_empty();
+            let entry = Arc::new(JournalEntry::Transactions(vec![kept]));
+            DeliveredTransaction::new(transaction.journal, entry, 0).filter(|_| !is_empty)
+        });
+        let transactions = transactions.collect();
+        let positions = delivery.positions.clone();
+        self.storage.apply(&Delivery { transactions, watermark: delivery.watermark, positions })?;
+        if delivery.transactions.is_empty()
+            || self.mutation == Some(Mutation::WitnessSkipsPositions)
+        {
+            return Ok(());
+        }
+        // Journals are trimmed to the stored positions. If storage has failed for good, the retry says so.
+        self.storage
+            .store_positions()
+            .map_err(|error| ApplyError::Retry { reason: error.to_string() })
+    }
+}

@@ -1,0 +1,309 @@
+//! The command line: subcommands, their options, and dispatch.
+
+mod admin;
+mod cert;
+mod check;
+#[cfg(test)]
+mod compatibility_tests;
+mod demo;
+mod http_client;
+mod local_node;
+mod start_options;
+mod status;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+use membership::identity::ClusterConfig;
+use units::parse_duration;
+
+use self::admin::{ClusterChange, NodeChange};
+use self::local_node::LocalNode;
+use self::start_options::region;
+pub use self::start_options::{StartOptions, validate_home_regions};
+use crate::exit::{Code, Exit};
+use crate::sql::processors;
+use crate::{data_directory, logging, server};
+
+/// An active-active, distributed SQL database that speaks the PostgreSQL wire protocol.
+#[derive(Debug, Parser)]
+#[command(name = "quorate", version, arg_required_else_help = true, after_help = EXAMPLES)]
+pub struct CommandLine {
+    #[command(subcommand)]
+    command: Command,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate start                          start a database in ./quorate-data
+  quorate sql -c 'SELECT version()'      run one statement on the local node
+  quorate status --json                  print node status as JSON
+  quorate demo                           run a three-region cluster on this machine
+
+Exit codes: 0 success, 1 failure, 2 usage, 4 not ready, 5 port in use,
+6 data directory unusable, 7 disk full, 8 data corrupt, 9 clock beyond --max-clock-offset.";
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Start a node.
+    Start(Box<StartOptions>),
+    /// Open an SQL shell, or run statements.
+    Sql(Box<SqlOptions>),
+    /// Show node status.
+    Status(StatusOptions),
+    /// Verify storage files, indexes, constraints and the catalog of a running node.
+    Check(check::CheckOptions),
+    /// Print the connection URL of the local node.
+    Url(UrlOptions),
+    /// Initialize a new cluster. Also works while a node started with --join is waiting on the directory.
+    Init(InitOptions),
+    /// List, drain and decommission nodes.
+    #[command(subcommand)]
+    Node(NodeCommand),
+    /// Change cluster settings, hold or finalize an upgrade, or recover from the loss of half of the voters.
+    #[command(subcommand)]
+    Cluster(ClusterChange),
+    /// Switch a running node's query processors to another binary without disconnecting clients.
+    Upgrade(UpgradeOptions),
+    /// Run a query processor for the parent node.
+    #[command(hide = true)]
+    QueryProcessor(QueryProcessorOptions),
+    /// Create, rotate and revoke certificates.
+    Cert(cert::CertOptions),
+    /// Run a benchmark workload.
+    Bench(Box<BenchOptions>),
+    /// Run a demo cluster with fault injection on this machine.
+    Demo(demo::DemoOptions),
+}
+
+/// Options of `quorate sql`.
+#[derive(Debug, Args)]
+struct SqlOptions {
+    /// Connection URL [default: the node of --data-dir].
+    #[arg(value_name = "URL", env = "QUORATE_URL", hide_env_values = true)]
+    url: Option<String>,
+    /// Run a statement or backslash command and exit; can be repeated.
+    #[arg(short = 'c', long = "command", value_name = "SQL")]
+    commands: Vec<String>,
+    /// Run a file and exit; - reads standard input.
+    #[arg(short = 'f', long = "file", value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Output format: table, vertical, csv, json or ndjson.
+    #[arg(long, default_value = "table", value_name = "FORMAT")]
+    format: shell::OutputFormat,
+    /// Do not print the banner or command tags.
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten, next_help_heading = "Connection")]
+    node: LocalNode,
+    /// Host name or address.
+    #[arg(long, env = "QUORATE_HOST", help_heading = "Connection")]
+    host: Option<String>,
+    /// Port.
+    #[arg(long, env = "QUORATE_PORT", help_heading = "Connection")]
+    port: Option<u16>,
+    /// Role [default: admin].
+    #[arg(long, env = "QUORATE_USER", help_heading = "Connection")]
+    user: Option<String>,
+    /// Password; prefer the environment variable.
+    #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true, help_heading = "Connection")]
+    password: Option<String>,
+    /// Database [default: postgres].
+    #[arg(long, env = "QUORATE_DATABASE", help_heading = "Connection")]
+    database: Option<String>,
+    /// CA certificate (PEM) used to verify the server.
+    #[arg(long, env = "QUORATE_CA_FILE", value_name = "FILE", help_heading = "Connection")]
+    ca_file: Option<PathBuf>,
+    /// Do not verify the server's certificate.
+    #[arg(long, conflicts_with = "ca_file", help_heading = "Connection")]
+    insecure: bool,
+}
+
+#[derive(Debug, Args)]
+#[group(skip)]
+struct BenchOptions {
+    #[command(flatten)]
+    options: bench::BenchOptions,
+    #[command(flatten, next_help_heading = "Connection")]
+    node: LocalNode,
+}
+
+#[derive(Debug, Args)]
+struct StatusOptions {
+    #[command(flatten)]
+    node: LocalNode,
+    /// HTTP address of the node; overrides --data-dir.
+    #[arg(long, value_name = "HOST:PORT")]
+    http_addr: Option<String>,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+    /// Wait up to this long for the node to become ready.
+    #[arg(long, value_parser = parse_duration, value_name = "TIME")]
+    wait: Option<Duration>,
+}
+
+#[derive(Debug, Args)]
+struct UrlOptions {
+    /// Print a multi-host URL of all reachable nodes with this tag.
+    #[arg(long, value_name = "NAME")]
+    tag: Option<String>,
+    #[command(flatten)]
+    node: LocalNode,
+}
+
+#[derive(Debug, Args)]
+struct UpgradeOptions {
+    /// Binary to run query processors from until the node stops.
+    #[arg(long, value_name = "FILE")]
+    binary: PathBuf,
+    /// The data directory of the node.
+    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
+    data_dir: PathBuf,
+}
+
+#[derive(Debug, Args)]
+struct QueryProcessorOptions {
+    #[arg(long, default_value = "warn")]
+    log_level: String,
+}
+
+#[derive(Debug, Args)]
+struct InitOptions {
+    /// The data directory of the first node.
+    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Adjudicator shards, 1 to 256 [default: 4].
+    #[arg(long, env = "QUORATE_ADJUDICATORS", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
+    adjudicators: Option<u32>,
+    /// Regions that tables can use as their home region.
+    #[arg(long, env = "QUORATE_HOME_REGIONS", value_delimiter = ',', value_parser = region, value_name = "NAME,...")]
+    home_regions: Vec<String>,
+    /// Initialize for nodes that run with --insecure.
+    #[arg(long, env = "QUORATE_INSECURE")]
+    insecure: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeCommand {
+    /// List the nodes of the cluster.
+    Ls(StatusOptions),
+    /// Show each journal's leader, voters, learners and replication lag.
+    Status(StatusOptions),
+    #[command(flatten)]
+    Change(NodeChange),
+}
+
+/// Runs the command; the code is that of success unless the command says otherwise.
+pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
+    match command_line.command {
+        Command::Start(options) => {
+            let data_dir = options.data_dir.clone();
+            server::run(*options).await.map_err(|exit| exit.or_corruption(&data_dir))?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Sql(options) => run_shell(*options).await,
+        Command::Bench(options) => run_bench(*options).await,
+        Command::Check(options) => check::run(options).await.map(|()| ExitCode::SUCCESS),
+        Command::Demo(options) => demo::run(options).await,
+        Command::Status(options) => show(options, status::Part::Node).await,
+        Command::Upgrade(options) => {
+            processors::upgrade(&options.data_dir, &options.binary)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::QueryProcessor(options) => {
+            logging::start(&options.log_level);
+            let runtime = tokio::runtime::Handle::current();
+            let serving =
+                tokio::task::spawn_blocking(move || query_processor::process::child::run(&runtime));
+            let served = serving.await.map_err(|error| Exit::failure(error.to_string()))?;
+            served.map_err(|error| Exit::failure(format!("query processor: {error}")))?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Cert(options) => {
+            cert::run(options)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Init(options) => {
+            init(&options)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Node(NodeCommand::Ls(options)) => show(options, status::Part::Nodes).await,
+        Command::Node(NodeCommand::Status(options)) => show(options, status::Part::Journals).await,
+        Command::Node(NodeCommand::Change(change)) => {
+            change.run().await.map(|()| ExitCode::SUCCESS)
+        }
+        Command::Cluster(change) => change.run().await.map(|()| ExitCode::SUCCESS),
+        Command::Url(options) => {
+            status::print_url(&options.node, options.tag.as_deref()).await?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+async fn show(options: StatusOptions, part: status::Part) -> Result<ExitCode, Exit> {
+    let address = options.http_addr.as_deref();
+    status::run(&options.node, address, options.json, options.wait, part).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+#[expect(clippy::print_stdout, reason = "the new cluster's id is this command's output")]
+fn init(options: &InitOptions) -> Result<(), Exit> {
+    let config = ClusterConfig {
+        adjudicators: options.adjudicators,
+        home_regions: validate_home_regions(&options.home_regions)?,
+        secure: !options.insecure,
+    };
+    let identity = data_directory::initialize(&options.data_dir, &config)?;
+    println!("cluster {}, node {}", identity.cluster_id, identity.node_id);
+    Ok(())
+}
+
+async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
+    let mut shell = shell::ShellOptions {
+        url: options.url,
+        host: options.host,
+        port: options.port,
+        user: options.user,
+        password: options.password,
+        database: options.database,
+        ca_file: options.ca_file,
+        insecure: options.insecure,
+        commands: options.commands,
+        files: options.files,
+        format: options.format,
+        quiet: options.quiet,
+        more: None,
+    };
+    // The shell exits with 2 whenever it cannot connect.
+    let no_connection = |exit: Exit| Exit::new(Code::Usage, exit.message);
+    if shell.url.is_none()
+        && shell.port.is_none()
+        && let Some(local) = options.node.resolve(shell.host.as_deref()).map_err(no_connection)?
+    {
+        shell.host = Some(local.host);
+        shell.port = Some(local.port);
+        shell.password = shell.password.or(local.password);
+        shell.ca_file = shell.ca_file.or(local.ca_file);
+    }
+    let code =
+        shell::run(shell).await.map_err(|error| Exit::new(Code::Usage, error.to_string()))?;
+    Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
+}
+
+async fn run_bench(BenchOptions { mut options, node }: BenchOptions) -> Result<ExitCode, Exit> {
+    let no_connection = |exit: Exit| Exit::failure(exit.message);
+    if options.url.is_empty()
+        && options.port.is_none()
+        && let Some(local) = node.resolve(options.host.as_deref()).map_err(no_connection)?
+    {
+        options.host = Some(local.host);
+        options.port = Some(local.port);
+        options.password = options.password.or(local.password);
+        options.ca_file = options.ca_file.or(local.ca_file);
+    }
+    let code = bench::run(options).await.map_err(|error| Exit::failure(error.to_string()))?;
+    Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
+}

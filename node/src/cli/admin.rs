@@ -1,0 +1,253 @@
+//! `quorate node` and `quorate cluster`: sends a command to a running node and reports its progress.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use membership::Command;
+use serde::Serialize;
+use tokio::time::Instant;
+use units::parse_duration;
+
+use super::{http_client, status};
+use crate::data_directory::{self, Running};
+use crate::exit::{Code, Exit};
+use crate::http::StatusDocument;
+use crate::http::admin::{PATH, UpgradeCommand};
+
+/// How long a command is retried while the node is unavailable.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How a command reaches the cluster.
+#[derive(Debug, Args)]
+pub struct Target {
+    /// Data directory of any node running on this machine.
+    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// How long to wait for completion; the operation continues after a timeout.
+    #[arg(long, default_value = "5min", value_parser = parse_duration, value_name = "TIME")]
+    pub wait: Duration,
+}
+
+/// `quorate node`, as far as it changes something.
+#[derive(Debug, Subcommand)]
+pub enum NodeChange {
+    /// Move leaderships and SQL sessions off a node. It stays a member, and stays drained across restarts.
+    Drain {
+        /// Node id.
+        #[arg(value_name = "NODE")]
+        node: u32,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Return a drained node to service.
+    Undrain {
+        /// Node id.
+        #[arg(value_name = "NODE")]
+        node: u32,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Permanently remove live or dead nodes. Their ids are never reused.
+    Decommission {
+        /// Node ids.
+        #[arg(value_name = "NODE", required = true)]
+        nodes: Vec<u32>,
+        /// Proceed even if this leaves too few voters or a single replica of some rows.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+impl NodeChange {
+    pub async fn run(self) -> Result<(), Exit> {
+        let (command, target) = match self {
+            NodeChange::Drain { node, target } => (Command::Drain { node }, target),
+            NodeChange::Undrain { node, target } => (Command::Undrain { node }, target),
+            NodeChange::Decommission { nodes, force, target } => {
+                (Command::Decommission { nodes, force }, target)
+            }
+        };
+        run(&target.data_dir, &command, target.wait).await
+    }
+}
+
+/// `quorate cluster`.
+#[derive(Debug, Subcommand)]
+pub enum ClusterChange {
+    /// Change cluster settings. `quorate status --json` shows the current values.
+    #[command(arg_required_else_help = true)]
+    Set {
+        /// Voters per journal: 3, 5 or 6 (limited by the number of nodes).
+        #[arg(long, value_name = "N")]
+        journal_replicas: Option<u32>,
+        /// Preferred regions for journal leaders, best first; "" for no preference.
+        #[arg(long, value_name = "NAME,...")]
+        leader_region: Option<String>,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Prevent automatic finalization of an upgrade, so that nodes can still roll back.
+    Hold(Target),
+    /// Activate this binary's cluster version. All nodes must run it, and none can roll back afterwards.
+    Finalize(Target),
+    /// Restore quorum after the permanent loss of half of the voters, such as three of six. No acknowledged commit
+    /// is lost.
+    ///
+    /// All surviving nodes must be running. Never run this on both sides of a network partition: the cluster would
+    /// split into two databases.
+    Recover {
+        /// Ids of all lost nodes.
+        #[arg(long, value_delimiter = ',', required = true, value_name = "NODE,...")]
+        lost: Vec<u32>,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+impl ClusterChange {
+    pub async fn run(self) -> Result<(), Exit> {
+        let (command, target) = match self {
+            ClusterChange::Hold(target) => {
+                return run_upgrade(&target, UpgradeCommand::Hold).await;
+            }
+            ClusterChange::Finalize(target) => {
+                return run_upgrade(&target, UpgradeCommand::Finalize).await;
+            }
+            ClusterChange::Recover { lost, target } => (Command::Recover { lost }, target),
+            ClusterChange::Set { journal_replicas, leader_region, target } => {
+                let leader_regions = leader_region.map(|regions| {
+                    let names = regions.split(',').map(str::trim).filter(|name| !name.is_empty());
+                    names.map(str::to_owned).collect()
+                });
+                (Command::Set { journal_replicas, leader_regions }, target)
+            }
+        };
+        run(&target.data_dir, &command, target.wait).await
+    }
+}
+
+async fn send(running: &Running, command: &impl Serialize) -> Result<String, Exit> {
+    let reply = http_client::post(running, PATH, command).await?;
+    let (code, answer) = (reply.status().as_u16(), reply.text().await?);
+    match code {
+        200 => Ok(answer),
+        503 => Err(Exit::new(Code::NotReady, answer)),
+        _ => Err(Exit::failure(answer)),
+    }
+}
+
+/// What is left to be done; empty if nothing is.
+fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
+    match command {
+        Command::Drain { node } => {
+            let led = document.journals.iter().filter(|one| one.leader == Some((*node).into()));
+            let led = led.count();
+            let own = document.node_id == *node;
+            let sessions = if own { document.sessions } else { 0 };
+            let mut left = Vec::new();
+            if led > 0 {
+                left.push(format!("node {node} leads {led} journals"));
+            }
+            if sessions > 0 {
+                left.push(format!("node {node} has {sessions} sessions"));
+            }
+            left
+        }
+        Command::Decommission { nodes, .. } | Command::Recover { lost: nodes } => nodes
+            .iter()
+            .filter_map(|node| {
+                let number = u64::from(*node);
+                let votes = document.journals.iter().filter(|one| one.voters.contains(&number));
+                let keeps = document.journals.iter().filter(|one| one.learners.contains(&number));
+                let (votes, keeps) = (votes.count(), keeps.count());
+                let is_there = document.nodes.iter().any(|known| known.node_id == *node);
+                (is_there || votes + keeps > 0).then(|| {
+                    format!("node {node} is a voter in {votes} journals and a learner in {keeps}")
+                })
+            })
+            .collect(),
+        Command::Undrain { .. } | Command::Set { .. } => Vec::new(),
+    }
+}
+
+#[expect(clippy::print_stdout, reason = "what comes of the command is its output")]
+fn say(line: &str) {
+    println!("{line}");
+}
+
+async fn run_upgrade(target: &Target, command: UpgradeCommand) -> Result<(), Exit> {
+    submit(&target.data_dir, &command, target.wait).await.map(drop)
+}
+
+/// Gives a command to the node of a data directory and prints its answer.
+async fn submit(
+    data_dir: &Path,
+    command: &impl Serialize,
+    wait: Duration,
+) -> Result<Running, Exit> {
+    let running = data_directory::running(data_dir).ok_or_else(|| {
+        let message = format!(
+            "no node is running on {}; pass the --data-dir of a running node",
+            data_dir.display()
+        );
+        Exit::new(Code::NotReady, message)
+    })?;
+    let begun = Instant::now();
+    // A command may be repeated: a node that cannot take it now, or whose answer got lost, is asked again.
+    let response = loop {
+        match send(&running, command).await {
+            Ok(response) => break response,
+            // The node decommissioned itself before it could answer.
+            Err(_) if data_directory::has_left(data_dir) => {
+                break "the node has left the cluster".to_owned();
+            }
+            Err(exit)
+                if (exit.code == Code::NotReady || exit.message.is_empty())
+                    && begun.elapsed() < wait.min(SUBMIT_TIMEOUT) =>
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            Err(exit) => return Err(exit),
+        }
+    };
+    say(&response);
+    Ok(running)
+}
+
+/// Submits a command and shows its progress until it is done, at most for `wait`.
+async fn run(data_dir: &Path, command: &Command, wait: Duration) -> Result<(), Exit> {
+    let begun = Instant::now();
+    let running = submit(data_dir, command, wait).await?;
+    let mut shown = BTreeSet::new();
+    loop {
+        let left = match status::fetch(&running.http_addr).await {
+            Ok(document) => pending_work(command, &document),
+            // The node has decommissioned itself.
+            Err(_) if data_directory::has_left(data_dir) => Vec::new(),
+            Err(exit) => vec![exit.message],
+        };
+        if left.is_empty() {
+            say("done");
+            return Ok(());
+        }
+        for line in &left {
+            if shown.insert(line.clone()) {
+                say(line);
+            }
+        }
+        if begun.elapsed() >= wait {
+            let message = format!(
+                "not done after {} s: {}. The operation continues; repeat the command to keep waiting",
+                wait.as_secs(),
+                left.join("; ")
+            );
+            return Err(Exit::new(Code::NotReady, message));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,243 @@
+//! `quorate cert`: creates, lists, revokes and rotates certificates.
+//!
+//! The CA directory holds `ca.crt`, `ca.key`, and a folder for each node (`node-3/`) and client (`client-app/`). Only the owner
+//! can read the files. A running node reloads its certificates on SIGHUP.
+//!
+//! Replacing the CA takes three steps, each distributed to all nodes, so that old and new files always trust each other:
+//! `rotate --authority` (trust both CAs), `rotate` (reissue certificates), `rotate --forget-old` (trust only the new CA).
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+
+use crate::exit::{Code, Exit};
+use crate::security::issue::{self, Authority, Kind, Request};
+use crate::security::{files, revocation};
+
+#[cfg(test)]
+mod tests;
+
+/// Options of `quorate cert`.
+#[derive(Debug, Args)]
+pub struct CertOptions {
+    /// Directory of the CA.
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_CERTS_DIR",
+        default_value = "quorate-certs",
+        value_name = "DIR"
+    )]
+    certs_dir: PathBuf,
+    #[command(subcommand)]
+    command: CertCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum CertCommand {
+    /// Create the cluster's certificate authority (CA).
+    CreateCa {
+        /// Validity in days.
+        #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36500))]
+        days: u32,
+    },
+    /// Create a node certificate.
+    CreateNode {
+        /// Node id.
+        #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+        node_id: u64,
+        /// Host names and IP addresses that clients connect to.
+        #[arg(value_name = "HOST")]
+        hosts: Vec<String>,
+        /// Validity in days.
+        #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36500))]
+        days: u32,
+    },
+    /// Create a client certificate.
+    CreateClient {
+        /// The role that the client logs in as.
+        user: String,
+        /// Validity in days.
+        #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36500))]
+        days: u32,
+    },
+    /// Revoke a client certificate.
+    RevokeClient {
+        /// The role whose current certificate is revoked.
+        #[arg(required_unless_present = "file", conflicts_with = "file")]
+        user: Option<String>,
+        /// Revoke the certificate in this file instead, such as one from before a rotation.
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// List certificates and their expiry dates.
+    List {
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Reissue all certificates with the same names.
+    Rotate {
+        /// Only create a new CA; the old one stays trusted.
+        #[arg(long)]
+        authority: bool,
+        /// Only stop trusting the old CA.
+        #[arg(long, conflicts_with = "authority")]
+        forget_old: bool,
+        /// Validity in days.
+        #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36500))]
+        days: u32,
+    },
+}
+
+fn usage(message: impl Into<String>) -> Exit {
+    Exit::new(Code::Usage, message)
+}
+
+/// Runs the command.
+pub fn run(options: CertOptions) -> Result<(), Exit> {
+    let directory = options.certs_dir;
+    match options.command {
+        CertCommand::CreateCa { days } => create_ca(&directory, days),
+        CertCommand::CreateNode { node_id, hosts, days } => {
+            let request = node_request(node_id, hosts, days)?;
+            create(&directory, &format!("node-{node_id}"), &request)
+        }
+        CertCommand::CreateClient { user, days } => {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+            if user.is_empty() || user.len() > 63 || !user.chars().all(is_plain) {
+                let message =
+                    format!("invalid client name \"{user}\": use letters, digits, - and _");
+                return Err(usage(message));
+            }
+            let folder = format!("client-{user}");
+            let names = vec![format!("client-{user}.quorate.internal")];
+            create(&directory, &folder, &Request { kind: Kind::Client, subject: user, names, days })
+        }
+        CertCommand::RevokeClient { user, file } => {
+            let folder = directory.join(format!("client-{}", user.unwrap_or_default()));
+            let file = file.unwrap_or_else(|| folder.join(Kind::Client.certificate_file()));
+            revocation::revoke(&directory, &file)?;
+            say("certificate revoked; copy ca.crl to every node and send it SIGHUP");
+            Ok(())
+        }
+        CertCommand::List { json } => list(&directory, json),
+        CertCommand::Rotate { authority, forget_old, days } => {
+            rotate(&directory, authority, forget_old, days)
+        }
+    }
+}
+
+fn node_request(node: u64, hosts: Vec<String>, days: u32) -> Result<Request, Exit> {
+    let mut names = vec![
+        transport::node_name(node),
+        "localhost".to_owned(),
+        "127.0.0.1".to_owned(),
+        "::1".to_owned(),
+    ];
+    for host in hosts {
+        let is_name = |host: &str| {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
+            !host.is_empty() && host.len() <= 253 && host.chars().all(is_plain)
+        };
+        // A certificate must not pass for another node's.
+        let is_ours = host.to_ascii_lowercase().ends_with(".quorate.internal");
+        if is_ours || !(host.parse::<IpAddr>().is_ok() || is_name(&host)) {
+            return Err(usage(format!("invalid host name or address \"{host}\"")));
+        }
+        if !names.contains(&host) {
+            names.push(host);
+        }
+    }
+    Ok(Request { kind: Kind::Node, subject: format!("node {node}"), names, days })
+}
+
+#[expect(clippy::print_stdout, reason = "a command's answer")]
+fn say(line: &str) {
+    println!("{line}");
+}
+
+fn create_ca(directory: &Path, days: u32) -> Result<(), Exit> {
+    for file in ["ca.crt", "ca.key"] {
+        if directory.join(file).exists() {
+            let shown = directory.join(file);
+            let hint = "use `quorate cert rotate --authority` to replace the CA";
+            return Err(usage(format!("{} exists; {hint}", shown.display())));
+        }
+    }
+    files::make_directory(directory)?;
+    Authority::create(days)?.write(directory, "")?;
+    say(&format!("created a CA in {}; do not copy ca.key to the nodes", directory.display()));
+    Ok(())
+}
+
+fn create(directory: &Path, folder: &str, request: &Request) -> Result<(), Exit> {
+    let target = directory.join(folder);
+    if target.join(request.kind.certificate_file()).exists() {
+        let hint = "use `quorate cert rotate` to renew it";
+        return Err(usage(format!("{} exists; {hint}", target.display())));
+    }
+    let authority = Authority::read(directory)?;
+    files::make_directory(&target)?;
+    authority.issue(&target, request)?;
+    if request.kind == Kind::Node {
+        revocation::copy_list(directory, &target)?;
+    }
+    say(&format!("created a certificate for {} in {}", request.subject, target.display()));
+    Ok(())
+}
+
+fn list(directory: &Path, json: bool) -> Result<(), Exit> {
+    let found = files::all(directory)?;
+    if json {
+        let rows: Vec<_> = found.iter().map(files::Found::to_json).collect();
+        say(&serde_json::to_string_pretty(&rows).expect("plain data"));
+        return Ok(());
+    }
+    for certificate in &found {
+        say(&certificate.to_string());
+    }
+    Ok(())
+}
+
+fn rotate(directory: &Path, authority: bool, forget_old: bool, days: u32) -> Result<(), Exit> {
+    // Everything is read before anything is written.
+    let found = files::all(directory)?;
+    let signer = Authority::read(directory)?;
+    let issued: Vec<_> = found.iter().filter(|found| found.kind != Kind::Authority).collect();
+    if authority || forget_old {
+        let newest = match authority {
+            true => Authority::create(issue::AUTHORITY_DAYS)?,
+            false => signer,
+        };
+        // One that is being replaced is enough: an older one has been replaced everywhere by now.
+        let older = match authority {
+            true => Authority::read(directory)?.newest_pem(),
+            false => String::new(),
+        };
+        newest.write(directory, &older)?;
+        for certificate in issued {
+            newest.write_trusted(certificate.file.parent().unwrap_or(directory), &older)?;
+        }
+        let what = if authority {
+            "the new and the old CA are both trusted"
+        } else {
+            "only the new CA is trusted"
+        };
+        say(&format!("{what}; copy ca.crt to every node and send it SIGHUP"));
+        return Ok(());
+    }
+    for certificate in issued {
+        let request = Request {
+            kind: certificate.kind,
+            subject: certificate.subject.clone(),
+            names: certificate.names.clone(),
+            days,
+        };
+        let folder = certificate.file.parent().unwrap_or(directory);
+        signer.issue(folder, &request)?;
+        say(&format!("certificate for {} renewed in {}", request.subject, folder.display()));
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! The released command line keeps working.
+//!
+//! `golden/command-line-1.txt` lists what `--help` showed in release 1cf666c: one command or argument per line, followed by its
+//! properties. Lines may be added but never changed.
+
+use clap::{Arg, CommandFactory};
+
+use super::CommandLine;
+
+fn name(argument: &Arg) -> String {
+    match argument.get_index() {
+        Some(index) => format!("#{index}"),
+        None => format!("--{}", argument.get_long().unwrap_or_default()),
+    }
+}
+
+fn properties(argument: &Arg) -> Vec<String> {
+    let kind = if argument.get_action().takes_values() { "value" } else { "switch" };
+    let mut all = vec![kind.to_owned()];
+    all.extend(argument.get_short().map(|short| format!("short={short}")));
+    all.extend(
+        argument.get_visible_aliases().into_iter().flatten().map(|alias| format!("alias={alias}")),
+    );
+    all.extend(argument.get_env().map(|variable| format!("env={}", variable.display())));
+    all.extend(
+        argument.get_default_values().iter().map(|value| format!("default={}", value.display())),
+    );
+    all.extend(
+        argument.get_possible_values().iter().map(|value| format!("choice={}", value.get_name())),
+    );
+    // A default that the command applies itself is stated in its help text.
+    let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    let stated = help.split_once("[default: ").and_then(|(_, rest)| rest.split_once(']'));
+    all.extend(stated.map(|(value, _)| format!("default={value}")));
+    all
+}
+
+#[test]
+fn the_command_line_is_consistent() {
+    CommandLine::command().debug_assert();
+}
+
+#[test]
+fn every_released_command_flag_and_variable_is_still_accepted() {
+    let mut root = CommandLine::command();
+    root.build();
+    let released = include_str!("../../golden/command-line-1.txt");
+    let mut broken = Vec::new();
+    for line in released.lines() {
+        let (path, rest) = line.split_once(':').expect("COMMAND: ARGUMENT PROPERTIES");
+        let command =
+            path.split(' ').skip(1).try_fold(&root, |parent, name| parent.find_subcommand(name));
+        let command = command.unwrap_or_else(|| panic!("`{path}` no longer exists"));
+        let mut words = rest.split_whitespace();
+        let Some(wanted) = words.next() else {
+            for argument in command.get_arguments().filter(|one| one.is_required_set()) {
+                let required = format!("{path}: {} required", name(argument));
+                broken.extend((!released.contains(&required)).then_some(required));
+            }
+            continue;
+        };
+        let argument = command.get_arguments().find(|argument| name(argument) == wanted);
+        let current = argument.map(properties).unwrap_or_default();
+        let lost =
+            words.filter(|word| *word != "required" && !current.iter().any(|one| one == word));
+        broken.extend(lost.map(|word| format!("{path}: {wanted} lost {word}")));
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}

@@ -1,0 +1,240 @@
+//! The options of `quorate start`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use membership::{Locality, Role};
+use units::{parse_duration, parse_size};
+
+use crate::exit::{Code, Exit};
+use crate::sql::processors::Isolation;
+
+/// Options of `quorate start`.
+#[derive(Clone, Debug, Args)]
+pub struct StartOptions {
+    /// Data directory; created if missing.
+    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// Listen address for SQL clients.
+    #[arg(
+        long,
+        env = "QUORATE_SQL_ADDR",
+        default_value = "127.0.0.1:5432",
+        value_name = "HOST:PORT",
+        help_heading = "Network"
+    )]
+    pub sql_addr: SocketAddr,
+    /// Listen address for read-only SQL clients; drivers see it as a PostgreSQL standby.
+    #[arg(long, env = "QUORATE_READER_ADDR", value_name = "HOST:PORT", help_heading = "Network")]
+    pub reader_addr: Option<SocketAddr>,
+    /// Listen address for status, health checks and metrics.
+    #[arg(
+        long,
+        env = "QUORATE_HTTP_ADDR",
+        default_value = "127.0.0.1:8432",
+        value_name = "HOST:PORT",
+        help_heading = "Network"
+    )]
+    pub http_addr: SocketAddr,
+    /// Listen address for other nodes.
+    #[arg(
+        long,
+        env = "QUORATE_NODE_ADDR",
+        default_value = "127.0.0.1:7432",
+        value_name = "HOST:PORT",
+        help_heading = "Network"
+    )]
+    pub node_addr: SocketAddr,
+    /// Node addresses of the cluster to join. Without it, an empty data directory starts a new cluster.
+    #[arg(
+        long,
+        env = "QUORATE_JOIN",
+        value_delimiter = ',',
+        value_name = "HOST:PORT,...",
+        help_heading = "Cluster"
+    )]
+    pub join: Vec<String>,
+    /// Region and zone of this node; voters are spread across them.
+    #[arg(
+        long,
+        env = "QUORATE_LOCALITY",
+        value_name = "region=NAME,zone=NAME",
+        help_heading = "Cluster"
+    )]
+    pub locality: Option<Locality>,
+    /// Tags of this node, for `quorate url --tag NAME`.
+    #[arg(long, env = "QUORATE_TAGS", value_delimiter = ',', value_parser = region, value_name = "NAME,...", help_heading = "Cluster")]
+    pub tags: Vec<String>,
+    /// Role of a new node [default: full].
+    #[arg(long, env = "QUORATE_ROLE", value_parser = role_parser(), value_name = "ROLE", help_heading = "Cluster")]
+    pub role: Option<Role>,
+    /// Storage shard of a new storage node: part K of N, where N is 2, 4, 8, ... 256 [default: all rows].
+    #[arg(long, env = "QUORATE_SHARE", value_name = "K/N", help_heading = "Cluster")]
+    pub share: Option<protocol::share::Share>,
+    /// Host name advertised to other nodes and clients [default: the listen address].
+    #[arg(long, env = "QUORATE_ADVERTISE_HOST", value_name = "HOST", help_heading = "Cluster")]
+    pub advertise_host: Option<String>,
+    /// Connect to ACTUAL instead of a node's ADVERTISED address, for tunnels and proxies.
+    #[arg(
+        long,
+        env = "QUORATE_REACH",
+        value_delimiter = ',',
+        value_parser = address_override,
+        value_name = "ADVERTISED=ACTUAL,...",
+        help_heading = "Cluster"
+    )]
+    pub reach: Vec<(String, String)>,
+    /// Trust this machine's clock to be within TIME of true time. Commits take at least twice that, and reads may be stale
+    /// if the clock is further off [default: nodes measure their offsets].
+    #[arg(long, env = "QUORATE_MAX_CLOCK_OFFSET", value_parser = parse_duration, value_name = "TIME", help_heading = "Cluster")]
+    pub max_clock_offset: Option<Duration>,
+    /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary for TIME; or "never"
+    /// [default: 1min; 1h for a lone node].
+    #[arg(long, env = "QUORATE_FINALIZE_AFTER", value_parser = parse_delay, value_name = "TIME", help_heading = "Cluster")]
+    pub finalize_after: Option<Duration>,
+    /// Directory with ca.crt, node.crt and node.key [default: certs in the data directory, generated if missing].
+    #[arg(long, env = "QUORATE_CERTS_DIR", value_name = "DIR", help_heading = "Security")]
+    pub certs_dir: Option<PathBuf>,
+    /// Client authentication rules in pg_hba.conf format [default: pg_hba.conf in the data directory; without it,
+    /// all clients need a password].
+    #[arg(long, env = "QUORATE_HBA_FILE", value_name = "FILE", help_heading = "Security")]
+    pub hba_file: Option<PathBuf>,
+    /// Disable TLS and passwords; loopback addresses only.
+    #[arg(long, env = "QUORATE_INSECURE", help_heading = "Security")]
+    pub insecure: bool,
+    /// Number of adjudicator shards in a new cluster, 1 to 256 [default: 4].
+    #[arg(long, env = "QUORATE_ADJUDICATORS", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256), help_heading = "Tuning")]
+    pub adjudicators: Option<u32>,
+    /// Home regions of a new cluster, for ALTER TABLE ... SET (home_region = NAME). Each gets its own journal, led
+    /// from that region.
+    #[arg(long, env = "QUORATE_HOME_REGIONS", value_delimiter = ',', value_parser = region, value_name = "NAME,...", help_heading = "Cluster")]
+    pub home_regions: Vec<String>,
+    /// Recycle query processors at this age; clients stay connected.
+    #[arg(long, env = "QUORATE_QP_MAX_AGE", default_value = "60min", value_parser = parse_duration, value_name = "TIME", help_heading = "Tuning")]
+    pub qp_max_age: Duration,
+    /// Where query processors run.
+    #[arg(
+        long,
+        env = "QUORATE_QP_ISOLATION",
+        default_value = "thread",
+        value_enum,
+        value_name = "WHERE",
+        help_heading = "Tuning"
+    )]
+    pub qp_isolation: Isolation,
+    /// Minimum number of query processors, with --qp-isolation process. With two or more, sessions fail over
+    /// immediately after a crash.
+    #[arg(long, env = "QUORATE_QP_MIN", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64), value_name = "N", help_heading = "Tuning")]
+    pub qp_min: u32,
+    /// Maximum number of query processors (one per 64 sessions).
+    #[arg(long, env = "QUORATE_QP_MAX", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64), value_name = "N", help_heading = "Tuning")]
+    pub qp_max: u32,
+    /// Memory limit per query processor process: it is recycled above this, and killed if it keeps growing; 0 for
+    /// no limit [default: half of RAM].
+    #[arg(long, env = "QUORATE_QP_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub qp_memory: Option<u64>,
+    /// Memory a statement may use before it spills to disk.
+    #[arg(long, env = "QUORATE_QUERY_MEMORY", default_value = "128MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub query_memory: u64,
+    /// Memory at which a statement fails (53200); zero is no limit [default: 1GiB, or 8 times --query-memory if larger].
+    #[arg(long, env = "QUORATE_MAX_STATEMENT_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub max_statement_memory: Option<u64>,
+    /// Memory of the whole node at which large statements fail (53200); zero is no limit [default: 60% of RAM or of the container's limit].
+    #[arg(long, env = "QUORATE_MAX_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub max_memory: Option<u64>,
+    /// Size of the block cache.
+    #[arg(long, env = "QUORATE_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub cache: u64,
+    /// Size of the row cache; 0 disables it.
+    #[arg(long, env = "QUORATE_ROW_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub row_cache: u64,
+    /// Refuse commits (53100) when free disk space falls below this; reads continue.
+    #[arg(long, env = "QUORATE_DISK_RESERVE", default_value = "512MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub disk_reserve: u64,
+    /// Journal kept for a node that is down; beyond it, that node copies its rows again [default: 1GiB, or the size of storage if larger]
+    #[arg(long, env = "QUORATE_MAX_JOURNAL_RETENTION", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub max_journal_retention: Option<u64>,
+    /// Maximum number of client connections; further ones are refused (53300).
+    #[arg(
+        long,
+        env = "QUORATE_MAX_CONNECTIONS",
+        default_value_t = 10_000,
+        value_name = "N",
+        help_heading = "Tuning"
+    )]
+    pub max_connections: usize,
+    /// Log level: error, warn, info, debug or trace.
+    #[arg(long, env = "QUORATE_LOG_LEVEL", default_value = "warn", value_name = "LEVEL")]
+    pub log_level: String,
+    /// Print JSON lines even on a terminal.
+    #[arg(long)]
+    pub json: bool,
+    /// Shut down gracefully when the parent process exits.
+    #[arg(long)]
+    pub end_with_parent: bool,
+}
+
+fn role_parser() -> impl TypedValueParser<Value = Role> {
+    const ROLES: [(Role, &str); 4] = [
+        (Role::Full, "Stores all rows, votes and serves SQL"),
+        (Role::Witness, "Votes, but stores no rows and serves no SQL"),
+        (Role::Storage, "Stores all rows or one --share and votes, but serves no SQL"),
+        (Role::Gateway, "Serves SQL from the nearest replicas; never votes"),
+    ];
+    let values = ROLES.map(|(role, help)| PossibleValue::new(role.name()).help(help));
+    PossibleValuesParser::new(values).map(|name: String| {
+        ROLES.iter().find(|(role, _)| role.name() == name).expect("a possible value").0
+    })
+}
+
+fn parse_delay(text: &str) -> Result<Duration, units::ParseError> {
+    if text == "never" { Ok(Duration::MAX) } else { parse_duration(text) }
+}
+
+/// A region's name, as `--locality` has it, or a tag.
+pub fn region(text: &str) -> Result<String, String> {
+    let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => Ok(text.to_owned()),
+        false => Err("expected a name of letters, digits, - _ and .".to_owned()),
+    }
+}
+
+/// Regions, each once and no more than there can be homes.
+pub fn validate_home_regions(regions: &[String]) -> Result<Vec<String>, Exit> {
+    let most = 1 << protocol::key::HOME_BITS;
+    let repeated = |(at, region): (usize, &String)| regions[..at].contains(region);
+    if regions.len() > most || regions.iter().enumerate().any(repeated) {
+        let message = format!("--home-regions takes at most {most} distinct regions");
+        return Err(Exit::new(Code::Usage, message));
+    }
+    Ok(regions.to_vec())
+}
+
+/// `10.0.0.7:7432=127.0.0.1:9000`.
+fn address_override(text: &str) -> Result<(String, String), String> {
+    let is_address = |text: &str| {
+        text.rsplit_once(':')
+            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+    };
+    match text.split_once('=') {
+        Some((advertised, actual)) if is_address(advertised) && is_address(actual) => {
+            Ok((advertised.to_owned(), actual.to_owned()))
+        }
+        _ => Err("expected ADVERTISED=ACTUAL, each as HOST:PORT".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_override_needs_two_addresses() {
+        assert_eq!(address_override("a:1=b:2"), Ok(("a:1".to_owned(), "b:2".to_owned())));
+        assert!(address_override("a:1=b").is_err() && address_override("a:1").is_err());
+    }
+}

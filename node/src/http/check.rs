@@ -1,0 +1,120 @@
+//! The node's side of `quorate check`: `POST /api/v1/check` streams one JSON event per line.
+//!
+//! The route needs the command token, because events show keys of any table. Closing the connection cancels the check.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use membership::record::Role;
+use query_processor::Services;
+use query_processor::check::{self, Reporter, Request};
+use storage::{EngineError, Storage};
+use tokio::sync::{Semaphore, mpsc};
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::http::admin;
+use crate::http::{NodeStatus, Phase};
+
+pub const PATH: &str = "/api/v1/check";
+/// Each check keeps one thread busy.
+const MAXIMUM_CHECKS: usize = 8;
+const QUEUED_EVENTS: usize = 64;
+/// A client that stops reading must not pin a snapshot for ever.
+const SEND_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Runs checks on request.
+pub struct CheckService {
+    status: Arc<NodeStatus>,
+    role: Role,
+    token: String,
+    /// Never set on a node that serves no SQL.
+    services: std::sync::OnceLock<Arc<Services>>,
+    permits: Arc<Semaphore>,
+}
+
+impl CheckService {
+    pub fn new(status: Arc<NodeStatus>, role: Role, token: String) -> Arc<CheckService> {
+        let permits = Arc::new(Semaphore::new(MAXIMUM_CHECKS));
+        Arc::new(CheckService { status, role, token, services: Default::default(), permits })
+    }
+
+    pub fn router(self: &Arc<Self>) -> Router {
+        Router::new().route(PATH, post(start)).with_state(Arc::clone(self))
+    }
+
+    pub fn enable_sql(&self, services: &Arc<Services>) {
+        self.services.get_or_init(|| Arc::clone(services));
+    }
+
+    fn run(&self, mut request: Request, reporter: &mut Reporter) -> SqlResult<()> {
+        let is_whole = request.database.is_none() && request.table.is_none();
+        if is_whole {
+            verify_files(self.status.member.storage(), reporter)?;
+        }
+        let Some(services) = self.services.get() else {
+            let reason = "this node serves no SQL; check tables on a full node or a gateway";
+            return match is_whole && !request.restore_missing {
+                true => reporter.skipped("all tables".to_owned(), reason),
+                false => Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, reason)),
+            };
+        };
+        if self.role == Role::Gateway {
+            // A gateway cannot pin versions on the nodes that it reads from.
+            request.snapshot_age = request.snapshot_age.min(services.config.transaction_age / 2);
+        }
+        check::run(services, &request, reporter)
+    }
+}
+
+fn verify_files(storage: &Storage, reporter: &mut Reporter) -> SqlResult<()> {
+    const OBJECT: &str = "storage files";
+    let mut progress = reporter.progress(OBJECT);
+    let verified = storage.verify(&mut |bytes| {
+        reporter.totals().storage_bytes += bytes;
+        progress = reporter.progress(OBJECT);
+        progress.is_ok()
+    });
+    progress?;
+    match verified {
+        Ok(()) => {}
+        Err(EngineError::Corrupt(reason)) => reporter.corrupt_storage(OBJECT, &reason),
+        Err(error) => return Err(SqlError::new(sqlstate::IO_ERROR, error.to_string())),
+    }
+    reporter.flush()
+}
+
+async fn start(
+    State(service): State<Arc<CheckService>>,
+    headers: HeaderMap,
+    body: String,
+) -> Result<Response, (StatusCode, String)> {
+    admin::authorize(&headers, &service.token)?;
+    let request: Request = serde_json::from_str(&body)
+        .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
+    if service.status.phase() == Phase::Starting {
+        return Err((StatusCode::SERVICE_UNAVAILABLE, "the node is starting".to_owned()));
+    }
+    let permit = Arc::clone(&service.permits).try_acquire_owned().map_err(|_| {
+        (StatusCode::TOO_MANY_REQUESTS, format!("{MAXIMUM_CHECKS} checks are already running"))
+    })?;
+    let (sender, mut receiver) = mpsc::channel(QUEUED_EVENTS);
+    let runtime = tokio::runtime::Handle::current();
+    let mut reporter = Reporter::new(move |event| {
+        let line = serde_json::to_string(&event).expect("plain data") + "\n";
+        runtime.block_on(sender.send_timeout(Ok::<_, Infallible>(line), SEND_TIMEOUT)).is_ok()
+    });
+    tokio::task::spawn_blocking(move || {
+        let result = service.run(request, &mut reporter);
+        drop(permit);
+        reporter.finish(result);
+    });
+    let lines = futures::stream::poll_fn(move |context| receiver.poll_recv(context));
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+}

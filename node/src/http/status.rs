@@ -1,0 +1,390 @@
+//! The admin listener: health, readiness, status document and metrics.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use membership::cluster_version::VersionStatus;
+use membership::fault_tolerance::{FaultTolerance, minimum_replicas};
+use membership::{ClusterSettings, Member, NodeState, Role};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use protocol::storage::ReadStorage;
+use serde::{Deserialize, Serialize};
+use session::CancelRegistry;
+use storage::Condition;
+
+use crate::exit::Exit;
+use crate::security::access::Access;
+use crate::server::disk_space::SpaceGuard;
+use crate::sql::processors::{ProcessorEntry, Processors};
+
+/// Seconds of a histogram's buckets in `/metrics`.
+const BUCKETS: &[f64] = &[
+    0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
+    10.0,
+];
+/// Histogram samples are buffered until upkeep folds them into buckets.
+const METRICS_UPKEEP: Duration = Duration::from_secs(5);
+
+/// The node state, and the storage condition, after a corrupt block was met.
+pub const CORRUPT: &str = "corrupt";
+
+/// Where the node is in its life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Phase {
+    Starting = 0,
+    Serving = 1,
+    Draining = 2,
+    /// By an operator's command, until another.
+    Drained = 3,
+}
+
+/// What the admin listener shows.
+pub struct NodeStatus {
+    pub phase: AtomicU8,
+    pub started: Instant,
+    pub cluster_id: String,
+    pub node_id: u32,
+    pub adjudicators: u32,
+    pub secure: bool,
+    pub sql_addr: String,
+    pub reader_addr: Option<String>,
+    pub http_addr: String,
+    pub data_dir: String,
+    pub member: Arc<Member>,
+    pub access: Arc<Access>,
+    pub space: Arc<SpaceGuard>,
+    pub sessions: Arc<CancelRegistry>,
+    /// Not there before the node serves.
+    pub processors: OnceLock<Arc<Processors>>,
+    pub prometheus: PrometheusHandle,
+    pub process: metrics_process::Collector,
+}
+
+/// The status document; grows, but does not change what is there.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StatusDocument {
+    pub state: String,
+    pub version: String,
+    #[serde(default)]
+    pub cluster_version: VersionStatus,
+    pub cluster_id: String,
+    pub node_id: u32,
+    pub pid: u32,
+    pub uptime_seconds: u64,
+    pub adjudicators: u32,
+    pub secure: bool,
+    pub sql_addr: String,
+    /// Where clients connect that only read, if there is such a place.
+    #[serde(default)]
+    pub reader_addr: Option<String>,
+    pub http_addr: String,
+    pub data_dir: String,
+    pub sessions: usize,
+    #[serde(default)]
+    pub processors: Vec<ProcessorEntry>,
+    pub storage: StorageStatus,
+    pub fault_tolerance: FaultTolerance,
+    pub settings: ClusterSettings,
+    /// The cluster's nodes as this one knows them.
+    pub nodes: Vec<NodeEntry>,
+    pub journals: Vec<JournalEntry>,
+    pub messages: Vec<String>,
+}
+
+/// One node of the membership table.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeEntry {
+    pub node_id: u32,
+    /// `ready`: it is this one; `reachable` or `unreachable`: as far as this one has tried.
+    pub state: String,
+    pub node_addr: String,
+    pub sql_addr: String,
+    pub http_addr: String,
+    pub locality: String,
+    pub role: Role,
+    #[serde(rename = "standing")]
+    pub lifecycle: NodeState,
+    pub version: String,
+    /// Journals that it leads.
+    pub leads: Vec<u32>,
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// Why it cannot be reached.
+    pub problem: Option<String>,
+    /// The node through which it is reached while the direct link is cut.
+    pub relayed_through: Option<u64>,
+    /// The rows that it keeps: `all`, `none`, or `K/N`.
+    #[serde(default)]
+    pub share: String,
+    /// These three are missing while it does not answer.
+    pub round_trip_ms: Option<f64>,
+    /// How far its clock may be from cluster time, as it says.
+    pub clock_bound_ms: Option<f64>,
+    /// How far its clock is ahead of this node's.
+    pub clock_offset_ms: Option<f64>,
+}
+
+/// One journal as this node sees it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JournalEntry {
+    pub journal: u32,
+    pub leader: Option<u64>,
+    pub term: u64,
+    pub voters: Vec<u64>,
+    pub learners: Vec<u64>,
+    /// Its members are changed just now: until that is decided it may need those that voted before.
+    pub is_changing: bool,
+    /// Entries that members lack, known to the leader.
+    pub lacks: Vec<(u64, u64)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StorageStatus {
+    pub condition: String,
+    pub size_bytes: u64,
+    /// Nanoseconds since the Unix epoch.
+    pub watermark: u64,
+}
+
+impl NodeStatus {
+    pub fn phase(&self) -> Phase {
+        match self.phase.load(Ordering::SeqCst) {
+            0 => Phase::Starting,
+            1 => Phase::Serving,
+            2 => Phase::Draining,
+            _ => Phase::Drained,
+        }
+    }
+
+    pub fn set_phase(&self, phase: Phase) {
+        self.phase.store(phase as u8, Ordering::SeqCst);
+    }
+
+    fn condition(&self) -> String {
+        if self.member.storage().corruption().is_some() {
+            return CORRUPT.to_owned();
+        }
+        if self.space.is_full() {
+            return "full".to_owned();
+        }
+        match self.member.storage().condition() {
+            Condition::Healthy => "healthy".to_owned(),
+            Condition::Full { .. } => "full".to_owned(),
+            other => format!("{other:?}").to_lowercase(),
+        }
+    }
+
+    /// Why the node is not ready; `None` if it is.
+    fn not_ready(&self) -> Option<String> {
+        match self.phase() {
+            Phase::Starting => Some("starting".to_owned()),
+            Phase::Draining => Some("draining".to_owned()),
+            Phase::Drained => Some("drained".to_owned()),
+            Phase::Serving if self.member.storage().corruption().is_some() => {
+                Some(CORRUPT.to_owned())
+            }
+            Phase::Serving if self.member.quorum().is_lost() => Some("without quorum".to_owned()),
+            Phase::Serving => None,
+        }
+    }
+
+    fn journal_entries(&self) -> Vec<JournalEntry> {
+        let entry = |journal: u32| {
+            let status = self.member.journals().status(protocol::JournalId(journal)).ok()?;
+            let members = |votes: bool| {
+                let those = status.members.iter().filter(move |member| member.votes == votes);
+                those.map(|member| member.node).collect()
+            };
+            let lacks = status.members.iter().filter_map(|member| {
+                let lacks = member.lacks.filter(|lacks| *lacks > 0)?;
+                Some((member.node, lacks))
+            });
+            Some(JournalEntry {
+                journal,
+                leader: status.leader,
+                term: status.term,
+                voters: members(true),
+                learners: members(false),
+                is_changing: status.is_changing || status.is_joint,
+                lacks: lacks.collect(),
+            })
+        };
+        (0..self.adjudicators).filter_map(entry).collect()
+    }
+
+    fn node_entries(&self, journals: &[JournalEntry]) -> Vec<NodeEntry> {
+        let entries = self.member.membership().nodes().into_iter().map(|record| {
+            let led = journals.iter().filter(|one| one.leader == Some(u64::from(record.node)));
+            let leads = led.map(|one| one.journal).collect();
+            let heard = self.member.heartbeats().last_response(record.node);
+            NodeEntry {
+                share: record.rows().to_string(),
+                round_trip_ms: heard.map(|heard| heard.round_trip.as_secs_f64() * 1e3),
+                clock_bound_ms: heard.map(|heard| heard.heartbeat.clock_error.as_secs_f64() * 1e3),
+                clock_offset_ms: heard
+                    .and(self.member.clock_status(record.node))
+                    .map(|clock| clock.offset_ms),
+                node_id: record.node,
+                state: self.member.membership().reachability(record.node).to_owned(),
+                node_addr: record.node_addr,
+                sql_addr: record.sql_addr,
+                http_addr: record.http_addr,
+                locality: record.locality.to_string(),
+                role: record.role,
+                lifecycle: record.state,
+                version: record.version,
+                leads,
+                tags: record.tags,
+                problem: self.member.membership().connection_error(record.node),
+                relayed_through: self.member.membership().relay_to(record.node),
+            }
+        });
+        entries.collect()
+    }
+
+    pub fn document(&self) -> StatusDocument {
+        let condition = self.condition();
+        let mut messages = Vec::new();
+        let journals = self.journal_entries();
+        let leaderless = journals.iter().filter(|journal| journal.leader.is_none()).count();
+        if leaderless > 0 {
+            messages.push(format!(
+                "{leaderless} journals have no leader: a majority of their voters must be running."
+            ));
+        }
+        let nodes = self.node_entries(&journals);
+        if self.member.quorum().is_lost() {
+            messages
+                .push("This node has no quorum: statements fail until it is restored.".to_owned());
+        }
+        messages.extend(nodes.iter().filter_map(|one| {
+            let (node, relay) = (one.node_id, one.relayed_through?);
+            Some(format!("The link to node {node} is cut; node {relay} relays."))
+        }));
+        let mut running = self.member.membership().nodes();
+        running.retain(|one| self.member.membership().is_reachable(one.node));
+        let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
+        if minimum_replicas(&running) == 0 && !running.is_empty() {
+            messages.push("Some rows have no reachable replica.".to_owned());
+        }
+        messages.extend(self.access.expiry().map(|expiry| expiry.to_string()));
+        messages
+            .extend(running.iter().filter_map(|one| self.member.clock_status(one.node)?.warning));
+        messages.extend(self.member.storage().corruption().map(|reason| {
+            format!("Storage is corrupt ({reason}): replace this node, or restore it from a copy.")
+        }));
+        if condition == "full" {
+            messages.push("The disk is full: writes are refused until there is space.".to_owned());
+        }
+        StatusDocument {
+            state: self.not_ready().unwrap_or_else(|| "ready".to_owned()),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_version: self.member.versions().status(),
+            cluster_id: self.cluster_id.clone(),
+            node_id: self.node_id,
+            pid: std::process::id(),
+            uptime_seconds: self.started.elapsed().as_secs(),
+            adjudicators: self.adjudicators,
+            secure: self.secure,
+            sql_addr: self.sql_addr.clone(),
+            reader_addr: self.reader_addr.clone(),
+            http_addr: self.http_addr.clone(),
+            data_dir: self.data_dir.clone(),
+            sessions: self.sessions.len(),
+            processors: self.processors.get().map_or_else(Vec::new, |all| all.entries()),
+            storage: StorageStatus {
+                condition,
+                size_bytes: self.member.storage().approximate_bytes(),
+                watermark: self.member.storage().watermark().0,
+            },
+            fault_tolerance: FaultTolerance::of(&running, &voters),
+            settings: self.member.membership().settings(),
+            nodes,
+            journals,
+            messages,
+        }
+    }
+}
+
+/// The routes of the admin listener.
+pub fn router(status: Arc<NodeStatus>) -> Router {
+    Router::new()
+        .route("/healthz", get(healthz))
+        .route("/readyz", get(readyz))
+        .route("/metrics", get(metrics_text))
+        .route("/api/v1/status", get(status_document))
+        .with_state(status)
+}
+
+/// The routes of a node that is replacing its storage: alive, but not ready.
+pub fn resync_router() -> Router {
+    Router::new().route("/healthz", get(healthz)).fallback(|| async { not_ready("resyncing") })
+}
+
+fn not_ready(reason: &str) -> Response {
+    let body = serde_json::json!({ "ready": false, "reason": reason });
+    (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response()
+}
+
+pub fn install_metrics() -> Result<PrometheusHandle, Exit> {
+    let handle = PrometheusBuilder::new()
+        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), BUCKETS)
+        .and_then(PrometheusBuilder::install_recorder)
+        .map_err(|error| Exit::failure(format!("metrics: {error}")))?;
+    let upkeep = handle.clone();
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(METRICS_UPKEEP).await;
+            upkeep.run_upkeep();
+        }
+    });
+    Ok(handle)
+}
+
+async fn healthz() -> &'static str {
+    "ok\n"
+}
+
+async fn readyz(State(status): State<Arc<NodeStatus>>) -> Response {
+    match status.not_ready() {
+        None => "ready\n".into_response(),
+        Some(reason) => not_ready(&reason),
+    }
+}
+
+async fn status_document(State(status): State<Arc<NodeStatus>>) -> Response {
+    axum::Json(status.document()).into_response()
+}
+
+async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
+    status.process.collect();
+    metrics::gauge!("quorate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+    let document = status.document();
+    let reachable = document.nodes.iter().filter(|node| node.state != "unreachable").count();
+    let led = document.journals.iter().filter(|one| one.leader == Some(status.node_id.into()));
+    let leaderless = document.journals.iter().filter(|one| one.leader.is_none());
+    metrics::gauge!("quorate_cluster_nodes").set(document.nodes.len() as f64);
+    metrics::gauge!("quorate_cluster_nodes_reachable").set(reachable as f64);
+    let relayed = document.nodes.iter().filter(|node| node.relayed_through.is_some());
+    metrics::gauge!("quorate_cluster_nodes_relayed").set(relayed.count() as f64);
+    metrics::gauge!("quorate_cluster_quorum").set(f64::from(!status.member.quorum().is_lost()));
+    metrics::gauge!("quorate_journals_led").set(led.count() as f64);
+    metrics::gauge!("quorate_journals_leaderless").set(leaderless.count() as f64);
+    metrics::gauge!("quorate_storage_size_bytes")
+        .set(status.member.storage().approximate_bytes() as f64);
+    let is_corrupt = status.member.storage().corruption().is_some();
+    metrics::gauge!("quorate_storage_corrupt").set(f64::from(is_corrupt));
+    let lag =
+        status.member.clock().now().latest.0.saturating_sub(status.member.storage().watermark().0);
+    metrics::gauge!("quorate_storage_watermark_lag_seconds").set(lag as f64 / 1e9);
+    status.prometheus.run_upkeep();
+    let head = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    (head, status.prometheus.render()).into_response()
+}

@@ -1,0 +1,284 @@
+//! `quorate start`: opens the data directory, runs a cluster [`Member`], serves HTTP and SQL, and shuts down.
+
+mod announcement;
+pub mod disk_space;
+mod identity;
+mod listeners;
+mod memory;
+mod open_files;
+mod platform;
+pub mod restart;
+mod serving;
+mod sql;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU8;
+use std::time::Instant;
+
+use membership::hooks::NoHooks;
+use membership::join::{self, JoinRequest};
+use membership::member::{ClockSource, MemberConfig, Opened};
+use membership::{Member, NodeError, NodeState};
+use storage::{DiskOptions, RowCacheOptions, StorageOptions};
+use tokio::net::TcpListener;
+use tokio::signal::unix::SignalKind;
+use transport::{Network, TransportConfig};
+
+use self::announcement::announce;
+use self::disk_space::SpaceGuard;
+pub use self::identity::certificate_folder;
+use self::listeners::{Listeners, address_of};
+use self::open_files::{FileBudget, LimitedListener};
+use self::platform::SystemPlatform;
+use self::serving::{Ended, SqlAddress, SqlListener, StopSignals, signals};
+use crate::cli::StartOptions;
+use crate::data_directory::{self, DataDirectory, Running};
+use crate::exit::{Code, Exit};
+use crate::http::check::CheckService;
+use crate::http::{self, NodeStatus, Phase, admin};
+use crate::logging;
+use crate::security::access::{self, Access};
+use crate::security::certificates;
+
+/// A node whose roles are open.
+struct Server {
+    options: StartOptions,
+    description: JoinRequest,
+    directory: DataDirectory,
+    files: FileBudget,
+    transport: TransportConfig,
+    rpc: transport::Services,
+    member: Arc<Member>,
+    status: Arc<NodeStatus>,
+    checks: Arc<CheckService>,
+}
+
+type SqlListeners = Vec<(SqlAddress, TcpListener)>;
+
+/// Runs a node until it is stopped, fails or leaves the cluster.
+pub async fn run(options: StartOptions) -> Result<(), Exit> {
+    memory::budget(&options).install();
+    logging::start(&options.log_level);
+    if options.end_with_parent {
+        let signal = Some(rustix::process::Signal::TERM);
+        rustix::process::set_parent_process_death_signal(signal)
+            .map_err(|error| Exit::failure(format!("--end-with-parent: {error}")))?;
+    }
+    let mut stops = StopSignals::listen()?;
+    let Some((server, sql)) = Server::open(options, &mut stops).await? else { return Ok(()) };
+    let (peers, own) = (&server.options.join, &server.description.node_addr);
+    let peers = if server.directory.is_new { &[] } else { &peers[..] };
+    let ended = tokio::select! {
+        biased;
+        error = server.member.failed() => Err(error.into()),
+        error = join::detect_foreign_cluster(&server.transport, peers, own) => Err(error.into()),
+        ended = server.serve(sql, &mut stops) => ended,
+    };
+    server.finish(ended).await
+}
+
+impl Server {
+    /// Returns `None` if the node is stopped while it joins or resyncs.
+    async fn open(
+        options: StartOptions,
+        stops: &mut StopSignals,
+    ) -> Result<Option<(Server, SqlListeners)>, Exit> {
+        let started = Instant::now();
+        let (role, share) = identity::role(&options)?;
+        let listeners = Listeners::bind(&options, role).await?;
+        let files = FileBudget::claim(options.max_connections, options.qp_isolation)?;
+        let description = listeners.describe(&options, role, share)?;
+        let opened = stops.interrupt(identity::open_directory(&options, &description)).await;
+        let Some((mut directory, admission)) = opened.transpose()? else { return Ok(None) };
+        let prometheus = http::install_metrics()?;
+        let (transport, access) = configure_security(&options, &directory)?;
+        let space = Arc::new(SpaceGuard::new(directory.path.clone(), options.disk_reserve));
+        let rpc = transport::Services::default();
+        let network = Network::start(transport.clone(), listeners.nodes, rpc.clone())
+            .map_err(|error| Exit::failure(error.to_string()))?;
+        let platform = system_platform(&options, &directory, files, space.clone());
+        if let Some(admission) = admission {
+            let fetched = stops.interrupt(admission.fetch_snapshot(&network, &platform)).await;
+            let Some(identity) = fetched else { return Ok(None) };
+            directory.identity = identity?;
+        }
+        let config = MemberConfig {
+            identity: directory.identity.clone(),
+            platform,
+            network,
+            services: rpc.clone(),
+            node_addr: description.node_addr.clone(),
+            clock: ClockSource::System { max_offset: options.max_clock_offset },
+            storage: storage_options(&options),
+            finalize_after: options.finalize_after,
+            max_journal_retention: options.max_journal_retention,
+            attempt_ids: |id| query_processor::attempt_ids(id).collect(),
+            hooks: Arc::new(NoHooks),
+        };
+        let http_addr = address_of(&listeners.http)?.to_string();
+        let http_listener = LimitedListener::new(listeners.http, files.http_connections);
+        let member = match Member::open(config).await? {
+            Opened::Running(member) => member,
+            Opened::Behind(resync) => {
+                tokio::spawn(async { axum::serve(http_listener, http::resync_router()).await });
+                return match stops.interrupt(resync.run()).await {
+                    None => Ok(None),
+                    Some(NodeError::Removed) => Err(removed(&mut directory)),
+                    Some(error) => Err(error.into()),
+                };
+            }
+        };
+        let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
+        let status = Arc::new(NodeStatus {
+            phase: AtomicU8::new(Phase::Starting as u8),
+            started,
+            cluster_id: directory.identity.cluster_id.to_string(),
+            node_id: directory.identity.node_id,
+            adjudicators: member.shards().shard_count(),
+            secure: directory.identity.secure,
+            sql_addr: sql_addresses.next().unwrap_or_default(),
+            reader_addr: sql_addresses.next(),
+            http_addr,
+            data_dir: directory.path.display().to_string(),
+            member: member.clone(),
+            access,
+            space,
+            sessions: Arc::default(),
+            processors: std::sync::OnceLock::new(),
+            prometheus,
+            process: metrics_process::Collector::default(),
+        });
+        let token = admin::new_token();
+        let checks = CheckService::new(status.clone(), role, token.clone());
+        let server = Server {
+            options,
+            description,
+            directory,
+            files,
+            transport,
+            rpc,
+            member,
+            status,
+            checks,
+        };
+        server.serve_http(http_listener, token)?;
+        Ok(Some((server, listeners.sql)))
+    }
+
+    /// HTTP is served before the node is ready, so that a node without a quorum can be inspected and recovered.
+    fn serve_http(&self, listener: LimitedListener, command_token: String) -> Result<(), Exit> {
+        let router = http::router(self.status.clone())
+            .merge(self.checks.router())
+            .merge(admin::router(self.member.clone(), command_token.clone()));
+        tokio::spawn(async move { axum::serve(listener, router).await });
+        let ca_file = self.options.certs_dir.as_ref().map(|folder| folder.join("ca.crt"));
+        self.directory.publish(&Running {
+            pid: std::process::id(),
+            sql_addr: self.status.sql_addr.clone(),
+            http_addr: self.status.http_addr.clone(),
+            secure: self.status.secure,
+            authority: ca_file.and_then(|file| std::fs::canonicalize(file).ok()),
+            command_token,
+        })
+    }
+
+    async fn serve(&self, listeners: SqlListeners, stops: &mut StopSignals) -> Result<Ended, Exit> {
+        let Server { options, directory, member, status, .. } = self;
+        tokio::select! {
+            ready = member.become_ready() => ready?,
+            () = stops.wait() => return Ok(Ended::Stopped),
+        }
+        let (mut sql, mut password) = (None, None);
+        if !listeners.is_empty() {
+            let (open, generated) = sql::start(self).await?;
+            let (addresses, bound) = listeners.into_iter().unzip();
+            (sql, password) = (Some(SqlListener { addresses, bound, open }), generated);
+        }
+        tokio::select! {
+            registered = member.register(&self.description) => registered?,
+            () = stops.wait() => return Ok(Ended::Stopped),
+        }
+        let mut is_announced = false;
+        let ready = || {
+            if !std::mem::replace(&mut is_announced, true) {
+                announce(options, directory, status, password.as_deref(), status.started.elapsed());
+            }
+        };
+        serving::serve(member, status, sql, stops, ready).await
+    }
+
+    async fn finish(mut self, ended: Result<Ended, Exit>) -> Result<(), Exit> {
+        // Peers may reject a leaving node before it sees its own removal commit.
+        let state = self.member.membership().own_state();
+        let is_leaving = matches!(state, NodeState::Leaving | NodeState::Gone);
+        let has_served = self.status.phase() != Phase::Starting;
+        match ended {
+            Ok(Ended::AtOnce) => {}
+            Ok(Ended::Stopped) => self.member.shutdown().await,
+            Err(exit) if !self.member.is_removed() => return Err(exit),
+            Err(_) if !(is_leaving && has_served) => return Err(removed(&mut self.directory)),
+            Ok(Ended::Gone) | Err(_) => {
+                self.directory.mark_removed()?;
+                self.member.shutdown().await;
+                announcement::announce_removal(&self.directory);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.member.abort();
+    }
+}
+
+/// Marks the directory of a node that its peers have removed, so that it never starts again.
+fn removed(directory: &mut DataDirectory) -> Exit {
+    directory.mark_removed().err().unwrap_or_else(|| {
+        let message = data_directory::removed_message(&directory.path, directory.identity.node_id);
+        Exit::new(Code::DataDirectory, message)
+    })
+}
+
+fn configure_security(
+    options: &StartOptions,
+    directory: &DataDirectory,
+) -> Result<(TransportConfig, Arc<Access>), Exit> {
+    let (cluster, node) = (directory.identity.cluster_id, directory.identity.node_id);
+    if !options.insecure {
+        let host = options.sql_addr.ip().to_string();
+        for host in std::iter::once(&host).chain(&options.advertise_host) {
+            certificates::ensure(&certificate_folder(options), host, node)?;
+        }
+    }
+    let security = identity::security(options)?;
+    let access = Arc::new(Access::open(options, &security)?);
+    tokio::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
+    let transport = TransportConfig {
+        detours: options.reach.iter().cloned().collect(),
+        ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
+    };
+    Ok((transport, access))
+}
+
+fn system_platform(
+    options: &StartOptions,
+    directory: &DataDirectory,
+    files: FileBudget,
+    space: Arc<SpaceGuard>,
+) -> Arc<dyn membership::Platform> {
+    let disk = DiskOptions {
+        cache_bytes: options.cache,
+        reserve_bytes: options.disk_reserve / 2,
+        open_files: files.storage_files,
+        ..DiskOptions::default()
+    };
+    Arc::new(SystemPlatform::new(directory.path.clone(), disk, space))
+}
+
+fn storage_options(options: &StartOptions) -> StorageOptions {
+    let bytes = usize::try_from(options.row_cache).unwrap_or(usize::MAX);
+    let row_cache = RowCacheOptions { bytes, ..RowCacheOptions::default() };
+    StorageOptions { row_cache, ..StorageOptions::default() }
+}

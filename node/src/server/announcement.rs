@@ -1,0 +1,99 @@
+//! The startup banner with connection details, as text or JSON.
+
+use std::io::IsTerminal;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::cli::StartOptions;
+use crate::data_directory::DataDirectory;
+use crate::http::NodeStatus;
+use crate::server::certificate_folder;
+use crate::sql::bootstrap;
+
+#[expect(clippy::print_stdout, reason = "the connection block is this command's output")]
+pub fn announce(
+    options: &StartOptions,
+    directory: &DataDirectory,
+    status: &NodeStatus,
+    password: Option<&str>,
+    took: Duration,
+) {
+    let sql = &status.sql_addr;
+    let (host, port) = sql.rsplit_once(':').unwrap_or((sql, "5432"));
+    let authority = certificate_folder(options).join("ca.crt");
+    let parameters = match status.secure {
+        true => format!("?sslmode=verify-full&sslrootcert={}", authority.display()),
+        false => "?sslmode=disable".to_owned(),
+    };
+    let url = format!("postgresql://admin@{host}:{port}/postgres{parameters}");
+    if options.json || !std::io::stdout().is_terminal() {
+        let event = serde_json::json!({
+            "event": "ready",
+            "took_ms": took.as_millis() as u64,
+            "sql_addr": sql,
+            "http_addr": status.http_addr,
+            "sql_url": (!sql.is_empty()).then_some(url),
+            "secure": status.secure,
+            "data_dir": status.data_dir,
+            "password_file": (status.secure && directory.identity.joined.is_none())
+                .then(|| directory.file(bootstrap::PASSWORD_FILE)),
+            "cluster_id": status.cluster_id,
+            "node_id": status.node_id,
+            "pid": std::process::id(),
+        });
+        println!("{event}");
+        return;
+    }
+    let kind = if directory.is_new { "new" } else { "existing" };
+    println!(
+        "Quorate {} is ready ({} ms, {kind} data)",
+        env!("CARGO_PKG_VERSION"),
+        took.as_millis()
+    );
+    println!();
+    match sql.is_empty() {
+        true => println!("role       {} (does not serve SQL)", directory.identity.role.name()),
+        false => announce_sql(directory, status, &url, &authority),
+    }
+    println!("status     http://{}/api/v1/status", status.http_addr);
+    println!("metrics    http://{}/metrics", status.http_addr);
+    match (status.secure, password) {
+        (true, Some(password)) => {
+            println!("password   {password}");
+            println!(
+                "           shown once; kept in {}",
+                directory.file(bootstrap::PASSWORD_FILE).display()
+            );
+        }
+        (true, None) if directory.identity.joined.is_some() => {
+            println!("password   same as on the first node");
+        }
+        (true, None) => {
+            println!("password   in {}", directory.file(bootstrap::PASSWORD_FILE).display());
+        }
+        (false, _) => println!("security   none: no TLS, no passwords, loopback only"),
+    }
+    println!("data       {}", directory.path.display());
+    println!("cluster    {}, node {}", status.cluster_id, status.node_id);
+    println!("pid        {}", std::process::id());
+    println!();
+    println!("Ctrl-C stops the node; the data is kept.");
+}
+
+#[expect(clippy::print_stdout, reason = "a part of the connection block")]
+fn announce_sql(directory: &DataDirectory, status: &NodeStatus, url: &str, authority: &Path) {
+    let mode = match status.secure {
+        true => format!("&sslmode=verify-full&sslrootcert={}", authority.display()),
+        false => "&sslmode=disable".to_owned(),
+    };
+    println!("sql        {url}");
+    println!("jdbc       jdbc:postgresql://{}/postgres?user=admin{mode}", status.sql_addr);
+    println!("psql       psql '{url}'");
+    println!("shell      quorate sql --data-dir {}", directory.path.display());
+}
+
+#[expect(clippy::print_stdout, reason = "the final output of a decommissioned node")]
+pub fn announce_removal(directory: &DataDirectory) {
+    let (node, path) = (directory.identity.node_id, directory.path.display());
+    println!("node {node} has left the cluster; {path} can be removed");
+}

@@ -1,0 +1,89 @@
+//! Binds all of a node's ports, before any other work, so that a port conflict leaves nothing behind.
+
+use std::net::SocketAddr;
+
+use membership::Role;
+use membership::identity::FORMAT;
+use membership::join::JoinRequest;
+use protocol::share::Share;
+use tokio::net::TcpListener;
+
+use super::serving::{SqlAddress, bind};
+use crate::cli::StartOptions;
+use crate::exit::{Code, Exit};
+
+pub struct Listeners {
+    /// The read-write endpoint, then the read-only one if there is one. Empty if the role serves no SQL.
+    pub sql: Vec<(SqlAddress, TcpListener)>,
+    pub http: TcpListener,
+    pub nodes: TcpListener,
+}
+
+impl Listeners {
+    pub async fn bind(options: &StartOptions, role: Role) -> Result<Listeners, Exit> {
+        if options.insecure {
+            let all = [options.sql_addr, options.http_addr, options.node_addr].into_iter();
+            for address in all.chain(options.reader_addr) {
+                if !address.ip().is_loopback() {
+                    return Err(Exit::new(
+                        Code::Usage,
+                        format!("--insecure listens on loopback addresses only, not on {address}"),
+                    ));
+                }
+            }
+        }
+        let endpoints = [
+            (Some(options.sql_addr), "--sql-addr", false),
+            (options.reader_addr, "--reader-addr", true),
+        ];
+        let mut sql = Vec::new();
+        for (address, flag, reads_only) in endpoints {
+            if let Some(address) = address.filter(|_| role.serves_sql()) {
+                let listener = bind(address, flag).await?;
+                sql.push((
+                    SqlAddress { address: address_of(&listener)?, flag, reads_only },
+                    listener,
+                ));
+            }
+        }
+        let http = bind(options.http_addr, "--http-addr").await?;
+        Ok(Listeners { sql, http, nodes: bind(options.node_addr, "--node-addr").await? })
+    }
+
+    /// How this node describes itself to the cluster.
+    pub fn describe(
+        &self,
+        options: &StartOptions,
+        role: Role,
+        share: Share,
+    ) -> Result<JoinRequest, Exit> {
+        let sql_addr = self.sql.first().map(|(_, listener)| advertised(options, listener));
+        Ok(JoinRequest {
+            format: FORMAT,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            secure: !options.insecure,
+            node: None,
+            node_addr: advertised(options, &self.nodes)?,
+            sql_addr: sql_addr.transpose()?.unwrap_or_default(),
+            http_addr: advertised(options, &self.http)?,
+            locality: options.locality.clone().unwrap_or_default(),
+            role,
+            tags: options.tags.clone(),
+            share,
+            supported: protocol::ClusterVersion::LATEST,
+        })
+    }
+}
+
+pub fn address_of(listener: &TcpListener) -> Result<SocketAddr, Exit> {
+    listener.local_addr().map_err(|error| Exit::failure(error.to_string()))
+}
+
+/// The address that others are told: the one listened on, or the same port of `--advertise-host`.
+fn advertised(options: &StartOptions, listener: &TcpListener) -> Result<String, Exit> {
+    let address = address_of(listener)?;
+    Ok(match &options.advertise_host {
+        Some(host) => format!("{host}:{}", address.port()),
+        None => address.to_string(),
+    })
+}

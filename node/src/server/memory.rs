@@ -1,0 +1,96 @@
+//! The node's memory budgets: their options, and defaults that follow the machine or container.
+
+use std::path::Path;
+
+use limits::Budget;
+use rustix::process::{Resource, getrlimit};
+
+use crate::cli::StartOptions;
+
+/// The default budget's share of the available memory. The rest covers stacks, fragmentation, and what statements allocate
+/// between two checks.
+const NODE_PERCENT: u64 = 60;
+/// What a default budget leaves to statements at least, however large the caches are.
+const WORKING_BYTES: u64 = 256 << 20;
+const STATEMENT_BYTES: u64 = 1 << 30;
+/// A statement must be able to spill well before it fails.
+const SPILL_FACTOR: u64 = 8;
+
+pub fn budget(options: &StartOptions) -> Budget {
+    let caches = options.cache.saturating_add(options.row_cache);
+    let node = options.max_memory.or_else(|| Some(default_node_bytes(available_bytes()?, caches)));
+    let for_spilling = options.query_memory.saturating_mul(SPILL_FACTOR);
+    let statement = options.max_statement_memory.unwrap_or(for_spilling.max(STATEMENT_BYTES));
+    let limit = |bytes: u64| usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
+    Budget {
+        statement_bytes: limit(statement).unwrap_or(usize::MAX),
+        node_bytes: node.and_then(limit).unwrap_or(usize::MAX),
+    }
+}
+
+fn default_node_bytes(available: u64, caches: u64) -> u64 {
+    let with_caches = caches.saturating_add(WORKING_BYTES).min(available / 10 * 8);
+    (available / 100 * NODE_PERCENT).max(with_caches)
+}
+
+/// The least of the machine's RAM, the control group's limit and the process's resource limits.
+pub fn available_bytes() -> Option<u64> {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    // Stacks and the allocator reserve much address space that they never touch.
+    let rlimit = |resource| getrlimit(resource).current.map(|bytes| bytes / 2);
+    let cgroup = cgroup_bytes(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
+    let ram = ram_bytes(&read("/proc/meminfo"));
+    [ram, cgroup, rlimit(Resource::As), rlimit(Resource::Data)].into_iter().flatten().min()
+}
+
+fn ram_bytes(meminfo: &str) -> Option<u64> {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    Some(total.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
+
+/// The lowest limit of the process's control group and its ancestors, in version 1 or 2.
+fn cgroup_bytes(mount: &Path, membership: &str) -> Option<u64> {
+    let of_hierarchy = |line: &str| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+        let file = match controllers {
+            "" => "memory.max",
+            "memory" => "memory.limit_in_bytes",
+            _ => return None,
+        };
+        let limit = |group: &Path| {
+            let text = std::fs::read_to_string(mount.join(controllers).join(group).join(file));
+            text.ok()?.trim().parse::<u64>().ok()
+        };
+        Path::new(group).ancestors().filter_map(limit).min()
+    };
+    membership.lines().filter_map(of_hierarchy).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_a_control_group_and_its_ancestors_counts() {
+        let mount = tempfile::tempdir().expect("a directory");
+        for (group, file, limit) in [
+            ("pod", "memory.max", "2000\n"),
+            ("pod/node", "memory.max", "max\n"),
+            ("memory", "memory.limit_in_bytes", "3000\n"),
+        ] {
+            std::fs::create_dir_all(mount.path().join(group)).expect("created");
+            std::fs::write(mount.path().join(group).join(file), limit).expect("written");
+        }
+        assert_eq!(cgroup_bytes(mount.path(), "0::/pod/node\n"), Some(2000));
+        assert_eq!(cgroup_bytes(mount.path(), "3:cpu:/pod\n4:memory:/docker/1\n"), Some(3000));
+        assert_eq!(cgroup_bytes(mount.path(), "0::/\n"), None);
+    }
+
+    #[test]
+    fn the_default_budget_makes_room_for_large_caches() {
+        const GB: u64 = 1_000_000_000;
+        assert_eq!(default_node_bytes(10 * GB, GB), 6 * GB);
+        assert_eq!(default_node_bytes(10 * GB, 7 * GB), 7 * GB + WORKING_BYTES);
+        assert_eq!(default_node_bytes(10 * GB, 20 * GB), 8 * GB);
+    }
+}

@@ -1,0 +1,172 @@
+//! The open-file limit, divided so that clients can never take the descriptors that commits need.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use rustix::process::{Resource, getrlimit};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep};
+
+use crate::exit::{Code, Exit};
+use crate::sql::processors::Isolation;
+
+/// Listeners, logs, locks and the journal.
+const FIXED_FILES: usize = 48;
+/// Each core has a connection thread with its own event loop.
+const FILES_PER_CORE: usize = 4;
+/// The smallest number that is worth dividing.
+const MINIMUM_SHARED_FILES: usize = 64;
+/// An HTTP connection that has been sent nothing for this long gives its place up.
+const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How many of each kind may be open at once.
+#[derive(Clone, Copy, Debug)]
+pub struct FileBudget {
+    pub sessions: usize,
+    pub unauthenticated: usize,
+    pub http_connections: usize,
+    pub storage_files: usize,
+}
+
+impl FileBudget {
+    /// Raises the soft limit to the hard limit and divides it.
+    pub fn claim(max_connections: usize, isolation: Isolation) -> Result<FileBudget, Exit> {
+        if let Err(error) = query_processor::process::host::raise_file_limit() {
+            tracing::warn!(%error, "could not raise the open-file limit");
+        }
+        let limit =
+            getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+        let limit = limit.unwrap_or(usize::MAX);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let shared = limit.saturating_sub(FIXED_FILES + FILES_PER_CORE * cores);
+        if shared < MINIMUM_SHARED_FILES {
+            let message = format!(
+                "the open-file limit of {limit} is too low; raise it with ulimit -n or LimitNOFILE"
+            );
+            return Err(Exit::new(Code::Failure, message));
+        }
+        let budget = FileBudget::divide(shared, max_connections, isolation);
+        if budget.sessions < max_connections {
+            tracing::warn!(
+                "the open-file limit of {limit} allows {} client connections, not {max_connections}; raise it with \
+                 ulimit -n or LimitNOFILE",
+                budget.sessions
+            );
+        }
+        Ok(budget)
+    }
+
+    fn divide(files: usize, max_connections: usize, isolation: Isolation) -> FileBudget {
+        // In another process a session also has a channel, and a connection back to the node while it runs.
+        let per_session = if isolation == Isolation::Process { 3 } else { 1 };
+        let storage_files = (files / 8).clamp(10, 900);
+        let http_connections = (files / 16).min(1_024);
+        // Other nodes, compactions and spill files.
+        let reserve = (files / 4).min(4_096);
+        let clients = files - storage_files - http_connections - reserve;
+        let sessions = ((clients - clients / 8) / per_session).min(max_connections);
+        let unauthenticated = (clients - sessions * per_session).min(8_192);
+        FileBudget { sessions, unauthenticated, http_connections, storage_files }
+    }
+}
+
+/// An HTTP listener that leaves connections in the kernel's backlog while too many are open.
+pub struct LimitedListener {
+    listener: TcpListener,
+    permits: Arc<Semaphore>,
+}
+
+impl LimitedListener {
+    pub fn new(listener: TcpListener, connections: usize) -> LimitedListener {
+        LimitedListener { listener, permits: Arc::new(Semaphore::new(connections)) }
+    }
+}
+
+impl axum::serve::Listener for LimitedListener {
+    type Io = LimitedStream;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
+        let permit = self.permits.clone().acquire_owned().await.expect("never closed");
+        let (stream, address) = axum::serve::Listener::accept(&mut self.listener).await;
+        let idle = Box::pin(tokio::time::sleep(HTTP_IDLE_TIMEOUT));
+        (LimitedStream { stream, idle, _permit: permit }, address)
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+}
+
+/// A connection of a [`LimitedListener`].
+pub struct LimitedStream {
+    stream: TcpStream,
+    idle: Pin<Box<Sleep>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsyncRead for LimitedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match Pin::new(&mut self.stream).poll_read(context, buffer) {
+            Poll::Pending => {
+                self.idle.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
+            }
+            ready => ready,
+        }
+    }
+}
+
+impl AsyncWrite for LimitedStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.idle.as_mut().reset(Instant::now() + HTTP_IDLE_TIMEOUT);
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_limit_leaves_a_reserve_and_room_for_each_kind() {
+        for files in (MINIMUM_SHARED_FILES..50_000).chain([usize::MAX]) {
+            for (isolation, per_session) in [(Isolation::Thread, 1), (Isolation::Process, 3)] {
+                let budget = FileBudget::divide(files, 10_000, isolation);
+                let parts = [
+                    budget.sessions * per_session,
+                    budget.unauthenticated,
+                    budget.http_connections,
+                    budget.storage_files,
+                ];
+                assert!(parts.iter().all(|part| *part >= 4), "{budget:?}");
+                assert!(
+                    files - parts.iter().sum::<usize>() >= (files / 4).min(4_096),
+                    "{budget:?}"
+                );
+            }
+        }
+        assert_eq!(FileBudget::divide(20_000, 10_000, Isolation::Thread).sessions, 10_000);
+    }
+}

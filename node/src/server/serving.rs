@@ -1,0 +1,185 @@
+//! Opens and closes the SQL listeners according to the node's membership state.
+//!
+//! | state | behavior |
+//! | --- | --- |
+//! | member | accepts SQL clients, if its role serves SQL |
+//! | drained | closes sessions at transaction boundaries and waits to be undrained |
+//! | leaving | drains, waits until it no longer votes, commits its removal and exits |
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gateway::{Entrance, Gateway};
+use membership::Member;
+use membership::record::NodeState;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::exit::{Code, Exit};
+use crate::http::{NodeStatus, Phase};
+
+/// How long a drain waits for open transactions.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const LEAVE_POLL: Duration = Duration::from_millis(100);
+
+/// Signals that end the process.
+pub struct StopSignals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl StopSignals {
+    pub fn listen() -> Result<StopSignals, Exit> {
+        Ok(StopSignals {
+            terminate: signals(SignalKind::terminate())?,
+            interrupt: signals(SignalKind::interrupt())?,
+        })
+    }
+
+    /// Runs `work`; `None` if a stop signal arrives first.
+    pub async fn interrupt<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            result = work => Some(result),
+            () = self.wait() => None,
+        }
+    }
+
+    pub async fn wait(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}
+
+pub fn signals(kind: SignalKind) -> Result<Signal, Exit> {
+    signal(kind)
+        .map_err(|error| Exit::failure(format!("could not install a signal handler: {error}")))
+}
+
+pub async fn bind(address: SocketAddr, flag: &str) -> Result<TcpListener, Exit> {
+    TcpListener::bind(address).await.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AddrInUse => Exit::new(
+            Code::PortInUse,
+            format!("{address} is in use by another process; stop it or choose another {flag}"),
+        ),
+        _ => Exit::failure(format!("cannot listen on {address} ({flag}): {error}")),
+    })
+}
+
+/// How a node that served has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ended {
+    /// By a signal: drained, to be shut down in order.
+    Stopped,
+    /// By a second signal, which does not wait for anything.
+    AtOnce,
+    /// It has left the cluster.
+    Gone,
+}
+
+/// A place where SQL is served.
+pub struct SqlAddress {
+    pub address: SocketAddr,
+    /// The option that names it.
+    pub flag: &'static str,
+    pub reads_only: bool,
+}
+
+impl SqlAddress {
+    pub async fn bind(&self) -> Result<TcpListener, Exit> {
+        bind(self.address, self.flag).await
+    }
+}
+
+/// Where SQL is served; a witness has no such place.
+pub struct SqlListener {
+    pub addresses: Vec<SqlAddress>,
+    /// The listeners that were bound at the start, in the same order.
+    pub bound: Vec<TcpListener>,
+    /// Lets clients in.
+    pub open: OpenGateway,
+}
+
+pub type OpenGateway = Box<dyn Fn(Vec<Entrance>) -> Result<Arc<Gateway>, Exit>>;
+
+impl SqlListener {
+    async fn serve(&mut self) -> Result<Arc<Gateway>, Exit> {
+        let mut bound = std::mem::take(&mut self.bound).into_iter();
+        let mut entrances = Vec::with_capacity(self.addresses.len());
+        for endpoint in &self.addresses {
+            let listener = match bound.next() {
+                Some(bound) => bound,
+                None => endpoint.bind().await?,
+            };
+            let listener = listener.into_std().map_err(|error| Exit::failure(error.to_string()))?;
+            entrances.push(Entrance { listener, reads_only: endpoint.reads_only });
+        }
+        (self.open)(entrances)
+    }
+}
+
+/// Serves until the process is told to stop or the node has left. `ready` is called whenever clients are let in.
+pub async fn serve(
+    member: &Member,
+    status: &NodeStatus,
+    mut sql: Option<SqlListener>,
+    stops: &mut StopSignals,
+    mut ready: impl FnMut(),
+) -> Result<Ended, Exit> {
+    let mut gateway: Option<Arc<Gateway>> = None;
+    let mut changes = member.membership().subscribe();
+    let mut before = None;
+    loop {
+        changes.borrow_and_update();
+        let state = member.membership().own_state();
+        let serves = matches!(state, NodeState::Member | NodeState::Joining);
+        if serves && before != Some(true) {
+            if let Some(sql) = &mut sql {
+                gateway = Some(sql.serve().await?);
+            }
+            status.set_phase(Phase::Serving);
+            ready();
+        }
+        if !serves && before != Some(false) {
+            status.set_phase(Phase::Drained);
+            if let Some(sql) = &mut sql {
+                sql.bound.clear();
+            }
+            tracing::warn!("{}", explain(member.membership().node_id(), state));
+            if let Some(gateway) = gateway.take() {
+                tokio::select! {
+                    () = gateway.drain(DRAIN_TIMEOUT) => {}
+                    () = stops.wait() => return Ok(Ended::AtOnce),
+                }
+            }
+        }
+        before = Some(serves);
+        if member.try_leave().await {
+            return Ok(Ended::Gone);
+        }
+        tokio::select! {
+            _ = changes.changed() => {}
+            () = tokio::time::sleep(LEAVE_POLL), if state == NodeState::Leaving => {}
+            () = stops.wait() => break,
+        }
+    }
+    status.set_phase(Phase::Draining);
+    if let Some(gateway) = gateway {
+        tokio::select! {
+            () = gateway.drain(DRAIN_TIMEOUT) => {}
+            () = stops.wait() => return Ok(Ended::AtOnce),
+        }
+    }
+    Ok(Ended::Stopped)
+}
+
+fn explain(node: u32, state: NodeState) -> String {
+    match state {
+        NodeState::Drained => {
+            format!("node {node} is drained: no SQL until quorate node undrain {node}")
+        }
+        _ => format!("node {node} is leaving the cluster"),
+    }
+}

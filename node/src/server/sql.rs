@@ -1,0 +1,107 @@
+//! Starts a node's SQL side: the catalog, the query processors and the gateway.
+
+use std::sync::Arc;
+
+use gateway::{Entrance, Gateway, GatewayConfig};
+use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings};
+use session::CancelRegistry;
+use supervisor::Fleet;
+
+use super::open_files::FileBudget;
+use super::serving::OpenGateway;
+use super::{Server, restart};
+use crate::cli::StartOptions;
+use crate::exit::Exit;
+use crate::security::access::Access;
+use crate::sql::garbage::Garbage;
+use crate::sql::node_view::View;
+use crate::sql::processors::{self, Processors};
+use crate::sql::{bootstrap, peers};
+
+/// Returns how to open the gateway, and the admin password if it was just generated.
+pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String>), Exit> {
+    let Server { options, directory, member, status, .. } = server;
+    let services = make_services(server)?;
+    let mut password = None;
+    if directory.identity.joined.is_none() {
+        password = bootstrap::ensure(&services, directory).await?;
+    }
+    server.checks.enable_sql(&services);
+    restart::reap_inherited_children();
+    let processors = Processors::start(options, &services).await?;
+    peers::connect(member, &server.rpc, &services);
+    processors::serve_control_socket(&directory.path, processors.clone())?;
+    let fleet = status.processors.get_or_init(|| processors).fleet.clone();
+    let (access, sessions) = (status.access.clone(), status.sessions.clone());
+    Ok((Box::new(open_gateway(options, server.files, access, services, fleet, sessions)), password))
+}
+
+fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
+    let Server { options, directory, member, status, .. } = server;
+    let spill_directory = directory.file("spill");
+    // What a crash left there belongs to statements that no longer exist.
+    let _ = std::fs::remove_dir_all(&spill_directory);
+    std::fs::create_dir_all(&spill_directory)
+        .map_err(|error| crate::exit::from_io(&spill_directory, "create", &error))?;
+    let garbage = Arc::new(Garbage::default());
+    let rows = member.rows();
+    let view = View {
+        storage: rows.clone(),
+        garbage: garbage.clone(),
+        versions: member.versions().clone(),
+        membership: member.membership().clone(),
+        journals: member.journals().clone(),
+        home_regions: directory.identity.home_regions.clone(),
+        shards: member.shards(),
+        ahead: member.ahead().clone(),
+        access: status.access.clone(),
+        start: uuid::Uuid::new_v4().as_u64_pair().0,
+    };
+    let config = ProcessorConfig {
+        query_memory: usize::try_from(options.query_memory).unwrap_or(usize::MAX),
+        spill_directory,
+        ..ProcessorConfig::default()
+    };
+    let services = Services::new(
+        rows,
+        member.commits().clone(),
+        member.clock().clone(),
+        status.sessions.clone(),
+        Arc::new(view),
+        config,
+    );
+    tokio::spawn(garbage.run(services.clone()));
+    Ok(services)
+}
+
+/// The gateway is opened again each time the node is undrained.
+fn open_gateway(
+    options: &StartOptions,
+    files: FileBudget,
+    access: Arc<Access>,
+    services: Arc<Services>,
+    route: Arc<Fleet>,
+    registry: Arc<CancelRegistry>,
+) -> impl Fn(Vec<Entrance>) -> Result<Arc<Gateway>, Exit> + use<> {
+    let (insecure, maximum_connections) = (options.insecure, files.sessions);
+    move |entrances| {
+        let client_access = access.client_access()?;
+        let config = GatewayConfig {
+            tls: client_access.tls,
+            rules: client_access.rules,
+            insecure,
+            maximum_connections,
+            maximum_unauthenticated: files.unauthenticated,
+            connection_threads: std::thread::available_parallelism().map_or(1, usize::from),
+            validate: Arc::new(|name, value| Settings::check(name, value, false)),
+            process_ids: session::process_ids(services.node.number()),
+            forward_cancel: Some(peers::forward_cancel(services.clone())),
+            ..GatewayConfig::default()
+        };
+        let directory = Arc::new(CatalogDirectory::new(services.clone()));
+        let gateway = Gateway::start(entrances, config, route.clone(), directory, registry.clone())
+            .map_err(|error| Exit::failure(error.to_string()))?;
+        access.set_gateway(&gateway);
+        Ok(gateway)
+    }
+}

@@ -1,0 +1,165 @@
+//! The node's side of [`NodeView`]: table sizes, `sys` views and garbage collection.
+
+use std::sync::Arc;
+
+use adjudicator::ahead::Ahead;
+use membership::cluster_version::Versions;
+use membership::view::Membership;
+use protocol::key::ShardMap;
+use protocol::storage::ReadStorage;
+use protocol::{ClusterVersion, JournalId, ShardId, TableId, Timestamp};
+use query_processor::{NodeView, Start};
+use types::{Array, Datum, oid};
+
+use crate::security::access::Access;
+use crate::sql::garbage::Garbage;
+
+/// Rows looked at to estimate a table's size.
+const SAMPLED_ROWS: usize = 1_000;
+/// Tables above the sample are counted in steps of so many rows, up to this many.
+const COUNTED_ROWS: usize = 200_000;
+
+/// The node as its query processors see it.
+pub struct View {
+    pub storage: Arc<dyn ReadStorage>,
+    pub garbage: Arc<Garbage>,
+    pub membership: Arc<Membership>,
+    pub versions: Arc<Versions>,
+    pub journals: Arc<journal::Node>,
+    pub home_regions: Vec<String>,
+    pub shards: ShardMap,
+    pub ahead: Arc<Ahead>,
+    pub access: Arc<Access>,
+    /// Drawn when the process started.
+    pub start: u64,
+}
+
+impl View {
+    /// The rows of `sys.nodes`.
+    fn nodes(&self) -> Vec<Vec<Datum>> {
+        let leaders = self
+            .shards
+            .shards()
+            .map(|shard| (u64::from(shard.0), self.journals.leader(JournalId(shard.0))));
+        let leaders: Vec<(u64, Option<u64>)> = leaders.collect();
+        let rows = self.membership.nodes().into_iter().map(|record| {
+            let node = u64::from(record.node);
+            let led = leaders.iter().filter(|(_, leader)| *leader == Some(node));
+            let share = record.rows().to_string();
+            vec![
+                number(node),
+                Datum::text(record.sql_addr),
+                Datum::text(record.locality.to_string()),
+                Datum::text(record.role.name()),
+                Datum::text(record.state.name()),
+                Datum::text(self.membership.reachability(record.node)),
+                Datum::text(record.version),
+                numbers(led.map(|(shard, _)| *shard)),
+                Datum::Array(Arc::new(Array::from_elements(
+                    oid::TEXT,
+                    record.tags.iter().map(|tag| Datum::text(tag.as_str())).collect(),
+                ))),
+                Datum::text(share),
+            ]
+        });
+        rows.collect()
+    }
+
+    /// A shard and the members of its journal; these are unknown while it is being opened.
+    fn shard(&self, shard: ShardId) -> Vec<Datum> {
+        let own = number(u64::from(shard.0));
+        let Ok(status) = self.journals.status(JournalId(shard.0)) else { return vec![own] };
+        let members = |votes: bool| {
+            let those = status.members.iter().filter(move |member| member.votes == votes);
+            numbers(those.map(|member| member.node))
+        };
+        let leader = status.leader.map_or(Datum::Null, number);
+        let home = self.shards.home_of_shard(shard);
+        let home = home.and_then(|home| self.home_regions.get(home as usize));
+        let home = home.map_or(Datum::Null, |region| Datum::text(region.as_str()));
+        vec![own, leader, members(true), members(false), home]
+    }
+}
+
+/// Nodes and shards are small numbers.
+fn number(number: u64) -> Datum {
+    Datum::Int8(number.cast_signed())
+}
+
+fn numbers(all: impl Iterator<Item = u64>) -> Datum {
+    Datum::Array(Arc::new(Array::from_elements(oid::INT8, all.map(number).collect())))
+}
+
+impl NodeView for View {
+    fn start(&self) -> Start {
+        Start { node: self.membership.node_id(), number: self.start }
+    }
+
+    fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
+        let number = index.unwrap_or(protocol::key::PRIMARY_INDEX);
+        let start = protocol::key::prefix(table, number).to_vec();
+        let Some(end) = protocol::key::prefix_end(&start) else { return 0 };
+        let request = protocol::storage::ScanRequest {
+            start: start.into(),
+            end: end.into(),
+            tau: self.storage.watermark(),
+            direction: protocol::storage::Direction::Ascending,
+            filter: None,
+            limit: Some(COUNTED_ROWS as u64),
+        };
+        let Ok(mut cursor) = self.storage.scan(request) else { return 0 };
+        let mut bytes = 0u64;
+        let mut rows = Vec::new();
+        loop {
+            let more = cursor.next_batch(&mut rows, SAMPLED_ROWS).unwrap_or(false);
+            bytes += rows.iter().map(|row| (row.key.len() + row.value.len()) as u64).sum::<u64>();
+            rows.clear();
+            if !more {
+                return bytes;
+            }
+        }
+    }
+
+    fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
+        match relation {
+            "nodes" => Some(self.nodes()),
+            "shards" => Some(self.shards.shards().map(|shard| self.shard(shard)).collect()),
+            "cluster_version" => {
+                let status = self.versions.status();
+                let [active, supported] =
+                    [status.active, status.supported].map(|one| number(one.0.into()));
+                Some(vec![vec![active, supported, status.pending.map_or(Datum::Null, Datum::text)]])
+            }
+            "home_regions" => {
+                let regions = self.home_regions.iter();
+                Some(regions.map(|region| vec![Datum::text(region.as_str())]).collect())
+            }
+            "pg_hba_file_rules" => Some(self.access.shown_rules()),
+            _ => None,
+        }
+    }
+
+    fn reload_configuration(&self) -> bool {
+        self.access.reload()
+    }
+
+    fn number(&self) -> u32 {
+        self.membership.node_id()
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        self.membership.version().get()
+    }
+
+    fn others_commit(&self) -> bool {
+        self.membership.is_multi_node()
+    }
+
+    fn reader_begins(&self) -> Timestamp {
+        self.ahead.reader_begins()
+    }
+
+    fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {
+        self.garbage.add(prefixes);
+    }
+}

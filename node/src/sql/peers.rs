@@ -1,0 +1,88 @@
+//! Carries the requests of [`query_processor::peers`] between the nodes that serve SQL.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use gateway::config::ForwardCancel;
+use membership::Member;
+use membership::heartbeat::Heartbeats;
+use membership::record::NodeState;
+use membership::view::Membership;
+use membership::wire;
+use parking_lot::Mutex;
+use protocol::ClusterVersion;
+use query_processor::Services;
+use query_processor::peers::{self, PeerNetwork, Request, Response, Signal};
+use transport::{Caller, Class, Route, Service};
+
+const SQL_PEER_SERVICE: u16 = 30;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// For a node that failed the last request and the last heartbeat, so that it does not slow down every statement.
+const SUSPECT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Lets this node send requests and answer them.
+pub fn connect(member: &Member, rpc: &transport::Services, services: &Arc<Services>) {
+    let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
+    services.peers.connect(Arc::new(Client { membership, heartbeats, failed: Mutex::default() }));
+    rpc.register(SQL_PEER_SERVICE, Arc::new(Server(services.clone())));
+}
+
+/// Sends a CancelRequest on to the node that has the session.
+pub fn forward_cancel(services: Arc<Services>) -> ForwardCancel {
+    Arc::new(move |process_id, key| {
+        let services = services.clone();
+        Box::pin(async move {
+            let request = Request::Signal { process_id, signal: Signal::CancelWithKey(key) };
+            // The protocol has no answer to a CancelRequest.
+            let _ = services.ask_cluster(request).await;
+        })
+    })
+}
+
+struct Client {
+    membership: Arc<Membership>,
+    heartbeats: Arc<Heartbeats>,
+    /// Nodes whose last request failed.
+    failed: Mutex<BTreeSet<u32>>,
+}
+
+impl PeerNetwork for Client {
+    fn nodes(&self) -> Vec<u32> {
+        if !self.membership.version().allows(ClusterVersion::V2) {
+            return Vec::new();
+        }
+        let mut nodes = self.membership.nodes();
+        nodes.retain(|one| one.role.serves_sql() && one.state != NodeState::Joining);
+        nodes.iter().map(|one| one.node).filter(|node| *node != self.membership.node_id()).collect()
+    }
+
+    fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<'static, Option<Response>> {
+        Box::pin(async move {
+            let is_suspect =
+                self.failed.lock().contains(&node) && self.heartbeats.last_response(node).is_none();
+            let timeout = if is_suspect { SUSPECT_TIMEOUT } else { REQUEST_TIMEOUT };
+            let route = Route { node: node.into(), class: Class::Reads, service: SQL_PEER_SERVICE };
+            let response = self.membership.call::<Option<Response>>(route, &request, timeout).await;
+            match &response {
+                Ok(_) => self.failed.lock().remove(&node),
+                Err(_) => self.failed.lock().insert(node),
+            };
+            response.ok().flatten()
+        })
+    }
+}
+
+struct Server(Arc<Services>);
+
+impl Service for Server {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let services = self.0.clone();
+        Box::pin(async move {
+            let request = wire::decode(&body)?;
+            Ok(wire::encode(&peers::answer(services, request).await))
+        })
+    }
+}

@@ -1,0 +1,242 @@
+//! Runs the query processors, in this process or in child processes, and switches them to another binary (`quorate upgrade`).
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use query_processor::process::Host;
+use query_processor::process::host::Launch;
+use query_processor::{Processor, Services};
+use serde::{Deserialize, Serialize};
+use session::ManagedProcessor;
+use supervisor::service::Factory;
+use supervisor::{Fleet, SupervisorConfig};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+
+use crate::cli::StartOptions;
+use crate::exit::{Code, Exit};
+
+/// The control socket in the data directory. Only the node's user can connect.
+const SOCKET: &str = "control";
+/// The longest request or response.
+const MAXIMUM_LINE_BYTES: u64 = 64 << 10;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLACE_LIMIT: Duration = Duration::from_secs(120);
+const REPLACE_POLL: Duration = Duration::from_millis(20);
+
+/// Where query processors run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Isolation {
+    /// In the node's process.
+    Thread,
+    /// In separate processes, so that a crash or a runaway statement does not stop the node.
+    Process,
+}
+
+/// All that the node knows of its query processors.
+pub struct Processors {
+    pub fleet: Arc<Fleet>,
+    /// `None` if they run in the node's process.
+    host: Option<Arc<Host>>,
+}
+
+/// One query processor in the status document.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProcessorEntry {
+    pub pid: u32,
+    pub version: String,
+    /// `serving` or `draining`.
+    pub state: String,
+    pub sessions: usize,
+    pub age_seconds: u64,
+}
+
+impl Processors {
+    /// Returns when the first one is ready.
+    pub async fn start(
+        options: &StartOptions,
+        services: &Arc<Services>,
+    ) -> Result<Arc<Processors>, Exit> {
+        query_processor::automatic_analyze::start(services);
+        query_processor::jobs::start(services);
+        let services = services.clone();
+        let host = match options.qp_isolation {
+            Isolation::Thread => None,
+            Isolation::Process => Some(Arc::new(Host::new(services.clone(), launch(options)))),
+        };
+        let factory: Factory = match host.clone() {
+            None => Arc::new(move || {
+                let processor: Arc<dyn ManagedProcessor> =
+                    Arc::new(Processor::new(services.clone()));
+                Box::pin(std::future::ready(Ok(processor)))
+            }),
+            Some(host) => Arc::new(move || {
+                let host = host.clone();
+                Box::pin(async move { host.start().await })
+            }),
+        };
+        let config =
+            SupervisorConfig { max_age: options.qp_max_age, ..SupervisorConfig::default() };
+        let (least, most) = (options.qp_min as usize, options.qp_max as usize);
+        let size = match options.qp_isolation {
+            // Those of one process would share its fate.
+            Isolation::Thread if most.max(least) > 1 => {
+                let message = "--qp-min and --qp-max require --qp-isolation process";
+                return Err(Exit::new(Code::Usage, message));
+            }
+            Isolation::Thread => 1..=1,
+            Isolation::Process => least..=most.max(least),
+        };
+        let fleet = Fleet::start(factory, config, size).await.map_err(|reason| {
+            Exit::failure(format!("could not start a query processor: {reason}"))
+        })?;
+        Ok(Arc::new(Processors { fleet, host }))
+    }
+
+    pub fn entries(&self) -> Vec<ProcessorEntry> {
+        let views = self.fleet.views().into_iter();
+        let entry = |one: supervisor::service::Running| ProcessorEntry {
+            pid: one.view.pid,
+            version: one.view.version,
+            state: if one.is_serving { "serving" } else { "draining" }.to_owned(),
+            sessions: one.sessions,
+            age_seconds: one.age.as_secs(),
+        };
+        views.map(entry).collect()
+    }
+
+    /// Has all query processors replaced by those of another program; what to say of it.
+    async fn upgrade(&self, program: PathBuf) -> Result<String, String> {
+        let Some(host) = &self.host else {
+            return Err("the node must be started with --qp-isolation process".to_owned());
+        };
+        let version = host.upgrade(program.clone()).await?;
+        let old: Vec<u32> = self.entries().iter().map(|one| one.pid).collect();
+        self.fleet.recycle();
+        let replaced = async {
+            let is_old = |one: &ProcessorEntry| one.state == "serving" && old.contains(&one.pid);
+            while self.entries().iter().any(is_old) {
+                tokio::time::sleep(REPLACE_POLL).await;
+            }
+        };
+        tokio::time::timeout(REPLACE_LIMIT, replaced)
+            .await
+            .map_err(|_| "the new binary is selected, but not serving yet".to_owned())?;
+        let entries = self.entries();
+        let draining = entries.iter().filter(|one| one.state != "serving");
+        let left: usize = draining.map(|draining| draining.sessions).sum();
+        let left = match left {
+            0 => String::new(),
+            left => format!("; {left} sessions will move when their transactions end"),
+        };
+        Ok(format!("query processors now run version {version} from {}{left}", program.display()))
+    }
+}
+
+fn launch(options: &StartOptions) -> Launch {
+    Launch {
+        // The program that runs, even if its file has been replaced.
+        program: PathBuf::from("/proc/self/exe"),
+        arguments: ["query-processor", "--log-level", &options.log_level].map(str::to_owned).into(),
+        memory: Some(options.qp_memory.unwrap_or_else(half_of_memory)).filter(|limit| *limit > 0),
+    }
+}
+
+/// Half of what the machine has; no limit if that is not known.
+fn half_of_memory() -> u64 {
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    let kibibytes = total.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
+    kibibytes.unwrap_or(0) * 1_024 / 2
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ControlRequest {
+    Upgrade { program: PathBuf },
+}
+
+/// A path to the socket that is short enough for Linux wherever the directory is; it holds as long as `directory` is open.
+fn socket_path(directory: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()))
+}
+
+/// Accepts control requests from the node's user and from root.
+pub fn serve_control_socket(
+    data_directory: &Path,
+    processors: Arc<Processors>,
+) -> Result<(), Exit> {
+    let failed = |error: std::io::Error| {
+        Exit::failure(format!("{}: {error}", data_directory.join(SOCKET).display()))
+    };
+    let directory = File::open(data_directory).map_err(failed)?;
+    let path = socket_path(&directory);
+    // That of a node that was killed.
+    let _ = std::fs::remove_file(&path);
+    let listener = UnixListener::bind(&path).map_err(failed)?;
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let own = rustix::process::geteuid().as_raw();
+            let is_allowed = stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid()));
+            if is_allowed {
+                tokio::spawn(handle_request(processors.clone(), stream));
+            }
+        }
+    });
+    Ok(())
+}
+
+async fn handle_request(processors: Arc<Processors>, mut stream: UnixStream) {
+    let mut line = String::new();
+    let reading = async {
+        tokio::io::BufReader::new((&mut stream).take(MAXIMUM_LINE_BYTES)).read_line(&mut line).await
+    };
+    if !matches!(tokio::time::timeout(REQUEST_TIMEOUT, reading).await, Ok(Ok(_))) {
+        return;
+    }
+    let answer = match serde_json::from_str(&line) {
+        Ok(ControlRequest::Upgrade { program }) => processors.upgrade(program).await,
+        Err(error) => Err(format!("invalid control request: {error}")),
+    };
+    let mut answer = serde_json::to_string(&answer).expect("plain data");
+    answer.push('\n');
+    // Whoever asked may have left.
+    let _ = stream.write_all(answer.as_bytes()).await;
+}
+
+/// `quorate upgrade`.
+#[expect(clippy::print_stdout, reason = "the answer is this command's output")]
+pub fn upgrade(data_directory: &Path, program: &Path) -> Result<(), Exit> {
+    let program = std::fs::canonicalize(program)
+        .map_err(|error| Exit::new(Code::Usage, format!("{}: {error}", program.display())))?;
+    let not_ready = |error: std::io::Error| {
+        let shown = data_directory.display();
+        Exit::new(Code::NotReady, format!("no node is running on {shown}: {error}"))
+    };
+    let directory = File::open(data_directory).map_err(not_ready)?;
+    let mut stream =
+        std::os::unix::net::UnixStream::connect(socket_path(&directory)).map_err(not_ready)?;
+    let mut request =
+        serde_json::to_string(&ControlRequest::Upgrade { program }).expect("plain data");
+    request.push('\n');
+    stream.write_all(request.as_bytes()).map_err(not_ready)?;
+    let mut answer = String::new();
+    BufReader::new(stream.take(MAXIMUM_LINE_BYTES)).read_line(&mut answer).map_err(not_ready)?;
+    match serde_json::from_str::<Result<String, String>>(&answer) {
+        Ok(Ok(done)) => {
+            println!("{done}");
+            Ok(())
+        }
+        Ok(Err(reason)) => {
+            Err(Exit::failure(format!("{reason}; the old query processors stay in service")))
+        }
+        Err(_) => Err(Exit::failure("the node has stopped")),
+    }
+}
