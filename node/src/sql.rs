@@ -1,7 +1,6 @@
 //! Connects the query processors to the rest of the node.
 
 pub mod bootstrap;
-pub mod garbage;
 pub mod node_view;
 pub mod peers;
 pub mod processors;

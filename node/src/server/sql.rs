@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use gateway::{Entrance, Gateway, GatewayConfig};
+use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings};
 use session::CancelRegistry;
 use supervisor::Fleet;
@@ -13,7 +14,6 @@ use super::{Server, restart};
 use crate::cli::StartOptions;
 use crate::exit::Exit;
 use crate::security::access::Access;
-use crate::sql::garbage::Garbage;
 use crate::sql::node_view::View;
 use crate::sql::processors::{self, Processors};
 use crate::sql::{bootstrap, peers};
@@ -43,7 +43,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let _ = std::fs::remove_dir_all(&spill_directory);
     std::fs::create_dir_all(&spill_directory)
         .map_err(|error| crate::exit::from_io(&spill_directory, "create", &error))?;
-    let garbage = Arc::new(Garbage::default());
+    let garbage = Arc::new(GarbageCollector::default());
     let rows = member.rows();
     let view = View {
         storage: rows.clone(),

@@ -1,14 +1,9 @@
-//! The first start: what a new database contains.
+//! Initializes a new cluster's catalog with a generated admin password.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use catalog::databases::{first_rows, has_templates, rows_of, templates};
-use catalog::{BOOTSTRAP_DATABASE, Descriptor};
-use protocol::TransactionId;
-use protocol::transaction::{CommitRequest, ConflictClass, Write};
 use query_processor::Services;
-use uuid::Uuid;
+use query_processor::jobs::bootstrap::{initialize, is_initialized};
 
 use crate::data_directory::{DataDirectory, write_private};
 use crate::exit::Exit;
@@ -24,72 +19,15 @@ pub async fn ensure(
     services: &Arc<Services>,
     directory: &DataDirectory,
 ) -> Result<Option<String>, Exit> {
-    let tau = services.storage.watermark();
-    let catalog = services
-        .catalog_at(tau)
-        .map_err(|error| Exit::failure(format!("the catalog cannot be read: {error}")))?;
-    if catalog.roles().next().is_some() {
-        if !has_templates(&catalog) {
-            ensure_templates(services).await;
-        }
+    let initialized = is_initialized(services).await;
+    if initialized.map_err(|error| Exit::failure(format!("the catalog cannot be read: {error}")))? {
         return Ok(None);
     }
-    let password = match directory.identity.secure {
-        true => Some(password(directory)?),
-        false => None,
-    };
-    let mut writes = Vec::new();
-    for mut descriptor in catalog::bootstrap_descriptors() {
-        if let (Descriptor::Role(role), Some(password)) = (&mut descriptor, &password) {
-            let verifier = query_processor::scram::verifier(password)
-                .map_err(|error| Exit::failure(error.to_string()))?;
-            role.verifier = Some(verifier);
-        }
-        writes.extend(writes_of(rows_of(&descriptor, BOOTSTRAP_DATABASE)));
-    }
-    writes.extend(template_writes());
-    let request = CommitRequest {
-        id: TransactionId(Uuid::now_v7()),
-        tau_start: tau,
-        writes,
-        additions: Vec::new(),
-        checks: Vec::new(),
-        ranges: Vec::new(),
-        schema: Vec::new(),
-    };
-    match services.commit_visibly(request).await {
-        Ok(_) => Ok(password),
-        Err(error) => Err(Exit::failure(format!("could not initialize the catalog: {error:?}"))),
-    }
-}
-
-fn writes_of(rows: Vec<(Bytes, Bytes)>) -> impl Iterator<Item = Write> {
-    let class = Some(ConflictClass::Exclusive);
-    rows.into_iter().map(move |(key, value)| Write { key, value: Some(value), class })
-}
-
-/// What is in `template1` and `template0`.
-fn template_writes() -> Vec<Write> {
-    let rows = templates().into_iter().flat_map(|template| first_rows(template.oid));
-    writes_of(rows.collect()).collect()
-}
-
-/// Clusters that are older than the templates get them at the next start of a node that can commit.
-async fn ensure_templates(services: &Arc<Services>) {
-    let made = services.run_small(|tau| {
-        let catalog = services.catalog_at(tau)?;
-        if has_templates(&catalog) {
-            return Ok((Vec::new(), ()));
-        }
-        let rows = templates().map(Descriptor::Database);
-        let rows = rows.iter().flat_map(|template| rows_of(template, BOOTSTRAP_DATABASE));
-        let mut writes = template_writes();
-        writes.extend(writes_of(rows.collect()));
-        Ok((writes, ()))
-    });
-    if let Err(error) = made.await {
-        tracing::warn!(%error, "could not create the template databases");
-    }
+    let password = directory.identity.secure.then(|| password(directory)).transpose()?;
+    initialize(services, password.as_deref())
+        .await
+        .map_err(|error| Exit::failure(format!("could not initialize the catalog: {error}")))?;
+    Ok(password)
 }
 
 /// The password in the data directory, made if there is none: a first start that failed half-way keeps it.

@@ -8,11 +8,11 @@ use membership::view::Membership;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
 use protocol::{ClusterVersion, JournalId, ShardId, TableId, Timestamp};
+use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{NodeView, Start};
 use types::{Array, Datum, oid};
 
 use crate::security::access::Access;
-use crate::sql::garbage::Garbage;
 
 /// Rows looked at to estimate a table's size.
 const SAMPLED_ROWS: usize = 1_000;
@@ -22,7 +22,7 @@ const COUNTED_ROWS: usize = 200_000;
 /// The node as its query processors see it.
 pub struct View {
     pub storage: Arc<dyn ReadStorage>,
-    pub garbage: Arc<Garbage>,
+    pub garbage: Arc<GarbageCollector>,
     pub membership: Arc<Membership>,
     pub versions: Arc<Versions>,
     pub journals: Arc<journal::Node>,
