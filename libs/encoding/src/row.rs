@@ -6,6 +6,8 @@
 //! ```
 //! Numbers are little-endian; offsets count from the first value. One column is found with two look-ups whatever the others
 //! are. A row may have fewer columns than its table: those added since have their default.
+//!
+//! A table row may end in a version stamp of 4 bytes, after its last value. Readers that do not know the stamp ignore it.
 
 use std::ops::Range;
 
@@ -193,6 +195,17 @@ impl<'a> RowView<'a> {
         let values = HEADER_BYTES + self.bitmap.len() + self.offsets.len();
         let extent = self.extent(column);
         Ok(Some(values + extent.start..values + extent.end))
+    }
+
+    /// The version stamp, if the row was written with one.
+    pub fn stamp(&self) -> Option<u32> {
+        let end = self.count.checked_sub(1).map_or(0, |last| self.end(last));
+        Some(u32::from_le_bytes(self.values.get(end..)?.try_into().ok()?))
+    }
+
+    /// The encoded row after its header.
+    pub fn parts(&self) -> [&'a [u8]; 3] {
+        [self.bitmap, self.offsets, self.values]
     }
 
     /// Where in the values the column's bytes are.

@@ -11,6 +11,7 @@ use protocol::storage::ReadError;
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::counted::Reads;
+use crate::ctes::CteState;
 use crate::environment::Environment;
 use crate::evaluate::subplan::SubPlanState;
 use crate::evaluate::{InSet, Scope};
@@ -39,13 +40,6 @@ pub struct NodeActuals {
     pub spilled_bytes: u64,
 }
 
-/// A WITH query while the statement runs.
-pub(crate) enum CteState {
-    Unread,
-    Running,
-    Complete(Arc<RowBuffer>),
-}
-
 /// The state of a statement outside of its operators. It stays on one thread at a time.
 pub struct Context {
     env: Arc<dyn Environment>,
@@ -56,6 +50,7 @@ pub struct Context {
     pub(crate) in_sets: RefCell<FastMap<usize, Arc<InSet>>>,
     pub(crate) ctes: RefCell<Vec<CteState>>,
     pub(crate) working_tables: RefCell<FastMap<usize, Arc<RowBuffer>>>,
+    pub(crate) tid_handles: RefCell<FastMap<u32, crate::tids::TableHandles>>,
     pub(crate) actuals: RefCell<FastMap<usize, NodeActuals>>,
     pub(crate) reads: RefCell<FastMap<usize, Arc<Reads>>>,
     /// The plan node that runs, by its address, while the statement is instrumented.
@@ -78,7 +73,7 @@ impl Context {
     ) -> Context {
         let memory = MemoryAccount::new(env.memory_budget());
         let exec_parameters = vec![Datum::Null; statement.exec_parameters];
-        let ctes = statement.ctes.iter().map(|_| CteState::Unread).collect();
+        let ctes = statement.ctes.iter().map(|_| CteState::default()).collect();
         Context {
             env,
             statement,
@@ -88,6 +83,7 @@ impl Context {
             in_sets: RefCell::default(),
             ctes: RefCell::new(ctes),
             working_tables: RefCell::default(),
+            tid_handles: RefCell::default(),
             actuals: RefCell::default(),
             reads: RefCell::default(),
             running: Cell::new(0),
@@ -150,28 +146,6 @@ impl Context {
         let codec = RowCodec::cached(relation)?;
         self.codecs.borrow_mut().insert(address, Arc::clone(&codec));
         Ok(codec)
-    }
-
-    /// The rows of a WITH query, computed on first use.
-    pub(crate) fn cte(&self, id: usize) -> SqlResult<Arc<RowBuffer>> {
-        match self.ctes.borrow_mut().get_mut(id) {
-            Some(CteState::Complete(buffer)) => return Ok(Arc::clone(buffer)),
-            Some(state @ CteState::Unread) => *state = CteState::Running,
-            Some(CteState::Running) => return Err(internal("a WITH query reads itself")),
-            None => return Err(internal("the plan names a WITH query it does not have")),
-        }
-        let statement = Arc::clone(&self.statement);
-        let plan: &Plan = &statement.ctes[id].plan;
-        self.cte_depth.set(self.cte_depth.get() + 1);
-        let result = self.collect(plan);
-        self.cte_depth.set(self.cte_depth.get() - 1);
-        let buffer = Arc::new(result?);
-        self.ctes.borrow_mut()[id] = CteState::Complete(Arc::clone(&buffer));
-        Ok(buffer)
-    }
-
-    pub(crate) fn cte_is_unread(&self, id: usize) -> bool {
-        matches!(self.ctes.borrow().get(id), Some(CteState::Unread))
     }
 
     /// All rows of a plan.

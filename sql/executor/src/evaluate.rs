@@ -231,7 +231,14 @@ pub fn evaluate(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             collections::any_all(operand, array, function, *all, row, scope)
         }
         Expr::Array { elements, element, nested } => {
-            collections::array(elements, *element, *nested, row, scope)
+            // An array of records keeps their field names in its element type.
+            let element = match elements.first() {
+                Some(first) if *element == oid::RECORD && !nested => {
+                    functions::record_shapes::identifier(expression_type(first))
+                }
+                _ => *element,
+            };
+            collections::array(elements, element, *nested, row, scope)
         }
         Expr::Row { fields, .. } => {
             let mut values = Vec::with_capacity(fields.len());
@@ -301,6 +308,9 @@ fn evaluate_call(call: &Call, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Dat
     let mut arguments: SmallVec<[Datum; 4]> = SmallVec::with_capacity(call.arguments.len());
     for argument in &call.arguments {
         arguments.push(evaluate(argument, row, scope)?);
+    }
+    if std::ptr::eq(call.function, &planner::intrinsics::RESOLVE_TID) {
+        return crate::tids::resolve(&arguments, scope.context);
     }
     invoke(call.function, &arguments, &call.argument_types, call.ty.oid, scope.session)
 }

@@ -117,8 +117,9 @@ impl Execution {
         }
         self.finished = true;
         for (id, cte) in self.statement.ctes.iter().enumerate() {
-            if cte.modifies && self.context.cte_is_unread(id) {
-                self.context.cte(id)?;
+            // A modification runs to its end before it returns a row.
+            if cte.modifies {
+                self.context.cte_chunk(id, 0)?;
             }
         }
         run_events(self.context.env(), &self.context.events)

@@ -17,6 +17,7 @@
 pub mod bulk;
 pub mod context;
 mod counted;
+mod ctes;
 pub mod environment;
 pub mod evaluate;
 pub mod execution;
@@ -27,8 +28,10 @@ pub mod modify;
 pub mod node;
 pub mod operators;
 pub mod ranges;
+mod row_versions;
 pub mod rows;
 pub mod spill;
+mod tids;
 mod trivial;
 pub mod vector_lists;
 

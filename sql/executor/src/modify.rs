@@ -25,6 +25,7 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 use crate::context::{Context, internal};
 use crate::evaluate::{evaluate, holds};
 use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::row_versions::system_values;
 use crate::spill::{BufferCursor, RowBuffer};
 use partitions::{Place, Writers};
 use triggers::Event;
@@ -89,6 +90,35 @@ impl<'a> Run<'a> {
             values.push(evaluate(expression, row, &scope)?);
         }
         self.buffer.push(self.context, values)
+    }
+
+    /// Appends the system columns of the row with this key, if one of the expressions reads them.
+    fn add_system_columns<'e>(
+        &self,
+        expressions: impl IntoIterator<Item = &'e Expr>,
+        row: &mut Row,
+        writers: &Writers<'a>,
+        key: &Bytes,
+    ) -> SqlResult<()> {
+        if expressions
+            .into_iter()
+            .all(|expr| planner::walk::all_columns(expr, &|column| column < row.len()))
+        {
+            return Ok(());
+        }
+        let env = self.context.env();
+        let value = match env.get_latest(key)? {
+            Some(value) => value,
+            None => env.get(key)?.ok_or_else(|| internal("a modified row is gone"))?,
+        };
+        row.extend(system_values(writers.of_key(key)?.writer().codec(), key, &value)?);
+        Ok(())
+    }
+
+    /// Evaluating SET may have run a WITH query that changed the row. The first change counts.
+    fn changed_by_cte(&self, key: &[u8]) -> bool {
+        self.context.statement().ctes.iter().any(|cte| cte.modifies)
+            && self.context.env().written_by_statement(key)
     }
 
     /// WITH CHECK OPTION: the view must show the new row.
@@ -172,11 +202,10 @@ impl<'a> Run<'a> {
                     writer.find_conflict(&row, &arbiters)?.map(|key| (key, on_conflict))
                 }
             };
+            let is_update = conflicting.is_some();
             let stored = match conflicting {
                 Some((key, on_conflict)) => {
-                    let found = key.clone();
-                    let row = self.conflict((&writers, &place), insert, on_conflict, key, row)?;
-                    row.map(|row| (row, found))
+                    self.conflict((&writers, &place), insert, on_conflict, key, row)?
                 }
                 None => {
                     let key = writer.insert(&row)?;
@@ -188,9 +217,13 @@ impl<'a> Run<'a> {
             };
             if let Some((mut row, key)) = stored {
                 self.affected += 1;
-                if insert.returning.is_some() {
-                    row.push(Datum::Bytea(key.to_vec().into()));
-                    row.push(Datum::Oid(place.writer().relation().oid));
+                if let Some(returning) = &insert.returning {
+                    let width = row.len();
+                    self.add_system_columns(returning, &mut row, &writers, &key)?;
+                    // As in PostgreSQL, `xmax = 0` tells an upsert's inserted rows from its updated ones.
+                    if is_update && let [_, _, xmin, xmax] = &mut row[width..] {
+                        xmax.clone_from(xmin);
+                    }
                     self.give_back(insert.returning.as_deref(), &row)?;
                 }
             }
@@ -199,7 +232,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// ON CONFLICT: the row as stored, or nothing.
+    /// ON CONFLICT: the row as stored with its key, or nothing.
     fn conflict(
         &self,
         (writers, place): (&Writers<'a>, &Place<'_, 'a>),
@@ -207,7 +240,7 @@ impl<'a> Run<'a> {
         on_conflict: &OnConflict,
         key: Bytes,
         proposed: Row,
-    ) -> SqlResult<Option<Row>> {
+    ) -> SqlResult<Option<(Row, Bytes)>> {
         let ConflictAction::Update { assignments, condition } = &on_conflict.action else {
             return Ok(None);
         };
@@ -229,6 +262,8 @@ impl<'a> Run<'a> {
         let old = place.whole(writer.codec().decode(&value)?);
         let mut both = old.clone();
         both.extend(place.whole(proposed));
+        let expressions = assignments.iter().map(|assignment| &assignment.1).chain(condition);
+        self.add_system_columns(expressions, &mut both, writers, &key)?;
         let scope = self.context.scope();
         if !holds(condition.as_ref(), &both, &scope)? {
             return Ok(None);
@@ -238,6 +273,9 @@ impl<'a> Run<'a> {
         let mut new = old.clone();
         for (position, expression) in assignments {
             assign(&mut new, *position, evaluate(expression, &both, &scope)?)?;
+        }
+        if self.changed_by_cte(&key) {
+            return Ok(None);
         }
         if let Place::Partition(leaf) = place
             && !leaf.writer.belongs(&place.own(new.clone()))?
@@ -253,7 +291,7 @@ impl<'a> Run<'a> {
         let allowed =
             |new: &[Datum]| self.check_policies(checks, CheckedRow::Updated, &insert.target, new);
         let new = writers.update(place, &key, (&old, new), &[], &allowed)?;
-        if let Some(new) = &new {
+        if let Some((new, _)) = &new {
             self.check_view(&insert.view_checks, &insert.target, new)?;
         }
         Ok(new)
@@ -280,17 +318,21 @@ impl<'a> Run<'a> {
             for (position, expression) in &update.assignments {
                 assign(&mut new, *position, evaluate(expression, &row, &scope)?)?;
             }
+            if self.changed_by_cte(&key) {
+                continue;
+            }
             let place = writers.of_key(&key)?;
             let allowed = |new: &[Datum]| {
                 let checks = &update.policy_checks;
                 self.check_policies(checks, CheckedRow::Updated, &update.target, new)
             };
             let new = writers.update(&place, &key, (&old, new), &update.additions, &allowed)?;
-            let Some(mut new) = new else { continue };
+            let Some((mut new, key)) = new else { continue };
             self.check_view(&update.view_checks, &update.target, &new)?;
             self.affected += 1;
-            if update.returning.is_some() {
+            if let Some(returning) = &update.returning {
                 new.extend(row);
+                self.add_system_columns(returning, &mut new, &writers, &key)?;
                 self.give_back(update.returning.as_deref(), &new)?;
             }
         }
@@ -332,40 +374,31 @@ impl<'a> Run<'a> {
         let scope = self.context.scope();
         let width = merge.target.relation.columns.len();
         let first = self.begun();
-        for action in &merge.actions {
-            match &action.action {
-                MergeKind::Insert(_) => writer.begins(Event::Insert, &[])?,
-                MergeKind::Update(assignments) => {
-                    writer.begins(Event::Update, &numbers(assignments))?;
-                }
-                MergeKind::Delete => writer.begins(Event::Delete, &[])?,
-                MergeKind::Nothing => {}
-            }
+        let events = merge_events(merge);
+        // AFTER STATEMENT triggers fire in the opposite order of BEFORE STATEMENT triggers.
+        for (event, columns) in events.iter().rev() {
+            writer.announce(*event, columns);
+        }
+        for (event, columns) in &events {
+            writer.begins(*event, columns)?;
         }
         let own = self.begun() - first;
-        let knows_source =
-            merge.actions.iter().any(|action| action.matched == MergeMatch::NotMatchedBySource);
         let mut input = Input::new(&merge.input);
         while let Some(row) = input.next_row(&merge.input, self.context)? {
             let key = key_at(&row, width)?;
-            let source = row.get(width + 1..).unwrap_or_default();
-            let matched = match &key {
-                None => MergeMatch::NotMatchedByTarget,
-                Some(_) if knows_source && source.iter().all(Datum::is_null) => {
-                    MergeMatch::NotMatchedBySource
-                }
-                Some(_) => MergeMatch::Matched,
-            };
+            let matched =
+                if key.is_some() { MergeMatch::Matched } else { MergeMatch::NotMatchedByTarget };
             for action in merge.actions.iter().filter(|action| action.matched == matched) {
                 if !holds(action.condition.as_ref(), &row, &scope)? {
                     continue;
                 }
                 let done = self.merge_row(&writers, merge, &action.action, key.as_ref(), &row)?;
-                if let Some((mut stored, word)) = done {
+                if let Some((mut stored, key, word)) = done {
                     self.affected += 1;
-                    if merge.returning.is_some() {
+                    if let Some(returning) = &merge.returning {
                         stored.extend_from_slice(&row);
                         stored.push(Datum::text(word));
+                        self.add_system_columns(returning, &mut stored, &writers, &key)?;
                         self.give_back(merge.returning.as_deref(), &stored)?;
                     }
                 }
@@ -383,7 +416,7 @@ impl<'a> Run<'a> {
         action: &MergeKind,
         key: Option<&Bytes>,
         row: &Row,
-    ) -> SqlResult<Option<(Row, &'static str)>> {
+    ) -> SqlResult<Option<(Row, Bytes, &'static str)>> {
         let scope = self.context.scope();
         let width = merge.target.relation.columns.len();
         let allowed = |place: CheckedRow, row: &[Datum]| {
@@ -411,10 +444,10 @@ impl<'a> Run<'a> {
                     return Ok(None);
                 };
                 place.complete(&mut new, &|new| allowed(CheckedRow::Inserted, new))?;
-                writer.insert(&new)?;
+                let key = writer.insert(&new)?;
                 let new = place.whole(new);
                 writers.changed(Event::Insert, None, Some(&new))?;
-                Ok(Some((new, "INSERT")))
+                Ok(Some((new, key, "INSERT")))
             }
             (MergeKind::Update(assignments), Some(key)) => {
                 let old = row[..width].to_vec();
@@ -423,19 +456,38 @@ impl<'a> Run<'a> {
                 for (position, expression) in assignments {
                     assign(&mut new, *position, evaluate(expression, row, &scope)?)?;
                 }
+                if self.changed_by_cte(key) {
+                    return Ok(None);
+                }
                 let place = writers.of_key(key)?;
                 let allowed = |new: &[Datum]| allowed(CheckedRow::Updated, new);
                 let new = writers.update(&place, key, (&old, new), &[], &allowed)?;
-                Ok(new.map(|new| (new, "UPDATE")))
+                Ok(new.map(|(new, key)| (new, key, "UPDATE")))
             }
             (MergeKind::Delete, Some(key)) => {
                 allowed(CheckedRow::MergeDeleted, &row[..width])?;
                 let deleted = delete_row(writers, key, &row[..width])?;
-                Ok(deleted.then(|| (row[..width].to_vec(), "DELETE")))
+                Ok(deleted.then(|| (row[..width].to_vec(), key.clone(), "DELETE")))
             }
             (_, None) => Err(internal("MERGE changes a row that did not match")),
         }
     }
+}
+
+/// Each kind of action of a MERGE once, in the order of their statement triggers, with the columns that any update sets.
+fn merge_events(merge: &Merge) -> Vec<(Event, Vec<i16>)> {
+    let (mut insert, mut update, mut delete) = (None, None, None);
+    for action in &merge.actions {
+        match &action.action {
+            MergeKind::Insert(_) => insert = Some((Event::Insert, Vec::new())),
+            MergeKind::Update(assignments) => {
+                update.get_or_insert((Event::Update, Vec::new())).1.extend(numbers(assignments))
+            }
+            MergeKind::Delete => delete = Some((Event::Delete, Vec::new())),
+            MergeKind::Nothing => {}
+        }
+    }
+    [insert, update, delete].into_iter().flatten().collect()
 }
 
 /// Whether the triggers let the row be deleted.

@@ -44,7 +44,7 @@ pub(crate) enum State {
     Scan(Box<ScanState>),
     VirtualScan(simple::VirtualScanState),
     Filter(Box<simple::FilterState>),
-    Project(Box<Node>),
+    Project(Box<Input>),
     ProjectSet(Box<ProjectSetState>),
     FunctionScan(Box<FunctionScanState>),
     Sort(Box<SortState>),
@@ -77,7 +77,7 @@ impl Node {
             Operator::Filter { input, .. } => {
                 State::Filter(Box::new(simple::FilterState::new(input)))
             }
-            Operator::Project { input, .. } => State::Project(Box::new(Node::new(input))),
+            Operator::Project { input, .. } => State::Project(Box::new(Input::new(input))),
             Operator::ProjectSet { input, .. } => {
                 State::ProjectSet(Box::new(ProjectSetState::new(input)))
             }
@@ -194,9 +194,10 @@ impl Node {
             (State::Append(state), Operator::Append { inputs, pruning }) => {
                 state.next(inputs, pruning.as_deref(), context)
             }
-            (State::Recursive(state), Operator::Recursive { id, start, step, distinct }) => {
-                state.next(*id, start, step, *distinct, context)
-            }
+            (
+                State::Recursive(state),
+                Operator::Recursive { id, start, step, distinct, dependent_ctes },
+            ) => state.next(*id, start, step, *distinct, dependent_ctes, context),
             (State::BufferScan(state), Operator::WorkingTable { id }) => {
                 state.next_working(*id, context)
             }
@@ -221,13 +222,15 @@ impl Node {
             (State::Filter(state), Operator::Filter { input, .. }) => {
                 state.input().offer(input, filter);
             }
-            (State::Project(node), Operator::Project { input, expressions }) => {
+            (State::Project(rows), Operator::Project { input, expressions })
+                if !expressions.iter().any(planner::walk::is_volatile) =>
+            {
                 let place = |column: usize| match expressions.get(column) {
                     Some(Expr::Column { index, .. }) => Some(*index),
                     _ => None,
                 };
                 if let Some(filter) = filter.through(place) {
-                    node.offer(input, filter);
+                    rows.node.offer(input, filter);
                 }
             }
             (State::HashJoin(state), Operator::HashJoin(join)) => state.offer(join, &filter),
@@ -288,6 +291,28 @@ pub(crate) struct Input {
 impl Input {
     pub fn new(plan: &Plan) -> Input {
         Input { node: Node::new(plan), rows: Vec::new().into_iter() }
+    }
+
+    /// The next rows to evaluate `expressions` over. They come one at a time if that has effects or runs a subquery, so
+    /// that it does not happen for rows beyond a LIMIT.
+    pub fn next_for(
+        &mut self,
+        expressions: &[Expr],
+        plan: &Plan,
+        context: &Context,
+    ) -> SqlResult<Option<Batch>> {
+        if self.rows.len() == 0 {
+            let is_lazy = |expr: &Expr| {
+                planner::walk::is_volatile(expr) || planner::walk::has_correlated_subplan(expr)
+            };
+            match self.node.next(plan, context)? {
+                Some(batch) if batch.len() > 1 && expressions.iter().any(is_lazy) => {
+                    self.rows = batch.into_iter()
+                }
+                batch => return Ok(batch),
+            }
+        }
+        Ok(self.rows.next().map(|row| vec![row]))
     }
 
     pub fn next_row(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Row>> {

@@ -56,14 +56,19 @@ pub fn scan_ranges(
         return Ok(vec![whole(codec, number)]);
     }
     if let [IndexRange { row: Some(key), .. }] = scan.ranges.as_slice() {
-        let table = codec.relation().table_id.0.to_be_bytes();
-        return Ok(match evaluate(key, row, scope)? {
-            Datum::Bytea(key) if key.starts_with(&table) => {
-                vec![KeyRange::Point(Bytes::copy_from_slice(&key))]
+        let value = evaluate(key, row, scope)?;
+        let keys = match &value {
+            Datum::Array(array) => array.elements.as_slice(),
+            single => std::slice::from_ref(single),
+        };
+        let points = keys.iter().filter_map(|key| match key {
+            Datum::Bytea(key) if key.starts_with(&codec.row_prefix()) => {
+                Some(KeyRange::Point(Bytes::copy_from_slice(key)))
             }
-            // A row of another partition, or none.
-            _ => Vec::new(),
+            // A row of another table or partition, or none.
+            _ => None,
         });
+        return Ok(disjoint(points.collect()));
     }
     let index = index.ok_or_else(|| internal("range scan on a table without a primary key"))?;
     let mut ranges = Vec::with_capacity(scan.ranges.len());

@@ -189,6 +189,18 @@ impl RowCodec {
 
     /// The stored form of a row, its size checked.
     pub fn row_value(&self, row: &[Datum]) -> SqlResult<Bytes> {
+        self.encode(row).map(Bytes::from)
+    }
+
+    /// As [`RowCodec::row_value`], with the version stamp that `xmin` reports.
+    pub fn stamped_value(&self, row: &[Datum], stamp: u32) -> SqlResult<Bytes> {
+        let mut bytes = self.encode(row)?;
+        bytes.reserve_exact(size_of::<u32>());
+        bytes.extend_from_slice(&stamp.to_le_bytes());
+        Ok(bytes.into())
+    }
+
+    fn encode(&self, row: &[Datum]) -> SqlResult<Vec<u8>> {
         for value in row {
             check_nesting(value)?;
             if value_bytes(value) > MAXIMUM_COLUMN_BYTES {
@@ -206,7 +218,7 @@ impl RowCodec {
                 "maximum row size exceeded",
             ));
         }
-        Ok(bytes.into())
+        Ok(bytes)
     }
 
     /// What rows have in a column that they were written without.

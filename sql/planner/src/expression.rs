@@ -239,7 +239,7 @@ pub struct Aggregate {
     pub definition: &'static AggregateDef,
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
-    /// `WITHIN GROUP` direct arguments.
+    /// `WITHIN GROUP` direct arguments, over the group's keys.
     pub direct: Vec<Expr>,
     pub distinct: bool,
     pub order_by: Vec<SortKey>,

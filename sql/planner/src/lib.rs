@@ -12,10 +12,12 @@ pub mod catalog_view;
 mod cloning;
 pub mod explain;
 pub mod expression;
+pub mod intrinsics;
 pub mod logical;
 pub mod optimize;
 pub mod partitions;
 pub mod plan;
+mod tree;
 pub mod walk;
 
 use std::sync::Arc;

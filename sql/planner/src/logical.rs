@@ -23,6 +23,19 @@ use crate::plan::{
 
 pub type ColumnId = usize;
 
+/// The columns that follow a table's own, in this order. `ctid` is the row key.
+pub const SYSTEM_COLUMNS: [(&str, Oid, ScanColumn); 4] = [
+    ("ctid", types::oid::TID, ScanColumn::RowKey),
+    ("tableoid", types::oid::OID, ScanColumn::TableOid),
+    ("xmin", types::oid::XID, ScanColumn::Xmin),
+    ("xmax", types::oid::XID, ScanColumn::Xmax),
+];
+
+/// The system columns of a row that begins at column `first` and has `width` columns of its own.
+pub fn system_columns(first: ColumnId, width: usize) -> std::ops::Range<ColumnId> {
+    first + width..first + width + SYSTEM_COLUMNS.len()
+}
+
 /// What is known of a column.
 #[derive(Clone, Debug)]
 pub struct ColumnFacts {
@@ -37,8 +50,8 @@ pub struct ColumnFacts {
 /// All that nodes of one statement share.
 #[derive(Default)]
 pub struct Columns {
-    /// Names and types of the fields of columns that functions with several output columns make.
-    pub records: std::collections::HashMap<ColumnId, Vec<(String, SqlType)>>,
+    /// Tables whose `ctid` the statement names.
+    pub addressed_tables: Vec<Oid>,
     pub facts: Vec<ColumnFacts>,
     pub subqueries: Vec<Option<Subquery>>,
     pub ctes: Vec<BoundCte>,
@@ -66,6 +79,8 @@ pub struct BoundCte {
     pub name: String,
     pub bound: Bound,
     pub modifies: bool,
+    /// Declared AS MATERIALIZED.
+    pub materialized: bool,
 }
 
 impl Columns {
@@ -81,11 +96,11 @@ impl Columns {
         self.facts.len() - 1
     }
 
-    /// Columns for a whole stored row, then its key, then its table's oid: numbers without gaps.
+    /// Columns for a whole stored row, then its system columns: numbers without gaps.
     pub fn add_table(&mut self, relation: &Relation) -> ColumnId {
         limits::check();
         let first = self.facts.len();
-        self.facts.reserve(relation.columns.len() + 2);
+        self.facts.reserve(relation.columns.len() + SYSTEM_COLUMNS.len());
         for column in &relation.columns {
             self.facts.push(ColumnFacts {
                 name: column.name.clone(),
@@ -95,7 +110,7 @@ impl Columns {
                 not_null: column.not_null,
             });
         }
-        for (name, ty) in [("ctid", types::oid::BYTEA), ("tableoid", types::oid::OID)] {
+        for (name, ty, _) in SYSTEM_COLUMNS {
             self.facts.push(ColumnFacts {
                 name: name.to_owned(),
                 ty: SqlType::new(ty),
@@ -149,7 +164,7 @@ pub struct Output {
 pub struct Table {
     pub relation: Arc<Relation>,
     pub alias: String,
-    /// Of attribute 0; the row key and the table's oid follow the attributes.
+    /// Of attribute 0; the system columns follow the attributes.
     pub first: ColumnId,
     pub filter: Vec<Expr>,
     /// The filter hides rows from the reader: other conditions join it only if they cannot tell of them.
@@ -158,7 +173,7 @@ pub struct Table {
 
 impl Table {
     pub fn end(&self) -> ColumnId {
-        self.first + self.relation.columns.len() + 2
+        self.row_key() + SYSTEM_COLUMNS.len()
     }
 
     pub fn row_key(&self) -> ColumnId {
@@ -168,8 +183,7 @@ impl Table {
     pub fn scan_column(&self, id: ColumnId) -> ScanColumn {
         match id - self.first {
             position if position < self.relation.columns.len() => ScanColumn::Attribute(position),
-            position if position == self.relation.columns.len() => ScanColumn::RowKey,
-            _ => ScanColumn::TableOid,
+            position => SYSTEM_COLUMNS[position - self.relation.columns.len()].2,
         }
     }
 }
@@ -299,6 +313,8 @@ pub struct Recursive {
     pub step: Logical,
     pub step_columns: Vec<ColumnId>,
     pub distinct: bool,
+    /// WITH queries inside the step that read the working table.
+    pub dependent_ctes: Vec<usize>,
     pub columns: Vec<ColumnId>,
 }
 
@@ -459,6 +475,51 @@ pub enum Bound {
 }
 
 impl Bound {
+    pub fn input_mut(&mut self) -> &mut Logical {
+        match self {
+            Bound::Query { input, .. } => input,
+            Bound::Insert(insert) => &mut insert.input,
+            Bound::Update(update) => &mut update.input,
+            Bound::Delete(delete) => &mut delete.input,
+            Bound::Merge(merge) => &mut merge.input,
+        }
+    }
+
+    /// The statement's expressions outside of its input.
+    pub fn expressions(&self) -> Vec<&Expr> {
+        let mut all: Vec<&Expr> = Vec::new();
+        let (returning, views, policies): (_, &[Check], &[PolicyCheck]) = match self {
+            Bound::Query { .. } => return all,
+            Bound::Insert(insert) => {
+                if let ConflictAction::Update { assignments, condition } = &insert.action {
+                    all.extend(assignments.iter().map(|pair| &pair.1).chain(condition));
+                }
+                (&insert.returning, &insert.view_checks[..], &insert.policy_checks[..])
+            }
+            Bound::Update(update) => {
+                all.extend(update.assignments.iter().map(|pair| &pair.1));
+                (&update.returning, &update.view_checks[..], &update.policy_checks[..])
+            }
+            Bound::Delete(delete) => (&delete.returning, &[][..], &[][..]),
+            Bound::Merge(merge) => {
+                for (_, condition, action) in &merge.actions {
+                    all.extend(condition);
+                    match action {
+                        BoundMergeAction::Insert(values) => all.extend(values),
+                        BoundMergeAction::Update(pairs) => {
+                            all.extend(pairs.iter().map(|pair| &pair.1))
+                        }
+                        BoundMergeAction::Delete | BoundMergeAction::Nothing => {}
+                    }
+                }
+                (&merge.returning, &[][..], &merge.policy_checks[..])
+            }
+        };
+        all.extend(returning.iter().flat_map(|list| &list.expressions));
+        all.extend(views.iter().map(|check| &check.condition));
+        all.extend(policies.iter().map(|check| &check.condition));
+        all
+    }
     pub fn outputs(&self) -> &[Output] {
         limits::check();
         match self {

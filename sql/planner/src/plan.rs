@@ -131,6 +131,8 @@ pub enum Operator {
         start: Box<Plan>,
         step: Box<Plan>,
         distinct: bool,
+        /// WITH queries that read the working table: each iteration computes them again.
+        dependent_ctes: Vec<usize>,
     },
     WorkingTable {
         id: usize,
@@ -314,9 +316,13 @@ impl BitmapSource {
 pub enum ScanColumn {
     /// 0-based position in `relation.columns`.
     Attribute(usize),
-    /// The row's key in storage, as bytea: what Update, Delete and LockRows need.
+    /// The row's key in storage, which is its `ctid`: what Update, Delete and LockRows need.
     RowKey,
     TableOid,
+    /// The row's version stamp.
+    Xmin,
+    /// Zero: a visible row has not been replaced.
+    Xmax,
 }
 
 /// A range of an index: leading columns equal, then at most one column bounded. Values have exactly the column's type. A NULL bound or equal value matches nothing unless `equal_nulls`.
@@ -587,7 +593,7 @@ pub struct Insert {
     /// Yields full rows of the table (`relation.columns` order, dropped ones NULL), defaults filled in; followed by nothing else.
     pub input: Plan,
     pub on_conflict: Option<OnConflict>,
-    /// Over the row as stored.
+    /// Over the row as stored ++ its system columns.
     pub returning: Option<Vec<Expr>>,
     /// WITH CHECK OPTION: over the new row; fails with 44000, `name` is the view's.
     pub view_checks: Vec<Check>,
@@ -618,7 +624,7 @@ pub struct Update {
     pub input: Plan,
     /// Position in the row, and expression over the input row.
     pub assignments: Vec<(usize, Expr)>,
-    /// Over new row ++ input row.
+    /// Over new row ++ input row ++ the new row's system columns.
     pub returning: Option<Vec<Expr>>,
     /// WITH CHECK OPTION and the like: over the new row.
     pub view_checks: Vec<Check>,
@@ -643,7 +649,7 @@ pub struct Merge {
     pub input: Plan,
     pub actions: Vec<MergeAction>,
     pub policy_checks: Vec<PolicyCheck>,
-    /// Over new or old row ++ input row ++ merge_action() text.
+    /// Over new or old row ++ input row ++ merge_action() text ++ the row's system columns.
     pub returning: Option<Vec<Expr>>,
 }
 
@@ -659,7 +665,6 @@ pub struct MergeAction {
 pub enum MergeMatch {
     Matched,
     NotMatchedByTarget,
-    NotMatchedBySource,
 }
 
 #[derive(Clone)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use functions::{FunctionDef, FunctionKind, Volatility};
+use functions::Volatility;
 use types::Datum;
 
 use crate::expression::{
@@ -249,16 +249,7 @@ pub fn volatility(expr: &Expr) -> Volatility {
             Volatility::Volatile => 2,
         }
     }
-    let mut worst = match expr {
-        Expr::Call(call) => call.function.volatility,
-        // A cast through text may depend on settings.
-        Expr::Cast(cast) => match &cast.path {
-            functions::CastPath::InputOutput { .. } => Volatility::Stable,
-            _ => Volatility::Immutable,
-        },
-        Expr::SubPlan(_) => Volatility::Stable,
-        _ => Volatility::Immutable,
-    };
+    let mut worst = own_volatility(expr);
     children(expr, &mut |child| {
         let this = volatility(child);
         if rank(this) > rank(worst) {
@@ -268,11 +259,48 @@ pub fn volatility(expr: &Expr) -> Volatility {
     worst
 }
 
+/// The volatility of a node without its children.
+fn own_volatility(expr: &Expr) -> Volatility {
+    match expr {
+        Expr::Call(call) => call.function.volatility,
+        Expr::Cast(cast) => match cast.path.made_function() {
+            Some(function) => function.volatility,
+            // A cast through text may depend on settings.
+            None if matches!(cast.path, functions::CastPath::InputOutput { .. }) => {
+                Volatility::Stable
+            }
+            None => Volatility::Immutable,
+        },
+        Expr::Distinct { equal: function, .. }
+        | Expr::NullIf { equal: function, .. }
+        | Expr::InList { equal: function, .. }
+        | Expr::AnyAll { function, .. } => function.volatility,
+        Expr::SubPlan(_) => Volatility::Stable,
+        Expr::Constant { .. }
+        | Expr::Column { .. }
+        | Expr::Parameter { .. }
+        | Expr::ExecParameter { .. }
+        | Expr::And(_)
+        | Expr::Or(_)
+        | Expr::Not(_)
+        | Expr::IsNull { .. }
+        | Expr::BooleanTest { .. }
+        | Expr::Case { .. }
+        | Expr::Coalesce { .. }
+        | Expr::Extreme { .. }
+        | Expr::Array { .. }
+        | Expr::Row { .. }
+        | Expr::Field { .. }
+        | Expr::Subscript(_)
+        | Expr::RowCompare { .. }
+        | Expr::Let { .. }
+        | Expr::DomainCheck(_)
+        | Expr::Assign(_) => Volatility::Immutable,
+    }
+}
+
 pub fn is_volatile(expr: &Expr) -> bool {
-    any(
-        expr,
-        &|part| matches!(part, Expr::Call(call) if call.function.volatility == Volatility::Volatile),
-    )
+    any(expr, &|part| own_volatility(part) == Volatility::Volatile)
 }
 
 /// Whether computing it could tell something of the columns it uses by another way than its value: an error, a message, an
@@ -331,11 +359,12 @@ pub fn is_constant(expr: &Expr) -> bool {
 
 /// Whether two expressions are the same text of computation (not volatile ones: each of those is its own).
 pub fn same(left: &Expr, right: &Expr) -> bool {
+    same_text(left, right) && !is_volatile(left)
+}
+
+/// As [`same`], volatile or not: this is how ORDER BY and GROUP BY match the select list.
+pub fn same_text(left: &Expr, right: &Expr) -> bool {
     limits::check();
-    fn same_functions(left: &FunctionDef, right: &FunctionDef) -> bool {
-        std::ptr::eq(left, right) && left.volatility != Volatility::Volatile
-            || left.kind == FunctionKind::Aggregate && std::ptr::eq(left, right)
-    }
     let heads = match (left, right) {
         (Expr::Constant { value: a, ty: x }, Expr::Constant { value: b, ty: y }) => {
             return x == y && same_datum(a, b);
@@ -345,7 +374,7 @@ pub fn same(left: &Expr, right: &Expr) -> bool {
             return a == b && x == y;
         }
         (Expr::ExecParameter { id: a, .. }, Expr::ExecParameter { id: b, .. }) => return a == b,
-        (Expr::Call(a), Expr::Call(b)) => same_functions(a.function, b.function) && a.ty == b.ty,
+        (Expr::Call(a), Expr::Call(b)) => std::ptr::eq(a.function, b.function) && a.ty == b.ty,
         (Expr::And(_), Expr::And(_))
         | (Expr::Or(_), Expr::Or(_))
         | (Expr::Not(_), Expr::Not(_)) => true,
@@ -404,10 +433,10 @@ pub fn same(left: &Expr, right: &Expr) -> bool {
                 }
                 _ => None,
             });
-            return same(x, y) && same(left, &right);
+            return same_text(x, y) && same_text(left, &right);
         }
         (Expr::DomainCheck(a), Expr::DomainCheck(b)) => {
-            return a.domain == b.domain && same(&a.operand, &b.operand);
+            return a.domain == b.domain && same_text(&a.operand, &b.operand);
         }
         _ => false,
     };
@@ -417,7 +446,7 @@ pub fn same(left: &Expr, right: &Expr) -> bool {
     let (mut first, mut second) = (Vec::new(), Vec::new());
     children(left, &mut |child| first.push(child));
     children(right, &mut |child| second.push(child));
-    first.len() == second.len() && first.iter().zip(&second).all(|(a, b)| same(a, b))
+    first.len() == second.len() && first.iter().zip(&second).all(|(a, b)| same_text(a, b))
 }
 
 /// Whether two values of one type are the same bit by bit.

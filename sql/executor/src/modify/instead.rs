@@ -32,6 +32,7 @@ impl Run<'_> {
         let mut input = Input::new(&insert.input);
         while let Some(row) = input.next_row(&insert.input, self.context)? {
             if let Some(row) = self.instead(&insert.target, Event::Insert, None, Some(row))? {
+                self.check_view(&insert.view_checks, &insert.target, &row)?;
                 self.affected += 1;
                 self.give_back(insert.returning.as_deref(), &row)?;
             }
@@ -52,6 +53,7 @@ impl Run<'_> {
             }
             let given = self.instead(&update.target, Event::Update, Some(&old), Some(new))?;
             let Some(mut new) = given else { continue };
+            self.check_view(&update.view_checks, &update.target, &new)?;
             self.affected += 1;
             if update.returning.is_some() {
                 new.extend(row);

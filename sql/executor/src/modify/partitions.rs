@@ -169,7 +169,7 @@ impl<'a> PartitionWriters<'a> {
         key: &Bytes,
         (old, new): (Row, Row),
         allowed: Allowed<'_>,
-    ) -> SqlResult<Option<Row>> {
+    ) -> SqlResult<Option<(Row, Bytes)>> {
         let to = self.for_row(&new)?;
         let old = from.layout.to_partition(old);
         if !from.writer.before_delete(&old)? {
@@ -181,8 +181,8 @@ impl<'a> PartitionWriters<'a> {
             return Ok(None);
         };
         to.complete(&mut row, allowed)?;
-        to.writer.insert(&row)?;
-        Ok(Some(to.layout.to_table(row)))
+        let key = to.writer.insert(&row)?;
+        Ok(Some((to.layout.to_table(row), key)))
     }
 }
 
@@ -332,7 +332,7 @@ impl<'a> Writers<'a> {
         }
     }
 
-    /// Writes the new version of a row, in another partition if it belongs there now; the row as it was stored, or `None` if
+    /// Writes the new version of a row, in another partition if it belongs there now; the stored row with its key, or `None` if
     /// a trigger did not want it. Rows are the whole table's.
     pub fn update(
         &self,
@@ -341,7 +341,7 @@ impl<'a> Writers<'a> {
         (old, new): (&Row, Row),
         additions: &[usize],
         allowed: Allowed<'_>,
-    ) -> SqlResult<Option<Row>> {
+    ) -> SqlResult<Option<(Row, Bytes)>> {
         let is_named = matches!(place, Place::Table(_));
         if !is_named {
             place.writer().assigns_as(&self.table);
@@ -354,17 +354,19 @@ impl<'a> Writers<'a> {
             && !leaf.writer.belongs(&new)?
         {
             let moved = partitions.move_row(leaf, key, (old.clone(), place.whole(new)), allowed)?;
-            self.changed(Event::Update, Some(old), moved.as_ref())?;
+            self.changed(Event::Update, Some(old), moved.as_ref().map(|moved| &moved.0))?;
             return Ok(moved);
         }
         let writer = place.writer();
         place.complete(&mut new, allowed)?;
-        if !(is_named && writer.add(key, &own_old, &new, additions)?) {
-            writer.update(key, &own_old, &new)?;
-        }
+        let key = if is_named && writer.add(key, &own_old, &new, additions)? {
+            key.clone()
+        } else {
+            writer.update(key, &own_old, &new)?
+        };
         let new = place.whole(new);
         self.changed_in(place, Event::Update, Some(old), Some(&new))?;
-        Ok(Some(new))
+        Ok(Some((new, key)))
     }
 
     /// The named table's transition tables include the rows of its partitions and children.

@@ -63,6 +63,7 @@ pub struct TableWriter<'a> {
     assigned: RefCell<Vec<i16>>,
     /// Rows inserted, updated and deleted.
     written: [Cell<u64>; 3],
+    stamp: u32,
 }
 
 impl Drop for TableWriter<'_> {
@@ -113,6 +114,7 @@ impl<'a> TableWriter<'a> {
             secondary,
             assigned: RefCell::default(),
             written: Default::default(),
+            stamp: crate::row_versions::stamp(env),
         })
     }
 
@@ -265,7 +267,7 @@ impl<'a> TableWriter<'a> {
     pub fn insert_as(&self, row: &Row, id: impl FnOnce() -> [u8; 16]) -> SqlResult<Bytes> {
         self.count(Event::Insert);
         let key = self.codec.row_key(row, id)?;
-        let value = self.codec.row_value(row)?;
+        let value = self.codec.stamped_value(row, self.stamp)?;
         if self.codec.primary().is_some() {
             self.refuse_duplicate_row(&key, row)?;
         }
@@ -293,7 +295,7 @@ impl<'a> TableWriter<'a> {
         };
         let moves = self.codec.primary().is_some_and(|primary| differs(&primary.attributes));
         let new_key = if moves { self.codec.row_key(new, || [0; 16])? } else { key.clone() };
-        let value = self.codec.row_value(new)?;
+        let value = self.codec.stamped_value(new, self.stamp)?;
         self.refuse_excluded(Some(old), new, &[key], &new_key)?;
         if new_key == *key {
             let touches_key =
@@ -352,7 +354,7 @@ impl<'a> TableWriter<'a> {
             let column = u16::try_from(position).map_err(|_| internal("too many columns"))?;
             deltas.push(Delta { column, amount });
         }
-        let value = self.codec.row_value(new)?;
+        let value = self.codec.stamped_value(new, self.stamp)?;
         self.count(Event::Update);
         self.env.add(Addition { key: key.clone(), deltas }, value)?;
         Ok(true)

@@ -109,7 +109,8 @@ impl Group {
             .map(|(value, key)| denormalize(value, expression_type(key)))
             .collect();
         for (call, aggregate) in self.calls.iter_mut().zip(&node.aggregates) {
-            row.push(call.finish(aggregate, context)?);
+            let result = call.finish(aggregate, &row, context)?;
+            row.push(result);
         }
         if node.with_grouping_mask {
             let set = node.sets.get(self.set).map_or(&[][..], Vec::as_slice);

@@ -17,7 +17,7 @@ pub struct AggregateCall {
     distinct: Option<KeySet>,
     /// Sort keys and arguments of the rows so far, if they must be sorted first.
     collected: Option<Vec<(Row, Row)>>,
-    direct: Option<Row>,
+
     size: usize,
 }
 
@@ -30,7 +30,6 @@ impl AggregateCall {
             accumulator,
             distinct: aggregate.distinct.then(KeySet::default),
             collected: sorts.then(Vec::new),
-            direct: None,
         }
     }
 
@@ -103,10 +102,6 @@ impl AggregateCall {
             self.accumulator.add(session, &arguments)?;
             return Ok(grown + self.grown());
         };
-        if self.direct.is_none() {
-            let direct = aggregate.direct.iter().map(|value| evaluate(value, row, scope));
-            self.direct = Some(direct.collect::<SqlResult<Row>>()?);
-        }
         let mut keys = Vec::with_capacity(aggregate.order_by.len());
         for key in &aggregate.order_by {
             let value = evaluate(&key.expression, row, scope)?;
@@ -127,12 +122,20 @@ impl AggregateCall {
         Ok(grown)
     }
 
-    pub fn finish(&mut self, aggregate: &Aggregate, context: &Context) -> SqlResult<Datum> {
+    /// `group` begins with the group's keys.
+    pub fn finish(
+        &mut self,
+        aggregate: &Aggregate,
+        group: &[Datum],
+        context: &Context,
+    ) -> SqlResult<Datum> {
         if let Some(mut collected) = self.collected.take() {
             // The keys are evaluated already: compare them by position.
             let order = SortOrder::over_keys(&aggregate.order_by);
             collected.sort_by(|left, right| order.compare(&left.0, &right.0));
-            let direct = self.direct.take().unwrap_or_default();
+            let direct =
+                aggregate.direct.iter().map(|value| evaluate(value, group, &context.scope()));
+            let direct = direct.collect::<SqlResult<Row>>()?;
             for (count, (_, arguments)) in collected.into_iter().enumerate() {
                 if count % 1024 == 1023 {
                     context.check_interrupts()?;

@@ -171,7 +171,9 @@ struct Series {
 impl Series {
     /// `None` unless the call is such a series; a step of zero is left to the function, which refuses it.
     fn of(set: &SetCall, row: &[Datum], context: &Context) -> SqlResult<Option<Series>> {
-        if set.function.name != "generate_series" || !(2..=3).contains(&set.arguments.len()) {
+        let is_builtin =
+            set.function.oid < oid::FIRST_USER_OID && set.function.name == "generate_series";
+        if !is_builtin || !matches!(set.function.arguments, [oid::INT4 | oid::INT8, ..]) {
             return Ok(None);
         }
         let scope = context.scope();
@@ -226,6 +228,35 @@ enum Column {
     Plain,
     Set(std::vec::IntoIter<Datum>),
     Series(Series),
+    Chunked(ChunkedSeries),
+}
+
+/// `generate_series` over timestamps or numerics, which may be endless: each chunk restarts it at its next value.
+struct ChunkedSeries {
+    body: functions::definition::SetFn,
+    /// `None` after the last chunk.
+    arguments: Option<Row>,
+    chunk: std::vec::IntoIter<Datum>,
+}
+
+impl ChunkedSeries {
+    fn next(&mut self, context: &Context) -> SqlResult<Option<Datum>> {
+        if self.chunk.len() == 0
+            && let Some(mut arguments) = self.arguments.take()
+        {
+            let mut values = Vec::new();
+            (self.body)(context.env(), &arguments, &mut |row| {
+                values.extend(row);
+                Ok(values.len() <= BATCH_ROWS)
+            })?;
+            if values.len() > BATCH_ROWS {
+                arguments[0] = values.remove(BATCH_ROWS);
+                self.arguments = Some(arguments);
+            }
+            self.chunk = values.into_iter();
+        }
+        Ok(self.chunk.next())
+    }
 }
 
 impl ProjectSetState {
@@ -242,6 +273,9 @@ impl ProjectSetState {
         let mut output = Vec::new();
         while output.len() < BATCH_ROWS {
             let Some(current) = &mut self.current else {
+                if !output.is_empty() && items.iter().any(has_effects) {
+                    break;
+                }
                 let Some(row) = self.input.next_row(input, context)? else {
                     break;
                 };
@@ -271,6 +305,7 @@ impl Expansion {
                 Column::Plain => None,
                 Column::Set(set) => set.next(),
                 Column::Series(series) => series.next(),
+                Column::Chunked(series) => series.next(context)?,
             };
             if let Some(next) = next {
                 any = true;
@@ -303,6 +338,19 @@ fn expand(items: &[ProjectSetItem], row: Row, context: &Context) -> SqlResult<Ex
             columns.push(Column::Series(series));
             continue;
         }
+        if let ("generate_series", FunctionBody::Set(body)) = (set.function.name, set.function.body)
+        {
+            let arguments =
+                set.arguments.iter().map(|value| evaluate(value, &row, &context.scope()));
+            let arguments = Some(arguments.collect::<SqlResult<Row>>()?)
+                .filter(|all| !all.iter().any(Datum::is_null));
+            columns.push(Column::Chunked(ChunkedSeries {
+                body,
+                arguments,
+                chunk: Vec::new().into_iter(),
+            }));
+            continue;
+        }
         let mut values = Vec::new();
         call(set, &row, context, &mut |row| {
             reservation.require(row_bytes(&row))?;
@@ -316,11 +364,15 @@ fn expand(items: &[ProjectSetItem], row: Row, context: &Context) -> SqlResult<Ex
 
 /// A function of several columns yields a record where one value is wanted.
 fn one_value(set: &SetCall, row: Row) -> Datum {
-    if set.columns.len() <= 1 {
+    if set.columns.len() <= 1 && !set.function.gives_row() {
         return row.into_iter().next().unwrap_or_default();
     }
     let type_of = |place: usize| set.columns.get(place).map_or(oid::TEXT, |column| column.oid);
     Datum::Record(
         row.into_iter().enumerate().map(|(place, value)| (type_of(place), value)).collect(),
     )
+}
+
+fn has_effects(item: &ProjectSetItem) -> bool {
+    matches!(item, ProjectSetItem::Set(set) if set.function.volatility == functions::Volatility::Volatile)
 }

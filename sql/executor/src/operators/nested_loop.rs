@@ -63,6 +63,10 @@ impl NestedLoopState {
         let mut steps = 0usize;
         while output.len() < BATCH_ROWS {
             if self.current.is_none() {
+                // A LATERAL right side may have effects: it runs again only if more rows are wanted.
+                if !join.parameters.is_empty() && !output.is_empty() {
+                    break;
+                }
                 let Some(row) = self.left.next_row(&join.left, context)? else {
                     break;
                 };

@@ -42,6 +42,7 @@ impl RecursiveState {
         start: &Plan,
         step: &Plan,
         distinct: bool,
+        dependent_ctes: &[usize],
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         while !self.done {
@@ -72,17 +73,12 @@ impl RecursiveState {
                     buffer.finish()?;
                     context.working_tables.borrow_mut().insert(id, Arc::new(buffer));
                     self.step = Some(Node::new(step));
-                    self.forget_subplans(context);
+                    context.reset_ctes(dependent_ctes);
                 }
             }
         }
         context.working_tables.borrow_mut().remove(&id);
         Ok(None)
-    }
-
-    /// Remembered subqueries may have read the working table of the round before.
-    fn forget_subplans(&self, context: &Context) {
-        context.subplans.borrow_mut().clear();
     }
 
     fn is_new(&mut self, plan: &Plan, row: &Row, context: &Context) -> SqlResult<bool> {
@@ -107,6 +103,8 @@ impl RecursiveState {
 pub struct BufferScanState {
     buffer: Option<Arc<RowBuffer>>,
     cursor: BufferCursor,
+    /// Of a WITH query: the chunk after `buffer`.
+    next_chunk: usize,
 }
 
 impl BufferScanState {
@@ -118,10 +116,17 @@ impl BufferScanState {
     }
 
     pub fn next_cte(&mut self, id: usize, context: &Context) -> SqlResult<Option<Batch>> {
-        if self.buffer.is_none() {
-            self.buffer = Some(context.cte(id)?);
+        loop {
+            if let Some(batch) = self.read()? {
+                return Ok(Some(batch));
+            }
+            self.buffer = context.cte_chunk(id, self.next_chunk)?;
+            if self.buffer.is_none() {
+                return Ok(None);
+            }
+            self.cursor = BufferCursor::default();
+            self.next_chunk += 1;
         }
-        self.read()
     }
 
     fn read(&mut self) -> SqlResult<Option<Batch>> {

@@ -483,6 +483,9 @@ pub(crate) fn entry_row(scan: &Scan, codec: &RowCodec, entry: &StoredRow) -> Sql
                 Ok(Datum::Bytea(key[..].into()))
             }
             ScanColumn::TableOid => Ok(Datum::Oid(scan.relation.oid)),
+            ScanColumn::Xmin | ScanColumn::Xmax => {
+                Err(internal("an index entry has no row version"))
+            }
         })
         .collect()
 }
@@ -530,6 +533,8 @@ pub(crate) fn column_of(
         ScanColumn::Attribute(attribute) => codec.column(view, attribute),
         ScanColumn::RowKey => Ok(Datum::Bytea(key.into())),
         ScanColumn::TableOid => Ok(Datum::Oid(codec.relation().oid)),
+        ScanColumn::Xmin => Ok(crate::row_versions::xmin(codec, view)),
+        ScanColumn::Xmax => Ok(Datum::Oid(0)),
     }
 }
 

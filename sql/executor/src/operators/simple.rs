@@ -40,18 +40,18 @@ impl ValuesState {
 }
 
 pub struct FilterState {
-    input: Node,
+    input: Input,
     /// What a one-time condition said.
     passes: Option<bool>,
 }
 
 impl FilterState {
     pub fn new(input: &Plan) -> FilterState {
-        FilterState { input: Node::new(input), passes: None }
+        FilterState { input: Input::new(input), passes: None }
     }
 
     pub fn input(&mut self) -> &mut Node {
-        &mut self.input
+        &mut self.input.node
     }
 
     pub fn rescan(&mut self, input: &Plan, changed: bool) {
@@ -72,9 +72,11 @@ impl FilterState {
                 Some(passes) => passes,
                 None => *self.passes.insert(is_true(condition, &[], &scope)?),
             };
-            return if passes { self.input.next(input, context) } else { Ok(None) };
+            return if passes { self.input.node.next(input, context) } else { Ok(None) };
         }
-        while let Some(batch) = self.input.next(input, context)? {
+        while let Some(batch) =
+            self.input.next_for(std::slice::from_ref(condition), input, context)?
+        {
             let looked_at = batch.len();
             let mut kept = Vec::with_capacity(looked_at);
             for row in batch {
@@ -91,13 +93,13 @@ impl FilterState {
     }
 }
 
-pub fn project(
-    node: &mut Node,
+pub(crate) fn project(
+    rows: &mut Input,
     input: &Plan,
     expressions: &[Expr],
     context: &Context,
 ) -> SqlResult<Option<Batch>> {
-    let Some(batch) = node.next(input, context)? else {
+    let Some(batch) = rows.next_for(expressions, input, context)? else {
         return Ok(None);
     };
     let scope = context.scope();

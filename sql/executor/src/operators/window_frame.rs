@@ -10,6 +10,8 @@ use types::{Datum, Row, SqlError, SqlResult, compare, sqlstate};
 use crate::context::Context;
 use crate::evaluate::evaluate;
 
+const DAY_MICROSECONDS: i64 = 86_400_000_000;
+
 /// A partition's rows in order, with their peer groups.
 pub struct Partition {
     pub rows: Vec<Row>,
@@ -146,7 +148,9 @@ fn offset_of(
     let (expression, functions) = match bound {
         FrameBound::Preceding(expression, functions)
         | FrameBound::Following(expression, functions) => (expression, functions),
-        _ => return Ok(Offset::None),
+        FrameBound::UnboundedPreceding
+        | FrameBound::CurrentRow
+        | FrameBound::UnboundedFollowing => return Ok(Offset::None),
     };
     let value = evaluate(expression, &[], &context.scope())?;
     if value.is_null() {
@@ -218,7 +222,18 @@ fn range_edge(
     let grows = following != partition.descending;
     let function = if grows { functions.add } else { functions.subtract };
     let arguments = [key.clone(), offset.clone()];
-    let bound = invoke(function, &arguments, function.arguments, functions.result, context.env());
+    // The operators on times wrap around at midnight; a frame ends there.
+    let shifted = |time: i64, by: &types::Interval| {
+        let by = by.microseconds.clamp(-2 * DAY_MICROSECONDS, 2 * DAY_MICROSECONDS);
+        if grows { time + by } else { time - by }
+    };
+    let bound = match (key, offset) {
+        (Datum::Time(time), Datum::Interval(by)) => Ok(Datum::Time(shifted(*time, by))),
+        (Datum::TimeTz(time, zone), Datum::Interval(by)) => {
+            Ok(Datum::TimeTz(shifted(*time, by), *zone))
+        }
+        _ => invoke(function, &arguments, function.arguments, functions.result, context.env()),
+    };
     let bound = match bound {
         Ok(bound) => Some(bound),
         // Beyond the type's range lies nothing: the bound is at the end of all values.
@@ -230,13 +245,20 @@ fn range_edge(
         }
         Err(error) => return Err(error),
     };
-    let first = partition.keys.iter().position(|key| !key.is_null()).unwrap_or(0);
+    let is_null = |group: &&Range<usize>| partition.keys[group.start].is_null();
+    let first = partition.groups.first().filter(is_null).map_or(0, |nulls| nulls.end);
     let last =
-        partition.keys.iter().rposition(|key| !key.is_null()).map_or(first, |place| place + 1);
+        partition.groups.last().filter(is_null).map_or(partition.keys.len(), |nulls| nulls.start);
     let Some(bound) = bound else {
         return Ok(if following { last } else { first });
     };
     let keys = &partition.keys[first..last];
+    if is_nan(&bound) && !is_nan(key) {
+        // Infinity minus infinity: every number is within that distance. NaN sorts above them all.
+        let edge = first + keys.partition_point(|key| is_nan(key) == partition.descending);
+        let numbers = if partition.descending { edge..last } else { first..edge };
+        return Ok(if is_start { numbers.start } else { numbers.end });
+    }
     let before = |key: &Datum| {
         let order = compare_to_bound(key, &bound);
         let order = if partition.descending { order.reverse() } else { order };
@@ -247,7 +269,6 @@ fn range_edge(
 
 /// `date ± interval` is a timestamp: compares a key with a bound of a wider type.
 fn compare_to_bound(key: &Datum, bound: &Datum) -> Ordering {
-    const DAY_MICROSECONDS: i64 = 86_400_000_000;
     match (key, bound) {
         (Datum::Date(days), Datum::Timestamp(bound) | Datum::TimestampTz(bound)) => {
             let key = match *days {
@@ -261,5 +282,14 @@ fn compare_to_bound(key: &Datum, bound: &Datum) -> Ordering {
             compare::compare_float8(f64::from(*key), *bound)
         }
         _ => compare::compare(key, bound),
+    }
+}
+
+fn is_nan(value: &Datum) -> bool {
+    match value {
+        Datum::Float4(value) => value.is_nan(),
+        Datum::Float8(value) => value.is_nan(),
+        Datum::Numeric(value) => value.is_nan(),
+        _ => false,
     }
 }

@@ -145,7 +145,13 @@ fn recursion_ends_when_a_round_yields_nothing_new() {
             vec![call(&ADD, column(0), constant(1))],
         );
         let start = Box::new(values(&[ints(&[1])]));
-        let recursive = Operator::Recursive { id: 4, start, step: Box::new(step), distinct };
+        let recursive = Operator::Recursive {
+            id: 4,
+            start,
+            step: Box::new(step),
+            distinct,
+            dependent_ctes: Vec::new(),
+        };
         assert_eq!(query(plan(recursive, 1), &small()).expect("valid").len(), wanted);
     }
 }

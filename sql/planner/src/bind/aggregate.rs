@@ -13,8 +13,10 @@ use crate::walk::{self, type_of};
 impl Binder<'_> {
     pub fn aggregate_call(&mut self, call: &ast::FunctionCall) -> SqlResult<Expr> {
         let location = call.location;
-        if let Some(owner) = self.outer_owner(call) {
-            return self.outer_aggregate(call, owner);
+        let arguments = call.arguments.iter().map(|argument| &argument.value);
+        let ordered = call.order_by.iter().map(|item| &item.expr);
+        if let Some(owner) = self.outer_owner(arguments.chain(ordered).chain(&call.filter)) {
+            return self.at_level(owner, location, |binder| binder.aggregate_call(call));
         }
         let level = self.level();
         if level.in_aggregate {
@@ -57,7 +59,7 @@ impl Binder<'_> {
 
     /// An aggregate belongs to the innermost query whose columns it uses; gives that one if it is not
     /// the current one.
-    fn outer_owner(&mut self, call: &ast::FunctionCall) -> Option<usize> {
+    fn outer_owner<'e>(&mut self, arguments: impl Iterator<Item = &'e ast::Expr>) -> Option<usize> {
         let current = self.levels.len().checked_sub(1)?;
         if current == 0 || self.levels[current].in_aggregate || !self.aggregate_levels.is_empty() {
             return None;
@@ -66,9 +68,7 @@ impl Binder<'_> {
             binder.aggregate_levels.push((current, None));
             binder.levels[current].in_aggregate = true;
             let mut bound = Ok(());
-            let arguments = call.arguments.iter().map(|argument| &argument.value);
-            let ordered = call.order_by.iter().map(|item| &item.expr);
-            for expression in arguments.chain(ordered).chain(&call.filter) {
+            for expression in arguments {
                 bound = bound.and_then(|()| binder.expr(expression).map(|_| ()));
             }
             binder.levels[current].in_aggregate = false;
@@ -99,10 +99,10 @@ impl Binder<'_> {
             })
             .collect();
         let parameters = self.parameters.clone();
-        let ctes = self.columns.ctes.len();
+
         let result = run(self);
         self.parameters = parameters;
-        self.columns.ctes.truncate(ctes);
+
         for (level, (lists, parameters)) in self.levels.iter_mut().zip(before) {
             let [references, sets, windows, aggregates, groupings] = lists;
             level.references.truncate(references);
@@ -118,11 +118,16 @@ impl Binder<'_> {
     }
 
     /// Binds the call where it belongs and brings its result in.
-    fn outer_aggregate(&mut self, call: &ast::FunctionCall, owner: usize) -> SqlResult<Expr> {
+    fn at_level(
+        &mut self,
+        owner: usize,
+        location: u32,
+        bind: impl FnOnce(&mut Self) -> SqlResult<Expr>,
+    ) -> SqlResult<Expr> {
         let inner = self.levels.split_off(owner + 1);
-        let bound = self.aggregate_call(call);
+        let bound = bind(self);
         self.levels.extend(inner);
-        Ok(self.bring_in(owner, bound?, call.location))
+        Ok(self.bring_in(owner, bound?, location))
     }
 
     /// Binds the call; also for aggregates used as window functions.
@@ -132,10 +137,19 @@ impl Binder<'_> {
         let (mut arguments, names) = self.call_arguments(call)?;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let direct_count = arguments.len();
-        let mut order_by = Vec::with_capacity(call.order_by.len());
+        let mut order_by: Vec<SortKey> = Vec::with_capacity(call.order_by.len());
         for item in &call.order_by {
             let expression = self.expr(&item.expr)?;
             order_by.push(self.sort_key(expression, item)?);
+        }
+        let written = if call.distinct { arguments.clone() } else { Vec::new() };
+        if call.within_group && arguments.len() == order_by.len() && is_hypothetical(name) {
+            for (direct, key) in arguments.iter_mut().zip(&mut order_by) {
+                let pair = vec![key.expression.clone(), direct.clone()];
+                let (mut pair, _) = self.unify(pair, "WITHIN GROUP", &[location])?;
+                *direct = pair.remove(1);
+                key.expression = pair.remove(0);
+            }
         }
         if call.within_group {
             arguments.extend(order_by.iter().map(|key: &SortKey| key.expression.clone()));
@@ -232,7 +246,7 @@ impl Binder<'_> {
                         if matches!(literal.value, ast::LiteralValue::String(_)))
                 });
                 let is_it = |argument: &Expr| walk::same(argument, &key.expression);
-                if is_untyped || !arguments.iter().any(is_it) {
+                if is_untyped || !arguments.iter().chain(&written).any(is_it) {
                     return Err(error(
                         sqlstate::INVALID_COLUMN_REFERENCE,
                         "in an aggregate with DISTINCT, ORDER BY expressions must appear in \
@@ -303,7 +317,7 @@ impl Binder<'_> {
 
     /// One ORDER BY item over a bound expression.
     pub fn sort_key(&mut self, expression: Expr, item: &ast::OrderBy) -> SqlResult<SortKey> {
-        let expression = self.settle(expression, item.location)?;
+        let mut expression = self.settle(expression, item.location)?;
         self.check_order(&expression, item)?;
         let ty = type_of(&expression).oid;
         if matches!(ty, oid::JSON | oid::XML | oid::POINT) {
@@ -320,6 +334,11 @@ impl Binder<'_> {
             ast::SortDirection::Using(operator) => match operator.name() {
                 "<" | "<=" => false,
                 ">" | ">=" => true,
+                // These compare bytes, whatever the collation.
+                name @ ("~<~" | "~>~") if self.is_collatable(ty) => {
+                    expression = super::collations::collated(expression, types::Collation::Default);
+                    name == "~>~"
+                }
                 other => {
                     return Err(error(
                         sqlstate::WRONG_OBJECT_TYPE,
@@ -343,6 +362,10 @@ impl Binder<'_> {
 
     /// `GROUPING(a, b)`: a column computed from the mask once the grouping sets are known.
     pub fn grouping_call(&mut self, arguments: &[ast::Expr], location: u32) -> SqlResult<Expr> {
+        if let Some(owner) = self.outer_owner(arguments.iter()) {
+            return self
+                .at_level(owner, location, |binder| binder.grouping_call(arguments, location));
+        }
         if !self.level().clause.allows_aggregates() {
             let clause = self.level().clause.name();
             return Err(error(
@@ -369,6 +392,11 @@ impl Binder<'_> {
         self.level().groupings.push((id, bound));
         Ok(self.columns.column(id))
     }
+}
+
+fn is_hypothetical(name: &str) -> bool {
+    let known = functions::tables::functions_named(name);
+    known.iter().any(|function| matches!(function.body, FunctionBody::Aggregate(definition) if definition.kind == 'h'))
 }
 
 /// Aggregates whose results depend on the order in which they see their values.
@@ -414,7 +442,11 @@ fn same_call(left: &Aggregate, right: &Aggregate) -> bool {
         && lists(&left.direct, &right.direct)
         && left.filter.is_some() == right.filter.is_some()
         && left.filter.iter().zip(&right.filter).all(|(a, b)| walk::same(a, b))
-        && left.order_by.is_empty()
-        && right.order_by.is_empty()
+        && super::window::same_order(&left.order_by, &right.order_by)
+        && left
+            .order_by
+            .iter()
+            .zip(&right.order_by)
+            .all(|(a, b)| type_of(&a.expression) == type_of(&b.expression))
         && !left.arguments.iter().any(walk::is_volatile)
 }

@@ -243,7 +243,7 @@ impl Binder<'_> {
             routines: &routines,
             routines_only: schema.is_some() && !routines.is_empty(),
         };
-        let resolved = match resolve_function(self.catalog.types(), &given)
+        let mut resolved = match resolve_function(self.catalog.types(), &given)
             .map_err(|failure| failure.located(location))?
         {
             Resolution::Coercion { target } => {
@@ -305,8 +305,16 @@ impl Binder<'_> {
                 .map_err(|failure| failure.located(location))?;
             argument_types.extend([bindings.apply(made.state), resolved.result.oid]);
         }
-        super::record_names::refine(resolved.definition.name, &mut argument_types, &fitted);
+        super::record_names::refine(&mut resolved, &mut argument_types, &fitted);
         if variadic && resolved.definition.variadic == oid::ANY {
+            if argument_types.last().is_some_and(|ty| self.element_of(*ty) == 0) {
+                let place = places.last().copied().unwrap_or(location);
+                return Err(error(
+                    sqlstate::DATATYPE_MISMATCH,
+                    "VARIADIC argument must be an array",
+                    place,
+                ));
+            }
             // One type more than arguments says that the last is an array to be spread.
             argument_types.push(oid::ANYARRAY);
         }
@@ -357,34 +365,27 @@ impl Binder<'_> {
                 "You might be able to move the set-returning function into a LATERAL FROM item.",
             ));
         }
+        if self.level().in_window {
+            return Err(unsupported(
+                "window function calls cannot contain set-returning function calls",
+                location,
+            )
+            .hint(
+                "You might be able to move the set-returning function into a LATERAL FROM item.",
+            ));
+        }
         let mut ready = ready;
         ready.resolved.result = self.derived_type(ready.resolved.result, &ready.arguments)?;
+        let id = self.columns.add(ready.resolved.definition.name, ready.resolved.result);
         let call = self.set_call(ready);
-        let ty = match call.columns.as_slice() {
-            [only] => *only,
-            _ => SqlType::new(oid::RECORD),
-        };
-        let id = self.columns.add(call.function.name, ty);
-        if call.columns.len() > 1 {
-            let names = call.function.columns.iter().map(|column| column.0.to_owned());
-            let fields = names.zip(call.columns.iter().copied()).collect();
-            self.columns.records.insert(id, fields);
-        }
         self.level().sets.push((id, call));
         self.level().last_set = location;
         Ok(self.columns.column(id))
     }
 
-    /// The output columns of a set-returning function of the select list.
+    /// The fields of an anonymous record, if they are known.
     pub fn set_fields(&self, operand: &Expr) -> Option<Vec<(String, SqlType)>> {
-        match operand {
-            Expr::Column { index, .. } => self.columns.records.get(index).cloned(),
-            Expr::Call(call) if !call.function.columns.is_empty() => {
-                let columns = call.function.columns.iter();
-                Some(columns.map(|(name, ty)| ((*name).to_owned(), SqlType::new(*ty))).collect())
-            }
-            _ => None,
-        }
+        functions::record_shapes::fields(super::record_names::shaped_type(operand))
     }
 
     /// A call that makes rows, with the types of its columns.

@@ -342,6 +342,9 @@ impl Binder<'_> {
         {
             modifier = -1;
         }
+        if super::record_names::is_anonymous(common) {
+            modifier = super::record_names::common_shape(&exprs);
+        }
         let mut unified = Vec::with_capacity(exprs.len());
         for (position, expr) in exprs.into_iter().enumerate() {
             let at = locations.get(position).copied().unwrap_or(location);

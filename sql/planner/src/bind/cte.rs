@@ -7,7 +7,7 @@ use types::{SqlResult, SqlType, sqlstate};
 
 use super::expressions::location_of;
 use super::from::Source;
-use super::scope::{Boundary, Level};
+use super::scope::{Boundary, Level, ScopeColumn};
 use super::select::BoundQuery;
 use super::setops::item_locations;
 use super::{Binder, VisibleCte, error, search_cycle, unsupported};
@@ -26,12 +26,16 @@ pub enum CteKind {
     Working {
         id: usize,
         columns: Vec<(String, SqlType)>,
-        /// Of SEARCH and CYCLE: not seen by the term.
+        /// Of SEARCH and CYCLE: not part of `*` in the term.
         hidden: Vec<(String, SqlType)>,
         term: RecursiveTerm,
     },
-    /// The name inside its own non-recursive term.
-    Forbidden,
+    /// A member of WITH RECURSIVE that is bound when it is first needed. `visible` counts the names up to the last member.
+    Pending { table: Rc<ast::CommonTable>, levels: usize, visible: usize },
+    /// A member of WITH RECURSIVE that waits for another member to be bound.
+    InProgress { location: u32 },
+    /// The name in a part of its own query where it must not appear.
+    Forbidden { place: &'static str },
     /// The name inside a query that is no UNION: where the WITH query stands.
     Malformed { location: u32 },
 }
@@ -68,26 +72,55 @@ impl Binder<'_> {
                         table.location,
                     ));
                 }
-                let later = with.tables[position + 1..].iter().filter(|_| !with.recursive);
+                if with.recursive {
+                    let kind = CteKind::Pending {
+                        table: Rc::new(table.clone()),
+                        levels: self.levels.len(),
+                        visible: before + with.tables.len(),
+                    };
+                    self.ctes.push(VisibleCte { name: table.name.clone(), kind });
+                    continue;
+                }
+                let later = with.tables[position + 1..].iter();
                 let coming = self.coming_ctes.len();
                 self.coming_ctes.extend(later.map(|later| later.name.clone()));
-                let kind = self.common_table(table, with.recursive, before);
+                let kind = self.common_table(table, false);
                 self.coming_ctes.truncate(coming);
                 let kind = kind?;
                 self.ctes.push(VisibleCte { name: table.name.clone(), kind });
             }
+        }
+        for position in before..self.ctes.len() {
+            self.bind_pending(position)?;
         }
         let result = run(self);
         self.ctes.truncate(before);
         result
     }
 
-    fn common_table(
-        &mut self,
-        table: &ast::CommonTable,
-        recursive: bool,
-        before: usize,
-    ) -> SqlResult<CteKind> {
+    /// Binds a member of WITH RECURSIVE in the scope of its WITH clause, unless it is bound already.
+    fn bind_pending(&mut self, position: usize) -> SqlResult<()> {
+        let CteKind::Pending { table, levels, visible } = self.ctes[position].kind.clone() else {
+            return Ok(());
+        };
+        self.ctes[position].kind = CteKind::InProgress { location: table.location };
+        // An aggregate of an outer query is bound without the levels inside it.
+        let inner_levels = self.levels.split_off(levels.min(self.levels.len()));
+        let inner_names = self.ctes.split_off(visible);
+        let written_row = std::mem::take(&mut self.written_row);
+        let kind = self.common_table(&table, true);
+        self.written_row = written_row;
+        self.ctes.truncate(visible);
+        self.ctes.extend(inner_names);
+        self.levels.extend(inner_levels);
+        self.ctes[position].kind = kind?;
+        Ok(())
+    }
+
+    fn common_table(&mut self, table: &ast::CommonTable, recursive: bool) -> SqlResult<CteKind> {
+        if let ast::Statement::Query(query) = &*table.statement {
+            super::select::refuse_into(query)?;
+        }
         let mut level = Level::new(Boundary::SubPlan(Vec::new()));
         level.of_with = true;
         self.levels.push(level);
@@ -97,7 +130,6 @@ impl Binder<'_> {
         if let Some(Boundary::SubPlan(parameters)) = level.map(|level| level.boundary)
             && !parameters.is_empty()
         {
-            let _ = before;
             return Ok(CteKind::Inline {
                 table: Rc::new(table.clone()),
                 recursive,
@@ -118,11 +150,13 @@ impl Binder<'_> {
                 output.name.clone_from(&column.0);
             }
         }
-        let name = match table.materialized {
-            Some(true) => format!("{}\u{0}materialized", table.name),
-            _ => table.name.clone(),
-        };
-        self.columns.ctes.push(BoundCte { name, bound, modifies });
+        let materialized = table.materialized == Some(true);
+        self.columns.ctes.push(BoundCte {
+            name: table.name.clone(),
+            bound,
+            modifies,
+            materialized,
+        });
         Ok(CteKind::Shared { id: self.columns.ctes.len() - 1, columns, returns })
     }
 
@@ -135,9 +169,16 @@ impl Binder<'_> {
             && let ast::QueryBody::SetOperation(operation) = &query.body
             && operation.operator == ast::SetOperator::Union
         {
-            return self.with_ctes(query.with.as_ref(), |binder| {
-                binder.recursive(table, query, operation)
-            });
+            let parameters = self.parameters.clone();
+            let kind = CteKind::Forbidden { place: "a subquery" };
+            self.ctes.push(VisibleCte { name: table.name.clone(), kind });
+            let bound = self
+                .with_ctes(query.with.as_ref(), |binder| binder.recursive(table, query, operation));
+            self.ctes.pop();
+            if let Some(bound) = bound? {
+                return Ok(bound);
+            }
+            self.parameters = parameters;
         }
         search_cycle::require_recursion(table)?;
         let kind = CteKind::Malformed { location: table.location };
@@ -160,32 +201,15 @@ impl Binder<'_> {
         self.query(&query, false)
     }
 
+    /// Binds a UNION as a recursion; `None` if it does not name itself.
     fn recursive(
         &mut self,
         table: &ast::CommonTable,
         query: &ast::Query,
         operation: &ast::SetOperation,
-    ) -> SqlResult<Bound> {
-        if !query.order_by.is_empty() {
-            return Err(unsupported(
-                "ORDER BY in a recursive query is not implemented",
-                query.order_by.first().map_or(query.location, |key| key.location),
-            ));
-        }
-        let count = query.limit.as_ref().and_then(|limit| limit.count.as_ref());
-        if let Some(offset) = &query.offset {
-            return Err(unsupported(
-                "OFFSET in a recursive query is not implemented",
-                location_of(offset),
-            ));
-        }
-        if query.limit.is_some() {
-            return Err(unsupported(
-                "LIMIT in a recursive query is not implemented",
-                count.map_or(query.location, location_of),
-            ));
-        }
-        self.ctes.push(VisibleCte { name: table.name.clone(), kind: CteKind::Forbidden });
+    ) -> SqlResult<Option<Bound>> {
+        let kind = CteKind::Forbidden { place: "its non-recursive term" };
+        self.ctes.push(VisibleCte { name: table.name.clone(), kind });
         let start = self.arm_query(&operation.left);
         self.ctes.pop();
         let start = start?;
@@ -195,6 +219,12 @@ impl Binder<'_> {
             .map(|output| (output.name.clone(), self.columns.facts[output.id].ty))
             .collect();
         rename(&mut columns, table)?;
+        // Later iterations may put records of any shape into these columns.
+        for (_, ty) in &mut columns {
+            if super::record_names::is_anonymous(ty.oid) {
+                ty.modifier = -1;
+            }
+        }
         let names: Vec<String> = columns.iter().map(|column| column.0.clone()).collect();
         let extras = search_cycle::extras(table, &names)?;
         let mut hidden = Vec::new();
@@ -220,9 +250,14 @@ impl Binder<'_> {
         self.columns.working_hidden.push(Vec::new());
         let kind = CteKind::Working { id, columns: columns.clone(), hidden: hidden.clone(), term };
         self.ctes.push(VisibleCte { name: table.name.clone(), kind });
+        let first_inner = self.columns.ctes.len();
         let step = self.arm_query(&operation.right);
         self.ctes.pop();
         let mut step = step?;
+        if self.columns.working_uses[id] == 0 {
+            return Ok(None);
+        }
+        refuse_outer_clauses(query)?;
         if step.outputs.len() != columns.len() {
             return Err(error(
                 sqlstate::SYNTAX_ERROR,
@@ -313,11 +348,32 @@ impl Binder<'_> {
             step: step_input,
             step_columns,
             distinct: !operation.all,
+            dependent_ctes: self.ctes_reading(id, first_inner),
             columns: all.iter().map(|output| output.id).collect(),
         };
         let outputs = all.into_iter().zip(shown).filter(|(_, shown)| *shown);
         let outputs = outputs.map(|(output, _)| output).collect();
-        Ok(Bound::Query { input: Logical::Recursive(Box::new(node)), outputs })
+        Ok(Some(Bound::Query { input: Logical::Recursive(Box::new(node)), outputs }))
+    }
+
+    /// The WITH queries from id `first` on that read a working table, directly or through each other.
+    fn ctes_reading(&mut self, working_table: usize, first: usize) -> Vec<usize> {
+        let mut found = Vec::new();
+        for (position, cte) in self.columns.ctes.iter_mut().enumerate().skip(first) {
+            let mut reads = false;
+            crate::tree::each_statement_node(
+                &mut cte.bound,
+                &mut self.columns.subqueries,
+                &mut |node| {
+                    reads |= matches!(&*node, Logical::WorkingTable { id, .. } if *id == working_table)
+                        || matches!(&*node, Logical::Cte { id, .. } if found.contains(id));
+                },
+            );
+            if reads {
+                found.push(position);
+            }
+        }
+        found
     }
 
     /// A table name that WITH made.
@@ -331,6 +387,16 @@ impl Binder<'_> {
         };
         let kind = self.ctes[position].kind.clone();
         let query = match kind {
+            CteKind::Pending { .. } => {
+                self.bind_pending(position)?;
+                return self.cte_reference(name, table);
+            }
+            CteKind::InProgress { location } => {
+                return Err(unsupported(
+                    "mutual recursion between WITH items is not implemented",
+                    location,
+                ));
+            }
             CteKind::Shared { id, columns, returns } => {
                 if !returns {
                     return Err(unsupported(
@@ -346,8 +412,16 @@ impl Binder<'_> {
                 self.check_recursive_use(name, id, term, table.location)?;
                 self.level().self_reference = true;
                 let outputs = self.fresh(columns);
-                let hidden: Vec<ColumnId> =
-                    self.fresh(hidden).into_iter().map(|output| output.id).collect();
+                let hidden = self.fresh(hidden);
+                let qualifier = table.alias.as_ref().map_or(name, |alias| alias.name.as_str());
+                for output in &hidden {
+                    let column = ScopeColumn {
+                        name: output.name.clone(),
+                        expr: self.columns.column(output.id),
+                    };
+                    self.level().unlisted.push((qualifier.to_owned(), column));
+                }
+                let hidden: Vec<ColumnId> = hidden.into_iter().map(|output| output.id).collect();
                 let columns =
                     outputs.iter().map(|output| output.id).chain(hidden.iter().copied()).collect();
                 self.columns.working_hidden[id] = hidden;
@@ -363,18 +437,18 @@ impl Binder<'_> {
                     location,
                 ));
             }
-            CteKind::Forbidden => {
+            CteKind::Forbidden { place } => {
                 return Err(error(
                     sqlstate::INVALID_RECURSION,
                     format!(
-                        "recursive reference to query \"{name}\" must not appear within its \
-                         non-recursive term"
+                        "recursive reference to query \"{name}\" must not appear within {place}"
                     ),
                     table.location,
                 ));
             }
             CteKind::Inline { table: common, recursive, levels, visible } => {
                 let later = self.ctes.split_off(visible);
+                let levels = levels.min(self.levels.len());
                 let hidden: Vec<bool> = self.levels[levels..]
                     .iter_mut()
                     .map(|level| std::mem::replace(&mut level.hidden, true))
@@ -458,4 +532,19 @@ fn rename(columns: &mut [(String, SqlType)], table: &ast::CommonTable) -> SqlRes
         column.0.clone_from(name);
     }
     Ok(())
+}
+
+fn refuse_outer_clauses(query: &ast::Query) -> SqlResult<()> {
+    let (clause, location) = if let Some(key) = query.order_by.first() {
+        ("ORDER BY", key.location)
+    } else if let Some(offset) = &query.offset {
+        ("OFFSET", location_of(offset))
+    } else if let Some(limit) = &query.limit {
+        ("LIMIT", limit.count.as_ref().map_or(query.location, location_of))
+    } else if !query.locking.is_empty() {
+        ("FOR UPDATE/SHARE", 0)
+    } else {
+        return Ok(());
+    };
+    Err(unsupported(format!("{clause} in a recursive query is not implemented"), location))
 }

@@ -36,9 +36,13 @@ pub fn additions(update: &mut BoundUpdate) -> Vec<usize> {
     if !update.view_checks.is_empty() || !is_plain(&update.target, &counters) {
         return Vec::new();
     }
+    // `xmin` changes with the counters.
+    let xmin = relation.columns.len() + 2;
     let depends = |expr: &Expr, first: ColumnId| {
         walk::has_subplan(expr)
-            || !walk::all_columns(expr, &|id| id < first || !counters.contains(&(id - first)))
+            || !walk::all_columns(expr, &|id| {
+                id < first || (!counters.contains(&(id - first)) && id - first != xmin)
+            })
     };
     let (old, new) = (update.old, update.new);
     if update.policy_checks.iter().any(|check| depends(&check.condition, new)) {

@@ -277,15 +277,9 @@ impl Binder<'_> {
     pub fn row_fields(&mut self, fields: &[ast::Expr]) -> SqlResult<Vec<Expr>> {
         let mut bound = Vec::with_capacity(fields.len());
         for field in fields {
-            if let ast::Expr::ColumnRef(reference) = field
-                && reference.star
-            {
-                for column in self.expand_star(reference)? {
-                    bound.push(column.expr);
-                }
-            } else {
-                let value = self.expr(field)?;
-                bound.push(value);
+            match self.star_columns(field)? {
+                Some(columns) => bound.extend(columns.into_iter().map(|column| column.expr)),
+                None => bound.push(self.expr(field)?),
             }
         }
         Ok(bound)
@@ -607,6 +601,7 @@ impl Binder<'_> {
             return Ok(Expr::Subscript(Box::new(Subscript { operand, subscripts: bounds, ty })));
         }
         self.check_subscripted(&operand, location)?;
+        super::assignments::check_dimensions(bounds.len())?;
         let element = self.element_of(ty.oid);
         let slice = bounds.iter().any(|bound| matches!(bound, SubscriptBounds::Slice { .. }));
         let ty = SqlType { oid: if slice { ty.oid } else { element }, ..ty };
@@ -630,18 +625,10 @@ impl Binder<'_> {
 
     pub fn field(&mut self, operand: Expr, name: &str, location: u32) -> SqlResult<Expr> {
         let ty = type_of(&operand);
-        let fields = self.set_fields(&operand).or_else(|| self.composite_fields(ty.oid));
-        if let (None, Expr::Row { fields, .. }) = (&fields, &operand) {
-            let number = name.strip_prefix('f').and_then(|digits| digits.parse::<usize>().ok());
-            let index = number.and_then(|number| number.checked_sub(1));
-            return match index.and_then(|index| fields.get(index)) {
-                Some(field) => Ok(field.clone()),
-                None => Err(error(
-                    sqlstate::UNDEFINED_COLUMN,
-                    format!("could not identify column \"{name}\" in record data type"),
-                    location,
-                )),
-            };
+        let fields = self.fields_of(&operand);
+        if ty.oid == oid::RECORD && !fields.iter().flatten().any(|field| field.0 == name) {
+            let message = format!("could not identify column \"{name}\" in record data type");
+            return Err(error(sqlstate::UNDEFINED_COLUMN, message, location));
         }
         let Some(fields) = fields else {
             return Err(error(

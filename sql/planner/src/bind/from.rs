@@ -1,23 +1,21 @@
 //! FROM: tables, derived tables, functions, joins.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use catalog::{Generated, Relation, RelationKind};
-use functions::{CastContext, FunctionKind};
+use functions::CastContext;
 use syntax::ast;
 use types::{Datum, SqlResult, SqlType, oid, sqlstate};
 
-use super::calls::Ready;
 use super::expressions::{constant, location_of};
-use super::json::row_source;
+
 use super::scope::{Boundary, Clause, Item, Level, ScopeColumn};
 use super::select::BoundQuery;
-use super::type_names::resolve_type;
+
 use super::{Binder, error, unsupported};
 use crate::expression::Expr;
 use crate::logical::{Join, Logical, Table};
-use crate::plan::{JoinKind, SetCall};
+use crate::plan::JoinKind;
 use crate::walk::{self, type_of};
 
 /// What one item of FROM gives.
@@ -62,16 +60,10 @@ impl Binder<'_> {
         Ok(input.unwrap_or_else(Logical::one_row))
     }
 
-    fn check_names(&mut self, items: &[Item]) -> SqlResult<()> {
+    pub(super) fn check_names(&mut self, items: &[Item]) -> SqlResult<()> {
         for item in items {
             let level = self.level();
-            let twice = level.items.iter().any(|known| {
-                known.name == item.name
-                    && (known.schema == item.schema
-                        || known.schema.is_none()
-                        || item.schema.is_none())
-            });
-            if twice {
+            if level.items.iter().any(|known| names_conflict(known, item)) {
                 return Err(error(
                     sqlstate::DUPLICATE_ALIAS,
                     format!("table name \"{}\" specified more than once", item.name),
@@ -153,6 +145,7 @@ impl Binder<'_> {
             not_sampled(table)?;
             let query = self.view_query(&relation, view, lock)?;
             let mut source = self.named_query(query, alias, relation.name.as_str())?;
+            self.expose_view(&relation, &source.columns);
             if view.security_barrier {
                 source.input = Logical::Barrier { input: Box::new(source.input) };
             }
@@ -258,6 +251,7 @@ impl Binder<'_> {
     }
 
     fn derived_table(&mut self, subquery: &ast::FromSubquery) -> SqlResult<Source> {
+        super::select::refuse_into(&subquery.query)?;
         let lock = self.row_lock(subquery.alias.as_ref().map(|alias| alias.name.as_str()))?;
         if !self.levels.is_empty() && !subquery.lateral {
             self.level().hidden = true;
@@ -277,175 +271,6 @@ impl Binder<'_> {
             source.items.clear();
         }
         Ok(source)
-    }
-
-    fn table_function(&mut self, function: &ast::FromFunction) -> SqlResult<Source> {
-        let location = function.location;
-        let mut calls: Vec<SetCall> = Vec::new();
-        let mut columns: Vec<ScopeColumn> = Vec::new();
-        let alias_name = function.alias.as_ref().map(|alias| alias.name.clone());
-        let mut first_name = None;
-        let items = each_array(&function.functions);
-        let mut scalar = !function.rows_from && items.len() == 1;
-        for item in items.iter() {
-            let (call, names) = self.in_clause(Clause::FromFunction, |binder| {
-                binder.row_function(&item.function, location)
-            })?;
-            first_name.get_or_insert_with(|| call.function.name.to_owned());
-            let definitions = if item.column_definitions.is_empty() {
-                &function.column_definitions
-            } else {
-                &item.column_definitions
-            };
-            let mut call = call;
-            let mut names = names;
-            if !definitions.is_empty() {
-                call.columns.clear();
-                names.clear();
-                for definition in definitions {
-                    let Some(type_name) = &definition.type_name else {
-                        return Err(unsupported("a column needs a type here", location));
-                    };
-                    call.columns.push(resolve_type(type_name, self.catalog)?);
-                    names.push(definition.name.clone());
-                }
-            } else if row_source(call.function.oid).is_some() && call.columns[0].oid != oid::RECORD
-            {
-                let ty = call.columns[0].oid;
-                let fields = self.populated_fields(ty, call.function.name, location)?;
-                (names, call.columns) = fields.into_iter().unzip();
-            } else if call.columns.len() == 1 && call.columns[0].oid == oid::RECORD {
-                return Err(error(
-                    sqlstate::SYNTAX_ERROR,
-                    "a column definition list is required for functions returning \"record\"",
-                    location,
-                ));
-            }
-            if let Some(source) = row_source(call.function.oid) {
-                let fields: Vec<(String, SqlType)> =
-                    names.iter().cloned().zip(call.columns.iter().copied()).collect();
-                call.arguments.push(self.field_list(call.function.name, &fields));
-                call.argument_types.push(oid::JSONB);
-                call.function = source;
-                scalar = false;
-            }
-            scalar = scalar && call.columns.len() == 1;
-            for (name, &ty) in names.iter().zip(&call.columns) {
-                let id = self.columns.add(name, ty);
-                columns.push(ScopeColumn { name: name.clone(), expr: self.columns.column(id) });
-            }
-            calls.push(call);
-        }
-        if scalar
-            && let Some(alias) = &alias_name
-            && let Some(only) = columns.first_mut()
-        {
-            only.name = alias.clone();
-            if let Expr::Column { index, .. } = &only.expr {
-                self.columns.facts[*index].name = alias.clone();
-            }
-        }
-        if function.with_ordinality {
-            scalar = false;
-            let id = self.columns.add("ordinality", SqlType::new(oid::INT8));
-            columns
-                .push(ScopeColumn { name: "ordinality".to_owned(), expr: self.columns.column(id) });
-        }
-        let ids = columns
-            .iter()
-            .filter_map(|column| match &column.expr {
-                Expr::Column { index, .. } => Some(*index),
-                _ => None,
-            })
-            .collect();
-        let name = alias_name.or(first_name).unwrap_or_else(|| "function".to_owned());
-        self.row_locks.check_not_named(&name, "a function")?;
-        rename(&mut columns, function.alias.as_ref(), &name)?;
-        let item = Item {
-            name,
-            schema: None,
-            hidden_name: None,
-            columns: columns.clone(),
-            row_type: 0,
-            stored: None,
-            scalar,
-            may_be_missing: false,
-        };
-        Ok(Source {
-            input: Logical::Function { calls, ordinality: function.with_ordinality, columns: ids },
-            items: vec![item],
-            columns,
-        })
-    }
-
-    /// A function in FROM with the names of its columns.
-    fn row_function(
-        &mut self,
-        expr: &ast::Expr,
-        location: u32,
-    ) -> SqlResult<(SetCall, Vec<String>)> {
-        if let ast::Expr::Function(call) = expr
-            && call.over.is_none()
-            && !call.star
-        {
-            let (arguments, names) = self.call_arguments(call)?;
-            let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            let name = call.name.name();
-            self.routine_schema = call.name.schema().map(str::to_owned);
-            if let Ready::Call(ready) = self.ready_call(
-                name,
-                arguments,
-                &names,
-                &super::calls::argument_places(call),
-                call.variadic,
-                call.location,
-            )? {
-                let definition = ready.resolved.definition;
-                match definition.kind {
-                    FunctionKind::Aggregate => {
-                        return Err(error(
-                            sqlstate::GROUPING_ERROR,
-                            "aggregate functions are not allowed in functions in FROM",
-                            call.location,
-                        ));
-                    }
-                    FunctionKind::Window => {
-                        return Err(error(
-                            sqlstate::WRONG_OBJECT_TYPE,
-                            format!("window function {name} requires an OVER clause"),
-                            call.location,
-                        ));
-                    }
-                    FunctionKind::Procedure if !self.calls_procedure => {
-                        return Err(self.procedure_in_expression(definition, call.location));
-                    }
-                    _ => {}
-                }
-                let names = if ready.resolved.columns.is_empty() {
-                    vec![definition.name.to_owned()]
-                } else {
-                    ready.resolved.columns.iter().map(|column| column.0.to_owned()).collect()
-                };
-                return Ok((self.set_call(ready), names));
-            }
-        }
-        // An expression that is no call (`CURRENT_DATE`, a cast): PostgreSQL's generate-one-row.
-        let value = self.expr(expr)?;
-        match value {
-            Expr::Call(call) => {
-                let name = call.function.name.to_owned();
-                Ok((
-                    SetCall {
-                        function: call.function,
-                        arguments: call.arguments,
-                        argument_types: call.argument_types,
-                        columns: vec![call.ty],
-                    },
-                    vec![name],
-                ))
-            }
-            _ => Err(unsupported("this expression cannot be used as a table", location)),
-        }
     }
 
     fn join(&mut self, join: &ast::Join) -> SqlResult<Source> {
@@ -477,7 +302,7 @@ impl Binder<'_> {
         }
         let mut right = right?;
         for item in &right.items {
-            if left.items.iter().any(|known| known.name == item.name) {
+            if left.items.iter().any(|known| names_conflict(known, item)) {
                 return Err(error(
                     sqlstate::DUPLICATE_ALIAS,
                     format!("table name \"{}\" specified more than once", item.name),
@@ -520,14 +345,10 @@ impl Binder<'_> {
             let b = self.using_column(&right.columns, name, "right")?;
             on.push(self.operator("=", Some(a.clone()), b.clone(), join.location)?);
             for side in [&a, &b] {
-                if let Expr::Column { index, .. } = side {
-                    let facts = &self.columns.facts[*index];
-                    let (table, attribute) = (facts.table, facts.attribute);
-                    self.uses_column(table, attribute);
-                }
+                self.reads_column(self.levels.len() - 1, side);
             }
             let expr = match kind {
-                JoinKind::Right => b,
+                JoinKind::Right if type_of(&a).oid == type_of(&b).oid => b,
                 JoinKind::Full => {
                     let (arguments, ty) = self.unify(vec![a, b], "JOIN/USING", &[join.location])?;
                     Expr::Coalesce { arguments, ty }
@@ -535,7 +356,7 @@ impl Binder<'_> {
                 _ if type_of(&a).oid == type_of(&b).oid => a,
                 _ => {
                     let (mut both, _) = self.unify(vec![a, b], "JOIN/USING", &[join.location])?;
-                    both.remove(0)
+                    both.remove(usize::from(kind == JoinKind::Right))
                 }
             };
             merged.push(ScopeColumn { name: name.clone(), expr });
@@ -546,6 +367,11 @@ impl Binder<'_> {
         let mut items = left.items;
         items.extend(right.items);
         if let Some(alias) = using_alias {
+            self.row_locks.check_not_named(&alias, "a join")?;
+            if items.iter().any(|item| item.name == alias) {
+                let message = format!("table name \"{alias}\" specified more than once");
+                return Err(error(sqlstate::DUPLICATE_ALIAS, message, 0));
+            }
             items.push(Item {
                 name: alias,
                 schema: None,
@@ -659,7 +485,10 @@ impl Binder<'_> {
                     _ => None,
                 };
                 let Some((level, item)) = self.find_item(schema, name) else {
-                    return Err(self.missing_relation(name, location));
+                    return match self.variable(&reference.fields) {
+                        Some((row, _)) => self.all_fields(&row, location),
+                        None => Err(self.missing_relation(name, location)),
+                    };
                 };
                 (level, self.levels[level].items[item].columns.clone())
             }
@@ -714,7 +543,11 @@ impl Binder<'_> {
     }
 }
 
-fn rename(columns: &mut [ScopeColumn], alias: Option<&ast::Alias>, name: &str) -> SqlResult<()> {
+pub(super) fn rename(
+    columns: &mut [ScopeColumn],
+    alias: Option<&ast::Alias>,
+    name: &str,
+) -> SqlResult<()> {
     let Some(alias) = alias else {
         return Ok(());
     };
@@ -735,33 +568,8 @@ fn rename(columns: &mut [ScopeColumn], alias: Option<&ast::Alias>, name: &str) -
     Ok(())
 }
 
-/// `unnest(a, b)` as one call for each array, side by side.
-fn each_array(items: &[ast::RowsFromItem]) -> Cow<'_, [ast::RowsFromItem]> {
-    let several = |item: &ast::RowsFromItem| {
-        matches!(&item.function, ast::Expr::Function(call)
-            if call.arguments.len() > 1
-                && call.name.name() == "unnest"
-                && call.name.schema().is_none_or(|schema| schema == "pg_catalog")
-                && item.column_definitions.is_empty()
-                && !(call.variadic || call.distinct)
-                && call.arguments.iter().all(|argument| argument.name.is_none()))
-    };
-    if !items.iter().any(several) {
-        return Cow::Borrowed(items);
-    }
-    let mut each = Vec::new();
-    for item in items {
-        match &item.function {
-            ast::Expr::Function(call) if several(item) => {
-                for argument in &call.arguments {
-                    let mut call = call.clone();
-                    call.arguments = vec![argument.clone()];
-                    let function = ast::Expr::Function(call);
-                    each.push(ast::RowsFromItem { function, column_definitions: Vec::new() });
-                }
-            }
-            _ => each.push(item.clone()),
-        }
-    }
-    Cow::Owned(each)
+/// Tables of different schemas may share a name if neither has an alias.
+fn names_conflict(one: &Item, other: &Item) -> bool {
+    one.name == other.name
+        && (one.schema == other.schema || one.schema.is_none() || other.schema.is_none())
 }

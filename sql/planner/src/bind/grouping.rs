@@ -10,6 +10,7 @@ use super::select::{Target, has_equality, position};
 use super::{Binder, error};
 use crate::expression::Expr;
 use crate::logical::{Aggregation, ColumnId, Logical};
+use crate::optimize::push::substituted;
 use crate::walk::{self, type_of};
 
 /// Keys with the sets they form.
@@ -137,7 +138,7 @@ impl Binder<'_> {
         let location = location_of(expr);
         let bound = self.settle(bound, location)?;
         self.check_key(&bound, location)?;
-        if let Some(known) = groups.keys.iter().position(|key| walk::same(&key.1, &bound)) {
+        if let Some(known) = groups.keys.iter().position(|key| walk::same_text(&key.1, &bound)) {
             return Ok(vec![known]);
         }
         let id = match &bound {
@@ -149,25 +150,26 @@ impl Binder<'_> {
     }
 
     /// A call that makes rows and stands in the select list too is one call.
-    fn known_set(&mut self, bound: Expr, before: usize) -> Expr {
-        let Expr::Column { index, .. } = &bound else {
-            return bound;
-        };
-        let sets = &mut self.level().sets;
-        if sets.len() != before + 1 || sets.last().is_none_or(|last| last.0 != *index) {
-            return bound;
+    pub(super) fn known_set(&mut self, bound: Expr, before: usize) -> Expr {
+        let mut known: Vec<(ColumnId, Expr)> = Vec::new();
+        for (id, mut call) in self.level().sets.split_off(before) {
+            call.arguments =
+                call.arguments.into_iter().map(|argument| substituted(argument, &known)).collect();
+            let same = self.level().sets[..before].iter().find(|(_, other)| {
+                std::ptr::eq(call.function, other.function)
+                    && call.arguments.len() == other.arguments.len()
+                    && call
+                        .arguments
+                        .iter()
+                        .zip(&other.arguments)
+                        .all(|(a, b)| walk::same_text(a, b))
+            });
+            match same.map(|same| same.0) {
+                Some(same) => known.push((id, self.columns.column(same))),
+                None => self.level().sets.push((id, call)),
+            }
         }
-        let same = |(_, call): &&(ColumnId, crate::plan::SetCall)| {
-            let last = &sets[before].1;
-            std::ptr::eq(call.function, last.function)
-                && call.arguments.len() == last.arguments.len()
-                && call.arguments.iter().zip(&last.arguments).all(|(a, b)| walk::same(a, b))
-        };
-        let Some(known) = sets[..before].iter().find(same).map(|known| known.0) else {
-            return bound;
-        };
-        sets.pop();
-        self.columns.column(known)
+        if known.is_empty() { bound } else { substituted(bound, &known) }
     }
 
     fn check_key(&mut self, key: &Expr, location: u32) -> SqlResult<()> {
@@ -206,7 +208,7 @@ impl Binder<'_> {
         {
             let mut matches = targets.iter().filter(|target| target.name == *name);
             if let Some(first) = matches.next() {
-                if matches.any(|other| !walk::same(&other.expr, &first.expr)) {
+                if matches.any(|other| !walk::same_text(&other.expr, &first.expr)) {
                     return Err(error(
                         sqlstate::AMBIGUOUS_COLUMN,
                         format!("GROUP BY \"{name}\" is ambiguous"),
@@ -229,12 +231,16 @@ impl Binder<'_> {
         groups: &mut Groups,
         all: Vec<&mut Expr>,
     ) -> SqlResult<Logical> {
-        let aggregates = std::mem::take(&mut self.level().aggregates);
+        let mut aggregates = std::mem::take(&mut self.level().aggregates);
+        let results: Vec<ColumnId> = aggregates.iter().map(|call| call.0).collect();
+        // Direct arguments of ordered-set aggregates are computed once for each group.
+        let mut above: Vec<&mut Expr> = all;
+        above.extend(aggregates.iter_mut().flat_map(|call| &mut call.1.direct));
         let groupings = std::mem::take(&mut self.level().groupings);
         let mut keys = std::mem::take(&mut groups.keys);
         let mut sets = std::mem::take(&mut groups.sets);
         for (argument, location) in groupings.iter().flat_map(|grouping| &grouping.1) {
-            if !keys.iter().any(|key| walk::same(&key.1, argument)) {
+            if !keys.iter().any(|key| walk::same_text(&key.1, argument)) {
                 return Err(error(
                     sqlstate::GROUPING_ERROR,
                     "arguments to GROUPING must be grouping expressions of the associated query \
@@ -243,9 +249,9 @@ impl Binder<'_> {
                 ));
             }
         }
-        for expr in all {
+        for expr in above {
             walk::replace(expr, &mut |part| {
-                keys.iter().find(|key| walk::same(&key.1, part)).map(|key| {
+                keys.iter().find(|key| walk::same_text(&key.1, part)).map(|key| {
                     let column = self.columns.column(key.0);
                     super::collations::collated(column, walk::type_of(part).collation)
                 })
@@ -254,7 +260,7 @@ impl Binder<'_> {
             walk::columns(expr, &mut |id| used.push(id));
             for id in used {
                 let known = keys.iter().any(|key| key.0 == id)
-                    || aggregates.iter().any(|call| call.0 == id)
+                    || results.contains(&id)
                     || groupings.iter().any(|grouping| grouping.0 == id);
                 if known || !input.makes(id) {
                     continue;
@@ -272,6 +278,12 @@ impl Binder<'_> {
         let several = sets.len() > 1 || sets.first().is_some_and(|set| set.len() < keys.len());
         let mask = (several && !groupings.is_empty())
             .then(|| self.columns.add("grouping", SqlType::new(oid::INT4)));
+        if mask.is_some() && keys.len() > 32 {
+            return Err(super::unsupported(
+                "GROUPING is not supported with more than 32 grouping columns",
+                0,
+            ));
+        }
         let mut items = Vec::with_capacity(groupings.len());
         for (id, arguments) in groupings {
             let value = self.grouping_value(&arguments, &keys, mask)?;
@@ -290,7 +302,7 @@ impl Binder<'_> {
         let int = |value: i32| constant(Datum::Int4(value), oid::INT4);
         let mut value: Option<Expr> = None;
         for (argument, _) in arguments {
-            let key = keys.iter().position(|key| walk::same(&key.1, argument));
+            let key = keys.iter().position(|key| walk::same_text(&key.1, argument));
             let (Some(key), Some(mask)) = (key, mask) else {
                 continue;
             };

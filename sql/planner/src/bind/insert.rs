@@ -2,37 +2,38 @@
 
 use std::sync::Arc;
 
-use catalog::{ConstraintKind, Generated, IndexState, Relation, RelationKind};
+use catalog::{ConstraintKind, IndexKey, IndexState, Relation, RelationKind};
 use syntax::ast;
-use types::{SqlResult, SqlType, sqlstate};
+use types::{SqlResult, sqlstate};
 
-use super::expressions::location_of;
+use super::insert_values::InsertInto;
 use super::row_security::Writing;
 use super::scope::{Boundary, Clause, Item, Level};
 use super::view_writes::{ViewWrite, WritableView, fires_instead};
 use super::{Binder, WrittenRow, error, unsupported};
 use crate::expression::Expr;
 use crate::logical::{BoundInsert, BoundReturning, ColumnId, Logical, Output};
-use crate::plan::{Access, ConflictAction, no_arbiter};
+use crate::optimize::fold::fold;
+use crate::optimize::implied::implied;
+use crate::plan::{ConflictAction, no_arbiter};
 use crate::walk::{self, type_of};
 
 impl Binder<'_> {
     pub fn insert(&mut self, insert: &ast::Insert) -> SqlResult<BoundInsert> {
         let named = self.writable(&insert.table, "insert into")?;
-        if named.kind == RelationKind::View && !fires_instead(&named, ViewWrite::Insert) {
-            return self.insert_into_view(&named, insert);
-        }
-        self.uses(&named, Access::Insert);
-        let columns = self.target_columns(&named, &insert.columns)?;
-        let (input, given) = self.insert_source(&named, &columns, insert)?;
-        // Without a list of columns there may be fewer values than columns.
-        let wanted = |position: &&usize| {
-            !insert.columns.is_empty() || given.get(**position).is_some_and(Option::is_some)
+        let is_view = named.kind == RelationKind::View && !fires_instead(&named, ViewWrite::Insert);
+        let through = is_view.then(|| self.writable_view(&named, ViewWrite::Insert)).transpose()?;
+        let through = through.as_ref();
+        let into = InsertInto {
+            named: &named,
+            through,
+            columns: &insert.columns,
+            overriding: insert.overriding,
+            location: insert.location,
         };
-        let written: Vec<usize> = columns.iter().filter(wanted).copied().collect();
-        self.writes_columns(named.oid, Access::Insert, &written);
+        let (input, columns) = self.insert_source(&into, &insert.source)?;
         self.levels.push(Level::new(Boundary::Open));
-        let built = self.insert_parts(&named, None, input, given, insert);
+        let built = self.insert_parts(&named, through, input, columns, insert);
         self.levels.pop();
         built
     }
@@ -42,30 +43,10 @@ impl Binder<'_> {
         named: &Arc<Relation>,
         through: Option<&WritableView>,
         input: Logical,
-        given: Vec<Option<ColumnId>>,
+        columns: Vec<ColumnId>,
         insert: &ast::Insert,
     ) -> SqlResult<BoundInsert> {
         let relation = through.map_or(named, |through| &through.base);
-        // What the source does not give is the default.
-        let mut items = Vec::new();
-        let mut columns = Vec::with_capacity(relation.columns.len());
-        for (position, given) in given.into_iter().enumerate() {
-            columns.push(match given {
-                Some(id) => id,
-                None => {
-                    let value = if relation.columns[position].dropped {
-                        let column = &relation.columns[position];
-                        self.null(SqlType::new(column.type_oid))
-                    } else {
-                        self.default_of(relation, position)?
-                    };
-                    let id = self.columns.add(&relation.columns[position].name, type_of(&value));
-                    items.push((id, value));
-                    id
-                }
-            });
-        }
-        let input = input.projected(items);
         let target = self.target(relation)?;
         let stored = self.columns.add_table(relation);
         self.written_row = WrittenRow::default();
@@ -85,7 +66,7 @@ impl Binder<'_> {
                     self.may_read(named);
                     self.written_row.is_read = true;
                 }
-                let arbiters = self.arbiters(named, through, conflict)?;
+                let arbiters = self.arbiters(named, through, &item.name, conflict)?;
                 let keys =
                     arbiters.iter().map(|at| relation.deferrable_key(&relation.indexes[*at]));
                 if let Some(key) = keys.flatten().next() {
@@ -94,8 +75,9 @@ impl Binder<'_> {
                 let level = self.level();
                 level.columns.clone_from(&item.columns);
                 level.items = vec![item.clone()];
-                let excluded =
+                let mut excluded =
                     self.written_item(named, through, proposed, "excluded".to_owned())?;
+                excluded.stored = None;
                 // Both rows are in scope under bare names: one that both have is ambiguous.
                 let level = self.level();
                 level.columns.extend(excluded.columns.iter().cloned());
@@ -112,28 +94,7 @@ impl Binder<'_> {
                             )
                             .hint("For example, ON CONFLICT (column_name)."));
                         }
-                        self.uses(named, Access::Update);
-                        let below = match through {
-                            Some(through) => {
-                                let owner = self.check_as;
-                                self.check_as = through.owner();
-                                self.uses(relation, Access::Update);
-                                self.check_as = owner;
-                                let row = self.view_row(through, stored)?;
-                                self.writes_view_columns(named, Access::Update, assignments);
-                                self.assignments_below(named, through, (&row, stored), assignments)?
-                            }
-                            None => assignments.clone(),
-                        };
-                        let (assignments, extra) = self.assignments(relation, &below, stored)?;
-                        if !extra.is_empty() {
-                            return Err(unsupported(
-                                "multi-column subqueries are not supported in ON CONFLICT",
-                                conflict.location,
-                            ));
-                        }
-                        let written: Vec<usize> = assignments.iter().map(|one| one.0).collect();
-                        self.writes_columns(relation.oid, Access::Update, &written);
+                        let assignments = self.assignments(named, through, assignments, stored)?;
                         let condition = match filter {
                             Some(filter) => {
                                 walk::conjunction(self.condition(filter, Clause::Where, "WHERE")?)
@@ -154,14 +115,14 @@ impl Binder<'_> {
         }
         let returning = self.returning(named, insert.returning.as_ref())?;
         let view_checks = match through {
-            Some(through) => self.view_row(through, stored)?.checks(),
+            Some(through) => self.view_row(through, stored)?.checks(relation, stored),
             None => Vec::new(),
         };
         let writing = match &action {
             ConflictAction::Nothing => Writing::Insert,
             ConflictAction::Update { .. } => Writing::Upsert,
         };
-        let reads = std::mem::take(&mut self.written_row).is_read;
+        let reads = self.reads_target(through, stored)?;
         let policy_checks = self
             .acting_for(through, |binder| binder.policy_checks(relation, stored, reads, writing))?;
         Ok(BoundInsert {
@@ -189,6 +150,7 @@ impl Binder<'_> {
         match through {
             Some(through) => {
                 let row = self.view_row(through, first)?;
+                self.expose_view(named, &row.columns);
                 Ok(self.view_item(named, &row, name))
             }
             None => self.row_item(named, first, name),
@@ -269,222 +231,12 @@ impl Binder<'_> {
             })
     }
 
-    /// The rows given, and for each column of the table the column that has its value.
-    fn insert_source(
-        &mut self,
-        relation: &Arc<Relation>,
-        columns: &[usize],
-        insert: &ast::Insert,
-    ) -> SqlResult<(Logical, Vec<Option<ColumnId>>)> {
-        let mut given: Vec<Option<ColumnId>> = vec![None; relation.columns.len()];
-        let selected;
-        let query = match &insert.source {
-            ast::InsertSource::DefaultValues => return Ok((Logical::one_row(), given)),
-            ast::InsertSource::Query(query) => match row_with_sets(query) {
-                Some(row) => {
-                    selected = row;
-                    &selected
-                }
-                None => query,
-            },
-        };
-        let plain_values = query.with.is_none()
-            && query.order_by.is_empty()
-            && query.limit.is_none()
-            && query.offset.is_none();
-        if let ast::QueryBody::Values { rows, location } = &query.body
-            && plain_values
-        {
-            let width = rows.first().map_or(0, Vec::len);
-            if let Some(uneven) = rows.iter().find(|row| row.len() != width) {
-                return Err(error(
-                    sqlstate::SYNTAX_ERROR,
-                    "VALUES lists must all be the same length",
-                    uneven.first().map_or(*location, location_of),
-                ));
-            }
-            let at = |position: usize| {
-                rows.first().and_then(|row| row.get(position)).map_or(*location, location_of)
-            };
-            self.check_width(width, columns.len(), insert, at(columns.len()))?;
-            let mut all_default = vec![true; width];
-            let mut bound = Vec::with_capacity(rows.len());
-            for row in rows {
-                let mut values: Vec<Expr> = Vec::with_capacity(width);
-                for (place, value) in row.iter().enumerate() {
-                    let position = columns[place];
-                    let column = &relation.columns[position];
-                    let target = insert.columns.get(place).filter(|c| !c.indirection.is_empty());
-                    if let (Some(target), ast::Expr::Default { .. }) = (target, value) {
-                        let what = match target.indirection.first() {
-                            Some(ast::IndirectionStep::Field { .. }) => "a subfield",
-                            _ => "an array element",
-                        };
-                        let message = format!("cannot set {what} to DEFAULT");
-                        return Err(unsupported(message, target.location));
-                    }
-                    if matches!(value, ast::Expr::Default { .. }) {
-                        values.push(self.default_of(relation, position)?);
-                        continue;
-                    }
-                    all_default[place] = false;
-                    let ty = crate::logical::column_type(column);
-                    let expr = self.in_clause(Clause::Values, |binder| binder.expr(value))?;
-                    if let Some(target) = target {
-                        // Parts of one column come together in its first place.
-                        let first = columns[..place].iter().position(|known| *known == position);
-                        let base = match first {
-                            Some(first) => std::mem::replace(&mut values[first], self.null(ty)),
-                            None => self.null(ty),
-                        };
-                        let at = (target.indirection.as_slice(), target.location);
-                        let whole = (column.name.as_str(), location_of(value));
-                        let part = self.part_of_target(base, ty, at, expr, whole)?;
-                        match first {
-                            Some(first) => {
-                                values[first] = part;
-                                values.push(self.null(ty));
-                            }
-                            None => values.push(part),
-                        }
-                        continue;
-                    }
-                    values.push(self.assign(expr, ty, &column.name, location_of(value))?);
-                }
-                bound.push(values);
-            }
-            let mut ids = Vec::with_capacity(width);
-            for (place, &position) in columns.iter().take(width).enumerate() {
-                let column = &relation.columns[position];
-                let ty = crate::logical::column_type(column);
-                let id = self.columns.add(&column.name, ty);
-                ids.push(id);
-                if self.may_set(
-                    relation,
-                    position,
-                    all_default[place],
-                    insert.overriding,
-                    insert.location,
-                )? && !columns[..place].contains(&position)
-                {
-                    given[position] = Some(id);
-                }
-            }
-            return Ok((Logical::Values { rows: bound, columns: ids }, given));
-        }
-        let bound = self.query(query, true)?;
-        self.check_width(bound.outputs.len(), columns.len(), insert, query.location)?;
-        let mut items = Vec::new();
-        let mut parts: Vec<(usize, Expr)> = Vec::new();
-        let mut input = bound.input;
-        let locations = super::setops::item_locations(&query.body, query.location);
-        for (place, (output, &position)) in bound.outputs.iter().zip(columns).enumerate() {
-            let location = locations.get(place).copied().unwrap_or(query.location);
-            let column = &relation.columns[position];
-            let ty = crate::logical::column_type(column);
-            let value = super::setops::literal(&input, output.id)
-                .unwrap_or_else(|| self.columns.column(output.id));
-            if let Some(target) = insert.columns.get(place).filter(|c| !c.indirection.is_empty()) {
-                let first = parts.iter().position(|part| part.0 == position);
-                let base = match first {
-                    Some(first) => parts.remove(first).1,
-                    None => self.null(ty),
-                };
-                let at = (target.indirection.as_slice(), target.location);
-                let whole = (column.name.as_str(), location);
-                parts.push((position, self.part_of_target(base, ty, at, value, whole)?));
-                continue;
-            }
-            let value = self.assign(value, ty, &column.name, location)?;
-            let id = match &value {
-                Expr::Column { index, .. } => *index,
-                _ => {
-                    let id = self.columns.add(&column.name, ty);
-                    items.push((id, value));
-                    id
-                }
-            };
-            if self.may_set(relation, position, false, insert.overriding, insert.location)? {
-                given[position] = Some(id);
-            }
-        }
-        for (position, value) in parts {
-            let id = self.columns.add(&relation.columns[position].name, type_of(&value));
-            items.push((id, value));
-            given[position] = Some(id);
-        }
-        input = input.projected(items);
-        Ok((input, given))
-    }
-
-    fn check_width(
-        &self,
-        width: usize,
-        columns: usize,
-        insert: &ast::Insert,
-        location: u32,
-    ) -> SqlResult<()> {
-        if width > columns {
-            return Err(error(
-                sqlstate::SYNTAX_ERROR,
-                "INSERT has more expressions than target columns",
-                location,
-            ));
-        }
-        if width < columns && !insert.columns.is_empty() {
-            let location = insert.columns.get(width).map_or(location, |column| column.location);
-            return Err(error(
-                sqlstate::SYNTAX_ERROR,
-                "INSERT has more target columns than expressions",
-                location,
-            ));
-        }
-        Ok(())
-    }
-
-    /// Whether a given value is used: identity and generated columns have rules of their own.
-    fn may_set(
-        &self,
-        relation: &Relation,
-        position: usize,
-        is_default: bool,
-        overriding: ast::Overriding,
-        location: u32,
-    ) -> SqlResult<bool> {
-        let column = &relation.columns[position];
-        match column.generated {
-            Generated::No => Ok(true),
-            Generated::Stored | Generated::Virtual if is_default => Ok(false),
-            Generated::Stored | Generated::Virtual => Err(error(
-                sqlstate::GENERATED_ALWAYS,
-                format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name),
-                location,
-            )
-            .detail(format!("Column \"{}\" is a generated column.", column.name))),
-            Generated::IdentityByDefault => Ok(overriding != ast::Overriding::User),
-            Generated::IdentityAlways => match overriding {
-                ast::Overriding::System => Ok(true),
-                ast::Overriding::User => Ok(false),
-                ast::Overriding::None if is_default => Ok(true),
-                ast::Overriding::None => Err(error(
-                    sqlstate::GENERATED_ALWAYS,
-                    format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name),
-                    location,
-                )
-                .detail(format!(
-                    "Column \"{}\" is an identity column defined as GENERATED ALWAYS.",
-                    column.name
-                ))
-                .hint("Use OVERRIDING SYSTEM VALUE to override.")),
-            },
-        }
-    }
-
     /// Positions of the unique indexes that ON CONFLICT names; empty is any.
     fn arbiters(
         &mut self,
         named: &Arc<Relation>,
         through: Option<&WritableView>,
+        alias: &str,
         conflict: &ast::OnConflict,
     ) -> SqlResult<Vec<usize>> {
         let relation = through.map_or(named, |through| &through.base);
@@ -515,6 +267,14 @@ impl Binder<'_> {
                 }
                 let position =
                     oid.and_then(|oid| relation.indexes.iter().position(|index| index.oid == oid));
+                // A conflict reveals the values of the constraint's columns.
+                for column in
+                    position.iter().flat_map(|position| &relation.indexes[*position].columns)
+                {
+                    if let IndexKey::Column(number) = column.key {
+                        self.uses_column(relation.oid, number);
+                    }
+                }
                 position.map(|position| vec![position]).ok_or_else(|| {
                     error(
                         sqlstate::UNDEFINED_OBJECT,
@@ -528,12 +288,11 @@ impl Binder<'_> {
             }
             Some(ast::ConflictTarget::Inference { elements, predicate, location }) => {
                 let (first, levels) = self.open_row(relation)?;
-                if through.is_some() {
-                    let item = self.written_item(named, through, first, named.name.clone())?;
-                    let level = self.level();
-                    level.columns.clone_from(&item.columns);
-                    level.items = vec![item];
-                }
+                let item = self.written_item(named, through, first, alias.to_owned())?;
+                let level = self.level();
+                level.columns.clone_from(&item.columns);
+                level.items.retain(|table| through.is_none() && table.name != alias);
+                level.items.push(item);
                 let bound = elements.iter().map(|element| {
                     let is_column = matches!(element.expr, ast::Expr::ColumnRef(_));
                     self.expr(&element.expr).map_err(|mut failure| {
@@ -554,10 +313,12 @@ impl Binder<'_> {
                 self.levels = levels;
                 let mut wanted = bound?;
                 wanted.iter_mut().for_each(|expr| super::target::shift_columns(expr, first));
-                let mut condition = condition?.and_then(walk::conjunction);
-                if let Some(condition) = &mut condition {
-                    super::target::shift_columns(condition, first);
+                let mut terms = condition?.unwrap_or_default();
+                for term in &mut terms {
+                    super::target::shift_columns(term, first);
+                    fold(term, self.catalog.evaluation());
                 }
+                let terms: Vec<&Expr> = terms.iter().collect();
                 let target = self.target(relation)?;
                 let found: Vec<usize> = target
                     .indexes
@@ -572,11 +333,14 @@ impl Binder<'_> {
                                 .keys
                                 .iter()
                                 .all(|key| wanted.iter().any(|expr| walk::same(key, expr)))
-                            && match (&index.predicate, &condition) {
-                                (None, _) => true,
-                                (Some(predicate), Some(given)) => walk::same(predicate, given),
-                                (Some(_), None) => false,
-                            }
+                            && index.predicate.clone().is_none_or(|mut predicate| {
+                                fold(&mut predicate, self.catalog.evaluation());
+                                let given = walk::conjunction(
+                                    terms.iter().map(|term| (*term).clone()).collect(),
+                                );
+                                given.is_some_and(|given| walk::same(&given, &predicate))
+                                    || implied(self.catalog.types(), &predicate, &terms)
+                            })
                     })
                     .map(|(position, _)| position)
                     .collect();
@@ -592,93 +356,4 @@ impl Binder<'_> {
             }
         }
     }
-
-    /// A view passes rows on to its table.
-    fn insert_into_view(
-        &mut self,
-        view: &Arc<Relation>,
-        insert: &ast::Insert,
-    ) -> SqlResult<BoundInsert> {
-        let through = self.writable_view(view, ViewWrite::Insert)?;
-        self.uses(view, Access::Insert);
-        let first = self.columns.add_table(&through.base);
-        let row = self.view_row(&through, first)?;
-        let mut named: Vec<ast::TargetColumn> = insert.columns.clone();
-        if named.is_empty() {
-            named.extend(row.columns.iter().map(|column| ast::TargetColumn {
-                name: column.name.clone(),
-                indirection: Vec::new(),
-                location: insert.location,
-            }));
-            match &insert.source {
-                ast::InsertSource::DefaultValues => named.clear(),
-                ast::InsertSource::Query(query) => {
-                    if let ast::QueryBody::Values { rows, .. } = &query.body {
-                        named.truncate(rows.first().map_or(0, Vec::len));
-                    }
-                }
-            }
-        }
-        let mut positions = Vec::with_capacity(named.len());
-        for column in &named {
-            let below =
-                self.column_below(view, &through, (&row, first), column, ViewWrite::Insert)?;
-            positions.extend(self.target_columns(&through.base, &[below])?);
-        }
-        let names = named.iter().map(|column| column.name.as_str());
-        let of_view: Vec<usize> = names.filter_map(|name| place_in(view, name)).collect();
-        self.writes_columns(view.oid, Access::Insert, &of_view);
-        self.writes_columns(through.base.oid, Access::Insert, &positions);
-        let (input, given) = self.insert_source(&through.base, &positions, insert)?;
-        self.levels.push(Level::new(Boundary::Open));
-        let built = self.insert_parts(view, Some(&through), input, given, insert);
-        self.levels.pop();
-        built
-    }
-}
-
-/// The position of a column by its name.
-pub fn place_in(relation: &Relation, name: &str) -> Option<usize> {
-    relation.columns.iter().position(|column| column.name == name && !column.dropped)
-}
-
-/// A single row of VALUES that calls functions which make rows, as the select list it stands for.
-fn row_with_sets(query: &ast::Query) -> Option<ast::Query> {
-    let ast::QueryBody::Values { rows, location } = &query.body else {
-        return None;
-    };
-    let [row] = rows.as_slice() else {
-        return None;
-    };
-    let makes_rows = |value: &ast::Expr| match value {
-        ast::Expr::Function(call) => functions::resolve::kinds_of(call.name.name())
-            .contains(&functions::FunctionKind::SetReturning),
-        _ => false,
-    };
-    let is_default = |value: &ast::Expr| matches!(value, ast::Expr::Default { .. });
-    if !row.iter().any(makes_rows) || row.iter().any(is_default) {
-        return None;
-    }
-    let items = row
-        .iter()
-        .map(|value| ast::SelectItem {
-            expr: value.clone(),
-            alias: None,
-            location: location_of(value),
-        })
-        .collect();
-    let select = ast::Select {
-        distinct: ast::Distinct::All,
-        items,
-        into: None,
-        from: Vec::new(),
-        as_of: None,
-        filter: None,
-        group_by: Vec::new(),
-        group_distinct: false,
-        having: None,
-        windows: Vec::new(),
-        location: *location,
-    };
-    Some(ast::Query { body: ast::QueryBody::Select(Box::new(select)), ..query.clone() })
 }

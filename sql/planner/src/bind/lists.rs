@@ -34,6 +34,17 @@ impl Binder<'_> {
                 && array_type(self.catalog.types(), common) != 0
                 && common != oid::RECORD
             {
+                // Literals are read as the common type, which may not be the one that its equality takes: regclass has oid's.
+                for (item, syntax) in items.iter_mut().zip(&list.list) {
+                    if type_of(item).oid == oid::UNKNOWN && common != oid::VARCHAR {
+                        *item = self.coerce(item.clone(), common, location_of(syntax))?;
+                    }
+                }
+                if common == oid::TID {
+                    let array = Expr::Array { elements: items, element: common, nested: false };
+                    let name = if list.negated { "<>" } else { "=" };
+                    return self.any_all(name, operand, array, list.negated, location);
+                }
                 return self.flat_list(operand, items, common, list);
             }
         }

@@ -1,15 +1,19 @@
 //! MERGE.
 
-use catalog::RelationKind;
+use std::sync::Arc;
+
+use catalog::{Relation, RelationKind};
 use syntax::ast;
 use types::{SqlResult, SqlType, oid};
 
-use super::expressions::location_of;
+use super::expressions::{constant, location_of};
+use super::from::without_partitions;
+use super::insert_values::InsertInto;
 use super::row_security::Writing;
-use super::scope::{Boundary, Clause, Level};
+use super::scope::{Boundary, Clause, Item, Level, ScopeColumn};
 use super::{Binder, WrittenRow, unsupported};
 use crate::expression::Expr;
-use crate::logical::{BoundMerge, BoundMergeAction, Join, Logical};
+use crate::logical::{BoundMerge, BoundMergeAction, ColumnId, Join, Logical};
 use crate::plan::{Access, JoinKind, MergeMatch};
 use crate::walk;
 
@@ -22,20 +26,31 @@ impl Binder<'_> {
     }
 
     fn merge_inner(&mut self, merge: &ast::Merge) -> SqlResult<BoundMerge> {
-        let relation = self.writable(&merge.target.name, "merge into")?;
-        if relation.kind != RelationKind::Table {
-            return Err(unsupported("MERGE into a view is not supported", merge.location));
+        let named = self.relation(&merge.target.name)?;
+        if matches!(named.kind, RelationKind::View | RelationKind::MaterializedView) {
+            let kind =
+                if named.kind == RelationKind::View { "views" } else { "materialized views" };
+            let message = format!("cannot execute MERGE on relation \"{}\"", named.name);
+            return Err(unsupported(message, 0)
+                .detail(format!("This operation is not supported for {kind}.")));
         }
+        let relation = self.writable(&merge.target.name, "merge into")?;
         self.uses(&relation, Access::Select);
         // Source first: the target's columns must not be visible to a LATERAL source.
-        let source = self.from_list(std::slice::from_ref(&merge.source))?;
+        let mut source = self.from_list(std::slice::from_ref(&merge.source))?;
         let alias =
             merge.alias.as_ref().map(|name| ast::Alias { name: name.clone(), columns: Vec::new() });
-        let (target_input, item) = self.stored(relation.clone(), alias.as_ref())?;
+        let (mut target_input, item) = self.stored(relation.clone(), alias.as_ref())?;
+        if merge.target.only {
+            without_partitions(&mut target_input);
+        }
+        self.check_names(std::slice::from_ref(&item))?;
         let old = item.stored.map_or(0, |stored| stored.0);
         self.written_row = WrittenRow::default();
         self.written_row.begins_at(old, &relation);
         let level = self.level();
+        let source_scope = (level.items.clone(), level.columns.clone());
+        let target_scope = (vec![item.clone()], item.columns.clone());
         level.columns.splice(0..0, item.columns.iter().cloned());
         level.items.insert(0, item);
         let condition = self.in_clause(Clause::JoinCondition, |binder| {
@@ -58,86 +73,34 @@ impl Binder<'_> {
             (false, true) => JoinKind::Left,
             (false, false) => JoinKind::Inner,
         };
+        // NULL where a target row has no source row.
+        let has_source = by_source.then(|| self.columns.add("matched", SqlType::new(oid::BOOL)));
+        if let Some(id) = has_source {
+            source = source.projected(vec![(id, constant(types::Datum::Bool(true), oid::BOOL))]);
+        }
         let mut input =
             Logical::Join(Box::new(Join { kind, left: target_input, right: source, on }));
         refuse_unreachable(&merge.clauses)?;
         let mut actions = Vec::with_capacity(merge.clauses.len());
         for clause in &merge.clauses {
-            let condition = match &clause.condition {
-                Some(condition) => walk::conjunction(self.condition(
-                    condition,
-                    Clause::MergeWhen,
-                    "MERGE WHEN AND",
-                )?),
-                None => None,
-            };
-            let matched = match clause.matching {
-                ast::MergeMatch::Matched => MergeMatch::Matched,
-                ast::MergeMatch::NotMatchedByTarget => MergeMatch::NotMatchedByTarget,
-                ast::MergeMatch::NotMatchedBySource => MergeMatch::NotMatchedBySource,
-            };
-            let action = match &clause.action {
-                ast::MergeAction::Nothing => BoundMergeAction::Nothing,
-                ast::MergeAction::Delete => {
-                    self.uses(&relation, Access::Delete);
-                    BoundMergeAction::Delete
+            let bind = |binder: &mut Self| binder.merge_clause(&relation, old, clause);
+            let (matched, (mut terms, action)) = match clause.matching {
+                ast::MergeMatch::Matched => (MergeMatch::Matched, bind(self)?),
+                ast::MergeMatch::NotMatchedByTarget => {
+                    (MergeMatch::NotMatchedByTarget, self.seeing_only(source_scope.clone(), bind)?)
                 }
-                ast::MergeAction::Update { assignments } => {
-                    self.uses(&relation, Access::Update);
-                    let (assignments, extra) = self.assignments(&relation, assignments, old)?;
-                    let written: Vec<usize> = assignments.iter().map(|one| one.0).collect();
-                    self.writes_columns(relation.oid, Access::Update, &written);
-                    if !extra.is_empty() {
-                        return Err(unsupported(
-                            "multi-column subqueries are not supported in MERGE",
-                            clause.location,
-                        ));
-                    }
-                    BoundMergeAction::Update(assignments)
-                }
-                ast::MergeAction::Insert { columns, values, .. } => {
-                    self.uses(&relation, Access::Insert);
-                    let positions = self.target_columns(&relation, columns)?;
-                    let given = values.as_ref().map_or(0, Vec::len).min(positions.len());
-                    self.writes_columns(relation.oid, Access::Insert, &positions[..given]);
-                    let mut row: Vec<Option<Expr>> = vec![None; relation.columns.len()];
-                    if let Some(values) = values {
-                        if values.len() > positions.len()
-                            || values.len() < positions.len() && !columns.is_empty()
-                        {
-                            return Err(super::error(
-                                types::sqlstate::SYNTAX_ERROR,
-                                if values.len() > positions.len() {
-                                    "INSERT has more expressions than target columns"
-                                } else {
-                                    "INSERT has more target columns than expressions"
-                                },
-                                clause.location,
-                            ));
-                        }
-                        for (value, &position) in values.iter().zip(&positions) {
-                            if matches!(value, ast::Expr::Default { .. }) {
-                                continue;
-                            }
-                            let column = &relation.columns[position];
-                            let ty = crate::logical::column_type(column);
-                            let bound =
-                                self.in_clause(Clause::Values, |binder| binder.expr(value))?;
-                            row[position] =
-                                Some(self.assign(bound, ty, &column.name, location_of(value))?);
-                        }
-                    }
-                    let mut full = Vec::with_capacity(row.len());
-                    for (position, value) in row.into_iter().enumerate() {
-                        full.push(match value {
-                            Some(value) => value,
-                            None => self.default_of(&relation, position)?,
-                        });
-                    }
-                    BoundMergeAction::Insert(full)
+                ast::MergeMatch::NotMatchedBySource => {
+                    (MergeMatch::Matched, self.seeing_only(target_scope.clone(), bind)?)
                 }
             };
-            actions.push((matched, condition, action));
+            if let Some(id) = has_source {
+                let negated = clause.matching != ast::MergeMatch::NotMatchedBySource;
+                terms.insert(
+                    0,
+                    Expr::IsNull { operand: Box::new(self.columns.column(id)), negated },
+                );
+            }
+            actions.push((matched, walk::conjunction(terms), action));
         }
         let new = self.columns.add_table(&relation);
         self.written_row.begins_at(new, &relation);
@@ -152,6 +115,63 @@ impl Binder<'_> {
         let policy_checks = self.policy_checks(&relation, new, reads, Writing::Merge)?;
         let target = self.target(&relation)?;
         Ok(BoundMerge { target, input, old, new, action, actions, policy_checks, returning })
+    }
+
+    /// The condition and the action of a WHEN clause.
+    fn merge_clause(
+        &mut self,
+        relation: &Arc<Relation>,
+        old: ColumnId,
+        clause: &ast::MergeClause,
+    ) -> SqlResult<(Vec<Expr>, BoundMergeAction)> {
+        let terms = match &clause.condition {
+            Some(condition) => self.condition(condition, Clause::MergeWhen, "MERGE WHEN AND")?,
+            None => Vec::new(),
+        };
+        let action = match &clause.action {
+            ast::MergeAction::Nothing => {
+                self.reads_rows(relation);
+                BoundMergeAction::Nothing
+            }
+            ast::MergeAction::Delete => {
+                self.uses(relation, Access::Delete);
+                BoundMergeAction::Delete
+            }
+            ast::MergeAction::Update { assignments } => {
+                BoundMergeAction::Update(self.assignments(relation, None, assignments, old)?)
+            }
+            ast::MergeAction::Insert { columns, overriding, values } => {
+                let into = InsertInto {
+                    named: relation,
+                    through: None,
+                    columns,
+                    overriding: *overriding,
+                    location: 0,
+                };
+                let values = values.as_deref().unwrap_or_default();
+                let given = self.in_clause(Clause::Values, |binder| binder.given_values(values))?;
+                BoundMergeAction::Insert(self.insert_row(&into, given)?)
+            }
+        };
+        Ok((terms, action))
+    }
+
+    /// Binds a NOT MATCHED clause, which sees one side of the join.
+    fn seeing_only<T>(
+        &mut self,
+        (items, columns): (Vec<Item>, Vec<ScopeColumn>),
+        bind: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let level = self.level();
+        let items = std::mem::replace(&mut level.items, items);
+        let columns = std::mem::replace(&mut level.columns, columns);
+        let names =
+            items.iter().flat_map(|item| [Some(item.name.clone()), item.hidden_name.clone()]);
+        let unreachable = std::mem::replace(&mut level.unreachable, names.flatten().collect());
+        let bound = bind(self);
+        let level = self.level();
+        (level.items, level.columns, level.unreachable) = (items, columns, unreachable);
+        bound
     }
 }
 

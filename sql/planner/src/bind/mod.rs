@@ -1,6 +1,7 @@
 //! From syntax tree to logical tree: PostgreSQL's analysis.
 
 pub mod aggregate;
+mod assignments;
 mod call_statement;
 pub mod calls;
 pub mod coerce;
@@ -11,12 +12,15 @@ pub mod expressions;
 pub mod from;
 pub mod grouping;
 pub mod insert;
+mod insert_values;
 pub mod json;
 pub mod lists;
 pub mod merge;
 pub mod operators;
+mod output;
 mod partitions;
 mod record_names;
+mod records;
 mod row_locks;
 pub mod row_security;
 mod sample;
@@ -25,7 +29,9 @@ pub mod search_cycle;
 mod select;
 pub mod setops;
 pub mod subqueries;
+mod table_functions;
 pub mod target;
+mod tids;
 pub mod type_names;
 pub mod update;
 pub mod values;
@@ -128,7 +134,7 @@ pub struct WrittenRow {
 impl WrittenRow {
     /// Its old or new version begins at column `first`.
     pub fn begins_at(&mut self, first: usize, relation: &Relation) {
-        self.columns.push(first..first + relation.columns.len() + 2);
+        self.columns.push(first..crate::logical::system_columns(first, relation.columns.len()).end);
     }
 }
 
@@ -316,10 +322,9 @@ impl<'a> Binder<'a> {
     /// Notes that columns of the relation, by position, are written.
     pub fn writes_columns(&mut self, table: Oid, access: Access, positions: &[usize]) {
         let relations = &mut self.columns.relations;
-        for known in relations
-            .iter_mut()
-            .filter(|known| known.relation.oid == table && known.access == access)
-        {
+        for known in relations.iter_mut().filter(|known| {
+            known.relation.oid == table && known.access == access && known.check_as == self.check_as
+        }) {
             for number in positions.iter().map(|position| *position as AttributeNumber + 1) {
                 if !known.columns.contains(&number) {
                     known.columns.push(number);
@@ -334,12 +339,9 @@ impl<'a> Binder<'a> {
         self.uses_column(relation.oid, 0);
     }
 
-    /// Notes that the target of a write is read if a column of it is. Which columns of a view are is not known.
+    /// Notes that the target of a write is read if a column of it is.
     pub fn may_read(&mut self, target: &Arc<Relation>) {
-        match target.kind {
-            catalog::RelationKind::View => self.reads_rows(target),
-            _ => drop(self.uses(target, Access::Select)),
-        }
+        self.uses(target, Access::Select);
     }
 
     /// Notes that a column of the relation is read, if the statement reads the relation; 0 is no column in particular.

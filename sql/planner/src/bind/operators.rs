@@ -8,8 +8,9 @@ use syntax::ast;
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
 use super::expressions::location_of;
+use super::records::constructor_fields;
 use super::{Binder, error};
-use crate::expression::{Call, Expr, RowOperator};
+use crate::expression::{Call, Expr, RowOperator, SubPlan, SubPlanKind};
 use crate::walk::type_of;
 
 impl Binder<'_> {
@@ -35,6 +36,14 @@ impl Binder<'_> {
         let mut left_location = left.map(location_of);
         for operator in spine.into_iter().rev() {
             self.lengthen()?;
+            if let ast::Expr::Subquery(subquery) = &operator.right
+                && subquery.kind == ast::SubqueryKind::Scalar
+                && matches!(operator.left, Some(ast::Expr::Row { .. }))
+                && let Some(row) = current.take()
+            {
+                current = Some(self.row_against_query(operator, row, &subquery.query)?);
+                continue;
+            }
             let right = self.expr(&operator.right)?;
             let location = operator.location;
             self.check_collations(operator)?;
@@ -96,14 +105,35 @@ impl Binder<'_> {
         location: u32,
         places: Places<'_>,
     ) -> SqlResult<Expr> {
-        if let (Some(Expr::Row { fields: a, .. }), Expr::Row { fields: b, .. }) = (&left, &right)
+        if let (Some(a), Some(b)) =
+            (left.as_ref().and_then(constructor_fields), constructor_fields(&right))
             && let Some(operator) = row_operator(name)
         {
             return self.row_comparison(name, operator, (a.clone(), b.clone()), location, places);
         }
+        self.scalar_operator(name, left, right, location, places)
+    }
+
+    /// An operator over two whole values, even if they are row constructors.
+    fn scalar_operator(
+        &mut self,
+        name: &str,
+        mut left: Option<Expr>,
+        mut right: Expr,
+        location: u32,
+        places: Places<'_>,
+    ) -> SqlResult<Expr> {
         let left_type = left.as_ref().map(|left| type_of(left).oid);
         let right_type = type_of(&right).oid;
         let (resolved, function) = self.resolved_operator(name, left_type, right_type, location)?;
+        if function.arguments == [oid::RECORD, oid::RECORD]
+            && let Some(record) = left.take()
+        {
+            right = self.like_record(right, &record, places.right)?;
+            let record = self.like_record(record, &right, places.left)?;
+            self.check_comparable(&record, &right)?;
+            left = Some(record);
+        }
         let mut arguments = Vec::with_capacity(2);
         let mut argument_types = Vec::with_capacity(2);
         if let Some(left) = left {
@@ -112,6 +142,8 @@ impl Binder<'_> {
         }
         arguments.push(self.coerce(right, resolved.right, places.right)?);
         argument_types.push(resolved.right);
+        let arguments =
+            arguments.into_iter().map(|operand| self.resolved_tid(name, operand)).collect();
         let call = Call { function, arguments, argument_types, ty: resolved.result, location };
         Ok(Expr::Call(Box::new(self.collated_operator(name, call)?)))
     }
@@ -194,7 +226,7 @@ impl Binder<'_> {
         for (index, (left, right)) in left.into_iter().zip(right).enumerate() {
             let (first, second) = places.fields.get(index).copied().unwrap_or((location, location));
             let places = Places { left: first, right: second, fields: &[] };
-            let compared = self.operator_at(name, Some(left), right, location, places)?;
+            let compared = self.scalar_operator(name, Some(left), right, location, places)?;
             match (&operator, compared) {
                 (RowOperator::Equal, compared) => equalities.push(compared),
                 (RowOperator::NotEqual, compared) => equalities.push(compared),
@@ -210,7 +242,7 @@ impl Binder<'_> {
                         pairs.push((left, right));
                     }
                 }
-                (_, other) => equalities.push(other),
+                (_, _) => return Err(super::unsupported("rows cannot be compared here", location)),
             }
         }
         Ok(match operator {
@@ -273,7 +305,9 @@ impl Binder<'_> {
             return Ok(if negated { Expr::And(tests) } else { Expr::Or(tests) });
         }
         for (one, other) in [(&left, &right), (&right, &left)] {
-            if super::expressions::is_null_constant(other) {
+            // A row of NULLs IS NULL, yet it is distinct from NULL.
+            let is_row = type_of(one).oid == oid::RECORD || self.fields_of(one).is_some();
+            if super::expressions::is_null_constant(other) && !is_row {
                 return Ok(Expr::IsNull { operand: Box::new(one.clone()), negated: !negated });
             }
         }
@@ -367,7 +401,7 @@ impl Binder<'_> {
         self.any_all(&quantified.operator, left, array, all, quantified.location)
     }
 
-    fn any_all(
+    pub(super) fn any_all(
         &mut self,
         name: &str,
         left: Expr,
@@ -410,6 +444,26 @@ impl Binder<'_> {
         let left = self.coerce(left, resolved.left, location)?;
         let array = self.explicit_cast(array, SqlType::new(wanted), location)?;
         self.refuse_ordering(name, &[&left, &array], location)?;
+        // As a subquery, `ctid = ANY (ARRAY(…))` can become a join.
+        if resolved.left == oid::TID
+            && !all
+            && let Expr::SubPlan(plan) = &array
+            && matches!(plan.kind, SubPlanKind::Array { element: oid::TID })
+            && self.selects_row_keys(plan)
+        {
+            let kind = SubPlanKind::Quantified {
+                left: vec![self.resolved_tid(name, left)],
+                tests: vec![function],
+                all,
+                hashable: name == "=" && plan.parameters.is_empty(),
+            };
+            return Ok(Expr::SubPlan(Box::new(SubPlan {
+                kind,
+                ty: SqlType::new(oid::BOOL),
+                ..(**plan).clone()
+            })));
+        }
+        let (left, array) = (self.resolved_tid(name, left), self.resolved_tid(name, array));
         Ok(Expr::AnyAll { operand: Box::new(left), array: Box::new(array), function, all })
     }
 }
@@ -452,10 +506,10 @@ fn row_operator(name: &str) -> Option<RowOperator> {
     Some(match name {
         "=" => RowOperator::Equal,
         "<>" | "!=" => RowOperator::NotEqual,
-        "<" => RowOperator::Less,
-        "<=" => RowOperator::LessOrEqual,
-        ">" => RowOperator::Greater,
-        ">=" => RowOperator::GreaterOrEqual,
+        "<" | "~<~" => RowOperator::Less,
+        "<=" | "~<=~" => RowOperator::LessOrEqual,
+        ">" | "~>~" => RowOperator::Greater,
+        ">=" | "~>=~" => RowOperator::GreaterOrEqual,
         _ => return None,
     })
 }

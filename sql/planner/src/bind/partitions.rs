@@ -135,8 +135,9 @@ impl Binder<'_> {
             kind: SetKind::Union,
             all: true,
             inputs,
-            // With the row's key and its table's number.
-            columns: (first..first + table.columns.len() + 2).collect(),
+
+            columns: (first..crate::logical::system_columns(first, table.columns.len()).end)
+                .collect(),
             partitions: Some(Box::new(PartitionedTable {
                 alias: alias.to_owned(),
                 is_target: false,
@@ -155,7 +156,7 @@ impl Binder<'_> {
         alias: &str,
     ) -> SqlResult<(Logical, Vec<ColumnId>)> {
         let first = self.columns.add_table(&leaf);
-        let mut columns = Vec::with_capacity(table.columns.len() + 2);
+        let mut columns = Vec::with_capacity(table.columns.len() + crate::logical::SYSTEM_COLUMNS.len());
         let mut missing = Vec::new();
         for column in &table.columns {
             if column.dropped {
@@ -176,7 +177,7 @@ impl Binder<'_> {
             })?;
             columns.push(first + own.number as usize - 1);
         }
-        columns.extend([first + leaf.columns.len(), first + leaf.columns.len() + 1]);
+        columns.extend(crate::logical::system_columns(first, leaf.columns.len()));
         let table = Table {
             relation: leaf,
             alias: alias.to_owned(),

@@ -1,39 +1,71 @@
-//! Functions that name the fields of rows: they are told which row it is, though they take any.
+//! Carries the fields of anonymous records through function calls.
 
-use functions::record_shapes::identifier;
-use types::{Oid, oid};
+use functions::ResolvedFunction;
+use functions::record_shapes::{identifier, typed_row};
+use types::{Oid, SqlType, oid};
 
 use crate::expression::Expr;
 use crate::walk::type_of;
 
-/// Functions and aggregates whose JSON has the names of a row's fields.
-fn names_fields(function: &str) -> bool {
-    matches!(
-        function,
-        "row_to_json"
-            | "to_json"
-            | "to_jsonb"
-            | "json_agg"
-            | "jsonb_agg"
-            | "json_agg_strict"
-            | "jsonb_agg_strict"
-    )
-}
-
-/// Puts the type of the row itself in the place of `record`.
-pub fn refine(function: &str, argument_types: &mut [Oid], arguments: &[Expr]) {
-    if !names_fields(function) {
+/// Gives a call's result the shape of its OUT parameters or of its polymorphic arguments, and tells functions that need
+/// field names which record they get.
+pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], arguments: &[Expr]) {
+    let function = resolved.definition;
+    if resolved.result.oid == oid::RECORD && !resolved.columns.is_empty() {
+        let fields =
+            resolved.columns.iter().map(|column| (column.0.to_owned(), SqlType::new(column.1)));
+        resolved.result = typed_row(fields);
         return;
     }
+    if function.oid >= oid::FIRST_USER_OID {
+        return;
+    }
+    if is_anonymous(resolved.result.oid) && function.result != resolved.result.oid {
+        resolved.result.modifier = common_shape(arguments);
+    }
     for (ty, argument) in argument_types.iter_mut().zip(arguments) {
-        if *ty != oid::RECORD {
-            continue;
+        // An array records the shape as its element type.
+        if *ty == oid::RECORD && (function.name.contains("json") || function.name == "array_agg") {
+            *ty = identifier(shaped_type(argument));
         }
-        *ty = identifier(match argument {
-            Expr::Cast(cast) if matches!(cast.path, functions::CastPath::Relabel { .. }) => {
-                type_of(&cast.operand)
-            }
-            argument => type_of(argument),
-        });
+    }
+}
+
+pub fn is_anonymous(ty: Oid) -> bool {
+    matches!(ty, oid::RECORD | oid::RECORD_ARRAY)
+}
+
+/// The type modifier that all records and arrays of records among the values have, or −1.
+pub fn common_shape(values: &[Expr]) -> i32 {
+    let values = values.iter().filter(|value| !super::expressions::is_null_constant(value));
+    let mut shapes =
+        values.map(shaped_type).filter(|ty| is_anonymous(ty.oid)).map(|ty| ty.modifier);
+    let first = shapes.next().unwrap_or(-1);
+    if shapes.all(|shape| shape == first) { first } else { -1 }
+}
+
+/// The type of an expression, with the fields of a row constructor or of a row that was relabelled as `record`.
+pub fn shaped_type(expr: &Expr) -> SqlType {
+    limits::check();
+    let ty = type_of(expr);
+    if !is_anonymous(ty.oid) || ty.modifier >= 0 {
+        return ty;
+    }
+    match expr {
+        Expr::Cast(cast)
+            if ty.oid == oid::RECORD
+                && matches!(cast.path, functions::CastPath::Relabel { .. }) =>
+        {
+            shaped_type(&cast.operand)
+        }
+        Expr::Array { elements, .. } => SqlType::with_modifier(ty.oid, common_shape(elements)),
+        Expr::Row { fields, .. } => typed_row((1..).zip(fields).map(|(number, field)| {
+            let ty = shaped_type(field);
+            (
+                format!("f{number}"),
+                if ty.oid == oid::UNKNOWN { SqlType::new(oid::TEXT) } else { ty },
+            )
+        })),
+        _ => ty,
     }
 }

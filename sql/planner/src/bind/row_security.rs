@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use catalog::Relation;
 use catalog::row_security::{Policy, PolicyCommand, ROW};
-use types::{Datum, SqlResult, SqlType, oid, sqlstate};
+use types::{Datum, SqlResult, oid, sqlstate};
 
 use super::coerce::parse_expression;
 use super::expressions::constant;
 use super::scope::{Boundary, Clause, Level};
 use super::{Binder, error};
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Logical};
+use crate::logical::{ColumnId, Logical, system_columns};
 use crate::plan::{CheckedRow, PolicyCheck};
 use crate::walk;
 
@@ -168,7 +168,7 @@ impl Binder<'_> {
         let variables = std::mem::take(&mut self.variables);
         let aggregate_levels = std::mem::take(&mut self.aggregate_levels);
         // Whoever is subject to a policy need not be allowed to read the columns that it looks at.
-        let own = first..first + relation.columns.len() + 2;
+        let own = first..system_columns(first, relation.columns.len()).end;
         let policy_row = self.policy_row.replace(own);
         self.expanding.push(relation.oid);
         let bound = self.nested(|binder| {
@@ -238,14 +238,16 @@ impl Binder<'_> {
 }
 
 /// A row that is written has no place yet, but its table is known.
-fn of_one_row(condition: &mut Expr, relation: &Relation, first: ColumnId) {
+pub(super) fn of_one_row(condition: &mut Expr, relation: &Relation, first: ColumnId) {
     let table = first + relation.columns.len() + 1;
     walk::replace(condition, &mut |part| match part {
         Expr::Column { index, .. } if *index == table => {
             Some(constant(Datum::Oid(relation.oid), oid::OID))
         }
-        Expr::Column { index, .. } if *index + 1 == table => {
-            Some(Expr::Constant { value: Datum::Null, ty: SqlType::new(oid::BYTEA) })
+        Expr::Column { index, ty }
+            if system_columns(first, relation.columns.len()).contains(index) =>
+        {
+            Some(Expr::Constant { value: Datum::Null, ty: *ty })
         }
         _ => None,
     });

@@ -6,7 +6,7 @@ use types::{Oid, SqlError, SqlResult, SqlType, sqlstate};
 
 use super::{Binder, error};
 use crate::expression::{Aggregate, Cast, ExecParameter, Expr};
-use crate::logical::ColumnId;
+use crate::logical::{ColumnId, SYSTEM_COLUMNS};
 use crate::plan::SetCall;
 use crate::walk;
 
@@ -26,11 +26,14 @@ pub enum Clause {
     Limit,
     Offset,
     Values,
+    /// The only row of an INSERT's VALUES, which may call set-returning functions.
+    SingleValues,
     UpdateSet,
     Returning,
     Filter,
     WindowPartition,
     WindowOrder,
+    WindowFrame,
     MergeWhen,
     Check,
     Default,
@@ -57,12 +60,13 @@ impl Clause {
             Clause::DistinctOn => "DISTINCT ON",
             Clause::Limit => "LIMIT",
             Clause::Offset => "OFFSET",
-            Clause::Values => "VALUES",
+            Clause::Values | Clause::SingleValues => "VALUES",
             Clause::UpdateSet => "UPDATE",
             Clause::Returning => "RETURNING",
             Clause::Filter => "FILTER",
             Clause::WindowPartition => "window PARTITION BY",
             Clause::WindowOrder => "window ORDER BY",
+            Clause::WindowFrame => "a window frame",
             Clause::MergeWhen => "MERGE WHEN conditions",
             Clause::Check => "check constraints",
             Clause::Default => "DEFAULT expressions",
@@ -84,7 +88,14 @@ impl Clause {
     }
 
     pub fn allows_sets(self) -> bool {
-        matches!(self, Clause::Select | Clause::OrderBy | Clause::GroupBy | Clause::DistinctOn)
+        matches!(
+            self,
+            Clause::Select
+                | Clause::OrderBy
+                | Clause::GroupBy
+                | Clause::DistinctOn
+                | Clause::SingleValues
+        )
     }
 
     pub fn allows_subqueries(self) -> bool {
@@ -163,6 +174,10 @@ pub struct Level {
     pub in_window: bool,
     /// Columns used outside of aggregates with where they stand.
     pub references: Vec<(ColumnId, u32)>,
+    /// What the columns of the views in scope stand for, with the view and the column's number: for column privileges.
+    pub view_columns: Vec<(Expr, Oid, catalog::AttributeNumber)>,
+    /// Columns of SEARCH and CYCLE in a recursive term, with their qualifier: they can be named, but `*` leaves them out.
+    pub unlisted: Vec<(String, ScopeColumn)>,
 }
 
 impl Level {
@@ -186,6 +201,8 @@ impl Level {
             in_aggregate: false,
             in_window: false,
             references: Vec::new(),
+            view_columns: Vec::new(),
+            unlisted: Vec::new(),
         }
     }
 }
@@ -222,16 +239,12 @@ impl Binder<'_> {
             let is_of = |id: ColumnId| written.columns.iter().any(|row| row.contains(&id));
             written.is_read = !walk::all_columns(&expr, &|id| !is_of(id));
         }
-        if let Expr::Column { index, .. } = &expr {
-            if !self.levels[found].in_aggregate {
-                self.levels[found].references.push((*index, location));
-            }
-            let (table, attribute) =
-                (self.columns.facts[*index].table, self.columns.facts[*index].attribute);
-            if !self.policy_row.as_ref().is_some_and(|own| own.contains(index)) {
-                self.uses_column(table, attribute);
-            }
+        if let Expr::Column { index, .. } = &expr
+            && !self.levels[found].in_aggregate
+        {
+            self.levels[found].references.push((*index, location));
         }
+        self.reads_column(found, &expr);
         let mut expr = expr;
         for level in found + 1..self.levels.len() {
             if let Boundary::SubPlan(parameters) = &mut self.levels[level].boundary {
@@ -250,6 +263,43 @@ impl Binder<'_> {
             }
         }
         expr
+    }
+
+    /// Requires SELECT on the column of a view or table that `expr` stands for at this level.
+    pub(super) fn reads_column(&mut self, level: usize, expr: &Expr) {
+        let mut of_views = self.levels[level].view_columns.iter();
+        if let Some(&(_, view, attribute)) = of_views.find(|known| walk::same_text(&known.0, expr))
+        {
+            self.uses_column(view, attribute);
+        } else if let Expr::Column { index, .. } = expr
+            && !self.policy_row.as_ref().is_some_and(|own| own.contains(index))
+        {
+            let facts = &self.columns.facts[*index];
+            let (table, attribute) = (facts.table, facts.attribute);
+            self.uses_column(table, attribute);
+        }
+    }
+
+    /// Records that these are the columns of a view in the current level.
+    pub(super) fn expose_view(&mut self, view: &catalog::Relation, columns: &[ScopeColumn]) {
+        let columns = view.live_columns().zip(columns);
+        self.level()
+            .view_columns
+            .extend(columns.map(|(column, shown)| (shown.expr.clone(), view.oid, column.number)));
+    }
+
+    fn unlisted_column(
+        &mut self,
+        level: usize,
+        item: Option<&str>,
+        name: &str,
+        location: u32,
+    ) -> Option<Expr> {
+        let mut unlisted = self.levels[level].unlisted.iter();
+        let found = unlisted
+            .find(|(of, column)| column.name == name && item.is_none_or(|item| item == of))?;
+        let expr = found.1.expr.clone();
+        Some(self.bring_in(level, expr, location))
     }
 
     pub fn column_ref(&mut self, reference: &ast::ColumnRef) -> SqlResult<Expr> {
@@ -298,6 +348,12 @@ impl Binder<'_> {
     fn table_column(&mut self, reference: &ast::ColumnRef) -> SqlResult<Expr> {
         let location = reference.location;
         match reference.fields.as_slice() {
+            [qualifiers @ .., name] if reference.star => {
+                match self.find_item(qualifiers.last().map(String::as_str), name) {
+                    Some((level, item)) => self.whole_row(level, item, location),
+                    None => Err(self.missing_relation(name, location)),
+                }
+            }
             [column] => self.unqualified(column, location),
             [relation, column] => self.qualified(None, relation, column, location),
             [schema, relation, column] => self.qualified(Some(schema), relation, column, location),
@@ -347,6 +403,9 @@ impl Binder<'_> {
                 let expr = first.expr.clone();
                 return Ok(self.bring_in(index, expr, location));
             }
+            if let Some(expr) = self.unlisted_column(index, None, name, location) {
+                return Ok(expr);
+            }
             if let Some(expr) = self.system_column(index, name, None, location)? {
                 return Ok(expr);
             }
@@ -374,10 +433,8 @@ impl Binder<'_> {
         item: Option<usize>,
         location: u32,
     ) -> SqlResult<Option<Expr>> {
-        let offset = match name {
-            "ctid" => 0,
-            "tableoid" => 1,
-            _ => return Ok(None),
+        let Some(offset) = SYSTEM_COLUMNS.iter().position(|column| column.0 == name) else {
+            return Ok(None);
         };
         let mut stored = self.levels[level]
             .items
@@ -397,12 +454,19 @@ impl Binder<'_> {
         }
         // Computed relations have no rows of their own to point at, and one oid for all.
         let relation = self.columns.facts[first + attributes + offset].table;
-        if self.catalog.relation_by_oid(relation).is_some_and(|relation| relation.is_virtual()) {
-            if name == "ctid" {
+        let described = self.catalog.relation_by_oid(relation);
+        if described.as_ref().is_some_and(|relation| relation.kind == catalog::RelationKind::View) {
+            return Ok(None);
+        }
+        if described.is_some_and(|relation| relation.is_virtual()) {
+            if name != "tableoid" {
                 return Ok(None);
             }
             let value = types::Datum::Oid(relation);
             return Ok(Some(Expr::Constant { value, ty: SqlType::new(types::oid::OID) }));
+        }
+        if name == "ctid" && !self.columns.addressed_tables.contains(&relation) {
+            self.columns.addressed_tables.push(relation);
         }
         let expr = self.columns.column(first + attributes + offset);
         Ok(Some(self.bring_in(level, expr, location)))
@@ -418,8 +482,8 @@ impl Binder<'_> {
             return Ok(self.bring_in(level, only.expr.clone(), location));
         }
         let ty = match row_type {
-            0 => functions::record_shapes::row_type(
-                columns.iter().map(|column| column.name.to_string()).collect(),
+            0 => functions::record_shapes::typed_row(
+                columns.iter().map(|column| (column.name.clone(), walk::type_of(&column.expr))),
             ),
             row_type => SqlType::new(row_type),
         };
@@ -537,6 +601,12 @@ impl Binder<'_> {
         let Some((level, item)) = self.find_item(schema, relation) else {
             return Err(self.missing_relation(relation, location));
         };
+        if schema.is_none()
+            && self.levels[level].items[item + 1..].iter().any(|other| other.name == relation)
+        {
+            let message = format!("table reference \"{relation}\" is ambiguous");
+            return Err(error(sqlstate::AMBIGUOUS_ALIAS, message, location));
+        }
         let found = &self.levels[level].items[item];
         let mut matches = found.columns.iter().filter(|known| known.name == column);
         if let Some(first) = matches.next() {
@@ -549,6 +619,9 @@ impl Binder<'_> {
             }
             let expr = first.expr.clone();
             return Ok(self.bring_in(level, expr, location));
+        }
+        if let Some(expr) = self.unlisted_column(level, Some(relation), column, location) {
+            return Ok(expr);
         }
         if let Some(expr) = self.system_column(level, column, Some(item), location)? {
             return Ok(expr);

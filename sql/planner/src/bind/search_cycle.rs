@@ -1,7 +1,7 @@
 //! SEARCH and CYCLE: columns that a recursive query gets beside its own.
 //!
 //! Each is an expression over a row of the non-recursive term, and one over a row of the recursive term and what the column
-//! was in the row that it came from. The recursive term does not see them; they travel with the rows of the working table.
+//! was in the row that it came from. `*` in the recursive term omits them; they travel with the rows of the working table.
 //!
 //! | clause | column | at the start | then |
 //! | --- | --- | --- | --- |
@@ -163,8 +163,13 @@ pub fn require_recursion(table: &ast::CommonTable) -> SqlResult<()> {
 pub fn require_plain_terms(operation: &ast::SetOperation) -> SqlResult<()> {
     for (side, term) in [("left", &operation.left), ("right", &operation.right)] {
         if matches!(*term, ast::QueryBody::SetOperation(_)) {
+            let code = if side == "left" {
+                sqlstate::FEATURE_NOT_SUPPORTED
+            } else {
+                sqlstate::SYNTAX_ERROR
+            };
             return Err(error(
-                sqlstate::SYNTAX_ERROR,
+                code,
                 format!(
                     "with a SEARCH or CYCLE clause, the {side} side of the UNION must be a SELECT"
                 ),

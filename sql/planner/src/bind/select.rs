@@ -4,13 +4,14 @@ use syntax::ast;
 use types::{SqlResult, oid, sqlstate};
 
 use super::expressions::location_of;
+use super::output::{Postponed, with_sets};
 use super::row_locks::{RowLock, RowLocks};
 use super::scope::{Boundary, Clause, Level, ScopeColumn};
 use super::window::stack_windows;
 use super::{Binder, error, unsupported};
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Limit, Logical, Output};
-use crate::walk::{self, type_of};
+use crate::walk;
 
 /// A query with the columns it gives.
 pub struct BoundQuery {
@@ -95,7 +96,7 @@ impl Binder<'_> {
         self.level().columns = columns;
         let mut keys = Vec::with_capacity(query.order_by.len());
         for item in &query.order_by {
-            let expression = self.order_expression(item, &targets)?;
+            let (expression, _) = self.order_expression(item, &targets)?;
             if is_set && !matches!(expression, Expr::Column { .. }) {
                 return Err(unsupported(
                     "invalid UNION/INTERSECT/EXCEPT ORDER BY clause",
@@ -109,7 +110,7 @@ impl Binder<'_> {
             }
             keys.push(self.sort_key(expression, item)?);
         }
-        bound.input = self.limited(bound.input, keys, query)?;
+        bound.input = self.limited(bound.input, keys, Postponed::default(), query)?;
         Ok(bound)
     }
 
@@ -118,6 +119,7 @@ impl Binder<'_> {
         &mut self,
         input: Logical,
         keys: Vec<SortKey>,
+        mut postponed: Postponed,
         query: &ast::Query,
     ) -> SqlResult<Logical> {
         let mut input = input;
@@ -145,15 +147,21 @@ impl Binder<'_> {
                 query.location,
             ));
         }
-        if limit.is_none() && offset.is_none() {
-            return Ok(input);
+        if with_ties && count.is_some() && limit.is_none() {
+            let message = "row count cannot be null in FETCH FIRST ... WITH TIES clause";
+            return Err(error(sqlstate::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, message, 0));
         }
-        Ok(Logical::Limit(Box::new(Limit {
-            input,
-            limit,
-            offset,
-            with_ties: with_ties.then_some(keys),
-        })))
+        if limit.is_none() && offset.is_none() {
+            return Ok(postponed.over(input));
+        }
+        // Rows that OFFSET skips are computed too. Without it the sort and the limit stay together, as a top-N sort.
+        let input = if offset.is_some() || postponed.has_sets() {
+            std::mem::take(&mut postponed).over(input)
+        } else {
+            input
+        };
+        let limit = Limit { input, limit, offset, with_ties: with_ties.then_some(keys) };
+        Ok(postponed.over(Logical::Limit(Box::new(limit))))
     }
 
     fn select(
@@ -183,15 +191,20 @@ impl Binder<'_> {
             None => Vec::new(),
         };
         let mut order = Vec::with_capacity(query.order_by.len());
+        // For each key of ORDER BY, then of DISTINCT ON: the target that it names.
+        let mut key_targets = Vec::new();
         for item in &query.order_by {
-            let expression = self.order_expression(item, &targets)?;
+            let (expression, target) = self.order_expression(item, &targets)?;
+            key_targets
+                .push(target.filter(|_| !matches!(item.direction, ast::SortDirection::Using(_))));
             order.push(self.sort_key(expression, item)?);
         }
         let mut distinct_on = Vec::new();
         if let ast::Distinct::On(list) = &select.distinct {
             for item in list {
-                let expression =
+                let (expression, target) =
                     self.sort_target(item, &targets, "SELECT DISTINCT ON", Clause::DistinctOn)?;
+                key_targets.push(target);
                 distinct_on.push(self.settle(expression, location_of(item))?);
             }
         }
@@ -210,8 +223,7 @@ impl Binder<'_> {
                     let id = *id;
                     groups.keys.iter().any(|key| !walk::all_columns(&key.1, &|used| used != id))
                 });
-            self.level().sets = grouping;
-            input = self.set_calls(input);
+            input = with_sets(input, grouping);
             self.level().sets = others;
             let mut windows = std::mem::take(&mut self.level().windows);
             let mut sets = std::mem::take(&mut self.level().sets);
@@ -238,48 +250,27 @@ impl Binder<'_> {
         let mut windows = std::mem::take(&mut self.level().windows);
         input = self.window_keys(input, &mut windows);
         input = stack_windows(input, windows);
-        input = self.set_calls(input);
-        // The select list, then ORDER BY's further expressions.
-        let mut items: Vec<(ColumnId, Expr)> = Vec::new();
-        let mut outputs = Vec::with_capacity(targets.len());
         let locations: Vec<u32> = targets.iter().map(|target| target.location).collect();
-        for target in targets {
-            let id = match &target.expr {
-                // A column of an outer query becomes one of this query's own: a join may make it NULL.
-                Expr::Column { index, ty }
-                    if input.makes(*index)
-                        && self.columns.facts[*index].ty.collation == ty.collation.of_column() =>
-                {
-                    *index
-                }
-                _ => {
-                    let id = self.columns.add(&target.name, type_of(&target.expr));
-                    items.push((id, target.expr));
-                    id
-                }
-            };
-            outputs.push(Output { name: target.name, id });
-        }
+        let (outputs, mut items) = self.output_columns(&input, targets);
         let visible = items.len();
-        for key in order.iter_mut().map(|key| &mut key.expression).chain(&mut distinct_on) {
-            if matches!(key, Expr::Column { .. }) {
-                continue;
-            }
-            let alike = |item: &&(ColumnId, Expr)| {
-                walk::same(&item.1, key) && type_of(&item.1).collation == type_of(key).collation
-            };
-            let id = match items.iter().find(alike).map(|item| item.0) {
-                Some(id) => id,
-                None => {
-                    let id = self.columns.add("?column?", type_of(key));
-                    items.push((id, key.clone()));
-                    id
+        let mut key_ids = Vec::new();
+        let keys = order.iter_mut().map(|key| &mut key.expression).chain(&mut distinct_on);
+        for (key, target) in keys.zip(key_targets) {
+            *key = match target {
+                Some(target) if !matches!(key, Expr::Column { .. }) => {
+                    self.columns.column(outputs[target].id)
                 }
+                _ => self.key_column(key, &mut items),
             };
-            *key = self.columns.column(id);
+            walk::columns(key, &mut |id| key_ids.push(id));
         }
         let hidden = items.len() > visible;
-        input = input.projected(items);
+        let postponed = if order.is_empty() || select.distinct == ast::Distinct::Distinct {
+            Postponed::default()
+        } else {
+            self.postpone(&mut items, &key_ids)
+        };
+        input = with_sets(input, std::mem::take(&mut self.level().sets)).projected(items);
         match &select.distinct {
             ast::Distinct::All => {}
             ast::Distinct::Distinct => {
@@ -314,10 +305,13 @@ impl Binder<'_> {
                 input = Logical::Distinct { input: Box::new(input), columns };
             }
             ast::Distinct::On(list) => {
+                let ties =
+                    query.limit.as_ref().filter(|limit| limit.with_ties).map(|_| order.clone());
                 input = self.distinct_on(input, distinct_on, &mut order, list)?;
+                order = ties.unwrap_or_default();
             }
         }
-        let input = self.limited(input, order, query)?;
+        let input = self.limited(input, order, postponed, query)?;
         Ok(BoundQuery { input, outputs })
     }
 
@@ -377,18 +371,12 @@ impl Binder<'_> {
         let mut targets = Vec::with_capacity(items.len());
         for item in items {
             let location = item.location;
-            if let ast::Expr::ColumnRef(reference) = &item.expr
-                && reference.star
-            {
-                for column in self.expand_star(reference)? {
-                    targets.push(Target { name: column.name, expr: column.expr, location });
-                }
-                continue;
-            }
-            if let ast::Expr::Indirection(indirection) = &item.expr
-                && let Some(ast::IndirectionStep::Star { .. }) = indirection.steps.last()
-            {
-                self.composite_star(indirection, location, &mut targets)?;
+            if let Some(columns) = self.star_columns(&item.expr)? {
+                targets.extend(columns.into_iter().map(|ScopeColumn { name, expr }| Target {
+                    name,
+                    expr,
+                    location,
+                }));
                 continue;
             }
             let expr = self.expr(&item.expr)?;
@@ -408,93 +396,49 @@ impl Binder<'_> {
         Ok(targets)
     }
 
-    /// `(expr).*`.
-    fn composite_star(
+    fn order_expression(
         &mut self,
-        indirection: &ast::Indirection,
-        location: u32,
-        targets: &mut Vec<Target>,
-    ) -> SqlResult<()> {
-        let shorter = ast::Indirection {
-            base: indirection.base.clone(),
-            steps: indirection.steps[..indirection.steps.len() - 1].to_vec(),
-        };
-        let operand = if shorter.steps.is_empty() {
-            self.expr(&shorter.base)?
-        } else {
-            self.expr(&ast::Expr::Indirection(Box::new(shorter)))?
-        };
-        let ty = type_of(&operand).oid;
-        let known = self.set_fields(&operand).or_else(|| self.composite_fields(ty));
-        let Some(fields) = known else {
-            return Err(error(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("type {} is not composite", self.type_name(ty)),
-                location,
-            ));
-        };
-        for (index, (name, ty)) in fields.into_iter().enumerate() {
-            let expr = Expr::Field { operand: Box::new(operand.clone()), index, ty };
-            targets.push(Target { name, expr, location });
-        }
-        Ok(())
-    }
-
-    fn order_expression(&mut self, item: &ast::OrderBy, targets: &[Target]) -> SqlResult<Expr> {
+        item: &ast::OrderBy,
+        targets: &[Target],
+    ) -> SqlResult<(Expr, Option<usize>)> {
         self.sort_target(&item.expr, targets, "ORDER BY", Clause::OrderBy)
     }
 
-    /// An ORDER BY or DISTINCT ON item: an output's name, its position, or any expression.
+    /// An ORDER BY or DISTINCT ON item: an output's name, its position, or any expression. Also returns the target that it names.
     fn sort_target(
         &mut self,
         expr: &ast::Expr,
         targets: &[Target],
         word: &str,
         clause: Clause,
-    ) -> SqlResult<Expr> {
+    ) -> SqlResult<(Expr, Option<usize>)> {
         if let ast::Expr::ColumnRef(reference) = expr
             && let [name] = reference.fields.as_slice()
             && !reference.star
         {
-            let mut found: Option<&Target> = None;
-            for target in targets.iter().filter(|target| target.name == *name) {
-                if found.is_some_and(|known| !walk::same(&known.expr, &target.expr)) {
+            let mut found: Option<usize> = None;
+            for (place, target) in
+                targets.iter().enumerate().filter(|(_, target)| target.name == *name)
+            {
+                if found.is_some_and(|known| !walk::same_text(&targets[known].expr, &target.expr)) {
                     return Err(error(
                         sqlstate::AMBIGUOUS_COLUMN,
                         format!("{word} \"{name}\" is ambiguous"),
                         reference.location,
                     ));
                 }
-                found = Some(target);
+                found = found.or(Some(place));
             }
             if let Some(target) = found {
-                return Ok(target.expr.clone());
+                return Ok((targets[target].expr.clone(), found));
             }
         }
         if let Some(target) = position(expr, targets, word)? {
-            return Ok(targets[target].expr.clone());
+            return Ok((targets[target].expr.clone(), Some(target)));
         }
-        self.in_clause(clause, |binder| binder.expr(expr))
-    }
-
-    /// Set-returning functions of the select list, those that feed others first.
-    fn set_calls(&mut self, input: Logical) -> Logical {
-        let mut input = input;
-        let mut waiting = std::mem::take(&mut self.level().sets);
-        while !waiting.is_empty() {
-            let ids: Vec<ColumnId> = waiting.iter().map(|call| call.0).collect();
-            let (ready, rest): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(_, call)| {
-                call.arguments
-                    .iter()
-                    .all(|argument| walk::all_columns(argument, &|id| !ids.contains(&id)))
-            });
-            if ready.is_empty() {
-                break;
-            }
-            input = Logical::ProjectSet { input: Box::new(input), calls: ready };
-            waiting = rest;
-        }
-        input
+        let sets = self.level().sets.len();
+        let bound = self.in_clause(clause, |binder| binder.expr(expr))?;
+        Ok((self.known_set(bound, sets), None))
     }
 
     fn check_locking(
@@ -521,6 +465,30 @@ impl Binder<'_> {
         };
         self.row_locks.forbid(what)
     }
+}
+
+/// SELECT INTO creates a table only as a statement of its own.
+pub fn refuse_into(query: &ast::Query) -> SqlResult<()> {
+    let mut pending = vec![&query.body];
+    while let Some(body) = pending.pop() {
+        match body {
+            ast::QueryBody::Select(select) => {
+                if let Some(into) = &select.into {
+                    return Err(error(
+                        sqlstate::SYNTAX_ERROR,
+                        "SELECT ... INTO is not allowed here",
+                        into.name.location,
+                    ));
+                }
+            }
+            ast::QueryBody::Nested(query) => pending.push(&query.body),
+            ast::QueryBody::SetOperation(operation) => {
+                pending.extend([&operation.left, &operation.right])
+            }
+            ast::QueryBody::Values { .. } => {}
+        }
+    }
+    Ok(())
 }
 
 /// An integer literal is a position in the select list.

@@ -173,8 +173,16 @@ pub fn item_locations(body: &ast::QueryBody, otherwise: u32) -> Vec<u32> {
 
 /// The untyped literal or parameter behind a column, if it is one.
 pub fn literal(input: &Logical, id: ColumnId) -> Option<Expr> {
-    let Logical::Project { input, items } = input else {
-        return None;
+    limits::check();
+    let (input, items) = match input {
+        Logical::Project { input, items } => (input, items),
+        Logical::Sort { input, .. }
+        | Logical::Lock { input, .. }
+        | Logical::ProjectSet { input, .. }
+        | Logical::Distinct { input, .. }
+        | Logical::DistinctOn { input, .. } => return literal(input, id),
+        Logical::Limit(limit) => return literal(&limit.input, id),
+        _ => return None,
     };
     match items.iter().find(|item| item.0 == id) {
         Some((_, value @ (Expr::Constant { .. } | Expr::Parameter { .. })))

@@ -18,6 +18,7 @@ impl Binder<'_> {
         &mut self,
         query: &ast::Query,
     ) -> SqlResult<(BoundQuery, Vec<(ExecParameter, Expr)>)> {
+        super::select::refuse_into(query)?;
         self.levels.push(Level::new(Boundary::SubPlan(Vec::new())));
         let bound = self.nested(|binder| binder.query(query, false));
         let level = self.levels.pop();
@@ -102,16 +103,25 @@ impl Binder<'_> {
                         location,
                     ));
                 }
-                let kind = SubPlanKind::Array { element: element.oid };
-                Ok(self.subplan(kind, bound, parameters, SqlType::new(array)))
+                let kind =
+                    SubPlanKind::Array { element: functions::record_shapes::identifier(element) };
+                let shape = if array == oid::RECORD_ARRAY { element.modifier } else { -1 };
+                Ok(self.subplan(kind, bound, parameters, SqlType::with_modifier(array, shape)))
             }
             ast::SubqueryKind::In { expr, negated } => {
-                let test = self.quantified_query(expr, "=", false, &subquery.query, location)?;
+                let test =
+                    self.quantified_query(expr, (None, "="), false, &subquery.query, location)?;
                 Ok(if *negated { Expr::Not(Box::new(test)) } else { test })
             }
-            ast::SubqueryKind::Quantified { left, operator, quantifier, .. } => {
+            ast::SubqueryKind::Quantified { left, schema, operator, quantifier } => {
                 let all = *quantifier == ast::Quantifier::All;
-                self.quantified_query(left, operator, all, &subquery.query, location)
+                self.quantified_query(
+                    left,
+                    (schema.last(), operator),
+                    all,
+                    &subquery.query,
+                    location,
+                )
             }
         }
     }
@@ -119,26 +129,23 @@ impl Binder<'_> {
     fn quantified_query(
         &mut self,
         left: &ast::Expr,
-        operator: &str,
+        (schema, operator): (Option<&String>, &str),
         all: bool,
         query: &ast::Query,
         location: u32,
     ) -> SqlResult<Expr> {
         let left_location = location_of(left);
-        let left = match self.expr(left)? {
-            Expr::Row { fields, .. } => fields,
+        let left = self.expr(left)?;
+        let (bound, parameters) = self.inner_query(query)?;
+        let selects_rows = matches!(&bound.outputs[..], [only] if self.fields_of(&self.columns.column(only.id)).is_some());
+        let is_one_value = selects_rows && super::records::constructor_fields(&left).is_none();
+        let left = match left {
+            Expr::Row { fields, .. } if !is_one_value => fields,
             single => vec![single],
         };
-        let (bound, parameters) = self.inner_query(query)?;
-        if left.len() != bound.outputs.len() {
-            let message = if left.len() < bound.outputs.len() {
-                "subquery has too many columns"
-            } else {
-                "subquery has too few columns"
-            };
-            return Err(error(sqlstate::SYNTAX_ERROR, message, location));
-        }
-        if left.len() > 1 && matches!(operator, "<" | "<=" | ">" | ">=") {
+        check_width(left.len(), bound.outputs.len(), location)?;
+        // Of rows, the executor compares only IN and NOT IN column by column.
+        if left.len() > 1 && !matches!((operator, all), ("=", false) | ("<>" | "!=", true)) {
             return self.compared_rows((left, operator, all), bound, parameters, location);
         }
         let mut bound = bound;
@@ -148,7 +155,7 @@ impl Binder<'_> {
         let mut hashable = parameters.is_empty() && operator == "=" && !all;
         for (position, left) in left.into_iter().enumerate() {
             let column = self.columns.column(bound.outputs[position].id);
-            let before = type_of(&column).oid;
+            self.operator_schema = schema.cloned();
             let compared = self.operator(operator, Some(left), column, location)?;
             let Expr::Call(call) = compared else {
                 return Err(unsupported("comparing rows with a subquery", left_location));
@@ -169,12 +176,14 @@ impl Binder<'_> {
                 ));
             };
             let wanted = type_of(&right);
-            if wanted.oid != before {
+            if !matches!(right, Expr::Column { .. }) {
                 let id = self.columns.add("?column?", wanted);
                 casts.push((id, right));
                 bound.outputs[position].id = id;
             }
-            hashable = hashable && type_of(&left).oid == wanted.oid;
+            hashable = hashable
+                && call.function.oid < oid::FIRST_USER_OID
+                && type_of(&left).oid == wanted.oid;
             lefts.push(left);
             tests.push(call.function);
         }
@@ -194,6 +203,10 @@ impl Binder<'_> {
         let mut fields = Vec::with_capacity(left.len());
         for value in left {
             let ty = type_of(&value);
+            if ty.oid == oid::UNKNOWN {
+                fields.push(value);
+                continue;
+            }
             let id = self.columns.slot();
             parameters.push((id, value));
             fields.push(Expr::ExecParameter { id, ty });
@@ -217,6 +230,16 @@ impl Binder<'_> {
         };
         Ok(self.subplan(kind, bound, parameters, SqlType::new(oid::BOOL)))
     }
+}
+
+/// A row of `width` fields is compared with a subquery of so many columns.
+pub(super) fn check_width(width: usize, columns: usize, location: u32) -> SqlResult<()> {
+    let message = match width.cmp(&columns) {
+        std::cmp::Ordering::Equal => return Ok(()),
+        std::cmp::Ordering::Less => "subquery has too many columns",
+        std::cmp::Ordering::Greater => "subquery has too few columns",
+    };
+    Err(error(sqlstate::SYNTAX_ERROR, message, location))
 }
 
 fn singular(clause: super::scope::Clause) -> &'static str {

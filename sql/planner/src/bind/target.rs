@@ -231,6 +231,10 @@ impl Binder<'_> {
                 generated.push((position, bound));
             }
         }
+        let conditions = checks.iter_mut().map(|check| &mut check.condition);
+        for expr in conditions.chain(generated.iter_mut().map(|column| &mut column.1)) {
+            super::row_security::of_one_row(expr, relation, 0);
+        }
         let mut defaults: Vec<(usize, Expr)> = Vec::new();
         for constraint in &relation.constraints {
             let ConstraintKind::ForeignKey(key) = &constraint.kind else {
@@ -396,16 +400,6 @@ impl Binder<'_> {
 
     /// A table that may be written to, or the error PostgreSQL gives.
     pub fn writable(&mut self, name: &ast::ObjectName, verb: &str) -> SqlResult<Arc<Relation>> {
-        if name.schema().is_none() && self.ctes.iter().any(|known| known.name == name.name()) {
-            return Err(error(
-                sqlstate::UNDEFINED_TABLE,
-                format!(
-                    "relation \"{}\" cannot be the target of a modifying statement",
-                    name.name()
-                ),
-                name.location,
-            ));
-        }
         let relation = self.relation(name)?;
         let refuse =
             |message: String| Err(error(sqlstate::WRONG_OBJECT_TYPE, message, name.location));

@@ -3,24 +3,21 @@
 use std::sync::Arc;
 
 use catalog::row_security::PolicyCommand;
-use catalog::{Generated, Relation, RelationKind};
+use catalog::{Relation, RelationKind};
 use syntax::ast;
 use types::{SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use super::expressions::location_of;
+use super::expressions::{constant, location_of};
 use super::from::without_partitions;
-use super::insert::place_in;
+
 use super::row_security::Writing;
 use super::scope::{Boundary, Clause, Level};
 use super::view_writes::{ViewWrite, WritableView, fires_instead};
 use super::{Binder, WrittenRow, deltas, error, unsupported};
-use crate::expression::{AssignmentTarget, ElementAssignment, Expr, SubscriptBounds};
+use crate::expression::{AssignmentTarget, ElementAssignment, Expr, Subscript, SubscriptBounds};
 use crate::logical::{BoundDelete, BoundUpdate, ColumnId, Join, Logical};
 use crate::plan::{Access, JoinKind};
 use crate::walk::{self, type_of};
-
-/// Subqueries that give several assigned columns: each is one row value, computed below.
-pub type Extra = Vec<(ColumnId, Expr)>;
 
 impl Binder<'_> {
     /// The target in scope, and the other tables joined to it. Gives the first column of the table's row.
@@ -35,7 +32,9 @@ impl Binder<'_> {
         let base = through.map_or(relation, |through| &through.base);
         let alias = alias.map(|name| ast::Alias { name: name.clone(), columns: Vec::new() });
         let (mut input, mut item) = match base.kind {
-            RelationKind::View => self.rows_of_view(base, alias.as_ref())?,
+            RelationKind::View => {
+                self.acting_for(through, |binder| binder.rows_of_view(base, alias.as_ref()))?
+            }
             _ => self.stored(base.clone(), alias.as_ref())?,
         };
         let first = item.stored.map_or(0, |stored| stored.0);
@@ -45,12 +44,13 @@ impl Binder<'_> {
         {
             partitions.is_target = true;
         }
-        if only {
+        if through.map_or(only, |through| through.only) {
             without_partitions(&mut input);
         }
         if let Some(through) = through {
             let row = self.view_row(through, first)?;
-            input = input.filtered(row.conditions());
+            input = row.shown_rows(input);
+            self.expose_view(relation, &row.columns);
             let name = alias.as_ref().map_or(&relation.name, |alias| &alias.name).clone();
             item = self.view_item(relation, &row, name);
             if alias.is_some() {
@@ -108,30 +108,16 @@ impl Binder<'_> {
             };
             input = input.filtered(conditions);
         }
-        let (assignments, extra) = match &through {
-            Some(through) => {
-                let row = self.view_row(through, old)?;
-                let below =
-                    self.assignments_below(&named, through, (&row, old), &update.assignments)?;
-                self.assignments(&relation, &below, old)?
-            }
-            None => self.assignments(&relation, &update.assignments, old)?,
-        };
-        input = input.projected(extra);
-        let written: Vec<usize> = assignments.iter().map(|assignment| assignment.0).collect();
-        self.writes_columns(relation.oid, Access::Update, &written);
-        if through.is_some() {
-            self.writes_view_columns(&named, Access::Update, &update.assignments);
-        }
+        let assignments = self.assignments(&named, through.as_ref(), &update.assignments, old)?;
         let new = self.columns.add_table(&relation);
         self.written_row.begins_at(new, &relation);
         self.shadow(old, new, relation.columns.len());
         let returning = self.returning(&named, update.returning.as_ref())?;
         let view_checks = match &through {
-            Some(through) => self.view_row(through, new)?.checks(),
+            Some(through) => self.view_row(through, new)?.checks(&relation, new),
             None => Vec::new(),
         };
-        let reads = std::mem::take(&mut self.written_row).is_read;
+        let reads = self.reads_target(through.as_ref(), old)?;
         let policy_checks = self.acting_for(through.as_ref(), |binder| {
             binder.touchable(&mut input, (&relation, old), reads, Some(PolicyCommand::Update))?;
             binder.policy_checks(&relation, new, reads, Writing::Update)
@@ -158,7 +144,9 @@ impl Binder<'_> {
     pub fn shadow(&mut self, old: ColumnId, new: ColumnId, count: usize) {
         let renew = |expr: &mut Expr| {
             walk::replace(expr, &mut |part| match part {
-                Expr::Column { index, ty } if *index >= old && *index < old + count => {
+                Expr::Column { index, ty }
+                    if *index >= old && *index < crate::logical::system_columns(old, count).end =>
+                {
                     Some(Expr::Column { index: *index - old + new, ty: *ty })
                 }
                 _ => None,
@@ -166,179 +154,13 @@ impl Binder<'_> {
         };
         let level = self.level();
         level.columns.iter_mut().for_each(|column| renew(&mut column.expr));
+        level.view_columns.iter_mut().for_each(|column| renew(&mut column.0));
         for item in &mut level.items {
+            if item.stored == Some((old, count)) {
+                item.stored = Some((new, count));
+            }
             item.columns.iter_mut().for_each(|column| renew(&mut column.expr));
         }
-    }
-
-    /// Notes the columns of a view that SET names.
-    pub fn writes_view_columns(
-        &mut self,
-        view: &Relation,
-        access: Access,
-        assignments: &[ast::Assignment],
-    ) {
-        let targets = assignments.iter().flat_map(|assignment| match assignment {
-            ast::Assignment::Column { target, .. } => std::slice::from_ref(target),
-            ast::Assignment::Columns { targets, .. } => targets.as_slice(),
-        });
-        let written: Vec<usize> =
-            targets.filter_map(|target| place_in(view, &target.name)).collect();
-        self.writes_columns(view.oid, access, &written);
-    }
-
-    /// SET: positions with values, and a subquery to join if one gives several columns.
-    pub fn assignments(
-        &mut self,
-        relation: &Arc<Relation>,
-        assignments: &[ast::Assignment],
-        old: ColumnId,
-    ) -> SqlResult<(Vec<(usize, Expr)>, Extra)> {
-        let mut bound: Vec<(usize, Expr)> = Vec::with_capacity(assignments.len());
-        let mut extra: Extra = Vec::new();
-        for assignment in assignments {
-            match assignment {
-                ast::Assignment::Column { target, value } => {
-                    self.assignment(relation, target, Some(value), None, old, &mut bound)?;
-                }
-                ast::Assignment::Columns { targets, source, location } => {
-                    let wrong = || {
-                        error(
-                            sqlstate::SYNTAX_ERROR,
-                            "number of columns does not match number of values",
-                            location_of(source),
-                        )
-                    };
-                    match source {
-                        ast::Expr::Row { fields, .. } => {
-                            if fields.len() != targets.len() {
-                                return Err(wrong());
-                            }
-                            for (target, value) in targets.iter().zip(fields) {
-                                self.assignment(
-                                    relation,
-                                    target,
-                                    Some(value),
-                                    None,
-                                    old,
-                                    &mut bound,
-                                )?;
-                            }
-                        }
-                        ast::Expr::Subquery(subquery)
-                            if matches!(subquery.kind, ast::SubqueryKind::Scalar) =>
-                        {
-                            let (row, types) = self.row_subquery(&subquery.query)?;
-                            if types.len() != targets.len() {
-                                return Err(wrong());
-                            }
-                            let id = self.columns.add("row", type_of(&row));
-                            extra.push((id, row));
-                            for (index, (target, ty)) in targets.iter().zip(types).enumerate() {
-                                let operand = Box::new(self.columns.column(id));
-                                let value = Expr::Field { operand, index, ty };
-                                self.assignment(
-                                    relation,
-                                    target,
-                                    None,
-                                    Some(value),
-                                    old,
-                                    &mut bound,
-                                )?;
-                            }
-                        }
-                        single if targets.len() == 1 => {
-                            self.assignment(
-                                relation,
-                                &targets[0],
-                                Some(single),
-                                None,
-                                old,
-                                &mut bound,
-                            )?;
-                        }
-                        _ => {
-                            return Err(unsupported(
-                                "source for a multiple-column UPDATE item must be a sub-SELECT or \
-                                 ROW() expression",
-                                *location,
-                            ));
-                        }
-                    }
-                }
-            }
-        }
-        Ok((bound, extra))
-    }
-
-    fn assignment(
-        &mut self,
-        relation: &Arc<Relation>,
-        target: &ast::TargetColumn,
-        value: Option<&ast::Expr>,
-        ready: Option<Expr>,
-        old: ColumnId,
-        bound: &mut Vec<(usize, Expr)>,
-    ) -> SqlResult<()> {
-        let position = self.target_column(relation, target)?;
-        let column = &relation.columns[position];
-        let is_default = matches!(value, Some(ast::Expr::Default { .. }));
-        match column.generated {
-            Generated::Stored | Generated::Virtual if !is_default => {
-                return Err(error(
-                    sqlstate::GENERATED_ALWAYS,
-                    format!("column \"{}\" can only be updated to DEFAULT", column.name),
-                    0,
-                )
-                .detail(format!("Column \"{}\" is a generated column.", column.name)));
-            }
-            Generated::Stored | Generated::Virtual => return Ok(()),
-            Generated::IdentityAlways if !is_default => {
-                return Err(error(
-                    sqlstate::GENERATED_ALWAYS,
-                    format!("column \"{}\" can only be updated to DEFAULT", column.name),
-                    0,
-                )
-                .detail(format!(
-                    "Column \"{}\" is an identity column defined as GENERATED ALWAYS.",
-                    column.name
-                )));
-            }
-            _ => {}
-        }
-        let ty = crate::logical::column_type(column);
-        let earlier = bound.iter().position(|known| known.0 == position);
-        if earlier.is_some() && target.indirection.is_empty() {
-            return Err(error(
-                sqlstate::SYNTAX_ERROR,
-                format!("multiple assignments to same column \"{}\"", column.name),
-                0,
-            ));
-        }
-        if is_default {
-            let value = self.default_of(relation, position)?;
-            bound.push((position, value));
-            return Ok(());
-        }
-        let location = value.map_or(target.location, location_of);
-        let value = match (value, ready) {
-            (Some(value), _) => self.in_clause(Clause::UpdateSet, |binder| binder.expr(value))?,
-            (None, Some(ready)) => ready,
-            (None, None) => return Ok(()),
-        };
-        if target.indirection.is_empty() {
-            let value = self.assign(value, ty, &column.name, location)?;
-            bound.push((position, value));
-            return Ok(());
-        }
-        let base = match earlier {
-            Some(earlier) => bound.remove(earlier).1,
-            None => self.columns.column(old + position),
-        };
-        let target = (target.indirection.as_slice(), target.location);
-        let value = self.part_of_target(base, ty, target, value, (&column.name, location))?;
-        bound.push((position, value));
-        Ok(())
     }
 
     /// As [`Binder::part`]; a field that is not there is wrong where the target begins.
@@ -430,17 +252,25 @@ impl Binder<'_> {
                     let upper = upper.as_ref().map(|bound| self.subscript(bound)).transpose()?;
                     subscripts.push(SubscriptBounds::Slice { lower, upper });
                 }
-                _ => {
+                ast::IndirectionStep::Field { .. } => break,
+                ast::IndirectionStep::Star { location } => {
                     return Err(unsupported(
-                        "assigning to a field of an array element is not supported",
-                        location,
+                        "row expansion via \"*\" is not supported here",
+                        *location,
                     ));
                 }
             }
         }
-        let wanted = if slice { ty.oid } else { element };
-        let value =
-            self.assign(value, SqlType::with_modifier(wanted, ty.modifier), column, location)?;
+        super::assignments::check_dimensions(subscripts.len())?;
+        let wanted = SqlType::with_modifier(if slice { ty.oid } else { element }, ty.modifier);
+        let value = match &steps[subscripts.len()..] {
+            [] => self.assign(value, wanted, column, location)?,
+            rest => {
+                let old =
+                    Subscript { operand: base.clone(), subscripts: subscripts.clone(), ty: wanted };
+                self.part(Expr::Subscript(Box::new(old)), wanted, rest, value, column, location)?
+            }
+        };
         let target = AssignmentTarget::Subscripts { element, subscripts };
         Ok(Expr::Assign(Box::new(ElementAssignment { base, target, value, ty })))
     }
@@ -506,25 +336,20 @@ impl Binder<'_> {
             let message = "WHERE CURRENT OF on a view is not implemented";
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
         }
-        let name = alias.unwrap_or(&relation.name);
-        let text = format!(
-            "{}.ctid = sys.current_row({}, {}::oid)",
-            catalog::quote_identifier(name),
-            catalog::quote_literal(cursor),
-            relation.oid
-        );
-        let condition = syntax::parse_expression(&text)
-            .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
-        let mut condition = self.expr(&condition)?;
+        let fields = vec![alias.unwrap_or(&relation.name).clone(), "ctid".to_owned()];
+        let key = self.column_ref(&ast::ColumnRef { fields, star: false, location: 0 })?;
         // In a function the name may be that of a variable with the cursor's name in it.
-        let variable = self.variable(&[cursor.to_owned()]).map(|(variable, _)| variable);
-        if let Some(variable) = variable.filter(|one| type_of(one).oid == oid::REFCURSOR)
-            && let Expr::Call(equal) = &mut condition
-            && let [_, Expr::Call(row)] = equal.arguments.as_mut_slice()
-        {
-            row.arguments[0] = variable;
-        }
-        Ok(condition)
+        let name = match self.variable(&[cursor.to_owned()]) {
+            Some((variable, _)) if type_of(&variable).oid == oid::REFCURSOR => {
+                self.relabel(variable, SqlType::new(oid::TEXT), 0)
+            }
+            _ => constant(types::Datum::text(cursor), oid::TEXT),
+        };
+        let table = constant(types::Datum::Oid(relation.oid), oid::OID);
+        self.routine_schema = Some("sys".to_owned());
+        let current = self.call_by_name("current_row", vec![name, table], 0)?;
+        let current = self.relabel(current, SqlType::new(oid::TID), 0);
+        self.operator("=", Some(key), current, 0)
     }
 
     pub fn delete(&mut self, delete: &ast::Delete) -> SqlResult<BoundDelete> {
@@ -569,7 +394,7 @@ impl Binder<'_> {
             input = input.filtered(conditions);
         }
         let returning = self.returning(&named, delete.returning.as_ref())?;
-        let reads = std::mem::take(&mut self.written_row).is_read;
+        let reads = self.reads_target(through.as_ref(), old)?;
         self.acting_for(through.as_ref(), |binder| {
             binder.touchable(&mut input, (&relation, old), reads, Some(PolicyCommand::Delete))
         })?;

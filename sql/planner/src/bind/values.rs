@@ -12,10 +12,10 @@ use crate::logical::{Logical, Output};
 
 impl Binder<'_> {
     pub fn values(&mut self, rows: &[Vec<ast::Expr>], location: u32) -> SqlResult<BoundQuery> {
-        let width = rows.first().map_or(0, Vec::len);
         let mut bound: Vec<Vec<Expr>> = Vec::with_capacity(rows.len());
         for row in rows {
-            if row.len() != width {
+            let values = self.in_clause(Clause::Values, |binder| binder.row_fields(row))?;
+            if bound.first().is_some_and(|first| first.len() != values.len()) {
                 let at = row.first().map_or(location, location_of);
                 return Err(error(
                     sqlstate::SYNTAX_ERROR,
@@ -23,12 +23,9 @@ impl Binder<'_> {
                     at,
                 ));
             }
-            let mut values = Vec::with_capacity(width);
-            for value in row {
-                values.push(self.in_clause(Clause::Values, |binder| binder.expr(value))?);
-            }
             bound.push(values);
         }
+        let width = bound.first().map_or(0, Vec::len);
         let mut columns = Vec::with_capacity(width);
         let mut outputs = Vec::with_capacity(width);
         for position in 0..width {
@@ -42,7 +39,8 @@ impl Binder<'_> {
                     std::mem::replace(&mut row[position], nothing)
                 })
                 .collect();
-            let locations: Vec<u32> = rows.iter().map(|row| location_of(&row[position])).collect();
+            let locations: Vec<u32> =
+                rows.iter().map(|row| row.get(position).map_or(location, location_of)).collect();
             let (cells, ty) = self.unify(cells, "VALUES", &locations)?;
             for (row, cell) in bound.iter_mut().zip(cells) {
                 row[position] = cell;

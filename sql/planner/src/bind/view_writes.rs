@@ -12,6 +12,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use super::coerce::parse_one;
 use super::scope::{Boundary, Clause, Item, Level, ScopeColumn};
+use super::views::checked_role;
 use super::{Binder, error};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Logical};
@@ -43,16 +44,18 @@ impl ViewWrite {
 struct Layer {
     view: Arc<Relation>,
     /// What its query calls the relation below.
-    below: String,
+    below: ast::Alias,
     items: Vec<ast::SelectItem>,
     filter: Option<ast::Expr>,
     /// Its condition is checked of new rows.
     checked: bool,
 }
 
-/// A view with the table under it.
+/// A view with what is written in its place: a table, or a view with an INSTEAD OF trigger.
 pub struct WritableView {
     pub base: Arc<Relation>,
+    /// The innermost view selects from ONLY the table.
+    pub only: bool,
     /// Outermost first.
     layers: Vec<Layer>,
 }
@@ -60,33 +63,82 @@ pub struct WritableView {
 impl WritableView {
     /// Whose privileges on the table count; `None` is the current user.
     pub fn owner(&self) -> Option<types::Oid> {
-        let invokes =
-            |layer: &&Layer| layer.view.view.as_ref().is_some_and(|view| view.security_invoker);
-        self.layers.iter().rev().find(|layer| !invokes(layer)).map(|layer| layer.view.owner)
+        self.layers.last().and_then(|layer| checked_role(&layer.view))
+    }
+
+    /// From the outside in: the role that each view acts as, and the relation below that view.
+    fn steps(&self) -> impl Iterator<Item = (Option<types::Oid>, &Arc<Relation>)> {
+        let below = self.layers.iter().skip(1).map(|layer| &layer.view).chain([&self.base]);
+        self.layers.iter().map(|layer| checked_role(&layer.view)).zip(below)
     }
 }
 
 /// The view's columns and conditions over one row of the table.
 pub struct ViewRow {
     pub columns: Vec<ScopeColumn>,
-    /// Innermost first: the view's name, whether it is checked, its terms.
-    filters: Vec<(String, bool, Vec<Expr>)>,
+    /// Innermost first.
+    layers: Vec<BoundLayer>,
 }
 
+struct BoundLayer {
+    view: Arc<Relation>,
+    checked: bool,
+    terms: Vec<Expr>,
+    /// For each column of the view its position in the table, if it is a column of the table.
+    positions: Vec<Option<usize>>,
+}
+
+/// The columns of views whose defaults replace the table's: position in the table, view, position in the view.
+pub type ViewDefaults = Vec<(usize, Arc<Relation>, usize)>;
+
 impl ViewRow {
-    pub fn conditions(&self) -> Vec<Expr> {
-        self.filters.iter().flat_map(|filter| filter.2.clone()).collect()
+    /// The rows of the table that the view shows.
+    pub fn shown_rows(&self, table: Logical) -> Logical {
+        self.layers.iter().fold(table, |input, layer| {
+            let input = input.filtered(layer.terms.clone());
+            let is_barrier = layer.view.view.as_ref().is_some_and(|view| view.security_barrier);
+            if is_barrier { Logical::Barrier { input: Box::new(input) } } else { input }
+        })
     }
 
-    pub fn checks(&self) -> Vec<Check> {
-        let checked = self.filters.iter().filter(|filter| filter.1);
+    /// The conditions of CHECK OPTION, for the row of `base` that begins at column `first`.
+    pub fn checks(&self, base: &Relation, first: ColumnId) -> Vec<Check> {
+        let checked = self.layers.iter().filter(|layer| layer.checked);
         checked
-            .filter_map(|(name, _, terms)| {
-                let condition = walk::conjunction(terms.clone())?;
-                Some(Check { name: name.clone(), condition })
+            .filter_map(|layer| {
+                let mut condition = walk::conjunction(layer.terms.clone())?;
+                super::row_security::of_one_row(&mut condition, base, first);
+                Some(Check { name: layer.view.name.clone(), condition })
             })
             .collect()
     }
+
+    /// Outermost first, which is the order of precedence.
+    pub fn defaults(&self) -> SqlResult<ViewDefaults> {
+        let mut defaults = Vec::new();
+        for layer in self.layers.iter().rev() {
+            for (place, (column, position)) in
+                layer.view.columns.iter().zip(&layer.positions).enumerate()
+            {
+                if column.default.is_some() {
+                    let position = position.ok_or_else(|| {
+                        computed_column(&layer.view, &column.name, ViewWrite::Insert)
+                    })?;
+                    defaults.push((position, Arc::clone(&layer.view), place));
+                }
+            }
+        }
+        Ok(defaults)
+    }
+}
+
+fn computed_column(view: &Relation, column: &str, write: ViewWrite) -> SqlError {
+    let verb = if write == ViewWrite::Insert { "insert into" } else { "update" };
+    SqlError::new(
+        sqlstate::FEATURE_NOT_SUPPORTED,
+        format!("cannot {verb} column \"{column}\" of view \"{}\"", view.name),
+    )
+    .detail("View columns that are not columns of their base relation are not updatable.")
 }
 
 fn refusal(view: &Relation, write: ViewWrite, detail: &str) -> SqlError {
@@ -110,6 +162,11 @@ fn refusal(view: &Relation, write: ViewWrite, detail: &str) -> SqlError {
 pub fn not_updatable(query: &ast::Query) -> Option<&'static str> {
     let ast::QueryBody::Select(select) = &query.body else {
         return Some(match &query.body {
+            ast::QueryBody::Nested(_)
+                if query.with.is_some() || query.limit.is_some() || query.offset.is_some() =>
+            {
+                "Views containing WITH, LIMIT or OFFSET are not automatically updatable."
+            }
             ast::QueryBody::Nested(inner) => return not_updatable(inner),
             ast::QueryBody::SetOperation(_) => {
                 "Views containing UNION, INTERSECT, or EXCEPT are not automatically updatable."
@@ -136,7 +193,10 @@ pub fn not_updatable(query: &ast::Query) -> Option<&'static str> {
         return Some("Views containing LIMIT or OFFSET are not automatically updatable.");
     }
     match select.from.as_slice() {
-        [ast::FromItem::Table(_)] => None,
+        [ast::FromItem::Table(table)] => table
+            .sample
+            .as_ref()
+            .map(|_| "Views containing TABLESAMPLE are not automatically updatable."),
         _ => Some(
             "Views that do not select from a single table or view are not automatically updatable.",
         ),
@@ -172,7 +232,7 @@ impl Binder<'_> {
             .map(|(position, output)| (first + position, self.columns.column(output.id)))
             .collect();
         let key = types::Datum::Bytea(Arc::from([].as_slice()));
-        let ty = types::SqlType::new(types::oid::BYTEA);
+        let ty = types::SqlType::new(types::oid::TID);
         rows.push((first + view.columns.len(), Expr::Constant { value: key, ty }));
         let name = alias.map_or(&view.name, |alias| &alias.name).clone();
         let mut item = self.row_item(view, first, name)?;
@@ -201,11 +261,12 @@ impl Binder<'_> {
             let ast::Statement::Query(mut query) = parse_one(text)? else {
                 return Err(error(sqlstate::INTERNAL_ERROR, "view definition is not a query", 0));
             };
-            while let ast::QueryBody::Nested(inner) = query.body {
-                query = inner;
-            }
+
             if let Some(detail) = not_updatable(&query) {
                 return Err(refusal(&current, write, detail));
+            }
+            while let ast::QueryBody::Nested(inner) = query.body {
+                query = inner;
             }
             let single = "Views that do not select from a single table or view are not \
                           automatically updatable.";
@@ -222,28 +283,74 @@ impl Binder<'_> {
             let option = current.view.as_ref().and_then(|view| view.check_option.as_deref());
             let checked = cascaded || option.is_some();
             cascaded = cascaded || option == Some("cascaded");
-            let invoker = current.view.as_ref().is_some_and(|view| view.security_invoker);
-            let owner = current.owner;
+            let role = checked_role(&current);
             layers.push(Layer {
-                below: table.alias.map_or_else(|| below.name.clone(), |alias| alias.name),
+                below: table.alias.unwrap_or_else(|| ast::Alias {
+                    name: below.name.clone(),
+                    columns: Vec::new(),
+                }),
                 view: current,
                 items: select.items,
                 filter: select.filter,
                 checked,
             });
-            let before = self.check_as;
-            if !invoker {
-                self.check_as = Some(owner);
-            }
+            let before = std::mem::replace(&mut self.check_as, role);
             self.uses(&below, write.access());
             self.check_as = before;
-            if below.kind == RelationKind::Table {
-                let through = WritableView { base: below, layers };
+            if below.kind == RelationKind::Table || fires_instead(&below, write) {
+                let through = WritableView { base: below, only: table.relation.only, layers };
                 self.refuse_computed_rows(&through, write)?;
                 return Ok(through);
             }
             current = below;
         }
+    }
+
+    /// Requires, of each view's role, the privilege to write these columns of the table in the relation below the view.
+    pub(super) fn writes_through(
+        &mut self,
+        through: &WritableView,
+        row: &ViewRow,
+        access: Access,
+        positions: &[usize],
+    ) {
+        let before = self.check_as;
+        for (role, below) in through.steps() {
+            let columns: Vec<usize> =
+                match row.layers.iter().find(|layer| layer.view.oid == below.oid) {
+                    Some(layer) => positions
+                        .iter()
+                        .filter_map(|position| {
+                            layer.positions.iter().position(|known| *known == Some(*position))
+                        })
+                        .collect(),
+                    None => positions.to_vec(),
+                };
+            self.check_as = role;
+            self.uses(below, access);
+            self.writes_columns(below.oid, access, &columns);
+        }
+        self.check_as = before;
+    }
+
+    /// Whether the statement reads its target. If so, each view's role needs SELECT on the columns that the view uses.
+    pub(super) fn reads_target(
+        &mut self,
+        through: Option<&WritableView>,
+        first: ColumnId,
+    ) -> SqlResult<bool> {
+        let reads = std::mem::take(&mut self.written_row).is_read;
+        if let Some(through) = through.filter(|_| reads) {
+            let before = self.check_as;
+            for (role, below) in through.steps() {
+                self.check_as = role;
+                self.reads_rows(below);
+            }
+            self.check_as = before;
+            // Binding the views' queries records the columns.
+            self.view_row(through, first)?;
+        }
+        Ok(reads)
     }
 
     /// Runs with the rights that count for the table under a view, or with those of now.
@@ -286,7 +393,9 @@ impl Binder<'_> {
         let check_as = self.check_as;
         // What the view's text reads is not read by the statement.
         let written_row = std::mem::take(&mut self.written_row);
+        let variables = std::mem::take(&mut self.variables);
         let bound = self.stored_text(|binder| binder.bind_layers_inner(through, first));
+        self.variables = variables;
         self.written_row = written_row;
         self.levels = levels;
         self.ctes = ctes;
@@ -307,24 +416,28 @@ impl Binder<'_> {
         let mut below = base.clone();
         let row = self.row_item(base, first, base.name.clone());
         let mut columns = row.map_err(|failure| (0, None, failure))?.columns;
-        let mut filters = Vec::new();
+        let mut layers = Vec::new();
         for (number, layer) in through.layers.iter().enumerate().rev() {
-            if !layer.view.view.as_ref().is_some_and(|view| view.security_invoker) {
-                self.check_as = Some(layer.view.owner);
+            self.check_as = checked_role(&layer.view);
+            super::from::rename(&mut columns, Some(&layer.below), &layer.below.name)
+                .map_err(|failure| (number, None, failure))?;
+            self.levels = vec![Level::new(Boundary::Open)];
+            if !layers.is_empty() {
+                self.expose_view(&below, &columns);
             }
-            let mut level = Level::new(Boundary::Open);
+            let level = self.level();
             level.columns.clone_from(&columns);
             level.items.push(Item {
-                name: layer.below.clone(),
+                name: layer.below.name.clone(),
                 schema: Some(below.schema),
                 hidden_name: None,
                 columns,
                 row_type: below.type_oid,
-                stored: None,
+                stored: layers.is_empty().then_some((first, base.columns.len())),
                 scalar: false,
                 may_be_missing: false,
             });
-            self.levels = vec![level];
+
             let targets =
                 self.targets(&layer.items, false).map_err(|failure| (number, None, failure))?;
             let level = self.level();
@@ -347,7 +460,16 @@ impl Binder<'_> {
                     .map_err(|failure| (number, None, failure))?,
                 None => Vec::new(),
             };
-            filters.push((layer.view.name.clone(), layer.checked, terms));
+            let positions = targets.iter().map(|target| {
+                let Expr::Column { index, .. } = &target.expr else { return None };
+                index.checked_sub(first).filter(|position| *position < base.columns.len())
+            });
+            layers.push(BoundLayer {
+                view: Arc::clone(&layer.view),
+                checked: layer.checked,
+                terms,
+                positions: positions.collect(),
+            });
             columns = layer
                 .view
                 .live_columns()
@@ -359,7 +481,7 @@ impl Binder<'_> {
                 .collect();
             below = layer.view.clone();
         }
-        Ok(ViewRow { columns, filters })
+        Ok(ViewRow { columns, layers })
     }
 
     /// The row of a view as an item of scope.
@@ -376,61 +498,21 @@ impl Binder<'_> {
         }
     }
 
-    /// The table's column under a column of the view that is written to.
-    pub fn column_below(
+    /// The position in the table of a column that is written to, by its name in `named`, which may be a view.
+    pub(super) fn written_position(
         &self,
-        view: &Relation,
-        through: &WritableView,
-        (row, first): (&ViewRow, ColumnId),
+        named: &Relation,
+        row: Option<&ViewRow>,
         target: &ast::TargetColumn,
         write: ViewWrite,
-    ) -> SqlResult<ast::TargetColumn> {
-        let Some(column) = row.columns.iter().find(|column| column.name == target.name) else {
-            return Err(error(
-                sqlstate::UNDEFINED_COLUMN,
-                format!("column \"{}\" of relation \"{}\" does not exist", target.name, view.name),
-                target.location,
-            ));
-        };
-        let position = match &column.expr {
-            Expr::Column { index, .. } => index.checked_sub(first),
-            _ => None,
-        };
-        let Some(below) = position.and_then(|position| through.base.columns.get(position)) else {
-            let verb = if write == ViewWrite::Insert { "insert into" } else { "update" };
-            return Err(SqlError::new(
-                sqlstate::FEATURE_NOT_SUPPORTED,
-                format!("cannot {verb} column \"{}\" of view \"{}\"", target.name, view.name),
-            )
-            .detail(
-                "View columns that are not columns of their base relation are not updatable.",
-            ));
-        };
-        Ok(ast::TargetColumn { name: below.name.clone(), ..target.clone() })
-    }
-
-    /// SET over the table's columns instead of the view's.
-    pub fn assignments_below(
-        &self,
-        view: &Relation,
-        through: &WritableView,
-        row: (&ViewRow, ColumnId),
-        assignments: &[ast::Assignment],
-    ) -> SqlResult<Vec<ast::Assignment>> {
-        let below = |target: &ast::TargetColumn| {
-            self.column_below(view, through, row, target, ViewWrite::Update)
-        };
-        let mut renamed = assignments.to_vec();
-        for assignment in &mut renamed {
-            match assignment {
-                ast::Assignment::Column { target, .. } => *target = below(target)?,
-                ast::Assignment::Columns { targets, .. } => {
-                    for target in targets {
-                        *target = below(target)?;
-                    }
-                }
-            }
-        }
-        Ok(renamed)
+    ) -> SqlResult<usize> {
+        let place = self.target_column(named, target)?;
+        let Some(layer) = row.and_then(|row| row.layers.last()) else { return Ok(place) };
+        layer
+            .positions
+            .get(place)
+            .copied()
+            .flatten()
+            .ok_or_else(|| computed_column(named, &target.name, write))
     }
 }

@@ -12,6 +12,13 @@ use super::select::BoundQuery;
 use super::{Binder, error};
 use crate::logical::Bound;
 
+/// The role whose privileges and policies apply to what a view reads. For `security_invoker` it is the current user
+/// (`None`), even under a view of another owner.
+pub(super) fn checked_role(view: &Relation) -> Option<Oid> {
+    let is_invoker = view.view.as_ref().is_some_and(|view| view.security_invoker);
+    (!is_invoker).then_some(view.owner)
+}
+
 impl Binder<'_> {
     pub(super) fn view_query(
         &mut self,
@@ -24,11 +31,20 @@ impl Binder<'_> {
         let ast::Statement::Query(query) = statement else {
             return Err(error(sqlstate::INTERNAL_ERROR, "view definition is not a query", 0));
         };
-        let owner = if view.security_invoker { self.check_as } else { Some(relation.owner) };
+        let owner = checked_role(relation);
         let mut bound = self.stored_text(|binder| binder.apart(&query, owner, lock))?;
+        let mut seen = std::collections::BTreeSet::new();
+        let mut copies = Vec::new();
         for (output, column) in bound.outputs.iter_mut().zip(relation.live_columns()) {
             output.name.clone_from(&column.name);
+            // Each column of a view has privileges of its own, so it needs an id of its own.
+            if !seen.insert(output.id) {
+                let value = self.columns.column(output.id);
+                output.id = self.columns.add(&column.name, crate::walk::type_of(&value));
+                copies.push((output.id, value));
+            }
         }
+        bound.input = bound.input.projected(copies);
         Ok(bound)
     }
 
@@ -57,7 +73,9 @@ impl Binder<'_> {
         let ctes = std::mem::take(&mut self.ctes);
         let aggregate_levels = std::mem::take(&mut self.aggregate_levels);
         let check_as = std::mem::replace(&mut self.check_as, owner);
+        let variables = std::mem::take(&mut self.variables);
         let bound = self.nested(|binder| binder.item_query(query, lock));
+        self.variables = variables;
         self.levels = levels;
         self.ctes = ctes;
         self.aggregate_levels = aggregate_levels;

@@ -159,6 +159,17 @@ impl Binder<'_> {
                 location,
             ));
         }
+        if window.0.kind == FunctionKind::Window && call.filter.is_some() {
+            return Err(super::unsupported(
+                "FILTER is not implemented for non-aggregate window functions",
+                location,
+            ));
+        }
+        if window.0.kind == FunctionKind::Aggregate && call.arguments.is_empty() && !call.star {
+            let message =
+                format!("{name}(*) must be used to call a parameterless aggregate function");
+            return Err(error(sqlstate::WRONG_OBJECT_TYPE, message, location));
+        }
         window.1.frame = self.frame(&specification)?;
         let id = self.columns.add(window.0.name, window.1.ty);
         let below = super::collations::type_below(&window.1.arguments);
@@ -291,7 +302,17 @@ impl Binder<'_> {
             ast::FrameBound::Following(offset) => (offset, false),
         };
         let offset_location = location_of(offset);
-        let offset = self.expr(offset)?;
+        let word = match mode {
+            FrameMode::Rows => "ROWS",
+            FrameMode::Range => "RANGE",
+            FrameMode::Groups => "GROUPS",
+        };
+        let references = self.level().references.len();
+        let offset = self.in_clause(Clause::WindowFrame, |binder| binder.expr(offset))?;
+        if self.level().references.len() > references {
+            let message = format!("argument of {word} must not contain variables");
+            return Err(error(sqlstate::INVALID_COLUMN_REFERENCE, message, offset_location));
+        }
         let (offset, range) = if mode == FrameMode::Range {
             let [key] = specification.order.as_slice() else {
                 return Err(error(
@@ -304,7 +325,9 @@ impl Binder<'_> {
             let mut offset = offset;
             if type_of(&offset).oid == oid::UNKNOWN {
                 let wanted = match ty {
-                    oid::DATE | oid::TIME | oid::TIMESTAMP | oid::TIMESTAMPTZ => oid::INTERVAL,
+                    oid::DATE | oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ => {
+                        oid::INTERVAL
+                    }
                     other => other,
                 };
                 offset = self.coerce(offset, wanted, offset_location)?;
@@ -350,7 +373,6 @@ impl Binder<'_> {
             };
             (offset, Some(RangeOffset { add, subtract, result: add.result }))
         } else {
-            let word = if mode == FrameMode::Rows { "ROWS" } else { "GROUPS" };
             let source = type_of(&offset).oid;
             let ty = types::SqlType::new(oid::INT8);
             let context = functions::CastContext::Implicit;
@@ -376,17 +398,17 @@ impl Binder<'_> {
 }
 
 impl Binder<'_> {
-    /// Computes below the windows the keys that have subqueries: a key is used twice, to sort and to find where a
+    /// Computes below the windows the keys that are volatile or have subqueries: a key is used twice, to sort and to find where a
     /// partition ends, and a subquery is planned in one place only.
     pub fn window_keys(&mut self, input: Logical, windows: &mut [BoundWindow]) -> Logical {
         let mut items: Vec<(ColumnId, Expr)> = Vec::new();
         for window in windows {
             let order = window.order.iter_mut().map(|key| &mut key.expression);
             for key in window.partition.iter_mut().chain(order) {
-                if !walk::has_subplan(key) {
+                if !walk::has_subplan(key) && !walk::is_volatile(key) {
                     continue;
                 }
-                let id = match items.iter().find(|item| walk::same(&item.1, key)) {
+                let id = match items.iter().find(|item| walk::same_text(&item.1, key)) {
                     Some(item) => item.0,
                     None => {
                         let id = self.columns.add("key", type_of(key));

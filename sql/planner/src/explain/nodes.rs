@@ -542,6 +542,8 @@ impl Writer {
                 }
                 ScanColumn::RowKey => self.qualified(alias, "ctid"),
                 ScanColumn::TableOid => self.qualified(alias, "tableoid"),
+                ScanColumn::Xmin => self.qualified(alias, "xmin"),
+                ScanColumn::Xmax => self.qualified(alias, "xmax"),
             })
             .collect();
         let index = scan.index.map(|index| &relation.indexes[index]).or(relation.primary_key());
@@ -598,6 +600,8 @@ impl Writer {
                     ScanColumn::Attribute(index) => relation.columns[*index].name.clone(),
                     ScanColumn::RowKey => "ctid".to_owned(),
                     ScanColumn::TableOid => "tableoid".to_owned(),
+                    ScanColumn::Xmin => "xmin".to_owned(),
+                    ScanColumn::Xmax => "xmax".to_owned(),
                 })
                 .collect();
             let text = |expr: &Expr| strip(expression(expr, &names));

@@ -301,15 +301,21 @@ impl Planner<'_> {
         })
     }
 
-    /// One row, whose key is known.
+    /// Rows whose keys are known.
     fn row_access(&self, table: &Table, terms: &[&Expr], whole: &Access) -> Option<Access> {
         let is_key = |expr: &Expr| matches!(stripped(expr), Expr::Column { index, .. } if *index == table.row_key());
         let is_known = |expr: &Expr| {
-            walk::all_columns(expr, &|_| false)
+            walk::all_columns(expr, &|id| id < table.first || id >= table.end())
                 && !walk::is_volatile(expr)
                 && !walk::has_subplan(expr)
         };
-        let (place, key) = terms.iter().enumerate().find_map(|(place, term)| {
+        let (place, key) = table.filter.iter().enumerate().find_map(|(place, term)| {
+            if let Expr::AnyAll { operand, array, function, all: false } = term {
+                let fits = is_key(operand)
+                    && is_known(array)
+                    && crate::explain::deparse::operator_name(function.oid) == Some("=");
+                return fits.then(|| (place, (**array).clone()));
+            }
             let (left, Comparison::Equal, right) = comparison(term)? else { return None };
             let key = match (is_key(left), is_key(right)) {
                 (true, false) => right,
@@ -331,7 +337,7 @@ impl Planner<'_> {
             order: Vec::new(),
             estimate,
             consumed: vec![terms[place].clone()],
-            unique: true,
+            unique: !matches!(terms[place], Expr::AnyAll { .. }),
             read: 1.0,
             ..whole.clone()
         })
@@ -357,7 +363,7 @@ impl Planner<'_> {
         let in_key = |index: &catalog::Index, number: i16| {
             index.columns.iter().any(|column| column.key == IndexKey::Column(number))
         };
-        if needed(table.row_key()) {
+        if (table.row_key()..table.end()).any(needed) {
             return false;
         }
         let types = self.catalog.types();

@@ -36,7 +36,8 @@ impl Planner<'_> {
                 Operator::Project { input: below, expressions: picked }
             }
             Operator::Values { rows }
-                if expressions.iter().all(|expr| matches!(expr, Expr::Column { .. })) =>
+                if !rows.iter().flatten().any(walk::is_volatile)
+                    && expressions.iter().all(|expr| matches!(expr, Expr::Column { .. })) =>
             {
                 let rows = rows.iter().map(|row| pick(&expressions, row)).collect();
                 Operator::Values { rows }

@@ -85,7 +85,9 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
             inner => truth(inner).map(|value| boolean(value.map(|value| !value))),
         },
         Expr::IsNull { operand, negated } => match &**operand {
-            Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated))),
+            // The test of a row is about its fields.
+Expr::Constant { value: Datum::Record(_), .. } => None,
+Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated))),
             _ => None,
         },
         Expr::BooleanTest { operand, value, negated } => {

@@ -143,7 +143,13 @@ impl Cluster {
                 self.items.extend(own);
             }
             Logical::Values { rows, columns } if columns.is_empty() && rows.len() == 1 => {}
-            other => self.leaves.push(other),
+            mut other => {
+                // A LATERAL input may use columns that were pulled up.
+                if !self.items.is_empty() {
+                    substitute_within(&mut other, &self.items);
+                }
+                self.leaves.push(other);
+            }
         }
     }
 
@@ -155,12 +161,21 @@ impl Cluster {
             Logical::Join(Box::new(Join { kind: JoinKind::Inner, left, right, on: Vec::new() }))
         });
         match &mut joined {
-            Logical::Join(join) => join.on = self.terms,
+            Logical::Join(join) if join.kind == JoinKind::Inner => join.on.extend(self.terms),
             _ => joined = joined.filtered(self.terms),
         }
         self.filters.into_iter().zip(self.rights).fold(joined, |left, (filter, right)| {
             Logical::Join(Box::new(Join { kind: filter.kind, left, right, on: filter.on }))
         })
+    }
+}
+
+fn substitute_within(node: &mut Logical, items: &[(ColumnId, Expr)]) {
+    node.expressions_mut(&mut |expr| {
+        *expr = substituted(std::mem::replace(expr, Expr::And(Vec::new())), items)
+    });
+    for input in node.inputs_mut() {
+        substitute_within(input, items);
     }
 }
 
@@ -355,7 +370,8 @@ fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Ph
         estimate.total_cost = left_plan.plan.estimate.total_cost
             + right_plan.plan.estimate.total_cost
             + rows * settings.cpu_row;
-        let order = left_plan.order.clone();
+        // Right rows without a match have NULL keys on the left, anywhere in the result.
+        let order = if keeps_right { Vec::new() } else { left_plan.order.clone() };
         let node = MergeJoin {
             left: left_plan.plan,
             right: right_plan.plan,

@@ -19,7 +19,8 @@ impl Planner<'_> {
             (Some(_), Some(count), Some(offset)) => Some(count.saturating_add(offset)),
             _ => None,
         };
-        let mut inner = need.clone();
+        let mut inner =
+            need.clone().with(limit.with_ties.iter().flatten().map(|key| &key.expression));
         inner.limit = match (&limit.limit, total) {
             (None, _) => None,
             (Some(_), Some(total)) => Some(total as f64),

@@ -10,6 +10,7 @@ pub mod finish;
 pub mod fold;
 pub mod implied;
 pub mod index_shape;
+mod inline_ctes;
 pub mod join_order;
 pub mod joins;
 pub mod limiting;

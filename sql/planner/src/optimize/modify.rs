@@ -4,11 +4,12 @@ use std::cell::RefCell;
 
 use types::{SqlResult, SqlType};
 
+use super::fold;
+use super::inline_ctes::inline_ctes;
 use super::physical::{Need, Physical, Planner};
-use super::{fold, push};
 use crate::bind::Binder;
 use crate::expression::Expr;
-use crate::logical::{Bound, BoundMergeAction, ColumnId, Logical};
+use crate::logical::{Bound, BoundMergeAction, ColumnId, Logical, system_columns};
 use crate::plan::{
     Access, Check, ConflictAction, Cte, Delete, EqualTo, Estimate, Insert, Merge, MergeAction,
     MergeKind, OnConflict, Operator, OutputColumn, Plan, PolicyCheck, Statement, StatementKind,
@@ -28,19 +29,12 @@ pub fn plan_statement(binder: Binder<'_>, bound: Bound) -> SqlResult<Statement> 
         shapes: RefCell::default(),
     };
     let mut bound = bound;
-    match &mut bound {
-        Bound::Query { input, .. } => push::inline_ctes(input, &mut planner.columns),
-        Bound::Insert(insert) => push::inline_ctes(&mut insert.input, &mut planner.columns),
-        Bound::Update(update) => push::inline_ctes(&mut update.input, &mut planner.columns),
-        Bound::Delete(delete) => push::inline_ctes(&mut delete.input, &mut planner.columns),
-        Bound::Merge(merge) => push::inline_ctes(&mut merge.input, &mut planner.columns),
-    }
+    inline_ctes(&mut bound, &mut planner.columns);
     let mut ctes = Vec::new();
     for cte in std::mem::take(&mut planner.columns.ctes) {
         let plan = planner.bound(cte.bound)?;
         planner.cte_rows.push(plan.estimate.rows);
-        let name = cte.name.split('\u{0}').next().unwrap_or_default().to_owned();
-        ctes.push(Cte { name, plan, modifies: cte.modifies });
+        ctes.push(Cte { name: cte.name, plan, modifies: cte.modifies });
     }
     let kind = match &bound {
         Bound::Query { .. } => StatementKind::Select,
@@ -101,6 +95,7 @@ impl Planner<'_> {
                 }
                 let mut layout: Vec<ColumnId> = (update.new..update.new + count).collect();
                 layout.extend(&input.layout);
+                layout.extend(system_columns(update.new, count));
                 let (returning, columns) = self.returning(update.returning, &layout)?;
                 let mut view_checks = update.view_checks;
                 for check in &mut view_checks {
@@ -179,6 +174,7 @@ impl Planner<'_> {
                 let mut layout: Vec<ColumnId> = (merge.new..merge.new + count).collect();
                 layout.extend(&input.layout);
                 layout.push(merge.action);
+                layout.extend(system_columns(merge.new, count));
                 let (returning, columns) = self.returning(merge.returning, &layout)?;
                 let estimate = input.plan.estimate;
                 let policy_checks = self.policy_checks(merge.policy_checks, &layout)?;
@@ -221,6 +217,7 @@ impl Planner<'_> {
         let input = self.exactly(planned, &insert.columns)?;
         let mut both: Vec<ColumnId> = (insert.stored..insert.stored + count).collect();
         both.extend(insert.proposed..insert.proposed + count);
+        both.extend(system_columns(insert.stored, count));
         let action = match insert.action {
             ConflictAction::Nothing => ConflictAction::Nothing,
             ConflictAction::Update { mut assignments, mut condition } => {
@@ -233,8 +230,8 @@ impl Planner<'_> {
                 ConflictAction::Update { assignments, condition }
             }
         };
-        // With the row's key and its table's number.
-        let layout: Vec<ColumnId> = (insert.stored..insert.stored + count + 2).collect();
+        let layout: Vec<ColumnId> =
+            (insert.stored..system_columns(insert.stored, count).end).collect();
         let (returning, columns) = self.returning(insert.returning, &layout)?;
         let mut view_checks = insert.view_checks;
         for check in &mut view_checks {
@@ -318,6 +315,7 @@ fn is_short(expr: &Expr) -> bool {
         Expr::SubPlan(_) => true,
         Expr::Call(call) => {
             matches!(call.function.body, functions::FunctionBody::Routine { .. })
+                || std::ptr::eq(call.function, &crate::intrinsics::RESOLVE_TID)
                 || call.function.volatility == functions::Volatility::Volatile
                     && !QUICK.contains(&call.function.name)
         }

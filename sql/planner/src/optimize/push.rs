@@ -1,12 +1,12 @@
-//! Predicate pushdown, outer join simplification, and WITH queries put in place.
+//! Predicate pushdown and outer join simplification.
 
 use functions::FunctionKind;
 
 use super::disjunctions;
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Columns, Logical};
+use crate::logical::{ColumnId, Logical};
 use crate::plan::{JoinKind, SetKind};
-use crate::walk::{self, all_columns, children};
+use crate::walk::{self, all_columns};
 
 /// Moves conditions as far down as they mean the same. `conditions` hold above `node`.
 pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
@@ -116,7 +116,9 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
         }
         Logical::Join(join) => push_join(*join, conditions),
         Logical::Sort { input, keys } => {
-            Logical::Sort { input: Box::new(push(*input, conditions)), keys }
+            let (above, through): (Vec<Expr>, Vec<Expr>) =
+                conditions.into_iter().partition(walk::is_volatile);
+            Logical::Sort { input: Box::new(push(*input, through)), keys }.filtered(above)
         }
         Logical::DistinctOn { input, keys, order } => {
             let (through, above): (Vec<Expr>, Vec<Expr>) =
@@ -144,7 +146,10 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             recursive.step = push(recursive.step, Vec::new());
             Logical::Recursive(recursive).filtered(conditions)
         }
-        leaf => leaf.filtered(conditions),
+        leaf @ (Logical::Values { .. }
+        | Logical::Function { .. }
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. }) => leaf.filtered(conditions),
     }
 }
 
@@ -257,6 +262,7 @@ pub fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
         Expr::Or(terms) => terms.iter().all(|term| rejects_nulls(term, of)),
         Expr::IsNull { operand, negated: true } => becomes_null(operand, of),
         Expr::BooleanTest { operand, value: Some(_), negated: false } => becomes_null(operand, of),
+        Expr::AnyAll { operand, all: false, .. } => becomes_null(operand, of),
         other => becomes_null(other, of),
     }
 }
@@ -274,104 +280,8 @@ fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
         Expr::Cast(cast) => becomes_null(&cast.operand, of),
         Expr::Not(operand) => becomes_null(operand, of),
         Expr::InList { operand, .. } => becomes_null(operand, of),
-        Expr::AnyAll { operand, all: false, .. } => becomes_null(operand, of),
+        // Not ANY: over an empty array it is false.
         Expr::And(terms) | Expr::Or(terms) => terms.iter().all(|term| becomes_null(term, of)),
         _ => false,
     }
-}
-
-/// How often each WITH query is read.
-fn count_ctes(node: &mut Logical, columns: &mut Columns, counts: &mut Vec<usize>) {
-    if let Logical::Cte { id, .. } = node {
-        counts[*id] += 1;
-    }
-    let mut inner = Vec::new();
-    node.expressions_mut(&mut |expr| subquery_ids(expr, &mut inner));
-    for id in inner {
-        if let Some(mut subquery) = columns.subqueries[id].take() {
-            count_ctes(&mut subquery.input, columns, counts);
-            columns.subqueries[id] = Some(subquery);
-        }
-    }
-    for input in node.inputs_mut() {
-        count_ctes(input, columns, counts);
-    }
-}
-
-/// The places of subqueries in an expression.
-pub fn subquery_ids(expr: &Expr, found: &mut Vec<usize>) {
-    if let Expr::SubPlan(plan) = expr
-        && let crate::plan::Operator::CteScan { id } = plan.plan.operator
-    {
-        found.push(id);
-    }
-    children(expr, &mut |child| subquery_ids(child, found));
-}
-
-/// Puts WITH queries that are read once in place of their name.
-/// What is not read any more afterwards keeps its place, without rows and without name.
-pub fn inline_ctes(root: &mut Logical, columns: &mut Columns) {
-    if columns.ctes.is_empty() {
-        return;
-    }
-    let mut counts = vec![0; columns.ctes.len()];
-    count_ctes(root, columns, &mut counts);
-    let mut ctes = std::mem::take(&mut columns.ctes);
-    for cte in &mut ctes {
-        if let crate::logical::Bound::Query { input, .. } = &mut cte.bound {
-            count_ctes(input, columns, &mut counts);
-        } else {
-            // A modifying statement's input may read others: those stay shared.
-            counts.iter_mut().for_each(|count| *count += 2);
-        }
-    }
-    columns.ctes = ctes;
-    replace_ctes(root, columns, &counts);
-    for (position, cte) in columns.ctes.iter_mut().enumerate() {
-        if counts[position] == 0 && !cte.modifies {
-            cte.name.clear();
-        }
-        if cte.name.is_empty()
-            && let crate::logical::Bound::Query { input, outputs } = &mut cte.bound
-        {
-            *input = Logical::Values { rows: Vec::new(), columns: Vec::new() };
-            outputs.clear();
-        }
-    }
-}
-
-fn replace_ctes(node: &mut Logical, columns: &mut Columns, counts: &[usize]) {
-    if let Logical::Cte { id, columns: wanted } = node
-        && counts[*id] == 1
-        && !columns.ctes[*id].modifies
-        && !columns.ctes[*id].name.ends_with("\u{0}materialized")
-        && let crate::logical::Bound::Query { input, outputs } = &columns.ctes[*id].bound
-        && !is_volatile_tree(&mut input.clone())
-    {
-        let items = wanted
-            .iter()
-            .zip(outputs)
-            .map(|(&id, output)| (id, columns.column(output.id)))
-            .collect();
-        let place = *id;
-        *node = input.clone().projected(items);
-        columns.ctes[place].name.clear();
-    }
-    let mut inner = Vec::new();
-    node.expressions_mut(&mut |expr| subquery_ids(expr, &mut inner));
-    for id in inner {
-        if let Some(mut subquery) = columns.subqueries[id].take() {
-            replace_ctes(&mut subquery.input, columns, counts);
-            columns.subqueries[id] = Some(subquery);
-        }
-    }
-    for input in node.inputs_mut() {
-        replace_ctes(input, columns, counts);
-    }
-}
-
-pub fn is_volatile_tree(node: &mut Logical) -> bool {
-    let mut volatile = matches!(node, Logical::Lock { .. });
-    node.expressions_mut(&mut |expr| volatile = volatile || walk::is_volatile(expr));
-    volatile || node.inputs_mut().into_iter().any(is_volatile_tree)
 }

@@ -17,8 +17,11 @@ impl Planner<'_> {
         items: Vec<(ColumnId, Expr)>,
         need: &Need,
     ) -> SqlResult<Physical> {
-        let items: Vec<(ColumnId, Expr)> =
-            items.into_iter().filter(|item| need.has(item.0)).collect();
+        // A volatile function is called for its effects even if its result is not used.
+        let items: Vec<(ColumnId, Expr)> = items
+            .into_iter()
+            .filter(|item| need.has(item.0) || walk::is_volatile(&item.1))
+            .collect();
         let mut inner = need.clone();
         inner.columns.retain(|id| items.iter().all(|item| item.0 != *id));
         let passed = inner.columns.clone();
@@ -123,7 +126,9 @@ impl Planner<'_> {
         need: &Need,
     ) -> SqlResult<Physical> {
         let crate::logical::Aggregation { input, keys, sets, mut aggregates, mask } = aggregation;
-        aggregates.retain(|call| need.has(call.0) || keys.is_empty());
+        aggregates.retain(|call| {
+            need.has(call.0) || keys.is_empty() || call.1.arguments.iter().any(walk::is_volatile)
+        });
         let mut used: Vec<Expr> = keys.iter().map(|key| key.1.clone()).collect();
         for (_, call) in &mut aggregates {
             walk::aggregate_mut(call, &mut |expr| used.push(expr.clone()));
@@ -178,6 +183,10 @@ impl Planner<'_> {
         }
         let mut calls = Vec::with_capacity(aggregates.len());
         for (id, mut call) in aggregates {
+            let mut direct = std::mem::take(&mut call.direct);
+            for argument in &mut direct {
+                self.finish(argument, &layout)?;
+            }
             let mut failure = Ok(());
             walk::aggregate_mut(&mut call, &mut |expr| {
                 if failure.is_ok() {
@@ -185,6 +194,7 @@ impl Planner<'_> {
                 }
             });
             failure?;
+            call.direct = direct;
             layout.push(id);
             calls.push(call);
         }

@@ -2,11 +2,12 @@
 
 use types::SqlType;
 
-use super::{decorrelate, push};
+use super::decorrelate;
+use super::selectivity::{Comparison, as_column, comparison};
 use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
 use crate::logical::{Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
-use crate::walk;
+use crate::{tree, walk};
 
 /// Turns subqueries among the conditions of filters into joins, from the bottom up, and correlated aggregates of
 /// conditions and select lists.
@@ -37,7 +38,7 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
                     .filter(|_| !repeated)
                     .and_then(|plan| as_join(plan, negated, &current, columns));
                 if let Some((kind, right, on)) = join {
-                    current = Logical::Join(Box::new(Join { kind, left: current, right, on }));
+                    current = by_row_keys(Join { kind, left: current, right, on });
                     continue;
                 }
                 if !repeated {
@@ -47,7 +48,9 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
             }
             *node = current.filtered(kept);
         }
-        Logical::Project { input, items } if !repeated(items.iter().map(|item| &item.1)) => {
+        Logical::Project { input, items }
+            if !repeated(items.iter().map(|item| &item.1)) && !tree::is_ordered(input) =>
+        {
             for item in items {
                 decorrelate::within(&mut item.1, input, columns);
             }
@@ -60,7 +63,7 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
 fn repeated<'e>(expressions: impl Iterator<Item = &'e Expr>) -> bool {
     let mut found = Vec::new();
     for expr in expressions {
-        push::subquery_ids(expr, &mut found);
+        tree::subquery_ids(expr, &mut found);
     }
     let all = found.len();
     found.sort_unstable();
@@ -116,7 +119,7 @@ fn as_join(
         // Uncorrelated EXISTS is computed once.
         return None;
     }
-    if correlated && !is_plain(&input) {
+    if correlated && (!is_plain(&input) || tree::is_volatile(&mut input, &mut columns.subqueries)) {
         return None;
     }
     columns.subqueries[id] = None;
@@ -197,4 +200,24 @@ pub fn uses_outer(node: &mut Logical, outer: &dyn Fn(usize) -> bool, found: &mut
     for input in node.inputs_mut() {
         uses_outer(input, outer, found);
     }
+}
+
+/// `ctid IN (SELECT … LIMIT n)` reads those rows and not the whole table. Any other join stays as it is.
+fn by_row_keys(join: Join) -> Logical {
+    if let (JoinKind::Semi, Logical::Table(table), Logical::Limit(_), [term]) =
+        (join.kind, &join.left, &join.right, join.on.as_slice())
+        && let Some((left, Comparison::Equal, right)) = comparison(term)
+        && as_column(left) == Some(table.row_key())
+        && let Some(key) = as_column(right)
+    {
+        let left = Logical::Distinct { input: Box::new(join.right), columns: vec![key] };
+        let right = join.left.filtered(join.on);
+        return Logical::Join(Box::new(Join {
+            kind: JoinKind::Inner,
+            left,
+            right,
+            on: Vec::new(),
+        }));
+    }
+    Logical::Join(Box::new(join))
 }

@@ -1,0 +1,50 @@
+//! Comparisons with `ctid`: a value that came from a client is first resolved to a row key (see [`types::tid`]).
+
+use types::{Datum, oid};
+
+use super::Binder;
+use super::expressions::constant;
+use crate::expression::{Expr, SubPlan};
+use crate::intrinsics::{self, RESOLVE_TID};
+use crate::logical::ColumnId;
+use crate::plan::Operator;
+use crate::walk::type_of;
+
+impl Binder<'_> {
+    fn is_system_column(&self, id: ColumnId) -> bool {
+        self.columns.facts.get(id).is_some_and(|facts| facts.table != 0 && facts.attribute == 0)
+    }
+
+    /// Whether a subquery of type `tid` returns a table's `ctid` unchanged.
+    pub(super) fn selects_row_keys(&self, plan: &SubPlan) -> bool {
+        let Operator::CteScan { id } = plan.plan.operator else { return false };
+        self.columns.subqueries[id]
+            .as_ref()
+            .is_some_and(|query| query.columns.iter().all(|id| self.is_system_column(*id)))
+    }
+
+    /// An operand of `operator`, resolved against the tables whose `ctid` the statement names if it is a `tid` or `tid[]`.
+    pub(super) fn resolved_tid(&self, operator: &str, operand: Expr) -> Expr {
+        if self.columns.addressed_tables.is_empty() {
+            return operand;
+        }
+        let ty = type_of(&operand);
+        let is_row_key =
+            matches!(&operand, Expr::Column { index, .. } if self.is_system_column(*index));
+        if is_row_key || !matches!(ty.oid, oid::TID | oid::TID_ARRAY) {
+            return operand;
+        }
+        // A handle without a row equals no ctid, but it has no place in their order.
+        let must_exist = matches!(operator, "<" | "<=" | ">" | ">=");
+        let mut arguments = vec![operand, constant(Datum::Bool(must_exist), oid::BOOL)];
+        let mut pending = self.columns.addressed_tables.clone();
+        while let Some(table) = pending.pop() {
+            limits::check();
+            if let Some(relation) = self.catalog.relation_by_oid(table) {
+                arguments.push(constant(Datum::Oid(relation.table_id.0), oid::OID));
+                pending.extend(relation.partitions.iter().copied().chain(relation.children()));
+            }
+        }
+        intrinsics::call(&RESOLVE_TID, arguments, ty)
+    }
+}

@@ -1,0 +1,59 @@
+//! Functions that the binder adds to plans and that SQL cannot name.
+
+use functions::{EvalContext, FunctionBody, FunctionDef, FunctionKind, Volatility};
+use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
+
+use crate::expression::{Call, Expr};
+use crate::walk::type_of;
+
+/// `(value, must exist, table ids…)`: turns the handles in a `tid` or `tid[]` into row keys. The executor computes it.
+pub static RESOLVE_TID: FunctionDef = define("resolve_tid", FunctionBody::Catalog);
+/// Its argument: lets any expression stand in FROM.
+pub(crate) static IDENTITY: FunctionDef =
+    define("value", FunctionBody::Scalar(|_, arguments| Ok(arguments[0].clone())));
+/// `(record, a NULL of each column's type…)`: the record, if it matches a column definition list.
+pub(crate) static CHECK_RECORD: FunctionDef =
+    define("check_record", FunctionBody::TypedScalar(check_record));
+
+const fn define(name: &'static str, body: FunctionBody) -> FunctionDef {
+    FunctionDef {
+        oid: 0,
+        name,
+        arguments: &[oid::ANY],
+        argument_names: &[],
+        defaults: &[],
+        variadic: oid::ANY,
+        result: oid::ANY,
+        columns: &[],
+        kind: FunctionKind::Scalar,
+        strict: false,
+        volatility: Volatility::Stable,
+        body,
+    }
+}
+
+pub(crate) fn call(function: &'static FunctionDef, arguments: Vec<Expr>, ty: SqlType) -> Expr {
+    let argument_types = arguments.iter().map(|argument| type_of(argument).oid).collect();
+    Expr::Call(Box::new(Call { function, arguments, argument_types, ty, location: 0 }))
+}
+
+fn check_record(
+    _: &dyn EvalContext,
+    arguments: &[Datum],
+    types: &[Oid],
+    _: Oid,
+) -> SqlResult<Datum> {
+    let Datum::Record(fields) = &arguments[0] else { return Ok(Datum::Null) };
+    let actual = fields.iter().map(|field| match field.0 {
+        oid::FIRST_RECORD_SHAPE.. => oid::RECORD,
+        oid::UNKNOWN => oid::TEXT,
+        other => other,
+    });
+    if actual.eq(types[1..].iter().copied()) {
+        return Ok(arguments[0].clone());
+    }
+    Err(SqlError::new(
+        sqlstate::DATATYPE_MISMATCH,
+        "function return row and query-specified return row do not match",
+    ))
+}

@@ -1,0 +1,122 @@
+//! Walks over logical trees that also enter the subqueries of their expressions.
+
+use functions::Volatility;
+
+use crate::expression::Expr;
+use crate::logical::{Bound, Logical, Subquery};
+use crate::plan::{Operator, SetCall};
+use crate::walk;
+
+type Subqueries = [Option<Subquery>];
+
+/// The positions of an expression's subqueries in [`crate::logical::Columns::subqueries`].
+pub fn subquery_ids(expr: &Expr, found: &mut Vec<usize>) {
+    if let Expr::SubPlan(plan) = expr
+        && let Operator::CteScan { id } = plan.plan.operator
+    {
+        found.push(id);
+    }
+    walk::children(expr, &mut |child| subquery_ids(child, found));
+}
+
+/// Visits a node, then everything below what it has become.
+pub fn each_node(
+    node: &mut Logical,
+    subqueries: &mut Subqueries,
+    visit: &mut dyn FnMut(&mut Logical),
+) {
+    visit(node);
+    node.expressions_mut(&mut |expr| each_node_in(expr, subqueries, visit));
+    for input in node.inputs_mut() {
+        each_node(input, subqueries, visit);
+    }
+}
+
+fn each_node_in(expr: &Expr, subqueries: &mut Subqueries, visit: &mut dyn FnMut(&mut Logical)) {
+    let mut ids = Vec::new();
+    subquery_ids(expr, &mut ids);
+    for id in ids {
+        if let Some(mut subquery) = subqueries[id].take() {
+            each_node(&mut subquery.input, subqueries, visit);
+            subqueries[id] = Some(subquery);
+        }
+    }
+}
+
+/// Visits every node of a statement, in whichever clause it is.
+pub fn each_statement_node(
+    bound: &mut Bound,
+    subqueries: &mut Subqueries,
+    visit: &mut dyn FnMut(&mut Logical),
+) {
+    each_node(bound.input_mut(), subqueries, visit);
+    for expr in bound.expressions() {
+        each_node_in(expr, subqueries, visit);
+    }
+}
+
+/// Whether it matters how often the tree is evaluated.
+pub fn is_volatile(node: &mut Logical, subqueries: &mut Subqueries) -> bool {
+    let mut found = false;
+    each_node(node, subqueries, &mut |node| found = found || is_volatile_node(node));
+    found
+}
+
+/// As [`walk::is_volatile`], looking into subqueries.
+pub fn is_volatile_expression(expr: &Expr, subqueries: &mut Subqueries) -> bool {
+    let mut found = walk::is_volatile(expr);
+    each_node_in(expr, subqueries, &mut |node| found = found || is_volatile_node(node));
+    found
+}
+
+fn is_volatile_node(node: &mut Logical) -> bool {
+    let volatile = |call: &SetCall| call.function.volatility == Volatility::Volatile;
+    let mut found = match &*node {
+        Logical::Lock { .. } => true,
+        Logical::Function { calls, .. } => calls.iter().any(volatile),
+        Logical::ProjectSet { calls, .. } => calls.iter().any(|call| volatile(&call.1)),
+        Logical::Values { .. }
+        | Logical::Table(_)
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. }
+        | Logical::Join(_)
+        | Logical::Filter { .. }
+        | Logical::Barrier { .. }
+        | Logical::Project { .. }
+        | Logical::Aggregate(_)
+        | Logical::Window { .. }
+        | Logical::Distinct { .. }
+        | Logical::DistinctOn { .. }
+        | Logical::Sort { .. }
+        | Logical::Limit(_)
+        | Logical::SetOperation(_)
+        | Logical::Recursive(_) => false,
+    };
+    node.expressions_mut(&mut |expr| found = found || walk::is_volatile(expr));
+    found
+}
+
+/// Whether the node's rows are in the order of an ORDER BY, which a join on top of it would lose.
+pub fn is_ordered(node: &Logical) -> bool {
+    limits::check();
+    match node {
+        Logical::Sort { .. } | Logical::DistinctOn { .. } => true,
+        Logical::Limit(limit) => is_ordered(&limit.input),
+        Logical::Filter { input, .. }
+        | Logical::Barrier { input }
+        | Logical::Project { input, .. }
+        | Logical::ProjectSet { input, .. }
+        | Logical::Lock { input, .. } => is_ordered(input),
+        Logical::Values { .. }
+        | Logical::Table(_)
+        | Logical::Function { .. }
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. }
+        | Logical::Join(_)
+        | Logical::Aggregate(_)
+        | Logical::Window { .. }
+        | Logical::Distinct { .. }
+        | Logical::SetOperation(_)
+        | Logical::Recursive(_) => false,
+    }
+}

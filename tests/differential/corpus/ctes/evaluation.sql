@@ -1,0 +1,27 @@
+-- WITH queries in every clause of a write, the members of WITH RECURSIVE, and how far each is computed.
+create table bin (id int primary key, n int, label text);
+insert into bin values (1, 10, 'a'), (2, 20, 'b');
+with c as (select 7 n) insert into bin values (1, 0) on conflict (id) do update set n = (select n from c) returning *;
+with c as (select 7 n) insert into bin values (1, 0) on conflict (id) do update set n = 8 where bin.n in (table c) returning *;
+with c as (select 2 n) update bin set n = (select n from c) where id = (select n from c) returning *;
+with c as (select 3 n) insert into bin values (3) returning (select n from c);
+with c as (select 4 n) delete from bin where id = 3 returning (select n from c);
+with c as (select 5 n) merge into bin using (values (1), (4)) s(k) on id = k when matched and n > (table c) then update set n = (table c) when not matched then insert values (k, (table c));
+with c as (select 6 n, 'z' l) insert into bin values (2) on conflict (id) do update set (label, n) = (select l, c.n + excluded.id from c) returning *;
+with u as (update bin set n = 50 where id = 1 returning n) update bin set n = (select n + 1 from u) where id = 1;
+with bin as (select 9) insert into bin select * from bin;
+select * from bin order by id;
+with recursive a(n) as (select 1 union all select 2) select * from a order by 1;
+with recursive a(n) as (select 1 union select 2.5 order by 1 desc limit 1) select * from a;
+with recursive a(n) as (table seed union all select n * 2 from a where n < 9), seed as (select 3) select * from a order by 1;
+with recursive added as (insert into bin select id + 100 from gone returning id), gone as (delete from bin where id = 9 returning id) table added;
+with recursive a(n) as (select 1 union all table b), b(n) as (select 1 union all table a) table a;
+with recursive a(n) as (select 1 union all select n from a for share) table a;
+with recursive a(n) as (select 1 union all (with p as (table a) select x.n + y.n from p x, p y where x.n < 20)) select * from a order by 1;
+with recursive a(n) as (select 1 union all (with p as materialized (table a), q as materialized (select n + 1 m from p) select m from q where (select max(m) from q) < 4)) select * from a order by 1;
+with recursive a(n) as materialized (select 1 union all select n * 2 from a) select * from a limit 30;
+with recursive a(n) as (select 1 union all select n + 1 from a) select (select sum(n) from (table a limit 3000) s), (select sum(n) from (table a limit 5) s);
+with recursive a(n) as (select 0 union all select (n + 1) % 3 from a where cardinality(a.trail) < 9 and not seen) cycle n set seen using trail select n, seen from a;
+create sequence ticket;
+with c as (select (select nextval('ticket')) v from generate_series(1, 1)) select (select v + 0 * g from c) from generate_series(1, 3) g;
+with c as (select * from nextval('ticket') v) select (select v + 0 * g from c) from generate_series(1, 3) g;
