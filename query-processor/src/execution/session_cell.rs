@@ -358,9 +358,9 @@ impl SessionCell {
         (inner.sequence_changes, values)
     }
 
-    pub fn last_sequence_value(&self) -> Option<i64> {
-        let inner = self.inner.lock();
-        inner.sequence_values.get(&inner.last_sequence?).copied()
+    /// The sequence that `lastval` reads.
+    pub fn last_sequence(&self) -> Option<Oid> {
+        self.inner.lock().last_sequence
     }
 
     pub fn forget_sequences(&self) {

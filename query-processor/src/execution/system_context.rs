@@ -105,12 +105,21 @@ impl SystemContext for StatementEnvironment {
                 let (relation, _) = self.sequence(oid)?;
                 self.session.sequence_value(oid).ok_or_else(|| Self::uncalled(&relation.name))
             }
-            None => self.session.last_sequence_value().ok_or_else(|| {
-                SqlError::new(
-                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                    "lastval is not yet defined in this session",
-                )
-            }),
+            None => {
+                let last = self.session.last_sequence().and_then(|oid| self.catalog.relation(oid));
+                let last = last.ok_or_else(|| {
+                    let message = "lastval is not yet defined in this session";
+                    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                })?;
+                // For its privilege check.
+                catalog::call_function(
+                    &self.catalog,
+                    self,
+                    "currval",
+                    &[types::Datum::Oid(last.oid)],
+                )?;
+                self.current_value(Some(last.oid))
+            }
         }
     }
 

@@ -94,7 +94,10 @@ impl Session {
     fn definitions_committed(&mut self) {
         self.keep_temporary_objects();
         let Some(block) = &mut self.block else { return };
-        for sequence in block.sequences_changed.drain(..) {
+        // A sequence that still exists continues from its block.
+        let is_dropped =
+            |oid: &_| block.catalog.as_ref().is_none_or(|after| after.relation(*oid).is_none());
+        for sequence in block.sequences_changed.drain(..).filter(is_dropped) {
             self.services.shared.sequences.forget(sequence);
         }
         let drops = std::mem::take(&mut block.drops);

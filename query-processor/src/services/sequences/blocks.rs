@@ -157,9 +157,15 @@ impl SequenceAllocator for Blocks {
             services,
             services.run_small(|tau| {
                 let stored = Stored::read(services, oid, tau)?;
-                let (first, count, counter) =
-                    reserve(stored.counter(definition)?, definition, size.max(definition.cache))
-                        .ok_or_else(|| limit_error(definition, name))?;
+                // After ALTER SEQUENCE, continue behind the last used value if no other block came after this one.
+                let from = match held.as_ref().filter(|block| block.stored == stored) {
+                    Some(block) => {
+                        Counter::after(block.unused.first.wrapping_sub(block.unused.increment))
+                    }
+                    None => stored.counter(definition)?,
+                };
+                let (first, count, counter) = reserve(from, definition, size.max(definition.cache))
+                    .ok_or_else(|| limit_error(definition, name))?;
                 let stored = stored.advanced_to(counter);
                 Ok((stored.update(oid), Block::new(definition, stored, first, count, size)))
             }),

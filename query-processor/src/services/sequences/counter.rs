@@ -24,6 +24,11 @@ impl Counter {
         Counter { next, exhausted: false, is_called: false }
     }
 
+    /// Continues behind `last`, with whatever increment and limits the sequence has by then.
+    pub fn after(last: i64) -> Counter {
+        Counter { next: last, exhausted: true, is_called: true }
+    }
+
     /// After `setval`.
     pub fn set(
         definition: &Sequence,
@@ -105,22 +110,22 @@ pub fn reserve(
     definition: &Sequence,
     wanted: i64,
 ) -> Option<(i64, i64, Counter)> {
-    if counter.exhausted {
-        return None;
-    }
-    let first = counter.next;
+    let wrapped = if definition.increment > 0 { definition.minimum } else { definition.maximum };
+    // The limits may have changed since the counter was stored.
+    let step = if counter.exhausted { definition.increment } else { 0 };
+    let limits = definition.minimum..=definition.maximum;
+    let first = counter.next.checked_add(step).filter(|next| limits.contains(next));
+    let is_before_start =
+        (counter.next < wrapped) == (definition.increment > 0) && counter.next != wrapped;
+    let first = first.or((definition.cycle || is_before_start).then_some(wrapped))?;
     let room = if definition.increment > 0 {
         (i128::from(definition.maximum) - i128::from(first)) / i128::from(definition.increment)
     } else {
         (i128::from(first) - i128::from(definition.minimum)) / -i128::from(definition.increment)
     };
-    if room < 0 {
-        return None;
-    }
     let count = i64::try_from((room + 1).min(i128::from(wanted))).unwrap_or(wanted);
     let after = i128::from(first) + i128::from(count) * i128::from(definition.increment);
     let outside = after > i128::from(definition.maximum) || after < i128::from(definition.minimum);
-    let wrapped = if definition.increment > 0 { definition.minimum } else { definition.maximum };
     let counter = match (outside, definition.cycle) {
         (false, _) => Counter {
             next: i64::try_from(after).unwrap_or(wrapped),
