@@ -142,7 +142,7 @@ fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Ve
         while let Some((relation, role, only)) = pending.pop() {
             check(catalog, role, &relation, lock.mode)?;
             if relation.kind == RelationKind::Table {
-                let mut tree = definition::locks::partition_tree(catalog, &relation);
+                let mut tree = catalog.with_descendants(relation.oid);
                 tree.truncate(if only { 1 } else { tree.len() });
                 relations.extend(tree.iter().filter_map(|oid| catalog.relation(*oid)).cloned());
             } else if let Some(view) = relation.view.as_ref().filter(|_| !relation.is_virtual())

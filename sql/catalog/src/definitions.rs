@@ -222,7 +222,7 @@ pub fn index(scope: &Scope<'_>, relation: &Relation, index: &Index, qualified: b
         objects::relation_name(scope.catalog, scope.context, relation.oid)
             .unwrap_or_else(|| quote_identifier(&relation.name))
     };
-    let method = if index.method.is_empty() { "btree" } else { &index.method };
+    let method = if index.method.is_empty() { "btree" } else { index.access_method() };
     let columns: Vec<String> = index
         .columns
         .iter()

@@ -554,14 +554,33 @@ impl Routine {
 }
 
 impl Index {
-    /// A row has an entry for each part of its values: `USING gin`.
+    /// Precedes `method` where an inverted index serves a method other than `gin`.
+    pub const INVERTED: &str = "inverted ";
+
+    /// The method as SQL names it.
+    pub fn access_method(&self) -> &str {
+        self.method.trim_start_matches(Index::INVERTED)
+    }
+
+    /// A row has an entry for each part of its values.
     pub fn is_inverted(&self) -> bool {
-        self.method == "gin"
+        self.method == "gin" || self.method.starts_with(Index::INVERTED)
+    }
+
+    /// The operator class of a column of a `gin`, `gist`, `spgist` or `brin` index.
+    pub fn listed_class(
+        &self,
+        column: &IndexColumn,
+    ) -> Option<&'static functions::inverted::OperatorClass> {
+        functions::inverted::OperatorClass::named(
+            self.access_method(),
+            column.operator_class.as_ref()?,
+        )
     }
 
     /// Its keys can be looked up, and are in the order of its columns.
     pub fn is_ordered(&self) -> bool {
-        !matches!(self.method.as_str(), "gin" | "hash") && !self.is_vector()
+        self.method != "hash" && !self.is_inverted() && !self.is_vector()
     }
 
     /// It finds rows whose vectors are near to one: `USING ivfflat` and `USING hnsw`.
@@ -584,10 +603,8 @@ impl Index {
             return Vec::new();
         }
         let classes = self.columns.iter().map(|column| {
-            let name = column.operator_class.as_deref().unwrap_or("array_ops");
-            let name = name.rsplit('.').next().unwrap_or(name);
-            functions::inverted::InvertedClass::named(name)
-                .map_or(functions::inverted::InvertedClass::Array, |found| found.0)
+            self.listed_class(column)
+                .map_or(functions::inverted::InvertedClass::Array, |found| found.class)
         });
         classes.collect()
     }

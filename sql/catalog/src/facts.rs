@@ -144,9 +144,28 @@ fn parse_rows() -> HashMap<&'static str, Vec<Row>> {
         if name == "pg_collation" {
             rows.extend(icu_collations());
         }
+        if let "pg_opclass" | "pg_opfamily" = name {
+            add_listed_classes(&mut rows, relation.columns.len());
+        }
         tables.insert(name, rows);
     }
     tables
+}
+
+/// Each class is its own family, whose row is the first `width` columns of the class's.
+fn add_listed_classes(rows: &mut Vec<Row>, width: usize) {
+    const FIRST_CLASS: Oid = 14_000;
+    for (class, number) in functions::inverted::OperatorClass::all().iter().zip(FIRST_CLASS..) {
+        let method = crate::pg_catalog::classes::method_oid(class.method);
+        let is_same = |row: &Row| matches!(&row[..], [_, Datum::Oid(of), Datum::Text(name), ..] if *of == method && **name == *class.name);
+        if !rows.iter().any(is_same) {
+            let mut row = vec![Datum::Oid(number), Datum::Oid(method), Datum::text(&*class.name)];
+            row.extend([PG_CATALOG, BOOTSTRAP_ROLE, number, class.input].map(Datum::Oid));
+            row.extend([Datum::Bool(class.is_default), Datum::Oid(0)]);
+            row.truncate(width);
+            rows.push(row);
+        }
+    }
 }
 
 /// Rows of `pg_collation` for what the library of collations knows.

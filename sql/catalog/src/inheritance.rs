@@ -142,6 +142,31 @@ impl Catalog {
         table.parents().filter(has).collect()
     }
 
+    /// The constraints and constraint triggers with this name in the first schema that has any, and the partitions' copies
+    /// of them. Each comes with whether it is deferrable.
+    pub fn constraints_named(&self, schemas: &[Oid], name: &str) -> Vec<(Oid, bool)> {
+        let mut pending = Vec::new();
+        for schema in schemas {
+            for table in self.relations().filter(|table| table.schema == *schema) {
+                pending.extend(table.constraint(name).map(|one| (table, one.oid, one.deferrable)));
+                let triggers =
+                    table.triggers.iter().filter(|one| one.constraint && one.name == name);
+                pending.extend(triggers.map(|one| (table, one.oid, one.deferrable)));
+            }
+            if !pending.is_empty() {
+                break;
+            }
+        }
+        let mut found = Vec::new();
+        while let Some((table, oid, deferrable)) = pending.pop() {
+            found.push((oid, deferrable));
+            for partition in table.partitions.iter().filter_map(|oid| self.relation(*oid)) {
+                pending.extend(partition.child_object(oid).map(|own| (partition, own, deferrable)));
+            }
+        }
+        found
+    }
+
     /// Foreign keys that can reference rows of the table: those to it and those to a partitioned table above it.
     pub fn foreign_keys_into(&self, table: Oid) -> Vec<(Arc<Relation>, Constraint)> {
         let above = closure(table, |oid| {

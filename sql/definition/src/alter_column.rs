@@ -456,6 +456,7 @@ impl Run<'_> {
         let collation = self.collation(collation, new.oid)?;
         table.columns[place].collation = collation;
         self.retype_expressions(&mut table)?;
+        self.reclassify_indexes(&mut table)?;
         if stays {
             self.changes_definition(table.oid, false);
         } else {
@@ -505,20 +506,6 @@ impl Run<'_> {
                 let ty = self.stored_text(|| analysis.expression(&mut expr))?;
                 *type_oid = ty.oid;
                 *modifier = ty.modifier;
-            }
-        }
-        for index in table.indexes.iter_mut().filter(|index| index.is_inverted()) {
-            for column in &mut index.columns {
-                let ty = match &column.key {
-                    IndexKey::Column(number) => {
-                        copy.column_by_number(*number).map_or(0, |column| column.type_oid)
-                    }
-                    IndexKey::Expression { type_oid, .. } => *type_oid,
-                };
-                let class = self
-                    .inverted_class(ty, column.operator_class.as_deref())
-                    .or_else(|_| self.inverted_class(ty, None))?;
-                column.operator_class = Some(class);
             }
         }
         for constraint in &copy.constraints {

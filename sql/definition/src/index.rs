@@ -1,12 +1,14 @@
 //! CREATE INDEX.
 
 use catalog::{Index, IndexColumn, IndexKey, IndexState, Relation, RelationKind};
-use functions::inverted::InvertedClass;
 use syntax::ast::{CreateIndex, Expr, IndexBuild, IndexElement, NullsOrder, SortDirection};
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::analysis::queries::name_of;
 use crate::analysis::{Analysis, Clause};
+use crate::index_method::{
+    check_class_options, choose_structure, has_listed_classes, require_method,
+};
 use crate::names::joined;
 use crate::run::{Run, error, unsupported};
 use crate::sequence::option_text;
@@ -86,7 +88,7 @@ impl Run<'_> {
                 self.choose_relation_name(table.schema, None, &table.name, &second, "idx", false)
             }
         };
-        let index = Index {
+        let mut index = Index {
             oid: self.allocate()?,
             name,
             number: 0,
@@ -102,6 +104,7 @@ impl Run<'_> {
             comment: None,
             options: option_text(&create.options),
         };
+        choose_structure(&mut index);
         self.changes_definition(table.oid, true);
         let before = self.known_relation(table.oid)?;
         self.add_index(&mut table, index, false)?;
@@ -118,10 +121,16 @@ impl Run<'_> {
         method: &str,
         element: &IndexElement,
     ) -> SqlResult<(IndexColumn, String)> {
+        if let Expr::Collate(collate) = &element.expr {
+            let collation = element.collation.clone().or(Some(collate.collation.clone()));
+            let inner = IndexElement { expr: collate.expr.clone(), collation, ..element.clone() };
+            return self.index_column(table, method, &inner);
+        }
         let (descending, nulls_first) = order(method, element)?;
         let (key, ty, name) = match &element.expr {
             Expr::ColumnRef(reference) if reference.fields.len() == 1 && !reference.star => {
                 let name = &reference.fields[0];
+                crate::table::columns::refuse_system_column(name, "create an index on")?;
                 let column = table.column(name).ok_or_else(|| {
                     error(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))
                 })?;
@@ -158,9 +167,11 @@ impl Run<'_> {
                 (key, ty.oid, name.unwrap_or_else(|| "expr".to_owned()))
             }
         };
+        self.require_storable(ty, &name)?;
         let named = element.operator_class.as_ref().map(crate::names::written);
-        let operator_class = if method == "gin" {
-            Some(self.inverted_class(ty, named.as_deref())?)
+        let operator_class = if has_listed_classes(method) {
+            check_class_options(method, &element.operator_class_options)?;
+            Some(self.listed_class(method, ty, named.as_deref())?)
         } else if matches!(method, "ivfflat" | "hnsw") {
             Some(self.vector_class(table, &key, method, named.as_deref())?)
         } else {
@@ -175,42 +186,6 @@ impl Run<'_> {
             operator_class,
         };
         Ok((column, name))
-    }
-
-    /// The operator class of a column of an inverted index, by the name given or by its type.
-    pub(crate) fn inverted_class(&self, type_oid: Oid, named: Option<&str>) -> SqlResult<String> {
-        let base = functions::type_catalog::base_type(&self.catalog, type_oid);
-        let is_array = functions::type_catalog::element_type(&self.catalog, base) != 0;
-        let Some(name) = named else {
-            return match InvertedClass::default_of(base, is_array) {
-                Some(InvertedClass::Jsonb) => Ok("jsonb_ops".to_owned()),
-                Some(InvertedClass::TextSearch) => Ok("tsvector_ops".to_owned()),
-                Some(_) => Ok("array_ops".to_owned()),
-                None => Err(self.no_default_class(type_oid, "gin")),
-            };
-        };
-        let plain = name.rsplit('.').next().unwrap_or(name);
-        let Some((_, accepted)) = InvertedClass::named(plain) else {
-            return Err(error(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("operator class \"{name}\" does not exist for access method \"gin\""),
-            ));
-        };
-        let fits = match accepted {
-            oid::ANYARRAY => is_array,
-            oid::TEXT => matches!(base, oid::TEXT | oid::VARCHAR),
-            accepted => accepted == base,
-        };
-        if !fits {
-            return Err(error(
-                sqlstate::DATATYPE_MISMATCH,
-                format!(
-                    "operator class \"{name}\" does not accept data type {}",
-                    self.type_name(type_oid)
-                ),
-            ));
-        }
-        Ok(plain.to_owned())
     }
 
     pub(crate) fn no_default_class(&self, type_oid: Oid, method: &str) -> SqlError {
@@ -255,33 +230,6 @@ impl Run<'_> {
             ));
         }
         Ok(predicate.to_string())
-    }
-}
-
-/// Whether there is such an access method, and whether it can do what the statement asks of it.
-fn require_method(method: &str, create: &CreateIndex) -> SqlResult<()> {
-    let refused = |what: &str| {
-        Err(unsupported(format!("access method \"{method}\" does not support {what}")))
-    };
-    match method {
-        "btree" => Ok(()),
-        "hash" | "gin" if create.unique => refused("unique indexes"),
-        "hash" | "gin" if !create.including.is_empty() => refused("included columns"),
-        "hash" if create.elements.len() > 1 => refused("multicolumn indexes"),
-        "hash" => Ok(()),
-        "gin" => known_options(create, &["fastupdate", "gin_pending_list_limit"]),
-        "gist" | "spgist" | "brin" => {
-            Err(unsupported(format!("access method \"{method}\" is not supported")))
-        }
-        "ivfflat" | "hnsw" if create.unique => refused("unique indexes"),
-        "ivfflat" | "hnsw" if !create.including.is_empty() => refused("included columns"),
-        "ivfflat" | "hnsw" if create.elements.len() > 1 => refused("multicolumn indexes"),
-        "ivfflat" => crate::vector_index::check_lists(create),
-        "hnsw" => crate::vector_index::check_graph(create),
-        _ => Err(error(
-            sqlstate::UNDEFINED_OBJECT,
-            format!("access method \"{method}\" does not exist"),
-        )),
     }
 }
 

@@ -159,6 +159,7 @@ mod dispatch;
 mod drop;
 mod grant;
 mod index;
+mod index_method;
 mod inheritance;
 pub mod locks;
 mod names;

@@ -1,4 +1,4 @@
-//! What an inverted index (`USING gin`) holds of a value, and what a condition asks of it.
+//! What an inverted index holds of a value, and what a condition asks of it.
 //!
 //! A value has any number of *entries*, byte strings that are compared for equality and by their
 //! beginning. A condition becomes an [`EntryQuery`] that every value for which the condition holds
@@ -11,7 +11,12 @@
 //! | `jsonb_path_ops` | a hash of each scalar with its path | `@>` `@?` `@@` |
 //! | `tsvector_ops` | its words | `@@` |
 //! | `gin_trgm_ops` | three letters in a row, of each word | `%` `~~` `~~*` `=` |
+//! | btree_gin, btree_gist, minmax | the value | `=` `<` `<=` `>` `>=` |
+//! | `range_ops` | its start and the size of its length | `&&` `@>` `<@` `=`, adjacency |
+//! | `inet_ops` | the same, of its network | `&&` `<<` `<<=` `>>` `>>=` `=` |
 
+mod classes;
+mod intervals;
 mod json;
 #[cfg(test)]
 mod tests;
@@ -19,6 +24,8 @@ mod tests;
 use encoding::{KeyColumn, key};
 use types::text_search::{Query, Vector};
 use types::{Array, Datum, Oid, SqlResult, oid};
+
+pub use classes::OperatorClass;
 
 use crate::bodies::arguments::wrong_kind;
 use crate::bodies::extensions::trigrams;
@@ -35,6 +42,12 @@ pub enum InvertedClass {
     JsonbPath,
     TextSearch,
     Trigram,
+    /// Whole values of this type, in their order.
+    Scalar(Oid),
+    Range,
+    Network,
+    /// No entries and no operators.
+    Opaque,
 }
 
 /// What a condition asks of an index.
@@ -47,6 +60,8 @@ pub enum EntryQuery {
     Entry(Vec<u8>),
     /// Any entry that begins so.
     Prefix(Vec<u8>),
+    /// Any entry from the first to the second, both included.
+    Between(Vec<u8>, Vec<u8>),
     And(Vec<EntryQuery>),
     Or(Vec<EntryQuery>),
 }
@@ -117,26 +132,14 @@ const NULL_ELEMENT: u8 = 1;
 const EMPTY_ARRAY: u8 = 2;
 
 impl InvertedClass {
-    /// The class with this name, and the type that it takes.
-    pub fn named(name: &str) -> Option<(InvertedClass, Oid)> {
-        Some(match name {
-            "array_ops" => (InvertedClass::Array, oid::ANYARRAY),
-            "jsonb_ops" => (InvertedClass::Jsonb, oid::JSONB),
-            "jsonb_path_ops" => (InvertedClass::JsonbPath, oid::JSONB),
-            "tsvector_ops" => (InvertedClass::TextSearch, oid::TSVECTOR),
-            "gin_trgm_ops" => (InvertedClass::Trigram, oid::TEXT),
-            _ => return None,
-        })
-    }
-
-    /// The class that a type has by itself. `is_array` is said by the catalog that knows the type.
-    pub fn default_of(base: Oid, is_array: bool) -> Option<InvertedClass> {
-        match base {
-            oid::JSONB => Some(InvertedClass::Jsonb),
-            oid::TSVECTOR => Some(InvertedClass::TextSearch),
-            _ if is_array => Some(InvertedClass::Array),
-            _ => None,
-        }
+    /// Whether entries can be compared with those of an operand of this type.
+    pub fn takes_operand(self, operand: Oid) -> bool {
+        let family = |ty: Oid| match ty {
+            oid::INT2 | oid::INT4 => oid::INT8,
+            oid::FLOAT4 => oid::FLOAT8,
+            other => other,
+        };
+        !matches!(self, InvertedClass::Scalar(own) if family(own) != family(operand))
     }
 
     /// Whether the class answers this operator, the indexed value on its left.
@@ -147,6 +150,10 @@ impl InvertedClass {
             InvertedClass::JsonbPath => &["@>", "@?", "@@"],
             InvertedClass::TextSearch => &["@@", "@@@"],
             InvertedClass::Trigram => &["%", "~~", "~~*", "="],
+            InvertedClass::Scalar(_) => &["=", "<", "<=", ">", ">="],
+            InvertedClass::Range => &["&&", "@>", "<@", "=", "-|-"],
+            InvertedClass::Network => &["&&", "<<", "<<=", ">>", ">>=", "="],
+            InvertedClass::Opaque => &[],
         };
         names.contains(&name)
     }
@@ -154,7 +161,9 @@ impl InvertedClass {
     /// The entries of a value, sorted and without duplicates.
     pub fn entries(self, value: &Datum) -> SqlResult<Vec<Vec<u8>>> {
         let mut entries = match (self, value) {
-            (_, Datum::Null) => Vec::new(),
+            (_, Datum::Null) | (InvertedClass::Opaque, _) => Vec::new(),
+            (InvertedClass::Scalar(ty), _) => vec![intervals::scalar_entry(value, ty)?],
+            (InvertedClass::Range | InvertedClass::Network, _) => vec![intervals::entry(value)],
             (InvertedClass::Array, Datum::Array(array)) => array_entries(array)?,
             (InvertedClass::Jsonb, Datum::Jsonb(json)) => json::entries(json)?,
             (InvertedClass::JsonbPath, Datum::Jsonb(json)) => json::path_entries(json)?,
@@ -178,6 +187,12 @@ impl InvertedClass {
         match (self, argument) {
             // All these operators are strict.
             (_, Datum::Null) => Ok(EntryQuery::Nothing),
+            (InvertedClass::Scalar(ty), _) => {
+                Ok(intervals::scalar_query(operator, intervals::scalar_entry(argument, ty)?))
+            }
+            (InvertedClass::Range | InvertedClass::Network, _) => {
+                Ok(intervals::query(operator, argument))
+            }
             (InvertedClass::Array, Datum::Array(array)) => array_query(operator, array),
             (InvertedClass::Jsonb, _) => json::query(operator, argument),
             (InvertedClass::JsonbPath, _) => json::path_query(operator, argument),

@@ -134,7 +134,7 @@ pub(super) fn call(
             .catalog
             .table_of_index(object)
             .and_then(|relation| relation.index_by_oid(object))
-            .map_or(Datum::Null, |index| index_property(&index.method, arguments.text(1))),
+            .map_or(Datum::Null, |index| index_property(index.access_method(), arguments.text(1))),
         "pg_indexam_has_property" => access_method_name(object)
             .map_or(Datum::Null, |method| method_property(method, arguments.text(1))),
         _ => return None,

@@ -23,7 +23,12 @@ const HEAP: Oid = 2;
 
 /// The `pg_am` number of an index's access method.
 fn access_method(index: &Index) -> Oid {
-    match index.method.as_str() {
+    method_oid(index.access_method())
+}
+
+pub fn method_oid(method: &str) -> Oid {
+    match method {
+        "brin" => 3580,
         "hash" => 405,
         "gin" => 2742,
         "gist" => 783,
@@ -482,8 +487,19 @@ pub fn btree_class_named(name: &str) -> Oid {
 /// The operator class that a column of the index has unless it names another: the access method's default for the type.
 pub fn default_operator_class(catalog: &Catalog, index: &Index, type_oid: Oid) -> Oid {
     let base = functions::type_catalog::base_type(catalog, type_oid);
+    let default =
+        |wanted: Oid| operator_class(index, |input, is_default, _| input == wanted && is_default);
+    match default(base) {
+        0 => default(class_input_type(catalog, base)),
+        exact => exact,
+    }
+}
+
+/// The type whose operator classes serve a base type that has none of its own.
+pub fn class_input_type(catalog: &Catalog, base: Oid) -> Oid {
     let facts = functions::TypeCatalog::facts(catalog, base);
-    let wanted = match base {
+    match base {
+        oid::CIDR => oid::INET,
         oid::VARCHAR => oid::TEXT,
         _ if facts.is_some_and(|facts| facts.kind == functions::TypeKind::Enum) => oid::ANYENUM,
         _ if facts.is_some_and(|facts| facts.category == 'A') => oid::ANYARRAY,
@@ -492,8 +508,7 @@ pub fn default_operator_class(catalog: &Catalog, index: &Index, type_oid: Oid) -
             oid::ANYMULTIRANGE
         }
         base => base,
-    };
-    operator_class(index, |input, is_default, _| input == wanted && is_default)
+    }
 }
 
 fn operator_class(index: &Index, fits: impl Fn(Oid, bool, &str) -> bool) -> Oid {

@@ -22,6 +22,7 @@ impl Run<'_> {
         if !parent.is_partitioned() {
             return Err(not_partitioned(parent));
         }
+        self.partition_bound(parent, bound)?;
         let mut table = (*self.relation_elsewhere(name)?).clone();
         self.require_relation_owner(&table)?;
         if table.kind != RelationKind::Table {

@@ -55,14 +55,19 @@ impl Run<'_> {
         reason: Reason,
     ) -> SqlResult<()> {
         let constraint = constraint_of(parent, index.oid);
+        // CREATE INDEX adopts an incomplete partitioned index, unless that would leave a key unenforced.
+        let may_wait = reason == Reason::Altered && table.is_partitioned() && !parent.is_key(index);
         let existing = table.indexes.iter().find(|own| {
-            own.state == IndexState::Valid
+            (own.state == IndexState::Valid || may_wait)
                 && table.parent_object(own.oid).is_none()
                 && matches((parent, index), (table, own))
                 && (constraint.is_none() || constraint_of(table, own.oid).is_some())
         });
         let own = match existing {
-            Some(own) => own.oid,
+            Some(own) if own.state == IndexState::Valid => own.oid,
+            Some(own) => {
+                self.set_state_upwards(index.oid, IndexState::Invalid).map(|()| own.oid)?
+            }
             None => {
                 let wanted = for_partition(parent, index, table);
                 let constraint = constraint.map(|of| Constraint { comment: None, ..of.clone() });
@@ -148,11 +153,11 @@ impl Run<'_> {
         }
         self.alter(partition.oid, |partition| link(table, index.oid, partition, own))?;
         self.changes_definition(table.oid, false);
-        self.validate_upwards(index.oid)
+        self.set_state_upwards(index.oid, IndexState::Valid)
     }
 
-    /// Marks a partitioned index valid once all of its parts are, and then the indexes above it.
-    fn validate_upwards(&mut self, index: Oid) -> SqlResult<()> {
+    /// Sets the state of a partitioned index and of those above it. Each is valid only once all of its parts are.
+    fn set_state_upwards(&mut self, index: Oid, state: IndexState) -> SqlResult<()> {
         limits::check();
         let Some(table) = self.catalog.table_of_index(index).cloned() else { return Ok(()) };
         let is_complete = table.partitions.iter().all(|oid| {
@@ -160,15 +165,15 @@ impl Run<'_> {
             let part = partition.and_then(|of| of.index_by_oid(of.child_object(index)?));
             part.is_some_and(|part| part.state == IndexState::Valid)
         });
-        if !is_complete {
+        if state == IndexState::Valid && !is_complete {
             return Ok(());
         }
         self.alter(table.oid, |table| {
             for known in table.indexes.iter_mut().filter(|known| known.oid == index) {
-                known.state = IndexState::Valid;
+                known.state = state;
             }
         })?;
         self.changes_definition(table.oid, false);
-        table.parent_object(index).map_or(Ok(()), |above| self.validate_upwards(above))
+        table.parent_object(index).map_or(Ok(()), |above| self.set_state_upwards(above, state))
     }
 }

@@ -14,6 +14,9 @@ use types::{Oid, SqlResult, sqlstate};
 use crate::Work;
 use crate::run::{Run, error, unsupported};
 
+/// The planner follows a hierarchy no deeper.
+const MAXIMUM_LEVELS: usize = 32;
+
 /// Why a partition gets something from its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
@@ -152,6 +155,12 @@ impl Run<'_> {
         written: &PartitionBound,
         is_new: bool,
     ) -> SqlResult<()> {
+        let depth = |oid: Oid| self.catalog.with_ancestors(oid).len();
+        let height = self.catalog.with_descendants(table.oid).into_iter().map(depth).max();
+        if depth(parent.oid) + height.unwrap_or(1) > MAXIMUM_LEVELS {
+            let message = format!("a partition hierarchy can have at most {MAXIMUM_LEVELS} levels");
+            return Err(error(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
         let bound = self.partition_bound(parent, written)?;
         self.require_room(parent, &table.name, &bound, written)?;
         let default = self.members(parent)?.default_partition();

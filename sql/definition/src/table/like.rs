@@ -158,7 +158,11 @@ impl Run<'_> {
             owned_sequence: None,
             grants: None,
             comment: old.comment.clone().filter(|_| includes(like, "comments")),
-            storage: old.storage.filter(|_| includes(like, "storage")),
+            storage: includes(like, "storage").then(|| {
+                old.storage.unwrap_or(
+                    catalog::pg_catalog::classes::type_layout(&self.catalog, old.type_oid).3,
+                )
+            }),
             statistics_target: None,
             options: Vec::new(),
             ..old.clone()

@@ -111,6 +111,11 @@ impl Reader<'_> {
                 let start = self.key(index, entry_prefix_bytes(column, beginning)?)?;
                 Ok(Some(sorted(self.posting(start, usize::MAX)?.rows)))
             }
+            EntryQuery::Between(first, last) => {
+                let first = self.key(index, entry_bytes(column, first)?)?;
+                let last = self.key(index, entry_bytes(column, last)?)?;
+                Ok(Some(sorted(self.postings(first, &last, usize::MAX)?.rows)))
+            }
             EntryQuery::Or(parts) => {
                 let mut found = Vec::new();
                 for part in parts {
@@ -187,7 +192,12 @@ impl Reader<'_> {
 
     /// The rows of the entries whose keys start so, at least so many if there are.
     fn posting(&mut self, start: Bytes, wanted: usize) -> SqlResult<Posting> {
-        let end = prefix_end(&start).ok_or_else(|| internal("index entry has no upper bound"))?;
+        self.postings(start.clone(), &start, wanted)
+    }
+
+    /// The same for all keys from `start` through those that begin with `last`.
+    fn postings(&mut self, start: Bytes, last: &[u8], wanted: usize) -> SqlResult<Posting> {
+        let end = prefix_end(last).ok_or_else(|| internal("index entry has no upper bound"))?;
         let mut cursor = self.context.scan(ReadRequest {
             start,
             end: end.into(),

@@ -14,6 +14,9 @@ fn satisfies(entries: &[Vec<u8>], query: &EntryQuery) -> bool {
         EntryQuery::All => true,
         EntryQuery::Nothing => false,
         EntryQuery::Entry(entry) => entries.contains(entry),
+        EntryQuery::Between(first, last) => {
+            entries.iter().any(|entry| (first..=last).contains(&entry))
+        }
         EntryQuery::Prefix(prefix) => entries.iter().any(|entry| entry.starts_with(prefix)),
         EntryQuery::And(parts) => parts.iter().all(|part| satisfies(entries, part)),
         EntryQuery::Or(parts) => parts.iter().any(|part| satisfies(entries, part)),

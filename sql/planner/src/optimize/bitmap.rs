@@ -41,6 +41,15 @@ fn swapped(operator: &str) -> Option<&'static str> {
         "@@" => "@@",
         "=" => "=",
         "%" => "%",
+        "-|-" => "-|-",
+        "<" => ">",
+        "<=" => ">=",
+        ">" => "<",
+        ">=" => "<=",
+        "<<" => ">>",
+        "<<=" => ">>=",
+        ">>" => "<<",
+        ">>=" => "<<=",
         _ => return None,
     })
 }
@@ -167,6 +176,7 @@ impl Planner<'_> {
                 direct.chain(turned).find_map(|(key, operator, value, argument)| {
                     let operator = operator.filter(|name| key.class.has_operator(name))?;
                     let fits = walk::same(stripped(value), stripped(&key.key))
+                        && call.function.arguments.iter().all(|ty| key.class.takes_operand(*ty))
                         && self.is_argument(table, argument);
                     if !fits {
                         return None;
@@ -224,7 +234,7 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
     fn count(query: &EntryQuery) -> f64 {
         match query {
             EntryQuery::All | EntryQuery::Nothing => 0.0,
-            EntryQuery::Entry(_) | EntryQuery::Prefix(_) => 1.0,
+            EntryQuery::Entry(_) | EntryQuery::Prefix(_) | EntryQuery::Between(..) => 1.0,
             EntryQuery::And(parts) | EntryQuery::Or(parts) => parts.iter().map(count).sum(),
         }
     }

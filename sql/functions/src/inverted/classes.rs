@@ -1,0 +1,108 @@
+//! The operator classes of `gin`, `gist`, `spgist` and `brin`, and the entries that each stores.
+
+use std::sync::LazyLock;
+
+use types::{Oid, oid};
+
+use super::InvertedClass;
+
+pub struct OperatorClass {
+    pub method: &'static str,
+    pub name: String,
+    pub input: Oid,
+    pub is_default: bool,
+    /// The extension that provides it.
+    pub extension: Option<&'static str>,
+    pub class: InvertedClass,
+}
+
+/// Method, name, input type, whether it is the default, extension, entries.
+type Row = (&'static str, &'static str, Oid, bool, Option<&'static str>, InvertedClass);
+
+const CLASSES: &[Row] = &[
+    ("gin", "array_ops", oid::ANYARRAY, true, None, InvertedClass::Array),
+    ("gin", "jsonb_ops", oid::JSONB, true, None, InvertedClass::Jsonb),
+    ("gin", "jsonb_path_ops", oid::JSONB, false, None, InvertedClass::JsonbPath),
+    ("gin", "tsvector_ops", oid::TSVECTOR, true, None, InvertedClass::TextSearch),
+    ("gin", "gin_trgm_ops", oid::TEXT, false, Some("pg_trgm"), InvertedClass::Trigram),
+    ("gist", "gist_trgm_ops", oid::TEXT, false, Some("pg_trgm"), InvertedClass::Trigram),
+    ("gist", "tsvector_ops", oid::TSVECTOR, true, None, InvertedClass::TextSearch),
+    ("gist", "tsquery_ops", oid::TSQUERY, true, None, InvertedClass::Opaque),
+    ("gist", "point_ops", oid::POINT, true, None, InvertedClass::Opaque),
+    ("gist", "range_ops", oid::ANYRANGE, true, None, InvertedClass::Range),
+    ("gist", "multirange_ops", oid::ANYMULTIRANGE, true, None, InvertedClass::Range),
+    ("gist", "inet_ops", oid::INET, false, None, InvertedClass::Network),
+    ("spgist", "range_ops", oid::ANYRANGE, true, None, InvertedClass::Range),
+    ("spgist", "inet_ops", oid::INET, true, None, InvertedClass::Network),
+    ("spgist", "text_ops", oid::TEXT, true, None, InvertedClass::Scalar(oid::TEXT)),
+    ("brin", "range_inclusion_ops", oid::ANYRANGE, true, None, InvertedClass::Range),
+    ("brin", "inet_inclusion_ops", oid::INET, true, None, InvertedClass::Network),
+];
+
+/// The types of btree_gin, btree_gist and BRIN's minmax and bloom classes, as the class names spell them.
+const SCALARS: &[(&str, Oid)] = &[
+    ("bit", oid::BIT),
+    ("bool", oid::BOOL),
+    ("bpchar", oid::BPCHAR),
+    ("bytea", oid::BYTEA),
+    ("char", oid::CHAR),
+    ("date", oid::DATE),
+    ("enum", oid::ANYENUM),
+    ("float4", oid::FLOAT4),
+    ("float8", oid::FLOAT8),
+    ("inet", oid::INET),
+    ("int2", oid::INT2),
+    ("int4", oid::INT4),
+    ("int8", oid::INT8),
+    ("interval", oid::INTERVAL),
+    ("macaddr", oid::MACADDR),
+    ("macaddr8", oid::MACADDR8),
+    ("money", oid::MONEY),
+    ("name", oid::NAME),
+    ("numeric", oid::NUMERIC),
+    ("oid", oid::OID),
+    ("pg_lsn", oid::PG_LSN),
+    ("text", oid::TEXT),
+    ("time", oid::TIME),
+    ("timestamp", oid::TIMESTAMP),
+    ("timestamptz", oid::TIMESTAMPTZ),
+    ("timetz", oid::TIMETZ),
+    ("uuid", oid::UUID),
+    ("varbit", oid::VARBIT),
+];
+
+static ALL: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
+    let listed = CLASSES.iter().map(|&(method, name, input, is_default, extension, class)| {
+        OperatorClass { method, name: name.to_owned(), input, is_default, extension, class }
+    });
+    let scalar = SCALARS.iter().flat_map(|&(ty, input)| {
+        let variants = [
+            ("gin", format!("{ty}_ops"), true, Some("btree_gin")),
+            ("gist", format!("gist_{ty}_ops"), true, Some("btree_gist")),
+            ("brin", format!("{ty}_minmax_ops"), input != oid::INET, None),
+            ("brin", format!("{ty}_minmax_multi_ops"), false, None),
+            ("brin", format!("{ty}_bloom_ops"), false, None),
+        ];
+        variants.map(|(method, name, is_default, extension)| {
+            let class = InvertedClass::Scalar(input);
+            OperatorClass { method, name, input, is_default, extension, class }
+        })
+    });
+    listed.chain(scalar).collect()
+});
+
+impl OperatorClass {
+    pub fn all() -> &'static [OperatorClass] {
+        &ALL
+    }
+
+    /// `name` may have a schema, which is ignored.
+    pub fn named(method: &str, name: &str) -> Option<&'static OperatorClass> {
+        let name = name.rsplit('.').next().unwrap_or(name);
+        ALL.iter().find(|class| class.method == method && class.name == name)
+    }
+
+    pub fn default_of(method: &str, input: Oid) -> Option<&'static OperatorClass> {
+        ALL.iter().find(|class| class.method == method && class.input == input && class.is_default)
+    }
+}
