@@ -256,7 +256,8 @@ fn relation_parts(catalog: &Catalog, relation: &Relation) -> Vec<Part> {
         .needs(Reference::Type, relation.live_columns().map(|column| column.type_oid))
         .needs(Reference::Relation, relation.live_columns().filter_map(|one| one.owned_sequence))
         .needs(Reference::Object, relation.view.iter().flat_map(|view| view.depends_on.clone()))
-        .needs(Reference::Relation, relation.partition.iter().map(|partition| partition.parent))
+        .needs(Reference::Relation, relation.parents())
+        .needs(Reference::Type, Some(relation.of_type).filter(|oid| *oid != 0))
         .needs(Reference::Relation, relation.partitions.iter().copied());
     let mut parts = vec![whole];
     for index in &relation.indexes {

@@ -523,6 +523,10 @@ impl CatalogView for StatementEnvironment {
 }
 
 impl Environment for StatementEnvironment {
+    fn base_type(&self, type_oid: Oid) -> Oid {
+        functions::type_catalog::base_type(&*self.catalog, type_oid)
+    }
+
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
         self.transaction.get(key)
     }

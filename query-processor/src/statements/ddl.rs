@@ -29,8 +29,9 @@ impl Session {
         self.check_alone(statement)?;
         let again = Arc::new(statement.clone());
         let (environment, made, jobs) = self.plan_ddl(&again).await?;
+        require_no_pending_checks(&environment, &made)?;
         let emptied = match statement {
-            Statement::Truncate(truncate) => truncate::fires(truncate, &environment),
+            Statement::Truncate(_) => truncate::fires(&made),
             _ => Vec::new(),
         };
         if !jobs.is_empty() {
@@ -106,6 +107,32 @@ impl Session {
         };
         Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
     }
+}
+
+/// A deferred check names its row by key, so it would not find the row in a rewritten or dropped table.
+fn require_no_pending_checks(
+    environment: &StatementEnvironment,
+    made: &Definition,
+) -> SqlResult<()> {
+    let rewritten = made.work.iter().filter_map(|work| match work {
+        Work::Rewrite { table, .. } => Some(*table),
+        _ => None,
+    });
+    let dropped = made.changes.iter().filter_map(|change| match change {
+        catalog::DescriptorChange::Remove(oid) => Some(*oid),
+        catalog::DescriptorChange::Put(_) => None,
+    });
+    let mut tables = rewritten.chain(dropped).filter_map(|oid| environment.catalog.relation(oid));
+    tables.find(|table| environment.transaction.has_deferred_on(table.oid)).map_or(
+        Ok(()),
+        |table| {
+            let message = format!(
+                "cannot {} \"{}\" because it has pending trigger events",
+                made.tag, table.name
+            );
+            Err(SqlError::new(sqlstate::OBJECT_IN_USE, message))
+        },
+    )
 }
 
 fn scans_many_rows(environment: &StatementEnvironment, made: &Definition) -> SqlResult<bool> {

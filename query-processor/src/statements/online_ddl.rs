@@ -118,9 +118,11 @@ impl Session {
                 .any(|index| index.is_vector() && jobs.iter().any(|job| job.object == index.oid)),
             _ => false,
         });
-        // What a partitioned table and its partitions get comes to all of them or to none.
+        // What a table and its descendants get comes to all of them or to none.
         let concerns_parts = made.changes.iter().any(|change| match change {
-            DescriptorChange::Put(Descriptor::Relation(relation)) => relation.is_partitioned(),
+            DescriptorChange::Put(Descriptor::Relation(relation)) => {
+                relation.is_partitioned() || relation.has_children() && made.changes.len() > 1
+            }
             _ => false,
         });
         let is_possible = !makes_vectors && !concerns_parts;

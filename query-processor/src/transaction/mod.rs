@@ -583,6 +583,10 @@ impl Transaction {
         taken
     }
 
+    pub fn has_deferred_on(&self, table: types::Oid) -> bool {
+        self.inner.lock().deferred.iter().any(|check| check.child == table)
+    }
+
     /// The running statement succeeded: its writes join those of earlier ones.
     pub fn finish_statement(&self) {
         let mut guard = self.inner.lock();

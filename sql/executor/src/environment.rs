@@ -37,6 +37,11 @@ pub struct ReadRequest {
 /// what this statement has written so far, as uniqueness checks must. If the statement fails, the caller drops the
 /// statement's writes and checks; the executor need not undo anything.
 pub trait Environment: EvalContext {
+    /// The type under a domain; any other type is its own.
+    fn base_type(&self, type_oid: types::Oid) -> types::Oid {
+        type_oid
+    }
+
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>>;
 
     /// Answers in the order of the keys.

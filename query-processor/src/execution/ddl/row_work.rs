@@ -299,6 +299,12 @@ fn qualified(environment: &StatementEnvironment, relation: &Relation) -> String 
     catalog::qualified(schema.map_or("public", |schema| schema.name.as_str()), &relation.name)
 }
 
+/// The FROM item for the rows that a table's constraints cover: its partitions', but not its inheritance children's.
+fn own_rows(environment: &StatementEnvironment, relation: &Relation) -> String {
+    let only = if relation.is_partitioned() { "" } else { "ONLY " };
+    format!("{only}{}", qualified(environment, relation))
+}
+
 fn constraint(relation: &Relation, oid: Oid) -> SqlResult<&catalog::Constraint> {
     relation.constraints.iter().find(|one| one.oid == oid).ok_or_else(|| missing(oid))
 }
@@ -310,7 +316,7 @@ fn validate_check(environment: &Arc<StatementEnvironment>, table: Oid, oid: Oid)
         return Err(missing(oid));
     };
     let text =
-        format!("SELECT 1 FROM {} WHERE NOT ({sql}) LIMIT 1", qualified(environment, &relation));
+        format!("SELECT 1 FROM {} WHERE NOT ({sql}) LIMIT 1", own_rows(environment, &relation));
     if query_all(environment, &text)?.is_empty() {
         return Ok(());
     }
@@ -407,7 +413,7 @@ fn validate_not_null(
     let column = relation.column_by_number(number).ok_or_else(|| missing(table))?;
     let text = format!(
         "SELECT 1 FROM {} WHERE {} IS NULL LIMIT 1",
-        qualified(environment, &relation),
+        own_rows(environment, &relation),
         catalog::quote_identifier(&column.name)
     );
     if query_all(environment, &text)?.is_empty() {
@@ -480,9 +486,9 @@ fn validate_foreign_key(
     let text = format!(
         "SELECT {} FROM {} c WHERE ({}) AND NOT EXISTS (SELECT 1 FROM {} p WHERE {}) LIMIT 1",
         selected.join(", "),
-        qualified(environment, &child),
+        own_rows(environment, &child),
         present.join(joiner),
-        qualified(environment, &parent),
+        own_rows(environment, &parent),
         equal.join(" AND ")
     );
     let rows = query_all(environment, &text)?;

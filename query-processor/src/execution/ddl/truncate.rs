@@ -2,36 +2,21 @@
 
 use std::sync::Arc;
 
-use catalog::Relation;
 use catalog::triggers::TRUNCATE;
+use catalog::{Descriptor, DescriptorChange, Relation};
+use definition::Definition;
 use executor::modify::triggers::{Event, TriggerQueue, after_statement, before_statement};
-use planner::CatalogView;
-use syntax::ast::{DropBehavior, Truncate};
 use types::{Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 
-/// The tables with such triggers that a statement empties. Names that are wrong are the definition's to refuse.
-pub fn fires(truncate: &Truncate, environment: &StatementEnvironment) -> Vec<Oid> {
-    let mut tables: Vec<Arc<Relation>> = Vec::new();
-    for table in &truncate.tables {
-        let named = CatalogView::relation(environment, table.name.schema(), table.name.name());
-        tables.extend(named.ok().flatten());
-    }
-    let mut next = 0;
-    while truncate.behavior == DropBehavior::Cascade && next < tables.len() {
-        for child in tables[next].referenced_by.clone() {
-            if !tables.iter().any(|known| known.oid == child) {
-                tables.extend(environment.catalog.relation(child).cloned());
-            }
-        }
-        next += 1;
-    }
-    let has =
-        |table: &&Arc<Relation>| table.triggers.iter().any(|trigger| trigger.kind & TRUNCATE != 0);
-    let mut numbers: Vec<Oid> = tables.iter().filter(has).map(|table| table.oid).collect();
-    numbers.dedup();
-    numbers
+/// The tables with such triggers among those that a TRUNCATE statement empties.
+pub fn fires(made: &Definition) -> Vec<Oid> {
+    let tables = made.changes.iter().filter_map(|change| {
+        let DescriptorChange::Put(Descriptor::Relation(table)) = change else { return None };
+        table.triggers.iter().any(|trigger| trigger.kind & TRUNCATE != 0).then_some(table.oid)
+    });
+    tables.collect()
 }
 
 fn each(

@@ -6,19 +6,22 @@
 //! RESTRICT is never deferred. A child's check also marks the parent's key, so that a concurrent
 //! transaction cannot take it away.
 
+mod values;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{Column, ConstraintKind, ForeignKey, ReferentialAction, Relation};
+use catalog::{ConstraintKind, ForeignKey, ReferentialAction, Relation};
 use encoding::key as key_encoding;
 use planner::plan::{IncomingKey, OutgoingKey};
 use protocol::key::prefix;
 use protocol::storage::{Direction, StoredRow};
 use protocol::transaction::{Check, ConflictClass};
-use types::{Datum, Oid, Row, SqlError, SqlResult, compare, oid, sqlstate};
+use types::{Datum, Oid, Row, SqlError, SqlResult, compare, sqlstate};
 
+use self::values::{assigned, convert, is_one_to_one, references};
 use super::triggers::{self, Event, TriggerQueue};
 use super::writer::{Held, TableWriter};
 use super::{errors, exclusion, partitions};
@@ -157,7 +160,7 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
         }
         for check in parents.into_values().flatten() {
             let (values, check) = check;
-            if !mark_parent(env, &check.key, &values.values)?
+            if !mark_parent(env, &check.child, &check.key, &values.values)?
                 && child_is_live(
                     env,
                     &check.child,
@@ -247,7 +250,11 @@ fn run_action(
                 }
                 (ReferentialAction::SetNull, _) if is_set => *slot = Datum::Null,
                 (ReferentialAction::SetDefault, _) if is_set => {
-                    let default = target.defaults.iter().find(|known| known.0 == column);
+                    // The default is that of the table that declares the key, not of the partition.
+                    let root = env.target(named_child(env, &change.key)?.oid)?;
+                    let mut defaults = root.defaults.iter();
+                    let default = defaults
+                        .find(|known| root.relation.columns[known.0].name == definition.name);
                     *slot = match default {
                         Some((_, default)) => evaluate(default, &[], &scope)?,
                         None => Datum::Null,
@@ -268,35 +275,6 @@ fn run_action(
         queue.borrow_mut().last.push(change);
     }
     Ok(())
-}
-
-/// A cascaded key as an assignment to the referencing column leaves it.
-fn assigned(
-    env: &dyn Environment,
-    value: &Datum,
-    source: &Column,
-    target: &Column,
-) -> SqlResult<Datum> {
-    if (source.type_oid, source.modifier) == (target.type_oid, target.modifier) {
-        return Ok(value.clone());
-    }
-    let (from, to) = (source.type_oid, target.type_oid);
-    match functions::find_cast(
-        &functions::BuiltinTypes,
-        from,
-        to,
-        functions::CastContext::Assignment,
-    ) {
-        Some(path) if from.max(to) < oid::FIRST_USER_OID => {
-            functions::apply_cast(env, &path, value, target.modifier, false)
-        }
-        _ if value.is_null() => Ok(Datum::Null),
-        // Input functions know domains.
-        _ => {
-            let text = functions::input_output::output(env, from, value)?;
-            functions::input_output::input(env, to, &text, target.modifier)
-        }
-    }
 }
 
 /// Moves a changed row within the partitioned table that declares the foreign key; `false` if the partition declares it.
@@ -382,7 +360,7 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
         // The constraint was dropped since.
         return Ok(());
     };
-    if mark_parent(env, key, &check.values)? {
+    if mark_parent(env, &target.relation, key, &check.values)? {
         return Ok(());
     }
     if !child_is_live(env, &target.relation, &check.row_key, &key.columns, &check.values)? {
@@ -392,7 +370,23 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
 }
 
 /// Looks the parent up and marks it; `false` if there is none.
-fn mark_parent(env: &dyn Environment, key: &OutgoingKey, values: &[Datum]) -> SqlResult<bool> {
+fn mark_parent(
+    env: &dyn Environment,
+    child: &Relation,
+    key: &OutgoingKey,
+    values: &[Datum],
+) -> SqlResult<bool> {
+    let columns = key.columns.iter().zip(&key.parent.indexes[key.parent_index].columns);
+    let converted = columns.zip(values).map(|((own, referenced), value)| {
+        let catalog::IndexKey::Column(number) = referenced.key else { return None };
+        convert(
+            env,
+            value,
+            child.columns[*own].type_oid,
+            key.parent.column_by_number(number)?.type_oid,
+        )
+    });
+    let Some(values) = &converted.collect::<Option<Row>>() else { return Ok(false) };
     if key.parent.is_partitioned() {
         return mark_in_partition(env, key, values);
     }
@@ -411,11 +405,7 @@ fn mark_in_partition(
     let mut row = vec![Datum::Null; key.parent.columns.len()];
     for (column, value) in index.columns.iter().zip(values) {
         let catalog::IndexKey::Column(number) = column.key else { return Ok(false) };
-        let position = number as usize - 1;
-        match convert(value, key.parent.columns[position].type_oid) {
-            Some(value) => row[position] = value,
-            None => return Ok(false),
-        }
+        row[number as usize - 1] = value.clone();
     }
     let scope = Scope::detached(env, &[], &[]);
     let partition = match partitions::route(env, &scope, &target, below, &row) {
@@ -438,14 +428,7 @@ fn mark_in(
 ) -> SqlResult<bool> {
     let codec = RowCodec::cached(parent)?;
     let index = codec.index(parent_index)?;
-    let mut converted = Vec::with_capacity(values.len());
-    for (value, column) in values.iter().zip(&index.columns) {
-        match convert(value, column.type_oid) {
-            Some(value) => converted.push(value),
-            None => return Ok(false),
-        }
-    }
-    let entry_key = codec.unique_key(parent_index, &converted)?;
+    let entry_key = codec.unique_key(parent_index, values)?;
     let Some(value) = env.get_latest(&entry_key)? else {
         return Ok(false);
     };
@@ -486,9 +469,16 @@ fn find_children(
     let child = &change.key.child;
     let codec = RowCodec::cached(child)?;
     let mut wanted = Vec::with_capacity(change.old.len());
-    for (value, &column) in change.old.iter().zip(&change.key.child_columns) {
-        let type_oid = child.columns.get(column).map_or(0, |column| column.type_oid);
-        match convert(value, type_oid) {
+    let pairs = change.key.child_columns.iter().zip(&change.key.columns);
+    let types: Vec<(Oid, Oid)> = pairs
+        .map(|(own, referenced)| {
+            (child.columns[*own].type_oid, change.parent.columns[*referenced].type_oid)
+        })
+        .collect();
+    let searchable =
+        types.iter().take_while(|(own, referenced)| is_one_to_one(env, *own, *referenced));
+    for (value, (own, referenced)) in change.old.iter().zip(searchable) {
+        match convert(env, value, *referenced, *own) {
             Some(value) => wanted.push(value),
             None => return Ok(Vec::new()),
         }
@@ -520,9 +510,9 @@ fn find_children(
                 (stored.key, stored.value)
             };
             let row = codec.decode(&value)?;
-            let matches = change.key.child_columns.iter().zip(&wanted).all(|(&column, value)| {
-                row.get(column)
-                    .is_some_and(|actual| !actual.is_null() && compare::equal(actual, value))
+            let mut columns = change.key.child_columns.iter().zip(&change.old).zip(&types);
+            let matches = columns.all(|((column, old), (own, referenced))| {
+                references(env, (&row[*column], *own), (old, *referenced))
             });
             if matches {
                 found.push((key, row));
@@ -558,28 +548,6 @@ fn child_range(
     let end = protocol::key::prefix_end(&start)
         .ok_or_else(|| internal("key prefix has no upper bound"))?;
     Ok((KeyRange::Range { start: start.into(), end: end.into() }, !index.primary))
-}
-
-/// A value as a column of another type of the same family holds it; `None` if it cannot.
-fn convert(value: &Datum, type_oid: Oid) -> Option<Datum> {
-    let number = match *value {
-        Datum::Int2(number) => i64::from(number),
-        Datum::Int4(number) => i64::from(number),
-        Datum::Int8(number) => number,
-        Datum::Numeric(ref number) if [oid::INT2, oid::INT4, oid::INT8].contains(&type_oid) => {
-            let integer = number.to_i64().ok()?;
-            let same = types::numeric::Numeric::from(integer) == *number;
-            return if same { convert(&Datum::Int8(integer), type_oid) } else { None };
-        }
-        _ => return Some(value.clone()),
-    };
-    match type_oid {
-        oid::INT2 => i16::try_from(number).ok().map(Datum::Int2),
-        oid::INT4 => i32::try_from(number).ok().map(Datum::Int4),
-        oid::INT8 => Some(Datum::Int8(number)),
-        oid::NUMERIC => Some(Datum::Numeric(types::numeric::Numeric::from(number))),
-        _ => Some(value.clone()),
-    }
 }
 
 fn missing_parent(env: &dyn Environment, child: &Relation, key: &OutgoingKey) -> SqlError {

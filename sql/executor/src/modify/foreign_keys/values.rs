@@ -1,0 +1,79 @@
+//! Values of a foreign key whose referencing and referenced columns have different types.
+//!
+//! They are compared as values of the referenced type.
+
+use catalog::Column;
+use functions::{BuiltinTypes, CastContext, apply_cast, find_cast, input_output};
+use types::{Datum, Oid, SqlResult, compare, oid};
+
+use crate::environment::Environment;
+
+/// The equal value of type `to`; `None` if there is none.
+pub(super) fn convert(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) -> Option<Datum> {
+    if from == to {
+        return Some(value.clone());
+    }
+    let (from, to) = (env.base_type(from), env.base_type(to));
+    let cast = |value: &Datum, from, to, context| {
+        apply_cast(env, &find_cast(&BuiltinTypes, from, to, context)?, value, -1, false).ok()
+    };
+    if from == to {
+        return Some(value.clone());
+    }
+    cast(value, from, to, CastContext::Implicit).or_else(|| {
+        let narrow = cast(value, from, to, CastContext::Assignment)?;
+        compare::equal(&cast(&narrow, to, from, CastContext::Assignment)?, value).then_some(narrow)
+    })
+}
+
+/// Whether at most one value of either type equals a value of the other, so that an index finds it.
+pub(super) fn is_one_to_one(env: &dyn Environment, left: Oid, right: Oid) -> bool {
+    let family = |ty: Oid| match env.base_type(ty) {
+        oid::INT2 | oid::INT4 | oid::INT8 => oid::NUMERIC,
+        oid::VARCHAR => oid::TEXT,
+        other => other,
+    };
+    left == right || family(left) == family(right)
+}
+
+/// Whether a referencing value matches a referenced one. Each comes with its type.
+pub(super) fn references(
+    env: &dyn Environment,
+    child: (&Datum, Oid),
+    parent: (&Datum, Oid),
+) -> bool {
+    let converted = Some(child.0).filter(|value| !value.is_null());
+    match (converted.and_then(|value| convert(env, value, child.1, parent.1)), parent.0) {
+        (None, _) => false,
+        (Some(Datum::Text(left)), Datum::Text(right)) if env.base_type(parent.1) == oid::BPCHAR => {
+            left.trim_end_matches(' ') == right.trim_end_matches(' ')
+        }
+        (Some(left), right) => compare::equal(&left, right),
+    }
+}
+
+/// A cascaded key as an assignment to the referencing column leaves it.
+pub(super) fn assigned(
+    env: &dyn Environment,
+    value: &Datum,
+    source: &Column,
+    target: &Column,
+) -> SqlResult<Datum> {
+    if (source.type_oid, source.modifier) == (target.type_oid, target.modifier) {
+        return Ok(value.clone());
+    }
+    let (from, to) = (env.base_type(source.type_oid), env.base_type(target.type_oid));
+    let value = match find_cast(&BuiltinTypes, from, to, CastContext::Assignment) {
+        Some(path) => apply_cast(env, &path, value, target.modifier, false)?,
+        None => value.clone(),
+    };
+    if to == target.type_oid {
+        return Ok(value);
+    }
+    env.check_domain(target.type_oid, &value)?;
+    match value {
+        Datum::Null => Ok(value),
+        // The input function applies the length or precision of the domain.
+        _ => input_output::input(env, target.type_oid, &input_output::output(env, to, &value)?, -1),
+    }
+}
