@@ -4,6 +4,7 @@
 //! type. [`Catalog`] is an immutable snapshot of all descriptors as of one timestamp; query processors share it until
 //! a definition changes. `pg_catalog` and `information_schema` are computed from it.
 
+pub mod bound;
 mod calls;
 pub mod databases;
 pub mod definitions;

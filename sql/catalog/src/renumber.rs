@@ -14,7 +14,10 @@ use crate::descriptor::Descriptor;
 const PLAIN: &[&str] = &["modulus", "remainder"];
 
 /// The descriptor with numbers replaced as `new` says; those that it does not have stay.
-pub fn renumbered(descriptor: &Descriptor, new: &HashMap<Oid, Oid>) -> Descriptor {
+pub fn renumbered<T: Serialize + serde::de::DeserializeOwned>(
+    descriptor: &T,
+    new: &HashMap<Oid, Oid>,
+) -> T {
     let mut writer = Writer { out: Vec::new(), new, is_plain: false, seen: Vec::new() };
     descriptor.serialize(&mut writer).expect("descriptors always serialize");
     postcard::from_bytes(&writer.out).expect("written as postcard writes it")

@@ -1,0 +1,33 @@
+//! What the entries of an index were computed with, so that an upgrade can tell which indexes need REINDEX.
+
+use serde::{Deserialize, Serialize};
+use types::Oid;
+
+/// The version of the ICU data crates. A test compares it with `Cargo.lock`.
+pub(super) const ICU_VERSION: &str = "2.4";
+
+/// Kept only for indexes that depend on Unicode data or are suspect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexBuild {
+    pub index: Oid,
+    /// The [`unicode_version`] of the binary that built it, if the entries depend on that.
+    pub unicode_version: Option<String>,
+    /// Why entries written before the index was bound may not match its definition.
+    pub suspicion: Option<String>,
+}
+
+/// Identifies the case mapping, character class and collation tables of this binary.
+pub fn unicode_version() -> String {
+    let (major, minor, _) = char::UNICODE_VERSION;
+    format!("Unicode {major}.{minor}, ICU4X {ICU_VERSION}")
+}
+
+impl IndexBuild {
+    /// Why the index needs REINDEX, if it does.
+    pub fn reindex_reason(&self) -> Option<String> {
+        let current = unicode_version();
+        let outdated = self.unicode_version.as_ref().filter(|built| **built != current);
+        let outdated = outdated.map(|built| format!("built with {built}; this node has {current}"));
+        self.suspicion.clone().or(outdated)
+    }
+}

@@ -1,0 +1,182 @@
+//! Bound definitions: how the catalog stores views, defaults, checks, policies and other expressions.
+//!
+//! The planner's binder turns each into a [`Tree`] once, at DDL time. A descriptor holds it in a string:
+//!
+//! ```text
+//! /*bound:1:LENGTH:TREE*/SQL
+//! ```
+//!
+//! `TREE` is the definition (postcard, base64). `SQL` is generated from it, has `LENGTH` bytes and leaves the binder no
+//! choice; it is generated again when an object that it names changes. So the whole string is valid SQL. A string without
+//! the comment is *unbound*: the format of cluster version 1. See `docs/decisions/bound-definitions.md`.
+
+mod index_builds;
+mod print;
+mod sites;
+#[cfg(test)]
+mod tests;
+pub mod tree;
+
+use std::collections::{BTreeSet, HashMap};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+pub use index_builds::{IndexBuild, unicode_version};
+pub use print::{Printer, Style, looks_like_call};
+pub use sites::{Owner, Site, Stored, Usage, all_stored, stored_in, stored_in_relation, texts_mut};
+pub use tree::{Reference, Tree};
+
+use crate::user_values::composite_fields;
+use crate::{Catalog, Descriptor, Relation};
+use tree::{Node, Root};
+
+const PREFIX: &str = "/*bound:1:";
+
+/// Splits off a leading bound definition: its encoded tree, its SQL and what follows.
+fn split(text: &str) -> Option<(&str, &str, &str)> {
+    let (length, rest) = text.strip_prefix(PREFIX)?.split_once(':')?;
+    let (tree, rest) = rest.split_once('*')?;
+    let (sql, rest) = rest.strip_prefix('/')?.split_at_checked(length.parse().ok()?)?;
+    Some((tree, sql, rest))
+}
+
+pub fn is_bound(text: &str) -> bool {
+    matches!(split(text), Some((_, _, "")))
+}
+
+/// The executable SQL of a stored definition.
+pub fn sql(text: &str) -> &str {
+    match split(text) {
+        Some((_, sql, "")) => sql,
+        _ => text,
+    }
+}
+
+/// The members of a comma-separated list of stored expressions, such as `pg_index.indexprs`.
+pub fn split_list(mut text: &str) -> Vec<String> {
+    let mut members = Vec::new();
+    while let Some((_, _, rest)) = split(text)
+        && let Some(next) = rest.strip_prefix(", ")
+    {
+        members.push(text[..text.len() - rest.len()].to_owned());
+        text = next;
+    }
+    if !is_bound(text)
+        && let Ok(syntax::ast::Expr::Row { fields, .. }) =
+            syntax::parse_expression(&format!("ROW({text})"))
+    {
+        members.extend(fields.iter().map(ToString::to_string));
+    } else {
+        members.push(text.to_owned());
+    }
+    members
+}
+
+/// An index or partition key expression as messages show it.
+pub fn key_label(text: &str) -> String {
+    if let Some(tree) = Tree::decode(text) {
+        return tree.label;
+    }
+    match syntax::parse_expression(text) {
+        Ok(call @ syntax::ast::Expr::Function(_)) => call.to_string(),
+        Ok(other) => format!("({other})"),
+        Err(_) => format!("({text})"),
+    }
+}
+
+/// Applies the new OIDs of a copied database to the trees in a descriptor. `catalog` holds the renumbered descriptors.
+pub fn renumber(
+    descriptor: &mut Descriptor,
+    new: &HashMap<Oid, Oid>,
+    catalog: &Catalog,
+) -> SqlResult<()> {
+    for (stored, text) in stored_in(catalog, descriptor.oid()).iter().zip(texts_mut(descriptor)) {
+        if let Some(tree) = Tree::decode(text) {
+            let tree = crate::renumber::renumbered(&tree, new);
+            *text = tree.encode(catalog, stored.owner, stored.usage)?;
+        }
+    }
+    Ok(())
+}
+
+impl Tree {
+    /// `None` if the text is unbound.
+    pub fn decode(text: &str) -> Option<Tree> {
+        let (tree, _, "") = split(text)? else { return None };
+        postcard::from_bytes(&URL_SAFE_NO_PAD.decode(tree).ok()?).ok()
+    }
+
+    /// The string that a descriptor holds.
+    pub fn encode(
+        mut self,
+        catalog: &Catalog,
+        owner: Owner<'_>,
+        usage: Usage,
+    ) -> SqlResult<String> {
+        if matches!(usage, Usage::IndexKey | Usage::PartitionKey) {
+            let label = Printer::new(&self, catalog, owner, Style::Message).key_expression();
+            self.label = label.unwrap_or_default();
+        }
+        let sql = self.to_sql(catalog, owner, Style::Executable)?;
+        let tree = URL_SAFE_NO_PAD.encode(postcard::to_stdvec(&self).expect("trees serialize"));
+        Ok(format!("{PREFIX}{}:{tree}*/{sql}", sql.len()))
+    }
+
+    pub fn to_sql(
+        &self,
+        catalog: &Catalog,
+        owner: Owner<'_>,
+        style: Style<'_>,
+    ) -> SqlResult<String> {
+        Printer::new(self, catalog, owner, style).print().ok_or_else(|| {
+            let message = "a stored definition refers to an object that does not exist";
+            SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+        })
+    }
+
+    pub fn expression(&self) -> Option<&Node> {
+        match &self.root {
+            Root::Expression(node) => Some(node),
+            Root::Queries(_) => None,
+        }
+    }
+
+    /// The names of the owning table's columns that it reads, in order of first use.
+    pub fn own_columns(&self) -> impl Iterator<Item = &str> {
+        self.fields.iter().filter(|field| field.composite == 0).map(|field| field.name.as_str())
+    }
+
+    /// What it depends on. Fields appear as columns of their table, or of their composite type under the type's OID.
+    pub fn dependencies(&self, catalog: &Catalog, owner: Option<&Relation>) -> BTreeSet<Reference> {
+        let resolve = |reference: &Reference| {
+            let Reference::Field(field) = reference else { return Some(*reference) };
+            let field = self.fields.get(*field)?;
+            let table = match field.composite {
+                0 => owner,
+                composite => catalog.relation_of_row_type(composite).map(|table| &**table),
+            };
+            if let Some(table) = table {
+                return Some(Reference::Column(table.oid, table.column(&field.name)?.number));
+            }
+            let mut fields = composite_fields(catalog, field.composite)?.into_iter().zip(1..);
+            let (_, number) = fields.find(|(known, _)| known.0 == field.name)?;
+            Some(Reference::Column(field.composite, number))
+        };
+        self.references.iter().filter_map(resolve).collect()
+    }
+
+    /// Follows the renames of columns and attributes between two versions of the catalog.
+    pub fn rename_fields(&mut self, own_type: Oid, before: &Catalog, after: &Catalog) {
+        for field in &mut self.fields {
+            let composite = if field.composite == 0 { own_type } else { field.composite };
+            if let Some(old) = composite_fields(before, composite)
+                && let Some(new) = composite_fields(after, composite)
+                && let Some((_, new)) = old.iter().zip(new).find(|(old, _)| old.0 == field.name)
+            {
+                field.name = new.0;
+            }
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Chooses names for FROM items and their columns, so that printed SQL still means the same after tables and columns were
+//! renamed or added.
+//!
+//! A range name is unique among those of its query and the enclosing ones. A USING column keeps its name, which is forced
+//! on both sides of the join; other columns get a numeric suffix to stay out of its way.
+
+use std::collections::{HashMap, HashSet};
+
+use crate::bound::tree::{FromItem, Join, ORDINALITY, Range, Select, Source, Tree};
+use crate::{AttributeNumber, Catalog};
+
+const MAXIMUM_NAME_BYTES: usize = 63;
+
+/// The columns that a FROM item has today, with their numbers. One that a join gained after binding has number 0.
+type Columns = Vec<(AttributeNumber, String)>;
+
+pub(super) struct Aliases<'a> {
+    tree: &'a Tree,
+    catalog: &'a Catalog,
+    is_executable: bool,
+    ranges: HashMap<usize, String>,
+    columns: HashMap<(usize, AttributeNumber), String>,
+    /// The column alias lists that must be printed.
+    lists: HashMap<usize, Vec<String>>,
+    visible_ranges: Vec<String>,
+    /// Names that are printed without a qualifier, and which no other column in scope may have.
+    bare_names: Vec<String>,
+}
+
+/// What was in scope before a query.
+pub(super) struct Scope(usize, usize);
+
+fn unique(name: &str, is_taken: impl Fn(&String) -> bool) -> String {
+    let mut candidate = name.to_owned();
+    let mut number = 0;
+    while is_taken(&candidate) {
+        limits::check();
+        number += 1;
+        let suffix = format!("_{number}");
+        let stem = name.floor_char_boundary(MAXIMUM_NAME_BYTES - suffix.len());
+        candidate = format!("{}{suffix}", &name[..stem]);
+    }
+    candidate
+}
+
+impl<'a> Aliases<'a> {
+    pub fn new(tree: &'a Tree, catalog: &'a Catalog, is_executable: bool) -> Aliases<'a> {
+        Aliases {
+            tree,
+            catalog,
+            is_executable,
+            ranges: HashMap::new(),
+            columns: HashMap::new(),
+            lists: HashMap::new(),
+            visible_ranges: Vec::new(),
+            bare_names: Vec::new(),
+        }
+    }
+
+    pub fn reserve(&mut self, range_name: &str) {
+        self.visible_ranges.push(range_name.to_owned());
+    }
+
+    /// `None` for a join without an alias.
+    pub fn range(&self, range: usize) -> Option<String> {
+        self.ranges.get(&range).cloned()
+    }
+
+    pub fn column(&self, range: usize, number: AttributeNumber) -> Option<String> {
+        self.columns.get(&(range, number)).cloned()
+    }
+
+    pub fn column_list(&self, range: usize) -> Vec<String> {
+        self.lists.get(&range).cloned().unwrap_or_default()
+    }
+
+    /// Names everything in the FROM clause of a query.
+    pub fn enter(&mut self, select: Option<&Select>) -> Option<Scope> {
+        let scope = Scope(self.visible_ranges.len(), self.bare_names.len());
+        let Some(select) = select else { return Some(scope) };
+        let mut has_bare_names = false;
+        for item in select.items() {
+            let range = self.tree.ranges.get(item.range)?;
+            // A subquery is printed twice if it is also a sort key.
+            for column in &range.columns {
+                self.columns.remove(&(item.range, column.number));
+            }
+            let name = match (&range.alias, &item.source) {
+                (Some(name), _) | (None, Source::Cte(name)) => name,
+                (None, Source::Join(join)) => {
+                    has_bare_names |= join.computes_columns;
+                    continue;
+                }
+                (None, _) => &self.catalog.relation(range.relation)?.name,
+            };
+            // Executable SQL refers to a whole row by its bare name, which a column would capture.
+            let is_bare = self.is_executable && range.reads_whole_row;
+            let name = unique(name, |name| {
+                self.visible_ranges.contains(name) || is_bare && self.is_column_name(name)
+            });
+            self.reserve(&name);
+            self.ranges.insert(item.range, name);
+        }
+        // PostgreSQL's output ignores the bare names of enclosing queries.
+        let first_bare = if self.is_executable { 0 } else { scope.1 };
+        for item in &select.from {
+            self.name_using_columns(item, &[], has_bare_names.then_some(first_bare))?;
+        }
+        let reserved = self.bare_names[first_bare..].to_vec();
+        for item in &select.from {
+            self.name_columns(item, &reserved)?;
+        }
+        Some(scope)
+    }
+
+    pub fn leave(&mut self, scope: Scope) {
+        self.visible_ranges.truncate(scope.0);
+        self.bare_names.truncate(scope.1);
+    }
+
+    fn is_column_name(&self, name: &str) -> bool {
+        self.tree.ranges.iter().any(|range| {
+            range.columns.iter().any(|column| column.name == name)
+                || self
+                    .catalog
+                    .relation(range.relation)
+                    .is_some_and(|one| one.column(name).is_some())
+        })
+    }
+
+    fn name_using_columns(
+        &mut self,
+        item: &FromItem,
+        above: &[String],
+        first_bare: Option<usize>,
+    ) -> Option<()> {
+        limits::check();
+        let Source::Join(join) = &item.source else { return Some(()) };
+        let range = self.tree.ranges.get(item.range)?;
+        let mut taken = above.to_vec();
+        for (column, inputs) in range.columns.iter().zip(&join.inputs) {
+            let is_merged = !inputs.contains(&0);
+            let name = match self.column(item.range, column.number) {
+                Some(forced) if is_merged || range.alias.is_none() => forced,
+                None if is_merged => {
+                    let bare = first_bare.map_or(&[][..], |first| &self.bare_names[first..]);
+                    let name =
+                        unique(&column.name, |name| taken.contains(name) || bare.contains(name));
+                    self.bare_names.extend(first_bare.map(|_| name.clone()));
+                    self.columns.insert((item.range, column.number), name.clone());
+                    name
+                }
+                _ => continue,
+            };
+            for (side, number) in join.sides.iter().zip(inputs).filter(|input| *input.1 != 0) {
+                self.columns.insert((side.range, *number), name.clone());
+            }
+            taken.push(name);
+        }
+        join.sides.iter().try_for_each(|side| self.name_using_columns(side, &taken, first_bare))
+    }
+
+    fn name_columns(&mut self, item: &FromItem, reserved: &[String]) -> Option<Columns> {
+        limits::check();
+        let range = self.tree.ranges.get(item.range)?;
+        let stored = range.columns.iter().map(|column| (column.number, column.name.clone()));
+        let natural: Columns = match (&item.source, range.relation) {
+            (Source::Join(join), _) => self.join_columns(item.range, join, reserved)?,
+            (_, 0) => stored.collect(),
+            (_, relation) => {
+                let live = self.catalog.relation(relation)?.live_columns();
+                let live = live.map(|column| (column.number, column.name.clone()));
+                live.chain(stored.filter(|column| column.0 == ORDINALITY)).collect()
+            }
+        };
+        let is_join = matches!(item.source, Source::Join(_));
+        let named = match is_join && range.alias.is_none() {
+            true => natural.clone(),
+            false => self.distinct_names(item.range, range, &natural, reserved),
+        };
+        let always_lists = match item.source {
+            Source::Functions { .. } => true,
+            Source::Cte(_) | Source::Subquery(_) => range.aliased_columns > 0,
+            Source::Table { .. } | Source::Join(_) => false,
+        };
+        if always_lists || named != natural {
+            self.lists.insert(item.range, named.iter().map(|column| column.1.clone()).collect());
+        }
+        let known = named.iter().filter(|column| column.0 != 0);
+        self.columns.extend(known.map(|(number, name)| ((item.range, *number), name.clone())));
+        Some(named)
+    }
+
+    fn join_columns(&mut self, range: usize, join: &Join, reserved: &[String]) -> Option<Columns> {
+        let merged = (1..).take(join.merged()).map(|at| Some((at, self.column(range, at)?)));
+        let mut columns: Columns = merged.collect::<Option<_>>()?;
+        let mut reserved = reserved.to_vec();
+        reserved.extend(columns.iter().map(|column| column.1.clone()));
+        for (side, item) in join.sides.iter().enumerate() {
+            let inputs = join.inputs.iter().zip(1..).filter(|(input, _)| input[side] != 0);
+            let inputs: HashMap<_, _> =
+                inputs.map(|(input, at)| (input[side], (input[1 - side], at))).collect();
+            for (number, name) in self.name_columns(item, &reserved)? {
+                let (other_side, own) = inputs.get(&number).copied().unwrap_or_default();
+                columns.extend((other_side == 0).then_some((own, name)));
+            }
+        }
+        Some(columns)
+    }
+
+    /// Columns that were bound choose their names before those added since.
+    fn distinct_names(
+        &self,
+        index: usize,
+        range: &Range,
+        natural: &Columns,
+        reserved: &[String],
+    ) -> Columns {
+        let aliases = &range.columns[..range.aliased_columns.min(range.columns.len())];
+        let forced = |number| {
+            range
+                .columns
+                .iter()
+                .find(|one| one.number == number)
+                .and_then(|_| self.column(index, number))
+        };
+        let mut taken: HashSet<String> = reserved.iter().cloned().collect();
+        taken.extend(natural.iter().filter_map(|column| forced(column.0)));
+        let mut named = natural.clone();
+        let (bound, added): (Vec<_>, Vec<_>) = named.iter_mut().partition(|column| column.0 != 0);
+        for (number, name) in bound.into_iter().chain(added) {
+            let alias = aliases.iter().find(|alias| alias.number == *number);
+            let wanted = alias.map_or(&*name, |alias| &alias.name);
+            *name = forced(*number).unwrap_or_else(|| unique(wanted, |name| taken.contains(name)));
+            // The field names of a whole row show in its JSON form, so duplicates stay if nothing refers to them.
+            let may_repeat = self.is_executable
+                && range.reads_whole_row
+                && !range.columns.iter().any(|column| column.is_read && column.name == *name);
+            taken.extend((!may_repeat).then(|| name.clone()));
+        }
+        named
+    }
+}

@@ -1,0 +1,398 @@
+//! Prints expressions. The pretty form omits the parentheses that PostgreSQL omits.
+
+use super::{Printer, Style};
+use crate::bound::Owner;
+use crate::bound::tree::{Branch, Callee, Comparison, Node, OwnRow, SubqueryKind, Subscript, Type};
+use crate::quote_identifier;
+use crate::row_security::ROW;
+
+/// What an operand stands in.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Parent {
+    Arithmetic { precedence: u8, is_left: bool },
+    And,
+    Or,
+    Not,
+    Other,
+}
+
+fn precedence(node: &Node) -> Option<u8> {
+    let Node::Operator { operator: Callee::Builtin { name, .. }, left: Some(_), .. } = node else {
+        return None;
+    };
+    match name.as_str() {
+        "+" | "-" => Some(1),
+        "*" | "/" | "%" => Some(2),
+        _ => None,
+    }
+}
+
+fn needs_parentheses(node: &Node, parent: Parent) -> bool {
+    limits::check();
+    let in_condition = matches!(parent, Parent::And | Parent::Or | Parent::Not);
+    match (node, parent) {
+        (Node::Operator { .. }, Parent::Arithmetic { precedence: outer, is_left }) => {
+            precedence(node).is_none_or(|own| own < outer || own == outer && !is_left)
+        }
+        (
+            Node::Operator { .. } | Node::Test { .. } | Node::Distinct(_) | Node::Subquery { .. },
+            _,
+        ) => !in_condition,
+        (Node::Cast { operand, by_function: false, .. }, _) => {
+            needs_parentheses(operand, Parent::Other)
+        }
+        (Node::And(_) | Node::Not(_), _) => !matches!(parent, Parent::And | Parent::Or),
+        (Node::Or(_), _) => parent != Parent::Or,
+        _ => {
+            matches!(node, Node::Quantified { .. } | Node::Collate { .. } | Node::RowComparison(_))
+        }
+    }
+}
+
+impl<'a> Printer<'a> {
+    pub(super) fn node(&mut self, node: &'a Node) -> Option<()> {
+        let is_open = matches!(
+            node,
+            Node::Operator { .. }
+                | Node::And(_)
+                | Node::Or(_)
+                | Node::Not(_)
+                | Node::Test { .. }
+                | Node::Distinct(_)
+                | Node::Quantified { .. }
+                | Node::Collate { .. }
+        );
+        self.parenthesized(is_open && !self.is_pretty(), |printer| printer.bare(node))
+    }
+
+    pub(super) fn operand(&mut self, node: &'a Node, parent: Parent) -> Option<()> {
+        let wraps = self.is_pretty() && needs_parentheses(node, parent);
+        self.parenthesized(wraps, |printer| printer.node(node))
+    }
+
+    pub(super) fn list(&mut self, open: &str, nodes: &'a [Node], close: &str) -> Option<()> {
+        self.push(open);
+        self.join(nodes, ", ", Self::node)?;
+        self.push(close);
+        Some(())
+    }
+
+    /// A member of a list in which `t.*` would be expanded.
+    pub(super) fn unexpanded(&mut self, node: &'a Node) -> Option<()> {
+        self.node(node)?;
+        match node {
+            Node::WholeRow { ty, .. } if !self.is_executable() => self.cast_to(Type::new(*ty)),
+            _ => Some(()),
+        }
+    }
+
+    fn bare(&mut self, node: &'a Node) -> Option<()> {
+        limits::check();
+        match node {
+            Node::Constant { ty, value } => _ = self.constant(*ty, value)?,
+            Node::Column { range, number } => {
+                self.column(*range, &self.aliases.column(*range, *number)?);
+            }
+            Node::SystemColumn { range, name } => self.column(*range, name),
+            Node::WholeRow { range, .. } => {
+                self.identifier(&self.aliases.range(*range)?);
+                self.push_if(!self.is_executable(), ".*");
+            }
+            Node::OwnColumn { row, field } => self.own_column(*row, *field)?,
+            Node::Output(position) => self.push(&position.checked_add(1)?.to_string()),
+            Node::BareColumn(name) => self.identifier(name),
+            Node::Parameter(number) => self.parameter(*number)?,
+            Node::Keyword(keyword) => self.push(keyword),
+            Node::Cast { operand, ty, .. } => {
+                let wraps = !self.is_pretty() && !self.is_executable();
+                self.parenthesized(wraps, |printer| printer.operand(operand, Parent::Other))?;
+                self.cast_to(*ty)?;
+            }
+            Node::Operator { operator, left, right } => {
+                self.operator(operator, left.as_deref(), right, precedence(node))?;
+            }
+            Node::And(terms) => {
+                self.join(terms, " AND ", |p, term| p.operand(term, Parent::And))?
+            }
+            Node::Or(terms) => self.join(terms, " OR ", |p, term| p.operand(term, Parent::Or))?,
+            Node::Not(operand) => match &**operand {
+                Node::Distinct(pair)
+                    if self.is_executable() && !self.spells_out(&pair.operator) =>
+                {
+                    self.infix(pair, "IS NOT DISTINCT FROM")?;
+                }
+                _ => {
+                    self.push("NOT ");
+                    self.operand(operand, Parent::Not)?;
+                }
+            },
+            Node::Test { operand, test } => {
+                self.operand(operand, Parent::Other)?;
+                self.push(&format!(" IS {test}"));
+            }
+            Node::Distinct(pair) => self.distinct(pair)?,
+            Node::NullIf(pair) => self.null_if(pair)?,
+            Node::RowComparison(pair) => {
+                self.parenthesized(true, |p| p.infix(pair, &p.operator_name(&pair.operator)?))?;
+            }
+            Node::Quantified { comparison, all, is_list } => {
+                self.quantified(comparison, *all, *is_list)?;
+            }
+            Node::Subquery { kind, query } => {
+                let close = self.open_subquery(kind)?;
+                self.query(query, &[], false)?;
+                self.push(close);
+            }
+            Node::Array { elements, ty } => {
+                self.list("ARRAY[", elements, "]")?;
+                if elements.is_empty() {
+                    self.cast_to(*ty)?;
+                }
+            }
+            Node::Row(fields) => {
+                self.push("ROW");
+                self.parenthesized(true, |printer| printer.join(fields, ", ", Self::unexpanded))?;
+            }
+            Node::Composite { ty, fields } => self.composite(*ty, fields)?,
+            Node::Case { operand, branches, otherwise } => {
+                self.case(operand.as_deref(), branches, otherwise)?;
+            }
+            Node::Construct { keyword, arguments } => {
+                self.list(&format!("{keyword}("), arguments, ")")?;
+            }
+            Node::Call(call) => self.call(call)?,
+            Node::Field { operand, field } => {
+                let is_chain = matches!(**operand, Node::Field { .. } | Node::Subscript { .. });
+                self.parenthesized(!is_chain, |printer| printer.node(operand))?;
+                self.push(&format!(".{}", quote_identifier(&self.tree.fields.get(*field)?.name)));
+            }
+            Node::Subscript { operand, subscripts } => self.subscripts(operand, subscripts)?,
+            Node::Collate { operand, collation } => {
+                self.operand(operand, Parent::Other)?;
+                self.push(&format!(" COLLATE {}", self.collation_name(collation)?));
+            }
+            Node::Json(json) => self.json(json)?,
+        }
+        Some(())
+    }
+
+    fn column(&mut self, range: usize, name: &str) {
+        if let Some(range) = self.aliases.range(range).filter(|_| self.level.qualifies_columns) {
+            self.identifier(&range);
+            self.push(".");
+        }
+        self.identifier(name);
+    }
+
+    fn own_column(&mut self, row: OwnRow, field: Option<usize>) -> Option<()> {
+        let qualifier = match row {
+            OwnRow::Old => Some("old"),
+            OwnRow::New => Some("new"),
+            OwnRow::Policy if self.is_executable() => Some(ROW),
+            _ if field.is_none() || self.level.qualifies_columns => {
+                Some(self.owner.relation()?.name.as_str())
+            }
+            OwnRow::Table | OwnRow::Policy => None,
+        };
+        let name = match field {
+            Some(field) => Some(quote_identifier(&self.tree.fields.get(field)?.name)),
+            None => (!self.is_executable()).then(|| "*".to_owned()),
+        };
+        // A row that is being written has no system columns yet.
+        if matches!(self.style, Style::Executable)
+            && row != OwnRow::Policy
+            && name.as_deref() == Some("tableoid")
+        {
+            self.push(&format!("'{}'::oid", self.owner.relation()?.oid));
+            return Some(());
+        }
+        let parts: Vec<String> = qualifier.map(quote_identifier).into_iter().chain(name).collect();
+        self.push(&parts.join("."));
+        Some(())
+    }
+
+    fn parameter(&mut self, number: usize) -> Option<()> {
+        let Owner::Routine(routine) = self.owner else { return None };
+        let name = &routine.inputs().nth(number)?.name;
+        if name.is_empty() || matches!(self.style, Style::Executable) {
+            self.push(&format!("${}", number + 1));
+        } else if self.level.has_ranges {
+            self.push(&crate::qualified(&routine.name, name));
+        } else {
+            self.identifier(name);
+        }
+        Some(())
+    }
+
+    fn operator(
+        &mut self,
+        operator: &Callee,
+        left: Option<&'a Node>,
+        right: &'a Node,
+        precedence: Option<u8>,
+    ) -> Option<()> {
+        let parent = |is_left| {
+            precedence
+                .map_or(Parent::Other, |precedence| Parent::Arithmetic { precedence, is_left })
+        };
+        if let Some(left) = left {
+            // The parser limits nesting, so a long left-associative chain must stay flat.
+            let continues_chain = match (left, self.style) {
+                (Node::Operator { left: Some(_), .. }, Style::Executable) => true,
+                (Node::Operator { left: Some(_), operator: inner, .. }, Style::Portable) => {
+                    inner == operator && self.operator_name(inner)? == "||"
+                        || !needs_parentheses(left, parent(true))
+                }
+                _ => false,
+            };
+            match continues_chain {
+                true => self.bare(left)?,
+                false => self.operand(left, parent(true))?,
+            }
+            self.push(" ");
+        }
+        self.push(&self.operator_name(operator)?);
+        self.push(" ");
+        self.operand(right, parent(false))
+    }
+
+    fn infix(&mut self, pair: &'a Comparison, words: &str) -> Option<()> {
+        self.operand(&pair.left, Parent::Other)?;
+        self.push(&format!(" {words} "));
+        self.operand(&pair.right, Parent::Other)
+    }
+
+    /// IN, CASE, NULLIF and IS DISTINCT FROM have no syntax to name their operator. Executable SQL expands them if it is a
+    /// user's.
+    fn spells_out(&self, operator: &Callee) -> bool {
+        self.is_executable() && matches!(operator, Callee::Operator(_))
+    }
+
+    /// Prints text in which `@0`, `@1` … stand for the nodes.
+    pub(super) fn template(&mut self, template: &str, nodes: &[&'a Node]) -> Option<()> {
+        let mut parts = template.split('@');
+        self.push(parts.next()?);
+        for part in parts {
+            let (number, text) = part.split_at_checked(1)?;
+            self.node(nodes.get(number.parse::<usize>().ok()?)?)?;
+            self.push(text);
+        }
+        Some(())
+    }
+
+    fn distinct(&mut self, pair: &'a Comparison) -> Option<()> {
+        if !self.spells_out(&pair.operator) {
+            return self.infix(pair, "IS DISTINCT FROM");
+        }
+        let start =
+            "CASE pg_catalog.num_nulls(@0, @1) WHEN 2 THEN false WHEN 1 THEN true ELSE NOT ";
+        self.template(start, &[&pair.left, &pair.right])?;
+        self.infix(pair, &self.operator_name(&pair.operator)?)?;
+        self.push(" END");
+        Some(())
+    }
+
+    fn null_if(&mut self, pair: &'a Comparison) -> Option<()> {
+        if !self.spells_out(&pair.operator) {
+            return self.template("NULLIF(@0, @1)", &[&pair.left, &pair.right]);
+        }
+        self.push("CASE WHEN ");
+        self.infix(pair, &self.operator_name(&pair.operator)?)?;
+        self.template(" THEN NULL ELSE @0 END", &[&pair.left])
+    }
+
+    fn quantified(&mut self, pair: &'a Comparison, all: bool, is_list: bool) -> Option<()> {
+        // The optimizer matches the IN lists of queries with those of index predicates.
+        if is_list && self.is_executable() && !self.spells_out(&pair.operator) {
+            let (left, array) = match (&pair.left, &pair.right) {
+                (Node::Cast { operand: left, .. }, Node::Cast { operand: array, .. }) => {
+                    (&**left, &**array)
+                }
+                (left, Node::Cast { operand: array, .. }) => (left, &**array),
+                sides => sides,
+            };
+            self.node(left)?;
+            let Node::Array { elements, .. } = array else { return None };
+            return self.list(if all { " NOT IN (" } else { " IN (" }, elements, ")");
+        }
+        self.operand(&pair.left, Parent::Other)?;
+        let operator = self.operator_name(&pair.operator)?;
+        self.push(&format!(" {operator} {} ", if all { "ALL" } else { "ANY" }));
+        self.parenthesized(true, |printer| printer.operand(&pair.right, Parent::Other))
+    }
+
+    /// Prints what precedes the query, and returns what follows it.
+    fn open_subquery(&mut self, kind: &'a SubqueryKind) -> Option<&'static str> {
+        match kind {
+            SubqueryKind::Scalar => self.push("("),
+            SubqueryKind::Array => self.push("ARRAY("),
+            SubqueryKind::Exists => self.push("(EXISTS ("),
+            SubqueryKind::Quantified { left, operator, all } => {
+                self.push("(");
+                self.parenthesized(left.len() > 1, |printer| printer.list("", left, ""))?;
+                match (self.operator_name(operator)?.as_str(), all) {
+                    ("=", false) => self.push(" IN ("),
+                    (name, false) => self.push(&format!(" {name} ANY (")),
+                    (name, true) => self.push(&format!(" {name} ALL (")),
+                }
+            }
+        }
+        Some(if matches!(kind, SubqueryKind::Scalar | SubqueryKind::Array) { ")" } else { "))" })
+    }
+
+    fn composite(&mut self, ty: types::Oid, fields: &'a [(usize, Node)]) -> Option<()> {
+        self.push("ROW(");
+        self.join(self.current_fields(ty, fields)?, ", ", |printer, (_, value)| {
+            printer.push_if(value.is_none(), "NULL");
+            value.map_or(Some(()), |value| printer.unexpanded(value))
+        })?;
+        self.push(")");
+        self.cast_to(Type::new(ty))
+    }
+
+    fn case(
+        &mut self,
+        operand: Option<&'a Node>,
+        branches: &'a [Branch],
+        otherwise: &'a Node,
+    ) -> Option<()> {
+        let expands = branches.iter().flat_map(|one| &one.equality).any(|one| self.spells_out(one));
+        self.line(0, "CASE ");
+        self.level.indent += 4;
+        if let Some(operand) = operand.filter(|_| !expands) {
+            self.node(operand)?;
+        }
+        for branch in branches {
+            self.line(0, "WHEN ");
+            match branch.equality.as_ref().filter(|_| expands) {
+                Some(equality) => self.operator(equality, operand, &branch.condition, None)?,
+                None => self.node(&branch.condition)?,
+            }
+            self.push(" THEN ");
+            self.node(&branch.result)?;
+        }
+        self.line(0, "ELSE ");
+        self.node(otherwise)?;
+        self.level.indent -= 4;
+        self.line(0, "END");
+        Some(())
+    }
+
+    fn subscripts(&mut self, operand: &'a Node, subscripts: &'a [Subscript]) -> Option<()> {
+        let is_name =
+            matches!(operand, Node::Column { .. } | Node::OwnColumn { .. } | Node::Field { .. });
+        self.parenthesized(!is_name, |printer| printer.node(operand))?;
+        for subscript in subscripts {
+            self.push("[");
+            match subscript {
+                Subscript::Index(index) => self.node(index)?,
+                Subscript::Slice(lower, upper) => {
+                    self.list("", lower.as_slice(), ":")?;
+                    self.list("", upper.as_slice(), "")?;
+                }
+            }
+            self.push("]");
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,205 @@
+//! Prints a bound tree as SQL with the catalog's current names. It infers no types.
+//!
+//! Methods return `None` if the tree refers to something that does not exist.
+
+mod aliases;
+mod calls;
+mod constants;
+mod expressions;
+mod from;
+mod names;
+mod queries;
+
+pub use calls::looks_like_call;
+
+use super::Owner;
+use super::tree::{Body, Node, Root, Tree};
+use crate::{Catalog, SystemContext, quote_identifier};
+
+/// Whom the SQL is for.
+#[derive(Clone, Copy)]
+pub enum Style<'a> {
+    /// The planner: every function and operator is pinned.
+    Executable,
+    /// Nodes of cluster version 1, and binding again after a column's type has changed. User objects are qualified.
+    Portable,
+    /// `pg_get_*def`: PostgreSQL's layout, with the session's search path and output formats.
+    Display { session: &'a dyn SystemContext, pretty: bool },
+    /// Error messages: as the pretty display, without schemas.
+    Message,
+}
+
+/// Indentation of a nested query.
+const QUERY_INDENT: i32 = 8;
+/// Indentation beyond this grows slowly and wraps around.
+const INDENT_LIMIT: i32 = 40;
+
+pub struct Printer<'a> {
+    tree: &'a Tree,
+    catalog: &'a Catalog,
+    owner: Owner<'a>,
+    style: Style<'a>,
+    /// Select and FROM lists wrap at this width.
+    width: usize,
+    out: String,
+    aliases: aliases::Aliases<'a>,
+    level: Level<'a>,
+    /// WITH queries in scope, which hide tables.
+    ctes: Vec<&'a str>,
+}
+
+/// The state of one query level.
+#[derive(Clone, Copy, Default)]
+struct Level<'a> {
+    indent: i32,
+    /// A query that starts here is a subquery.
+    is_nested: bool,
+    qualifies_columns: bool,
+    has_ranges: bool,
+    targets: &'a [(String, Node)],
+}
+
+impl<'a> Printer<'a> {
+    pub fn new(tree: &'a Tree, catalog: &'a Catalog, owner: Owner<'a>, style: Style<'a>) -> Self {
+        let is_executable = matches!(style, Style::Executable | Style::Portable);
+        Printer {
+            tree,
+            catalog,
+            owner,
+            style,
+            width: 0,
+            out: String::new(),
+            aliases: aliases::Aliases::new(tree, catalog, is_executable),
+            level: Level::default(),
+            ctes: Vec::new(),
+        }
+    }
+
+    pub fn with_width(self, width: usize) -> Self {
+        Printer { width, ..self }
+    }
+
+    pub fn print(mut self) -> Option<String> {
+        match (&self.tree.root, self.owner) {
+            (Root::Expression(node), owner) => {
+                self.level.is_nested = true;
+                if let Some(table) = owner.relation() {
+                    self.aliases.reserve(&table.name);
+                }
+                self.node(node)?;
+            }
+            (Root::Queries(queries), _) if self.is_executable() => {
+                self.join(queries, ";\n", |printer, query| printer.query(query, &[], true))?;
+            }
+            (Root::Queries(queries), Owner::Routine(routine)) => {
+                self.level.is_nested = true;
+                if routine.standard_body == Some('r') {
+                    let Body::Select(select) = &queries.first()?.body else { return None };
+                    self.push("RETURN ");
+                    self.node(&select.targets.first()?.1)?;
+                } else {
+                    self.push("BEGIN ATOMIC\n");
+                    self.level.indent = 1;
+                    for query in queries {
+                        self.query(query, &[], false)?;
+                        self.push(";\n");
+                    }
+                    self.push("END");
+                }
+            }
+            (Root::Queries(queries), owner) => {
+                let columns = owner.relation().into_iter().flat_map(|view| view.live_columns());
+                let names: Vec<&str> = columns.map(|column| column.name.as_str()).collect();
+                self.query(queries.first()?, &names, true)?;
+                self.push(";");
+            }
+        }
+        Some(self.out)
+    }
+
+    /// An index or partition key: in parentheses unless it looks like a call.
+    pub fn key_expression(self) -> Option<String> {
+        let is_call = calls::looks_like_call(self.tree.expression()?);
+        self.print().map(|text| if is_call { text } else { format!("({text})") })
+    }
+
+    fn is_executable(&self) -> bool {
+        matches!(self.style, Style::Executable | Style::Portable)
+    }
+
+    fn is_pretty(&self) -> bool {
+        matches!(self.style, Style::Display { pretty: true, .. } | Style::Message)
+    }
+
+    fn push(&mut self, text: &str) {
+        self.out.push_str(text);
+    }
+
+    fn push_if(&mut self, condition: bool, text: &str) {
+        if condition {
+            self.push(text);
+        }
+    }
+
+    fn identifier(&mut self, name: &str) {
+        self.push(&quote_identifier(name));
+    }
+
+    fn join<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        separator: &str,
+        mut print: impl FnMut(&mut Self, T) -> Option<()>,
+    ) -> Option<()> {
+        items.into_iter().enumerate().try_for_each(|(position, item)| {
+            self.push_if(position > 0, separator);
+            print(self, item)
+        })
+    }
+
+    fn parenthesized(
+        &mut self,
+        condition: bool,
+        print: impl FnOnce(&mut Self) -> Option<()>,
+    ) -> Option<()> {
+        self.push_if(condition, "(");
+        print(self)?;
+        self.push_if(condition, ")");
+        Some(())
+    }
+
+    fn trim(&mut self) {
+        self.out.truncate(self.out.trim_end_matches(' ').len());
+    }
+
+    /// Starts a line, `shift` columns from the current indentation. Executable SQL is a single line, and so is the
+    /// RETURN clause of a function.
+    fn line(&mut self, shift: i32, text: &str) {
+        self.trim();
+        if !self.breaks_lines() {
+            self.push_if(!self.out.is_empty() && !self.out.ends_with('('), " ");
+            return self.push(text.trim_start());
+        }
+        let indent = match self.level.indent + shift {
+            deep @ INDENT_LIMIT.. => (deep - INDENT_LIMIT) / 4 % INDENT_LIMIT,
+            indent => indent.max(0),
+        };
+        self.out.push('\n');
+        self.out.extend((0..indent).map(|_| ' '));
+        self.push(text);
+    }
+
+    fn breaks_lines(&self) -> bool {
+        let is_return = matches!(self.owner, Owner::Routine(one) if one.standard_body == Some('r'));
+        !self.is_executable() && !is_return
+    }
+
+    /// Starts a clause of the current query.
+    fn clause(&mut self, text: &str) {
+        self.line(-QUERY_INDENT, text);
+    }
+}
+
+fn identifiers<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
+    names.into_iter().map(|name| quote_identifier(name)).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,205 @@
+//! The places in descriptors that hold an expression or a query.
+//!
+//! Dependencies, renames and migration all go through this list. [`stored_in`] and [`texts_mut`] use the same order.
+
+use types::{Oid, SqlType};
+
+use crate::{
+    AttributeNumber, Catalog, ConstraintKind, Descriptor, IndexKey, Relation, Routine, UserTypeKind,
+};
+
+/// The part of an object that a definition belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Site {
+    Default(AttributeNumber),
+    Generated(AttributeNumber),
+    Check(Oid),
+    Index(Oid),
+    PartitionKey,
+    Trigger(Oid),
+    View,
+    Policy(Oid),
+    DomainDefault,
+    /// By its position among the domain's checks.
+    DomainCheck(usize),
+    Routine,
+}
+
+/// What a definition is for, which decides its scope, its type and what it may contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    Default(SqlType),
+    Generated(SqlType),
+    /// The USING clause of ALTER COLUMN TYPE.
+    Transform(SqlType),
+    Check,
+    /// With the type of VALUE.
+    DomainCheck(SqlType),
+    IndexKey,
+    IndexPredicate,
+    PartitionKey,
+    Trigger,
+    Policy,
+    /// An expression over the owner's row, of any type.
+    Expression,
+    Query,
+}
+
+/// The object whose columns or arguments a definition may name.
+#[derive(Clone, Copy)]
+pub enum Owner<'a> {
+    None,
+    Relation(&'a Relation),
+    Routine(&'a Routine),
+}
+
+impl<'a> Owner<'a> {
+    pub fn relation(self) -> Option<&'a Relation> {
+        match self {
+            Owner::Relation(relation) => Some(relation),
+            Owner::None | Owner::Routine(_) => None,
+        }
+    }
+}
+
+/// A definition in the catalog.
+#[derive(Clone, Copy)]
+pub struct Stored<'a> {
+    pub descriptor: Oid,
+    pub site: Site,
+    pub usage: Usage,
+    pub owner: Owner<'a>,
+    pub text: &'a str,
+}
+
+pub fn all_stored(catalog: &Catalog) -> impl Iterator<Item = Stored<'_>> {
+    let relations = catalog.relations().filter(|one| !one.is_virtual()).map(|one| one.oid);
+    relations
+        .chain(catalog.all_row_security().map(|one| one.oid))
+        .chain(catalog.user_types().map(|one| one.oid))
+        .chain(catalog.routines().map(|one| one.oid))
+        .flat_map(|descriptor| stored_in(catalog, descriptor))
+}
+
+pub fn stored_in<'a>(catalog: &'a Catalog, descriptor: Oid) -> Vec<Stored<'a>> {
+    if let Some(relation) = catalog.relation(descriptor) {
+        return stored_in_relation(relation);
+    }
+    let mut found = Vec::new();
+    let mut add = |site, usage, owner, text: Option<&'a String>| {
+        found.extend(text.map(|text| Stored { descriptor, site, usage, owner, text }));
+    };
+    if let Some(user_type) = catalog.user_type(descriptor) {
+        if let UserTypeKind::Domain { base, modifier, default, checks, .. } = &user_type.kind {
+            let base = SqlType::with_modifier(*base, *modifier);
+            add(Site::DomainDefault, Usage::Default(base), Owner::None, default.as_ref());
+            for (position, (_, check)) in checks.iter().enumerate() {
+                add(
+                    Site::DomainCheck(position),
+                    Usage::DomainCheck(base),
+                    Owner::None,
+                    Some(check),
+                );
+            }
+        }
+    } else if let Some(routine) = catalog.routine(descriptor) {
+        for argument in &routine.arguments {
+            let usage = Usage::Default(SqlType::new(argument.type_oid));
+            add(Site::Routine, usage, Owner::None, argument.default.as_ref());
+        }
+        let body = routine.standard_body.map(|_| &routine.body);
+        add(Site::Routine, Usage::Query, Owner::Routine(routine), body);
+    } else if let Some(security) = catalog.all_row_security().find(|one| one.oid == descriptor)
+        && let Some(table) = catalog.relation(security.table)
+    {
+        for policy in &security.policies {
+            for text in [&policy.using, &policy.check] {
+                add(Site::Policy(policy.oid), Usage::Policy, Owner::Relation(table), text.as_ref());
+            }
+        }
+    }
+    found
+}
+
+pub fn stored_in_relation<'a>(relation: &'a Relation) -> Vec<Stored<'a>> {
+    let (descriptor, owner) = (relation.oid, Owner::Relation(relation));
+    let mut found = Vec::new();
+    let mut add = |site, usage, text: Option<&'a String>| {
+        found.extend(text.map(|text| Stored { descriptor, site, usage, owner, text }));
+    };
+    let key_text = |key: &'a IndexKey| match key {
+        IndexKey::Expression { sql, .. } => Some(sql),
+        IndexKey::Column(_) => None,
+    };
+    for column in relation.live_columns() {
+        let ty = SqlType::with_modifier(column.type_oid, column.modifier);
+        let (site, usage) = match column.is_generated() {
+            true => (Site::Generated(column.number), Usage::Generated(ty)),
+            false => (Site::Default(column.number), Usage::Default(ty)),
+        };
+        add(site, usage, column.default.as_ref());
+    }
+    for constraint in &relation.constraints {
+        if let ConstraintKind::Check { sql, .. } = &constraint.kind {
+            add(Site::Check(constraint.oid), Usage::Check, Some(sql));
+        }
+    }
+    for index in &relation.indexes {
+        for column in &index.columns {
+            add(Site::Index(index.oid), Usage::IndexKey, key_text(&column.key));
+        }
+        add(Site::Index(index.oid), Usage::IndexPredicate, index.predicate.as_ref());
+    }
+    for part in relation.partitioning.iter().flat_map(|partitioning| &partitioning.keys) {
+        add(Site::PartitionKey, Usage::PartitionKey, key_text(&part.key));
+    }
+    for trigger in &relation.triggers {
+        add(Site::Trigger(trigger.oid), Usage::Trigger, trigger.when.as_ref());
+    }
+    add(Site::View, Usage::Query, relation.view.as_ref().map(|view| &view.query));
+    found
+}
+
+pub fn texts_mut(descriptor: &mut Descriptor) -> Vec<&mut String> {
+    let mut texts = Vec::new();
+    if let Descriptor::Relation(relation) = descriptor {
+        return relation_texts_mut(relation);
+    } else if let Descriptor::Type(user_type) = descriptor {
+        if let UserTypeKind::Domain { default, checks, .. } = &mut user_type.kind {
+            texts.extend(default.iter_mut().chain(checks.iter_mut().map(|check| &mut check.1)));
+        }
+    } else if let Descriptor::Routine(routine) = descriptor {
+        texts.extend(routine.arguments.iter_mut().filter_map(|one| one.default.as_mut()));
+        texts.extend(routine.standard_body.and(Some(&mut routine.body)));
+    } else if let Descriptor::RowSecurity(security) = descriptor {
+        for policy in &mut security.policies {
+            texts.extend(policy.using.iter_mut().chain(&mut policy.check));
+        }
+    }
+    texts
+}
+
+fn relation_texts_mut(relation: &mut Relation) -> Vec<&mut String> {
+    fn key_text(key: &mut IndexKey) -> Option<&mut String> {
+        match key {
+            IndexKey::Expression { sql, .. } => Some(sql),
+            IndexKey::Column(_) => None,
+        }
+    }
+    let columns = relation.columns.iter_mut().filter(|column| !column.dropped);
+    let mut texts: Vec<_> = columns.filter_map(|column| column.default.as_mut()).collect();
+    for constraint in &mut relation.constraints {
+        if let ConstraintKind::Check { sql, .. } = &mut constraint.kind {
+            texts.push(sql);
+        }
+    }
+    for index in &mut relation.indexes {
+        texts.extend(index.columns.iter_mut().filter_map(|column| key_text(&mut column.key)));
+        texts.extend(&mut index.predicate);
+    }
+    let parts = relation.partitioning.iter_mut().flat_map(|partitioning| &mut partitioning.keys);
+    texts.extend(parts.filter_map(|part| key_text(&mut part.key)));
+    texts.extend(relation.triggers.iter_mut().filter_map(|trigger| trigger.when.as_mut()));
+    texts.extend(relation.view.as_mut().map(|view| &mut view.query));
+    texts
+}

@@ -1,0 +1,55 @@
+//! The envelope and the recorded Unicode version. `tests/golden` pins the encoding of the tree.
+
+use types::oid;
+
+use super::tree::{Type, Value};
+use super::*;
+
+fn stored(text: &str) -> String {
+    let constant = Node::Constant { ty: Type::new(oid::TEXT), value: Value::Text(text.to_owned()) };
+    let tree = Tree {
+        root: Root::Expression(constant),
+        ranges: Vec::new(),
+        fields: Vec::new(),
+        references: BTreeSet::new(),
+        uses_unicode: false,
+        label: String::new(),
+    };
+    tree.encode(&Catalog::default(), Owner::None, Usage::Expression).expect("it names nothing")
+}
+
+#[test]
+fn a_stored_definition_is_valid_sql() {
+    let text = stored("*/ it's");
+    assert_eq!(sql(&text), "'*/ it''s'::text");
+    assert_eq!(syntax::parse_expression(&text).expect("parses").to_string(), sql(&text));
+}
+
+#[test]
+fn sql_built_around_a_definition_is_unbound() {
+    assert!(Tree::decode(&stored("a")).is_some());
+    assert!(Tree::decode(&format!("{} || 'b'", stored("a"))).is_none());
+}
+
+#[test]
+fn a_list_is_not_split_inside_a_constant() {
+    let members = [stored(&format!(", {}", stored("a"))), stored("b")];
+    assert_eq!(split_list(&members.join(", ")), members);
+    assert_eq!(split_list("f(a, b), c"), ["f(a, b)", "c"]);
+}
+
+#[test]
+fn another_unicode_version_calls_for_reindex() {
+    let built = |version| IndexBuild { index: 1, unicode_version: version, suspicion: None };
+    assert_eq!(built(Some(unicode_version())).reindex_reason(), None);
+    assert!(built(Some("Unicode 9.0".to_owned())).reindex_reason().is_some());
+}
+
+#[test]
+fn the_recorded_icu_version_is_the_linked_one() {
+    let lock = include_str!("../../../../Cargo.lock");
+    for package in ["icu_collator_data", "icu_casemap_data"] {
+        let entry = format!("name = \"{package}\"\nversion = \"{}.", index_builds::ICU_VERSION);
+        assert!(lock.contains(&entry), "update ICU_VERSION to that of {package}");
+    }
+}

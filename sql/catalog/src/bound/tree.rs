@@ -1,0 +1,535 @@
+//! The stored form of a bound expression or query.
+//!
+//! These types are a storage format: append variants, and never reorder or change what exists. They share nothing with the
+//! syntax tree or the plan. Every `u32` is an OID, which [`crate::renumber`] relies on.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use types::{Oid, SqlType};
+
+use crate::AttributeNumber;
+
+/// An expression or query with every name resolved, every coercion explicit and every constant typed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Tree {
+    pub root: Root,
+    /// The FROM items of all query levels.
+    pub ranges: Vec<Range>,
+    pub fields: Vec<Field>,
+    pub references: BTreeSet<Reference>,
+    /// The result depends on Unicode or ICU tables.
+    pub uses_unicode: bool,
+    /// How messages show an index or partition key; empty for other trees.
+    pub label: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Root {
+    Expression(Node),
+    /// A view's query, or the statements of a function body.
+    Queries(Vec<Query>),
+}
+
+/// An object that a tree depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Reference {
+    Relation(Oid),
+    Column(Oid, AttributeNumber),
+    /// An entry of [`Tree::fields`].
+    Field(usize),
+    /// The owning table's row as a whole.
+    WholeRow,
+    Type(Oid),
+    Routine(Oid),
+    Operator(Oid),
+    Cast(Oid),
+    /// A primary key that a GROUP BY relies on.
+    Constraint(Oid),
+    Collation(Oid),
+    /// Any other object named by a `reg*` constant.
+    Object(Oid),
+}
+
+/// A field of a composite type, or with type 0 a column of the owning table. These go by name, because partitions and child
+/// tables share expressions but not column numbers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Field {
+    pub composite: Oid,
+    pub name: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Type {
+    pub oid: Oid,
+    pub modifier: i32,
+}
+
+impl Type {
+    pub fn new(oid: Oid) -> Type {
+        Type { oid, modifier: -1 }
+    }
+}
+
+impl From<SqlType> for Type {
+    fn from(ty: SqlType) -> Type {
+        // The modifier of an anonymous record identifies its shape within one process only.
+        let is_record = matches!(ty.oid, types::oid::RECORD | types::oid::RECORD_ARRAY);
+        Type { oid: ty.oid, modifier: if is_record { -1 } else { ty.modifier } }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub enum Value {
+    Null,
+    /// The output form under ISO dates and UTC, which reads the same under all settings.
+    Text(String),
+    /// An enum label, by its sort position.
+    Label(f32),
+    Object(Oid),
+    /// Each dimension is a lower bound and a length.
+    Array {
+        dimensions: Vec<(i32, i32)>,
+        elements: Vec<Value>,
+    },
+    /// Values by their entry in [`Tree::fields`].
+    Record(Vec<(usize, Value)>),
+    /// Both bounds, and whether each is inclusive.
+    Range(Box<[(Value, bool); 2]>),
+    Multirange(Vec<Value>),
+}
+
+/// A function or an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Callee {
+    /// Built-in OIDs may change between releases. The argument types select the overload.
+    Builtin {
+        name: String,
+        schema: Oid,
+        extension: Option<String>,
+    },
+    Routine(Oid),
+    Operator(Oid),
+    /// The constructor of this range or multirange type.
+    Constructor(Oid),
+}
+
+/// Which row of the owning table an expression reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OwnRow {
+    Table,
+    Policy,
+    Old,
+    New,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub enum Node {
+    Constant {
+        ty: Type,
+        value: Value,
+    },
+    Column {
+        range: usize,
+        number: AttributeNumber,
+    },
+    SystemColumn {
+        range: usize,
+        name: String,
+    },
+    WholeRow {
+        range: usize,
+        ty: Oid,
+    },
+    /// An entry of [`Tree::fields`], or the whole row.
+    OwnColumn {
+        row: OwnRow,
+        field: Option<usize>,
+    },
+    /// A 0-based position in the select list, as a sort or grouping key.
+    Output(usize),
+    /// A column without a range: of a VALUES list that is being sorted, or of a SEARCH or CYCLE clause.
+    BareColumn(String),
+    /// A 0-based function argument.
+    Parameter(usize),
+    /// `VALUE`, `CURRENT_DATE` and the like.
+    Keyword(String),
+    Cast {
+        operand: Box<Node>,
+        ty: Type,
+        by_function: bool,
+    },
+    Operator {
+        operator: Callee,
+        left: Option<Box<Node>>,
+        right: Box<Node>,
+    },
+    And(Vec<Node>),
+    Or(Vec<Node>),
+    Not(Box<Node>),
+    /// `operand IS test`.
+    Test {
+        operand: Box<Node>,
+        test: String,
+    },
+    Distinct(Box<Comparison>),
+    NullIf(Box<Comparison>),
+    /// Both sides are row constructors.
+    RowComparison(Box<Comparison>),
+    /// `left op ANY (right)`; `is_list` if it was written with IN.
+    Quantified {
+        comparison: Box<Comparison>,
+        all: bool,
+        is_list: bool,
+    },
+    Subquery {
+        kind: SubqueryKind,
+        query: Box<Query>,
+    },
+    Array {
+        elements: Vec<Node>,
+        ty: Type,
+    },
+    Row(Vec<Node>),
+    /// A row of a named type, with values by their entry in [`Tree::fields`].
+    Composite {
+        ty: Oid,
+        fields: Vec<(usize, Node)>,
+    },
+    Case {
+        operand: Option<Box<Node>>,
+        branches: Vec<Branch>,
+        otherwise: Box<Node>,
+    },
+    /// COALESCE, GREATEST, LEAST or GROUPING.
+    Construct {
+        keyword: String,
+        arguments: Vec<Node>,
+    },
+    Call(Box<Call>),
+    Field {
+        operand: Box<Node>,
+        field: usize,
+    },
+    Subscript {
+        operand: Box<Node>,
+        subscripts: Vec<Subscript>,
+    },
+    Collate {
+        operand: Box<Node>,
+        collation: Collation,
+    },
+    Json(Box<Json>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Collation {
+    Builtin(String),
+    User(Oid),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Comparison {
+    pub operator: Callee,
+    pub left: Node,
+    pub right: Node,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum SubqueryKind {
+    Exists,
+    Scalar,
+    Array,
+    Quantified { left: Vec<Node>, operator: Callee, all: bool },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Branch {
+    /// Compares the CASE operand with `condition`.
+    pub equality: Option<Callee>,
+    pub condition: Node,
+    pub result: Node,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Subscript {
+    Index(Node),
+    Slice(Option<Node>, Option<Node>),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Call {
+    pub function: Callee,
+    /// In written order, each with its parameter name if one was given.
+    pub arguments: Vec<(Option<String>, Node)>,
+    pub variadic: bool,
+    /// Written in SQL's own syntax, such as `EXTRACT(f FROM x)`.
+    pub sql_syntax: bool,
+    pub clauses: CallClauses,
+}
+
+/// The parts that only aggregate and window calls have.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CallClauses {
+    pub star: bool,
+    pub distinct: bool,
+    pub order_by: Vec<SortKey>,
+    pub within_group: bool,
+    pub filter: Option<Node>,
+    pub over: Option<Over>,
+}
+
+/// An SQL/JSON constructor.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Json {
+    pub keyword: String,
+    /// Key, value, and whether the value has FORMAT JSON.
+    pub arguments: Vec<(Option<Node>, Node, bool)>,
+    pub options: Vec<String>,
+    pub returning: Type,
+    pub clauses: CallClauses,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Over {
+    Name(String),
+    Window(Window),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Window {
+    pub base: Option<String>,
+    pub partition_by: Vec<Node>,
+    pub order_by: Vec<SortKey>,
+    pub frame: Option<Frame>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Frame {
+    pub unit: String,
+    /// One or two bounds: an offset and the keywords after it.
+    pub bounds: Vec<(Option<Node>, String)>,
+    pub exclusion: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SortKey {
+    pub key: Node,
+    pub descending: bool,
+    pub nulls_first: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Query {
+    pub recursive: bool,
+    pub ctes: Vec<Cte>,
+    pub body: Body,
+    pub order_by: Vec<SortKey>,
+    pub offset: Option<Node>,
+    pub limit: Option<Node>,
+    pub with_ties: bool,
+    pub locks: Vec<Lock>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Body {
+    Select(Box<Select>),
+    Values(Vec<Vec<Node>>),
+    /// A left-associative chain; each further operand comes with its keywords, such as `UNION ALL`.
+    SetOperation {
+        first: Box<Query>,
+        rest: Vec<(String, Query)>,
+    },
+    Parenthesized(Box<Query>),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Cte {
+    pub name: String,
+    pub columns: Vec<String>,
+    pub materialized: Option<bool>,
+    pub query: Query,
+    pub search: Option<Search>,
+    pub cycle: Option<Cycle>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Search {
+    pub breadth_first: bool,
+    pub columns: Vec<String>,
+    pub sequence: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Cycle {
+    pub columns: Vec<String>,
+    pub mark: String,
+    pub values: Option<(Node, Node)>,
+    pub path: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Lock {
+    pub strength: String,
+    /// Empty: all of them.
+    pub ranges: Vec<usize>,
+    pub wait: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Select {
+    /// The keys of DISTINCT ON; empty for plain DISTINCT.
+    pub distinct: Option<Vec<Node>>,
+    pub targets: Vec<(String, Node)>,
+    pub from: Vec<FromItem>,
+    pub filter: Option<Node>,
+    pub group_distinct: bool,
+    pub group_by: Vec<Grouping>,
+    pub having: Option<Node>,
+    pub windows: Vec<(String, Window)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub enum Grouping {
+    Keys(Vec<Node>),
+    Rollup(Vec<Grouping>),
+    Cube(Vec<Grouping>),
+    Sets(Vec<Grouping>),
+}
+
+/// The names of a FROM item, as they were when it was bound.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Range {
+    pub alias: Option<String>,
+    /// The relation whose columns these are, or 0.
+    pub relation: Oid,
+    pub columns: Vec<RangeColumn>,
+    /// How many leading columns were given an alias.
+    pub aliased_columns: usize,
+    pub reads_whole_row: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RangeColumn {
+    /// The attribute number in [`Range::relation`]; otherwise the position, from 1.
+    pub number: AttributeNumber,
+    pub name: String,
+    pub is_read: bool,
+}
+
+/// The number of an ordinality column that follows a relation's columns.
+pub const ORDINALITY: AttributeNumber = AttributeNumber::MAX;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct FromItem {
+    pub range: usize,
+    pub lateral: bool,
+    pub source: Source,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Source {
+    Table {
+        only: bool,
+        sample: Option<Sample>,
+    },
+    Cte(String),
+    Subquery(Box<Query>),
+    /// Each call comes with its column definition list.
+    Functions {
+        calls: Vec<(Node, Vec<(String, Type)>)>,
+        ordinality: bool,
+    },
+    Join(Box<Join>),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    pub method: String,
+    pub arguments: Vec<Node>,
+    pub seed: Option<Node>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Join {
+    /// Such as `LEFT JOIN`.
+    pub keywords: String,
+    pub sides: [FromItem; 2],
+    pub on: Option<Node>,
+    /// For each column of the join, its number on each side or 0. USING columns come first and have both.
+    pub inputs: Vec<[AttributeNumber; 2]>,
+    pub using_alias: Option<String>,
+    /// A USING column is a cast or a COALESCE, so only its bare name can refer to it.
+    pub computes_columns: bool,
+}
+
+/// Recursive types check the stack at each level, because a tree may be deep or damaged.
+macro_rules! depth_checked {
+    ($($type:ident),*) => {$(
+        impl Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                limits::check();
+                $type::serialize(self, serializer)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                limits::check();
+                $type::deserialize(deserializer)
+            }
+        }
+    )*};
+}
+
+depth_checked!(Value, Node, Query, Grouping, FromItem);
+
+impl Query {
+    pub fn new(body: Body) -> Query {
+        Query {
+            recursive: false,
+            ctes: Vec::new(),
+            body,
+            order_by: Vec::new(),
+            offset: None,
+            limit: None,
+            with_ties: false,
+            locks: Vec::new(),
+        }
+    }
+
+    /// Whether it is more than its body.
+    pub fn has_clauses(&self) -> bool {
+        !(self.ctes.is_empty() && self.order_by.is_empty() && self.locks.is_empty())
+            || self.offset.is_some()
+            || self.limit.is_some()
+    }
+}
+
+impl Select {
+    /// Its FROM items, each join after its sides.
+    pub fn items(&self) -> Vec<&FromItem> {
+        let mut pending: Vec<&FromItem> = self.from.iter().collect();
+        let mut items = Vec::new();
+        while let Some(item) = pending.pop() {
+            items.push(item);
+            if let Source::Join(join) = &item.source {
+                pending.extend(&join.sides);
+            }
+        }
+        items.reverse();
+        items
+    }
+}
+
+impl Join {
+    /// The number of USING columns.
+    pub fn merged(&self) -> usize {
+        self.inputs.iter().take_while(|sides| !sides.contains(&0)).count()
+    }
+}
