@@ -17,6 +17,7 @@ pub mod logical;
 pub mod optimize;
 pub mod partitions;
 pub mod plan;
+pub mod syntax_walk;
 mod tree;
 pub mod walk;
 

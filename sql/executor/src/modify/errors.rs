@@ -133,19 +133,7 @@ pub fn partition(session: &dyn EvalContext, target: &Target, row: &[Datum]) -> S
     Ok(error)
 }
 
-/// An expression of a key: in parentheses unless it is one call.
-pub fn key_expression(sql: &str) -> String {
-    let is_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '.' | '"');
-    let name = sql.find(|letter: char| !is_word(letter)).unwrap_or(0);
-    let mut depth = 0;
-    let closed = sql.char_indices().skip(name).find(|(_, letter)| {
-        depth += i32::from(*letter == '(') - i32::from(*letter == ')');
-        depth == 0
-    });
-    let is_call =
-        name > 0 && closed.is_some_and(|(end, letter)| letter == ')' && end + 1 == sql.len());
-    if is_call { sql.to_owned() } else { format!("({sql})") }
-}
+pub use catalog::bound::key_label as key_expression;
 
 /// `Key (a, b)=(1, 2) already exists.`
 pub fn duplicate(

@@ -158,7 +158,7 @@ impl Binder<'_> {
             return Err(error(sqlstate::SYNTAX_ERROR, "* takes no other arguments", location));
         }
         let places = super::calls::argument_places(call);
-        self.routine_schema = call.name.schema().map(str::to_owned);
+        self.qualify_call(call);
         let mut ready = match self
             .ready_call(name, arguments, &names, &places, call.variadic, location)
             .map_err(|failure| without_group(failure, call))?

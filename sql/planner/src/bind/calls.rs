@@ -107,7 +107,7 @@ impl Binder<'_> {
             return Ok(field);
         }
         let places = argument_places(call);
-        self.routine_schema = call.name.schema().map(str::to_owned);
+        self.qualify_call(call);
         match self.ready_call(name, arguments, &names, &places, call.variadic, location)? {
             Ready::Cast(expr) => Ok(expr),
             Ready::Call(ready) => self.finish_call(ready, location),
@@ -117,7 +117,8 @@ impl Binder<'_> {
     /// What there is of the call's name.
     pub fn kinds_of(&self, call: &ast::FunctionCall) -> Vec<FunctionKind> {
         let schema = call.name.schema().filter(|schema| *schema != "pg_catalog");
-        let made = self.catalog.routines(schema, call.name.name());
+        let made =
+            self.user_routines(call.name.schema(), call.name.name(), super::pins::pin_of(call));
         let mut kinds = match schema {
             Some(_) if !made.is_empty() => Vec::new(),
             _ => functions::resolve::kinds_of(call.name.name()),
@@ -145,7 +146,8 @@ impl Binder<'_> {
         let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let schema = call.name.schema().filter(|schema| *schema != "pg_catalog");
-        let routines = self.catalog.routines(schema, call.name.name());
+        let routines =
+            self.user_routines(call.name.schema(), call.name.name(), super::pins::pin_of(call));
         let given = GivenCall {
             name: call.name.name(),
             arguments: &types,
@@ -231,10 +233,10 @@ impl Binder<'_> {
         location: u32,
     ) -> SqlResult<Ready> {
         let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
-        let schema = self.routine_schema.take();
+        let (schema, pin) = (self.routine_schema.take(), self.pin.take());
+        let routines = self.user_routines(schema.as_deref(), name, pin);
         self.check_schema_usage(schema.as_deref(), location)?;
         let schema = schema.as_deref().filter(|schema| *schema != "pg_catalog");
-        let routines = self.catalog.routines(schema, name);
         let given = GivenCall {
             name,
             arguments: &types,
@@ -260,6 +262,7 @@ impl Binder<'_> {
             }
             Resolution::Function(resolved) => resolved,
         };
+        self.note_call(location, &resolved);
         let called = resolved.definition;
         self.uses_function(called);
         let mut slots: Vec<Option<Expr>> = arguments.into_iter().map(Some).collect();

@@ -386,7 +386,7 @@ impl Binder<'_> {
 
 /// Parses one expression from text.
 pub fn parse_expression(text: &str) -> SqlResult<ast::Expr> {
-    let statement = parse_one(&format!("SELECT {text}"))?;
+    let statement = parse_one(&format!("SELECT {}", catalog::bound::sql(text)))?;
     if let ast::Statement::Query(query) = statement
         && let ast::QueryBody::Select(select) = query.body
         && let Some(item) = select.items.into_iter().next()
@@ -398,7 +398,7 @@ pub fn parse_expression(text: &str) -> SqlResult<ast::Expr> {
 
 /// Parses one statement from stored text.
 pub fn parse_one(text: &str) -> SqlResult<ast::Statement> {
-    let statements = crate::parse(text)?;
+    let statements = crate::parse(catalog::bound::sql(text))?;
     statements.into_iter().next().ok_or_else(|| {
         types::SqlError::new(sqlstate::INTERNAL_ERROR, "a stored statement is empty")
     })

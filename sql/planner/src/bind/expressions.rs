@@ -70,7 +70,7 @@ pub fn constant(value: Datum, ty: types::Oid) -> Expr {
 
 impl Binder<'_> {
     pub fn expr(&mut self, expr: &ast::Expr) -> SqlResult<Expr> {
-        self.nested(|binder| binder.expr_inner(expr))
+        self.nested(|binder| binder.expr_inner(expr)).inspect(|bound| self.note_expr(expr, bound))
     }
 
     fn expr_inner(&mut self, expr: &ast::Expr) -> SqlResult<Expr> {

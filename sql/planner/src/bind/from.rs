@@ -81,6 +81,7 @@ impl Binder<'_> {
             ast::FromItem::Function(function) => binder.table_function(function),
             ast::FromItem::Join(join) => binder.join(join),
         })
+        .inspect(|source| self.note_item(item, source))
     }
 
     /// Finds a relation or fails as PostgreSQL does.
@@ -493,6 +494,7 @@ impl Binder<'_> {
                 (level, self.levels[level].items[item].columns.clone())
             }
         };
+        self.note_star(location, &columns);
         Ok(columns
             .into_iter()
             .map(|column| ScopeColumn {

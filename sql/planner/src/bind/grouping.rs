@@ -266,6 +266,7 @@ impl Binder<'_> {
                     continue;
                 }
                 if self.depends_on_keys(id, &keys, &sets) {
+                    self.note_functional_dependency(id);
                     for set in &mut sets {
                         set.push(keys.len());
                     }

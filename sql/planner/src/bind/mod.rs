@@ -19,6 +19,7 @@ pub mod merge;
 pub mod operators;
 mod output;
 mod partitions;
+mod pins;
 mod record_names;
 mod records;
 mod row_locks;
@@ -28,6 +29,7 @@ pub mod scope;
 pub mod search_cycle;
 mod select;
 pub mod setops;
+pub mod stored;
 pub mod subqueries;
 mod table_functions;
 pub mod target;
@@ -90,6 +92,10 @@ pub struct Binder<'a> {
     pub routine_schema: Option<String>,
     /// The schema that the operator to be resolved was written with.
     pub operator_schema: Option<String>,
+    /// The only function or operator that the next one may resolve to.
+    pin: Option<Oid>,
+    /// Present while a definition is bound for storage.
+    notes: Option<Box<stored::Notes>>,
     /// What names mean that no table explains: the variables of a function.
     pub variables: &'a [Variable],
     /// The statement is CALL: its function is a procedure.
@@ -181,6 +187,8 @@ impl<'a> Binder<'a> {
             domain_value: None,
             routine_schema: None,
             operator_schema: None,
+            pin: None,
+            notes: None,
             variables: &[],
             calls_procedure: false,
             merge_action: None,

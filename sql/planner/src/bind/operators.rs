@@ -56,7 +56,7 @@ impl Binder<'_> {
                 right: location_of(&operator.right),
                 fields: &fields,
             };
-            self.operator_schema = operator.schema.last().cloned();
+            self.qualify_operator(&operator.schema);
             current = Some(self.operator_at(&operator.name, current, right, location, places)?);
             left_location = Some(location);
         }
@@ -149,7 +149,7 @@ impl Binder<'_> {
     }
 
     /// What an operator means, and the function that computes it.
-    fn resolved_operator(
+    pub(super) fn resolved_operator(
         &mut self,
         name: &str,
         left: Option<Oid>,
@@ -157,7 +157,8 @@ impl Binder<'_> {
         location: u32,
     ) -> SqlResult<(ResolvedOperator, &'static FunctionDef)> {
         self.check_schema_usage(self.operator_schema.as_deref(), location)?;
-        let schema = self.operator_schema.take().filter(|schema| {
+        let (written, pin) = (self.operator_schema.take(), self.pin.take());
+        let schema = written.clone().filter(|schema| {
             let is_of_extension = functions::extensions::of_operator_name(name)
                 .any(|extension| self.catalog.has_extension(schema, extension))
                 && self.catalog.operators(Some(schema), name).is_empty();
@@ -170,7 +171,16 @@ impl Binder<'_> {
             return Err(error(sqlstate::INVALID_SCHEMA_NAME, message, location));
         }
         let name = if name == "!=" { "<>" } else { name };
-        let operators = self.catalog.operators(schema.as_deref(), name);
+        let mut operators = self.catalog.operators(written.as_deref(), name);
+        operators.retain(|operator| pin.is_none_or(|pin| pin == operator.oid));
+        // Stored SQL qualifies users' operators, so a later one must not capture an IN, CASE or NULLIF.
+        if self.in_stored_text
+            && written.is_none()
+            && !operators.is_empty()
+            && functions::resolve_operator(self.catalog.types(), name, left, right).is_ok()
+        {
+            operators.clear();
+        }
         let made = MadeOperators { operators, only: schema.is_some() };
         let types = self.catalog.types();
         let shown = schema.map(|schema| format!("{schema}.{name}"));
@@ -397,7 +407,7 @@ impl Binder<'_> {
         let left = self.expr(&quantified.left)?;
         let array = self.expr(&quantified.array)?;
         let all = quantified.quantifier == ast::Quantifier::All;
-        self.operator_schema = quantified.schema.last().cloned();
+        self.qualify_operator(&quantified.schema);
         self.any_all(&quantified.operator, left, array, all, quantified.location)
     }
 

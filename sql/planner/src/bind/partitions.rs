@@ -156,7 +156,8 @@ impl Binder<'_> {
         alias: &str,
     ) -> SqlResult<(Logical, Vec<ColumnId>)> {
         let first = self.columns.add_table(&leaf);
-        let mut columns = Vec::with_capacity(table.columns.len() + crate::logical::SYSTEM_COLUMNS.len());
+        let mut columns =
+            Vec::with_capacity(table.columns.len() + crate::logical::SYSTEM_COLUMNS.len());
         let mut missing = Vec::new();
         for column in &table.columns {
             if column.dropped {

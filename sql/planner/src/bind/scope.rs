@@ -40,6 +40,10 @@ pub enum Clause {
     IndexExpression,
     IndexPredicate,
     Generated,
+    PartitionKey,
+    Transform,
+    TriggerWhen,
+    Policy,
     /// An argument of EXECUTE.
     Execute,
     /// A stored expression of another kind.
@@ -73,6 +77,10 @@ impl Clause {
             Clause::IndexExpression => "index expressions",
             Clause::IndexPredicate => "index predicates",
             Clause::Generated => "column generation expressions",
+            Clause::PartitionKey => "partition key expressions",
+            Clause::Transform => "transform expressions",
+            Clause::TriggerWhen => "trigger WHEN conditions",
+            Clause::Policy => "policy expressions",
             Clause::Execute => "EXECUTE parameters",
             Clause::Other => "this context",
         }
@@ -106,6 +114,9 @@ impl Clause {
                 | Clause::IndexExpression
                 | Clause::IndexPredicate
                 | Clause::Generated
+                | Clause::PartitionKey
+                | Clause::Transform
+                | Clause::TriggerWhen
                 | Clause::Execute
         )
     }

@@ -110,18 +110,12 @@ impl Binder<'_> {
             }
             ast::SubqueryKind::In { expr, negated } => {
                 let test =
-                    self.quantified_query(expr, (None, "="), false, &subquery.query, location)?;
+                    self.quantified_query(expr, (&[], "="), false, &subquery.query, location)?;
                 Ok(if *negated { Expr::Not(Box::new(test)) } else { test })
             }
             ast::SubqueryKind::Quantified { left, schema, operator, quantifier } => {
                 let all = *quantifier == ast::Quantifier::All;
-                self.quantified_query(
-                    left,
-                    (schema.last(), operator),
-                    all,
-                    &subquery.query,
-                    location,
-                )
+                self.quantified_query(left, (schema, operator), all, &subquery.query, location)
             }
         }
     }
@@ -129,7 +123,7 @@ impl Binder<'_> {
     fn quantified_query(
         &mut self,
         left: &ast::Expr,
-        (schema, operator): (Option<&String>, &str),
+        (schema, operator): (&[String], &str),
         all: bool,
         query: &ast::Query,
         location: u32,
@@ -155,7 +149,7 @@ impl Binder<'_> {
         let mut hashable = parameters.is_empty() && operator == "=" && !all;
         for (position, left) in left.into_iter().enumerate() {
             let column = self.columns.column(bound.outputs[position].id);
-            self.operator_schema = schema.cloned();
+            self.qualify_operator(schema);
             let compared = self.operator(operator, Some(left), column, location)?;
             let Expr::Call(call) = compared else {
                 return Err(unsupported("comparing rows with a subquery", left_location));
@@ -251,6 +245,9 @@ fn singular(clause: super::scope::Clause) -> &'static str {
         Clause::IndexPredicate => "index predicate",
         Clause::Generated => "column generation expression",
         Clause::Execute => "EXECUTE parameter",
+        Clause::PartitionKey => "partition key expression",
+        Clause::Transform => "transform expression",
+        Clause::TriggerWhen => "trigger WHEN condition",
         other => other.name(),
     }
 }

@@ -193,7 +193,7 @@ impl Binder<'_> {
             let (arguments, names) = self.call_arguments(call)?;
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             let (name, location) = (call.name.name(), call.location);
-            self.routine_schema = call.name.schema().map(str::to_owned);
+            self.qualify_call(call);
             if let Ready::Call(ready) = self.ready_call(
                 name,
                 arguments,
@@ -238,7 +238,7 @@ impl Binder<'_> {
 }
 
 /// `unnest(a, b)` as one call for each array, side by side.
-fn each_array(items: &[ast::RowsFromItem]) -> Cow<'_, [ast::RowsFromItem]> {
+pub(super) fn each_array(items: &[ast::RowsFromItem]) -> Cow<'_, [ast::RowsFromItem]> {
     let several = |item: &ast::RowsFromItem| {
         let ast::Expr::Function(call) = &item.function else { return false };
         call.arguments.len() > 1

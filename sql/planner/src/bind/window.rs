@@ -189,7 +189,7 @@ impl Binder<'_> {
         let location = call.location;
         let (arguments, names) = self.call_arguments(call)?;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        self.routine_schema = call.name.schema().map(str::to_owned);
+        self.qualify_call(call);
         let mut ready = match self.ready_call(
             call.name.name(),
             arguments,

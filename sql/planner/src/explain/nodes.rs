@@ -108,13 +108,6 @@ fn over<'p>(name: &str, plan: &'p Plan, input: Node<'p>) -> Node<'p> {
     node
 }
 
-/// Whether an index's expression is one call, which needs no parentheses.
-fn is_call(sql: &str) -> bool {
-    let parsed = syntax::parse_expression(sql);
-    parsed
-        .is_ok_and(|parsed| matches!(parsed, syntax::ast::Expr::Function(_)) && sql.ends_with(')'))
-}
-
 fn strip(text: String) -> String {
     text
 }
@@ -554,8 +547,7 @@ impl Writer {
                 Some(IndexKey::Column(number)) => {
                     relation.columns[*number as usize - 1].name.clone()
                 }
-                Some(IndexKey::Expression { sql, .. }) if is_call(sql) => sql.clone(),
-                Some(IndexKey::Expression { sql, .. }) => format!("({sql})"),
+                Some(IndexKey::Expression { sql, .. }) => catalog::bound::key_label(sql),
                 None => String::new(),
             };
             for (position, to) in range.equal.iter().enumerate() {

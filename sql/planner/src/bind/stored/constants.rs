@@ -1,0 +1,140 @@
+//! Turns literals into typed constants that no setting or rename can change.
+
+use catalog::bound::Reference;
+use catalog::bound::tree::{Node, Value};
+use catalog::user_values::composite_fields;
+use functions::context::{DateOrder, Formats, IntervalFormat, NoSession};
+use functions::input_output::{input, names_an_object, output};
+use functions::type_catalog::base_type;
+use syntax::ast;
+use types::io::InputContext;
+use types::range::Range;
+use types::{Datum, Oid, SqlResult, SqlType, oid};
+
+use super::{Builder, Input, Typed, unstorable};
+use crate::expression::Expr;
+
+pub(super) fn constant(ty: SqlType, value: Value) -> Typed {
+    Typed { node: Node::Constant { ty: ty.into(), value }, ty }
+}
+
+/// Whether the text form of a value contains names from the catalog.
+fn has_names(ty: Oid, datum: &Datum) -> bool {
+    limits::check();
+    let in_range = |range: &Range| {
+        range.lower.value.iter().chain(&range.upper.value).any(|one| has_names(range.element, one))
+    };
+    match datum {
+        Datum::Enum(_) | Datum::Record(_) => true,
+        Datum::Oid(_) => names_an_object(ty),
+        Datum::Array(array) => array.elements.iter().any(|one| has_names(array.element, one)),
+        Datum::Range(range) => in_range(range),
+        Datum::Multirange(multirange) => multirange.ranges.iter().any(in_range),
+        _ => false,
+    }
+}
+
+/// Whether a literal's value depends on the settings, and whether it depends on the current time.
+fn ambiguity(ty: Oid, text: &str) -> (bool, bool) {
+    if ty >= oid::FIRST_USER_OID || names_an_object(ty) {
+        return (false, false);
+    }
+    let read = |formats: &Formats, now| {
+        let value = types::io::input(ty, text, -1, &InputContext { formats, now }).ok()?;
+        output(&NoSession::default(), ty, &value).ok()
+    };
+    let other = Formats {
+        date_order: DateOrder::DayMonthYear,
+        interval_format: IntervalFormat::SqlStandard,
+        time_zone: "Asia/Tokyo".to_owned(),
+        ..Formats::default()
+    };
+    let plain = read(&Formats::default(), 0);
+    (plain != read(&other, 0), plain != read(&Formats::default(), 1 << 40))
+}
+
+impl Builder<'_> {
+    pub(super) fn literal(&mut self, literal: &ast::Expr) -> SqlResult<Typed> {
+        match self.binder.expr(literal)? {
+            Expr::Constant { value, ty } => Ok(constant(ty, self.value(ty.oid, &value)?)),
+            _ => Err(unstorable("this literal")),
+        }
+    }
+
+    /// Reads an untyped literal as a type that is not a domain.
+    pub(super) fn read(&mut self, literal: Value, ty: SqlType) -> SqlResult<Typed> {
+        self.depends_on_type(ty.oid);
+        let Value::Text(text) = &literal else { return Ok(constant(ty, literal)) };
+        if self.context.input != Input::Statement {
+            let (reads_settings, reads_clock) = ambiguity(ty.oid, text);
+            // Unbound text evaluated 'now' at each use, and applications may rely on that.
+            if reads_clock {
+                return self.cast(constant(SqlType::new(oid::TEXT), literal), ty);
+            }
+            self.properties.has_ambiguous_constant |= reads_settings;
+            if reads_settings && self.context.input == Input::Stored {
+                return Ok(constant(ty, literal));
+            }
+        }
+        // Only an interval's modifier changes how its text is read.
+        let modifier = if ty.oid == oid::INTERVAL { ty.modifier } else { -1 };
+        let datum = input(self.context.view.evaluation(), ty.oid, text, modifier)?;
+        Ok(constant(ty, self.value(ty.oid, &datum)?))
+    }
+
+    fn value(&mut self, ty: Oid, datum: &Datum) -> SqlResult<Value> {
+        let ty = base_type(self.context.catalog, ty);
+        self.depends_on_type(ty);
+        Ok(match (datum, has_names(ty, datum)) {
+            (Datum::Null, _) => Value::Null,
+            (Datum::Enum(position), _) => Value::Label(*position),
+            (Datum::Oid(object), true) => self.object(ty, *object)?,
+            (Datum::Array(array), true) => Value::Array {
+                dimensions: array.dimensions.iter().map(|one| (one.lower, one.length)).collect(),
+                elements: self
+                    .each(&array.elements, |builder, one| builder.value(array.element, one))?,
+            },
+            (Datum::Record(values), _) => {
+                let fields = composite_fields(self.context.catalog, ty).unwrap_or_default();
+                Value::Record(self.each(
+                    fields.iter().zip(values.iter()),
+                    |builder, (field, value)| {
+                        Ok((builder.field(ty, &field.0), builder.value(value.0, &value.1)?))
+                    },
+                )?)
+            }
+            (Datum::Range(range), true) => self.bounds(range)?,
+            (Datum::Multirange(all), true) => {
+                Value::Multirange(self.each(&all.ranges, Self::bounds)?)
+            }
+            _ => Value::Text(output(&NoSession::default(), ty, datum)?),
+        })
+    }
+
+    fn bounds(&mut self, range: &Range) -> SqlResult<Value> {
+        let [lower, upper] = [&range.lower, &range.upper].map(|bound| {
+            let value = self.value(range.element, bound.value.as_ref().unwrap_or(&Datum::Null));
+            value.map(|value| (value, bound.inclusive))
+        });
+        Ok(Value::Range(Box::new([lower?, upper?])))
+    }
+
+    fn object(&mut self, ty: Oid, object: Oid) -> SqlResult<Value> {
+        if object >= oid::FIRST_USER_OID {
+            self.references.insert(match ty {
+                oid::REGCLASS => Reference::Relation(object),
+                oid::REGTYPE => Reference::Type(object),
+                oid::REGPROC | oid::REGPROCEDURE => Reference::Routine(object),
+                oid::REGOPER | oid::REGOPERATOR => Reference::Operator(object),
+                oid::REGCOLLATION => Reference::Collation(object),
+                _ => Reference::Object(object),
+            });
+        } else if matches!(ty, oid::REGCONFIG | oid::REGDICTIONARY) {
+            // Unlike those of relations and types, these OIDs are not fixed by PostgreSQL.
+            let name = output(&NoSession::default(), ty, &Datum::Oid(object))?;
+            let is_name = name.starts_with(char::is_alphabetic);
+            return Ok(Value::Text(if is_name { format!("pg_catalog.{name}") } else { name }));
+        }
+        Ok(Value::Object(object))
+    }
+}

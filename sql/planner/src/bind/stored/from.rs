@@ -1,0 +1,245 @@
+//! Builds FROM items, and references to their columns.
+
+use std::collections::HashMap;
+
+use catalog::bound::Reference;
+use catalog::bound::tree::{FromItem, Join, Node, ORDINALITY, Range, RangeColumn, Sample, Source};
+use syntax::ast;
+use types::{Oid, SqlResult, oid};
+
+use super::notes::{ColumnNote, ItemNote, Origin, Provider};
+use super::numbering::item_number;
+use super::{Builder, unstorable};
+use crate::bind::select::figure_name;
+use crate::resolve_type;
+
+/// What references to a FROM item need beyond its [`Range`].
+#[derive(Default)]
+pub(super) struct BuiltItem {
+    range: usize,
+    /// For each column of a join, the columns that it comes from.
+    inputs: Vec<Vec<ColumnNote>>,
+    /// USING columns that are simply the column of one side.
+    substitutes: HashMap<usize, ColumnNote>,
+    /// The composite type that a function returns.
+    composite: Oid,
+}
+
+impl Builder<'_> {
+    fn item_note(&self, item: &ast::FromItem) -> SqlResult<ItemNote> {
+        self.notes
+            .items
+            .get(&item_number(item))
+            .cloned()
+            .ok_or_else(|| unstorable("this FROM item"))
+    }
+
+    /// `first_range` is where the ranges of the item's query begin.
+    pub(super) fn item(&mut self, item: &ast::FromItem, first_range: usize) -> SqlResult<FromItem> {
+        limits::check();
+        let note = self.item_note(item)?;
+        let (mut built, mut relation, mut lateral, mut implied_alias) =
+            (BuiltItem::default(), 0, false, None);
+        let (source, alias) = match item {
+            ast::FromItem::Table(table) if note.is_cte => {
+                (Source::Cte(table.relation.name.name().to_owned()), &table.alias)
+            }
+            ast::FromItem::Table(table) => {
+                relation = self.binder.relation(&table.relation.name)?.oid;
+                self.references.insert(Reference::Relation(relation));
+                let sample = self.each(&table.sample, Self::sample)?.pop();
+                (Source::Table { only: table.relation.only, sample }, &table.alias)
+            }
+            ast::FromItem::Subquery(subquery) => {
+                (lateral, implied_alias) = (subquery.lateral, Some("unnamed_subquery".to_owned()));
+                (Source::Subquery(Box::new(self.query(&subquery.query)?.0)), &subquery.alias)
+            }
+            ast::FromItem::Function(function) => {
+                let (reads, siblings) = (self.reads.len(), first_range..self.ranges.len());
+                let source = self.functions(function, &mut built)?;
+                lateral = function.lateral
+                    || self.reads[reads..].iter().flatten().any(|range| siblings.contains(range));
+                implied_alias =
+                    function.functions.first().map(|first| figure_name(&first.function).0);
+                let table = self.context.catalog.relation_of_row_type(built.composite);
+                relation = table.map_or(0, |table| table.oid);
+                (source, &function.alias)
+            }
+            ast::FromItem::Join(join) => {
+                let sides =
+                    [self.item(&join.left, first_range)?, self.item(&join.right, first_range)?];
+                (Source::Join(Box::new(self.join(join, sides, &note, &mut built)?)), &join.alias)
+            }
+        };
+        let numbers: Vec<i16> = match self.context.catalog.relation(relation) {
+            Some(table) => {
+                table.live_columns().map(|column| column.number).chain([ORDINALITY]).collect()
+            }
+            None if relation != 0 => return Err(unstorable("a transition table")),
+            None => (1..ORDINALITY).take(note.columns.len()).collect(),
+        };
+        if numbers.len() < note.columns.len() {
+            return Err(unstorable("a FROM item with so many columns"));
+        }
+        let columns = note.columns.into_iter().zip(numbers);
+        let range = self.ranges.len();
+        self.ranges.push(Range {
+            alias: alias
+                .as_ref()
+                .map(|alias| alias.name.clone())
+                .filter(|name| !name.is_empty())
+                .or(implied_alias),
+            relation,
+            columns: columns
+                .map(|(column, number)| RangeColumn { number, name: column.name, is_read: false })
+                .collect(),
+            aliased_columns: alias.as_ref().map_or(0, |alias| alias.columns.len()),
+            reads_whole_row: false,
+        });
+        self.items.insert(item_number(item), BuiltItem { range, ..built });
+        Ok(FromItem { range, lateral, source })
+    }
+
+    fn sample(&mut self, sample: &ast::TableSample) -> SqlResult<Sample> {
+        Ok(Sample {
+            method: sample.method.name().to_owned(),
+            arguments: self
+                .each(&sample.arguments, |builder, one| builder.expr_as(one, oid::FLOAT4))?,
+            seed: self.optional(sample.repeatable.as_ref(), oid::FLOAT8)?,
+        })
+    }
+
+    fn functions(&mut self, item: &ast::FromFunction, built: &mut BuiltItem) -> SqlResult<Source> {
+        let calls = self.each(&item.functions, |builder, one| {
+            let value = builder.expr(&one.function)?;
+            let definitions = one.column_definitions.iter().chain(&item.column_definitions);
+            let definitions = builder.each(definitions, |builder, definition| {
+                let name =
+                    definition.type_name.as_ref().ok_or_else(|| unstorable("an untyped column"))?;
+                let ty = resolve_type(name, builder.context.view)?;
+                builder.depends_on_type(ty.oid);
+                Ok((definition.name.clone(), ty.into()))
+            })?;
+            if item.functions.len() == 1 && definitions.is_empty() {
+                built.composite =
+                    functions::type_catalog::base_type(builder.context.catalog, value.ty.oid);
+            }
+            // FROM accepts only what looks like a call, so a cast stays even if it does nothing.
+            let node = match value.node {
+                node @ Node::Cast { .. } => node,
+                node if catalog::bound::looks_like_call(&node) => node,
+                node => {
+                    Node::Cast { operand: Box::new(node), ty: value.ty.into(), by_function: false }
+                }
+            };
+            Ok((node, definitions))
+        })?;
+        Ok(Source::Functions { calls, ordinality: item.with_ordinality })
+    }
+
+    fn join(
+        &mut self,
+        join: &ast::Join,
+        sides: [FromItem; 2],
+        note: &ItemNote,
+        built: &mut BuiltItem,
+    ) -> SqlResult<Join> {
+        let columns = [self.item_note(&join.left)?.columns, self.item_note(&join.right)?.columns];
+        let position =
+            |side: usize, name: &str| columns[side].iter().position(|one| one.name == name);
+        let (mut on, mut using, mut using_alias) = (None, Vec::new(), None);
+        match &join.constraint {
+            ast::JoinConstraint::None => {}
+            ast::JoinConstraint::On(condition) => on = Some(self.condition(condition)?),
+            ast::JoinConstraint::Using { columns, alias } => {
+                using.extend(columns);
+                using_alias.clone_from(alias);
+            }
+            ast::JoinConstraint::Natural => {
+                using.extend(
+                    columns[0]
+                        .iter()
+                        .map(|one| &one.name)
+                        .filter(|name| position(1, name).is_some()),
+                );
+            }
+        }
+        let rest = |side: usize| {
+            let (columns, using) = (&columns[side], &using);
+            (0..columns.len()).filter(move |at| !using.contains(&&columns[*at].name))
+        };
+        let positions = using.iter().map(|name| [position(0, name), position(1, name)]);
+        let positions = positions
+            .chain(rest(0).map(|at| [Some(at), None]))
+            .chain(rest(1).map(|at| [None, Some(at)]));
+        let mut inputs = Vec::new();
+        for pair in positions {
+            inputs.push([0, 1].map(|side| {
+                pair[side].map_or(0, |at| self.ranges[sides[side].range].columns[at].number)
+            }));
+            built
+                .inputs
+                .push((0..2).filter_map(|side| Some(columns[side][pair[side]?].clone())).collect());
+        }
+        let mut computes_columns = false;
+        for (at, (merged, pair)) in
+            note.columns.iter().zip(&built.inputs).take(using.len()).enumerate()
+        {
+            self.each(pair, |builder, input| {
+                builder.reference(&input.origin, &input.name, input.ty)
+            })?;
+            let is_computed = matches!(merged.origin, Origin::Column(Provider::Item(item), _) if item == join.location);
+            if is_computed && join.alias.is_none() {
+                let unconverted = pair.iter().find(|input| input.ty.is_like(merged.ty));
+                match unconverted.filter(|_| join.join_type == ast::JoinType::Inner) {
+                    Some(input) => _ = built.substitutes.insert(at, input.clone()),
+                    None => computes_columns = true,
+                }
+            }
+        }
+        let keywords = match join.join_type {
+            ast::JoinType::Inner if on.is_some() || !using.is_empty() => "JOIN",
+            ast::JoinType::Inner | ast::JoinType::Cross => "CROSS JOIN",
+            ast::JoinType::Left => "LEFT JOIN",
+            ast::JoinType::Right => "RIGHT JOIN",
+            ast::JoinType::Full => "FULL JOIN",
+        };
+        Ok(Join { keywords: keywords.to_owned(), sides, on, inputs, using_alias, computes_columns })
+    }
+
+    pub(super) fn read_range(&mut self, item: u32) -> SqlResult<usize> {
+        let range = self.items.get(&item).ok_or_else(|| unstorable("this reference"))?.range;
+        self.reads.push(Some(range));
+        Ok(range)
+    }
+
+    pub(super) fn item_column(&mut self, item: u32, position: usize) -> SqlResult<Node> {
+        limits::check();
+        let range = self.read_range(item)?;
+        let built = &self.items[&item];
+        if let Some(input) = built.substitutes.get(&position).cloned() {
+            return self.reference(&input.origin, &input.name, input.ty);
+        }
+        let (composite, inputs) = (built.composite, built.inputs.get(position).cloned());
+        // The inputs of USING columns were recorded with the join.
+        if let Some([input]) = inputs.as_deref() {
+            self.reference(&input.origin, &input.name, input.ty)?;
+        }
+        if let Some(field) =
+            self.binder.composite_fields(composite).unwrap_or_default().get(position)
+        {
+            self.read_field(composite, &field.0);
+        }
+        Ok(self.read_column(range, position))
+    }
+
+    pub(super) fn read_column(&mut self, range: usize, position: usize) -> Node {
+        let Range { relation, columns, .. } = &mut self.ranges[range];
+        columns[position].is_read = true;
+        let number = columns[position].number;
+        if *relation != 0 && number != ORDINALITY {
+            self.references.insert(Reference::Column(*relation, number));
+        }
+        Node::Column { range, number }
+    }
+}

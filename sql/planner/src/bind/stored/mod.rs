@@ -1,0 +1,344 @@
+//! Binds a definition for storage in the catalog.
+//!
+//! The ordinary binder does the analysis, and takes [`Notes`] of what each node resolved to. A `Builder` then combines the
+//! syntax tree and the notes into a [`Tree`]. Plans are no basis for that: they have lost the shape of the query, and change
+//! with every release.
+
+mod calls;
+mod casts;
+mod constants;
+mod expressions;
+mod from;
+mod notes;
+mod numbering;
+mod operators;
+mod queries;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use catalog::Catalog;
+use catalog::bound::tree::{Field, Node, OwnRow, Range, Root};
+use catalog::bound::{Owner, Reference, Tree, Usage};
+use catalog::row_security::ROW;
+use functions::{CastContext, FunctionDef, Volatility};
+use syntax::ast;
+use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
+
+pub use casts::is_mutable_cast;
+pub use notes::Notes;
+
+use super::scope::Clause;
+use super::{Binder, Variable, location_of};
+use crate::CatalogView;
+use crate::expression::Expr;
+use crate::walk::type_of;
+
+/// Where the syntax comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Input {
+    /// The user's statement.
+    Statement,
+    /// Unbound text from the catalog. Constants that depend on session settings stay as written.
+    Stored,
+    /// Likewise, but such constants get their value under the current settings.
+    Migration,
+}
+
+/// What a definition is bound in. `view` and `catalog` show the same objects.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    pub view: &'a dyn CatalogView,
+    pub catalog: &'a Catalog,
+    pub owner: Owner<'a>,
+    pub usage: Usage,
+    pub input: Input,
+}
+
+/// A tree, with what DDL needs to judge it.
+#[derive(Clone)]
+pub struct BoundDefinition {
+    pub tree: Tree,
+    /// The columns of the last query, or the one value of an expression.
+    pub outputs: Vec<(String, SqlType)>,
+    pub properties: Properties,
+}
+
+#[derive(Clone, Default)]
+pub struct Properties {
+    /// The functions behind its calls, operators and user-defined casts.
+    pub functions: Vec<&'static FunctionDef>,
+    /// A built-in cast or a keyword such as CURRENT_DATE depends on the session.
+    pub reads_session: bool,
+    /// A constant would have another value under another DateStyle, IntervalStyle or TimeZone.
+    pub has_ambiguous_constant: bool,
+    /// A construct may turn a NULL argument into a value.
+    pub is_lax: bool,
+    pub has_subqueries: bool,
+    pub parameters: BTreeSet<usize>,
+    /// The columns read from NEW; `None` is the whole row.
+    pub new_columns: Vec<Option<String>>,
+    /// The value has no assignment cast to the type that its usage asks for.
+    pub is_unassignable: bool,
+}
+
+impl BoundDefinition {
+    pub fn ty(&self) -> SqlType {
+        self.outputs.first().map_or(SqlType::new(oid::VOID), |output| output.1)
+    }
+
+    pub fn is_volatile(&self) -> bool {
+        self.properties.functions.iter().any(|one| one.volatility == Volatility::Volatile)
+    }
+}
+
+/// A node and its type. An untyped literal is a constant of type `unknown`.
+#[derive(Clone)]
+struct Typed {
+    node: Node,
+    ty: SqlType,
+}
+
+struct Builder<'a> {
+    binder: Binder<'a>,
+    notes: Notes,
+    context: Context<'a>,
+    ranges: Vec<Range>,
+    /// By the number of the FROM item.
+    items: HashMap<u32, from::BuiltItem>,
+    /// The range of every column read so far; `None` for the owner's row.
+    reads: Vec<Option<usize>>,
+    fields: Vec<Field>,
+    references: BTreeSet<Reference>,
+    properties: Properties,
+}
+
+fn unstorable(what: &str) -> SqlError {
+    let message = format!("{what} is not supported in a stored definition");
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+}
+
+fn without_location(mut failure: SqlError) -> SqlError {
+    failure.fields_mut().location = None;
+    failure
+}
+
+impl<'a> Context<'a> {
+    pub fn expression(self, expr: &ast::Expr) -> SqlResult<BoundDefinition> {
+        let numbered = numbering::expression(expr);
+        let mut binder = self.binder(&[]);
+        let (ty, is_assignable) = self.analyze(&mut binder, &numbered).map_err(|failure| {
+            // Only the original has the positions for the message.
+            self.analyze(&mut self.binder(&[]), expr).err().unwrap_or(without_location(failure))
+        })?;
+        let mut builder = Builder::new(binder, self);
+        let value = builder.expr(&numbered).map_err(without_location)?;
+        let node = match self.usage {
+            _ if !is_assignable => value.node,
+            Usage::Default(to) | Usage::Generated(to) | Usage::Transform(to) => {
+                builder.assigned(value, to)?
+            }
+            _ => builder.assigned(value, ty)?,
+        };
+        builder.properties.is_unassignable = !is_assignable;
+        let name = super::select::figure_name(expr).0;
+        Ok(builder.finish(Root::Expression(node), vec![(name, ty)]))
+    }
+
+    pub fn queries(self, queries: &[&ast::Query]) -> SqlResult<BoundDefinition> {
+        let variables = self.variables();
+        let numbered = numbering::queries(queries);
+        let mut binder = self.binder(&variables);
+        let mut outputs = Vec::new();
+        for (query, original) in numbered.iter().zip(queries) {
+            outputs = output_columns(&mut binder, query).map_err(|failure| {
+                self.columns(original).err().unwrap_or(without_location(failure))
+            })?;
+        }
+        let mut builder = Builder::new(binder, self);
+        let built: SqlResult<_> = numbered.iter().map(|one| Ok(builder.query(one)?.0)).collect();
+        Ok(builder.finish(Root::Queries(built.map_err(without_location)?), outputs))
+    }
+
+    /// The names and types of a query's columns.
+    pub fn columns(self, query: &ast::Query) -> SqlResult<Vec<(String, SqlType)>> {
+        output_columns(&mut self.binder(&self.variables()), query)
+    }
+
+    /// Binds the SQL of a stored definition.
+    pub fn text(self, text: &str) -> SqlResult<BoundDefinition> {
+        let sql = catalog::bound::sql(text);
+        if self.usage != Usage::Query {
+            let expr = syntax::parse_expression(sql)
+                .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
+            return self.expression(&self.repaired(expr)).map_err(without_location);
+        }
+        let statements = crate::parse(sql)?;
+        let queries = statements.iter().map(|statement| match statement {
+            ast::Statement::Query(query) => Ok(&**query),
+            _ => Err(unstorable("a statement other than a query")),
+        });
+        self.queries(&queries.collect::<SqlResult<Vec<_>>>()?).map_err(without_location)
+    }
+
+    /// The first release stored the default `'abc'` of a `char(3)` or `bit(3)` with a cast to length 1.
+    fn repaired(self, mut expr: ast::Expr) -> ast::Expr {
+        if matches!(self.usage, Usage::Default(_))
+            && let ast::Expr::TypeCast(cast) = &mut expr
+            && matches!(cast.expr, ast::Expr::Literal(_))
+            && matches!(cast.type_name.name(), "bpchar" | "bit")
+            && let [ast::Expr::Literal(length)] = cast.type_name.modifiers.as_slice()
+            && length.value == ast::LiteralValue::Integer(1)
+        {
+            cast.type_name.modifiers.clear();
+        }
+        expr
+    }
+
+    fn variables(self) -> Vec<Variable> {
+        let Owner::Routine(routine) = self.owner else { return Vec::new() };
+        let variables = routine.inputs().enumerate().map(|(parameter, argument)| Variable {
+            qualifiers: vec![routine.name.clone()],
+            bare: !argument.name.is_empty(),
+            name: argument.name.clone(),
+            parameter,
+            ty: SqlType::new(argument.type_oid),
+            conflicts: false,
+        });
+        variables.collect()
+    }
+
+    fn binder(self, variables: &'a [Variable]) -> Binder<'a> {
+        let types: Vec<Oid> = variables.iter().map(|variable| variable.ty.oid).collect();
+        let mut binder = Binder::new(self.view, &types);
+        binder.variables = variables;
+        binder.without_parameters = variables.is_empty();
+        binder.in_stored_text = self.input != Input::Statement;
+        binder.ignores_policies = true;
+        binder.notes = Some(Box::default());
+        binder
+    }
+
+    /// Returns the expression's type, and whether it can be assigned where its usage needs that.
+    fn analyze(self, binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<(SqlType, bool)> {
+        self.open_scope(binder)?;
+        let (clause, condition) = match self.usage {
+            Usage::Default(_) => (Clause::Default, None),
+            Usage::Generated(_) => (Clause::Generated, None),
+            Usage::Transform(_) => (Clause::Transform, None),
+            Usage::Check | Usage::DomainCheck(_) => (Clause::Check, Some("CHECK")),
+            Usage::IndexKey => (Clause::IndexExpression, None),
+            Usage::IndexPredicate => (Clause::IndexPredicate, Some("WHERE")),
+            Usage::PartitionKey => (Clause::PartitionKey, None),
+            Usage::Trigger => (Clause::TriggerWhen, Some("WHEN")),
+            Usage::Policy => (Clause::Policy, Some("POLICY")),
+            Usage::Expression | Usage::Query => (Clause::Other, None),
+        };
+        let bound = binder.in_clause(clause, |binder| binder.expr(expr))?;
+        let (ty, location) = (type_of(&bound), location_of(expr));
+        let bound = match (self.usage, condition) {
+            (Usage::Default(to) | Usage::Generated(to) | Usage::Transform(to), _) => {
+                let context = CastContext::Assignment;
+                let fits = match functions::type_catalog::is_polymorphic(to.oid) {
+                    true => {
+                        functions::coercion::can_coerce(self.catalog, &[ty.oid], &[to.oid], context)
+                    }
+                    false => {
+                        binder.try_coerce(bound, SqlType::new(to.oid), context, location)?.is_some()
+                    }
+                };
+                return Ok((ty, fits));
+            }
+            (_, Some(what)) => binder.boolean(bound, what, location)?,
+            (_, None) => binder.settle(bound, location)?,
+        };
+        Ok((type_of(&bound), true))
+    }
+
+    fn open_scope(self, binder: &mut Binder<'_>) -> SqlResult<()> {
+        if let Usage::DomainCheck(ty) = self.usage {
+            binder.domain_value = Some(Expr::ExecParameter { id: binder.columns.slot(), ty });
+        }
+        let Some(table) = self.owner.relation() else { return Ok(()) };
+        let name = table.name.as_str();
+        let rows: &[(&str, OwnRow)] = match self.usage {
+            Usage::Default(_) => return Ok(()),
+            Usage::Trigger => &[("old", OwnRow::Old), ("new", OwnRow::New)],
+            Usage::Policy => &[(name, OwnRow::Policy), (ROW, OwnRow::Policy)],
+            Usage::Expression => &[(name, OwnRow::Table), (ROW, OwnRow::Policy)],
+            _ => &[(name, OwnRow::Table)],
+        };
+        let table = Arc::new(table.clone());
+        for (name, row) in rows.iter().filter(|row| row.0 != ROW || self.input != Input::Statement)
+        {
+            let first = binder.columns.add_table(&table);
+            let item = binder.row_item(&table, first, (*name).to_owned())?;
+            binder.note_own_row(&item, *row);
+            let level = binder.level();
+            level.columns.extend(item.columns.iter().filter(|_| *name != ROW).cloned());
+            level.items.push(item);
+        }
+        Ok(())
+    }
+}
+
+fn output_columns(
+    binder: &mut Binder<'_>,
+    query: &ast::Query,
+) -> SqlResult<Vec<(String, SqlType)>> {
+    let outputs = binder.query(query, false)?.outputs.into_iter();
+    Ok(outputs.map(|output| (output.name, binder.columns.facts[output.id].ty)).collect())
+}
+
+impl<'a> Builder<'a> {
+    fn new(mut binder: Binder<'a>, context: Context<'a>) -> Builder<'a> {
+        Builder {
+            notes: *binder.notes.take().unwrap_or_default(),
+            binder,
+            context,
+            ranges: Vec::new(),
+            items: HashMap::new(),
+            reads: Vec::new(),
+            fields: Vec::new(),
+            references: BTreeSet::new(),
+            properties: Properties::default(),
+        }
+    }
+
+    fn finish(mut self, root: Root, outputs: Vec<(String, SqlType)>) -> BoundDefinition {
+        self.references.extend(self.notes.constraints.iter().copied().map(Reference::Constraint));
+        let uses_unicode = self.notes.types().any(calls::type_uses_unicode)
+            || self.properties.functions.iter().any(|function| calls::uses_unicode(function));
+        let Builder { ranges, fields, references, properties, .. } = self;
+        let tree = Tree { root, ranges, fields, references, uses_unicode, label: String::new() };
+        BoundDefinition { tree, outputs, properties }
+    }
+
+    fn field(&mut self, composite: Oid, name: &str) -> usize {
+        let field = Field { composite, name: name.to_owned() };
+        self.fields.iter().position(|known| *known == field).unwrap_or_else(|| {
+            self.fields.push(field);
+            self.fields.len() - 1
+        })
+    }
+
+    fn read_field(&mut self, composite: Oid, name: &str) -> usize {
+        let field = self.field(composite, name);
+        self.references.insert(Reference::Field(field));
+        field
+    }
+
+    fn depends_on_type(&mut self, ty: Oid) {
+        if ty >= oid::FIRST_USER_OID {
+            self.references.insert(Reference::Type(ty));
+        }
+    }
+
+    fn each<T, U>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut build: impl FnMut(&mut Self, T) -> SqlResult<U>,
+    ) -> SqlResult<Vec<U>> {
+        items.into_iter().map(|item| build(self, item)).collect()
+    }
+}

@@ -1,0 +1,240 @@
+//! What the binder decided for each numbered node. The hooks do nothing unless a definition is being bound.
+
+use std::collections::HashMap;
+
+use catalog::ConstraintKind;
+use catalog::bound::tree::OwnRow;
+use functions::ResolvedFunction;
+use syntax::ast;
+use types::{Oid, SqlType};
+
+use super::numbering::{self, FIRST, Key};
+use crate::bind::Binder;
+use crate::bind::from::Source;
+use crate::bind::scope::{Item, ScopeColumn};
+use crate::expression::Expr;
+use crate::logical::ColumnId;
+use crate::walk::{self, type_of};
+
+#[derive(Default)]
+pub struct Notes {
+    exprs: HashMap<Key, Note>,
+    calls: HashMap<u32, Vec<ResolvedFunction>>,
+    pub(super) items: HashMap<u32, ItemNote>,
+    pub(super) stars: HashMap<u32, Vec<ColumnNote>>,
+    pub(super) constraints: Vec<Oid>,
+    /// The providers of the columns in scope. A subquery passes its input's columns on unchanged, so the last entry counts.
+    origins: HashMap<Identity, Vec<(Expr, Origin)>>,
+    rows: HashMap<Identity, Provider>,
+}
+
+/// A name in scope, and the first plan column behind it.
+type Identity = (String, Option<ColumnId>);
+
+#[derive(Clone)]
+pub(super) struct Note {
+    pub ty: SqlType,
+    /// Of a composite value.
+    pub fields: Vec<(String, SqlType)>,
+    /// Of a column reference.
+    pub origin: Option<Origin>,
+}
+
+#[derive(Clone)]
+pub(super) struct ItemNote {
+    pub columns: Vec<ColumnNote>,
+    pub is_cte: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct ColumnNote {
+    pub name: String,
+    pub ty: SqlType,
+    pub origin: Origin,
+}
+
+/// A FROM item by its number, or a row of the table that owns the definition.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Provider {
+    Item(u32),
+    Own(OwnRow),
+}
+
+/// What a name refers to.
+#[derive(Clone)]
+pub(super) enum Origin {
+    Column(Provider, usize),
+    /// A system column, or a function of the row written like a column.
+    Attribute(Provider, Oid),
+    WholeRow(Provider),
+    /// The alias of a USING clause.
+    Row(Vec<ColumnNote>),
+    Bare,
+    Parameter(usize),
+    ParameterField(usize, SqlType),
+    DomainValue,
+}
+
+fn identity(name: &str, column: Option<&ScopeColumn>) -> Identity {
+    let mut first = None;
+    if let Some(column) = column {
+        walk::columns(&column.expr, &mut |id| _ = first.get_or_insert(id));
+    }
+    (name.to_owned(), first)
+}
+
+impl Notes {
+    pub(super) fn of(&self, expr: &ast::Expr) -> Option<&Note> {
+        self.exprs.get(&numbering::key(expr)?)
+    }
+
+    pub(super) fn call(&self, number: u32, name: &str) -> Option<ResolvedFunction> {
+        self.calls.get(&number)?.iter().find(|call| call.definition.name == name).cloned()
+    }
+
+    pub(super) fn types(&self) -> impl Iterator<Item = SqlType> {
+        self.exprs.values().map(|note| note.ty)
+    }
+
+    fn origin(&self, column: &ScopeColumn) -> Option<Origin> {
+        let known = self.origins.get(&identity(&column.name, Some(column)))?;
+        known.iter().rfind(|known| walk::same(&known.0, &column.expr)).map(|known| known.1.clone())
+    }
+
+    fn columns(&self, columns: &[ScopeColumn]) -> Vec<ColumnNote> {
+        let note = |column: &ScopeColumn| ColumnNote {
+            name: column.name.clone(),
+            ty: type_of(&column.expr),
+            origin: self.origin(column).unwrap_or(Origin::Bare),
+        };
+        columns.iter().map(note).collect()
+    }
+
+    fn provide(&mut self, provider: Provider, position: usize, column: &ScopeColumn) {
+        let known = self.origins.entry(identity(&column.name, Some(column))).or_default();
+        known.push((column.expr.clone(), Origin::Column(provider, position)));
+    }
+
+    fn provider(&self, item: &Item) -> Option<Provider> {
+        self.rows.get(&identity(&item.name, item.columns.first())).copied()
+    }
+
+    fn whole_row(&self, item: &Item) -> Origin {
+        match self.provider(item) {
+            Some(provider) if item.scalar => Origin::Column(provider, 0),
+            Some(provider) => Origin::WholeRow(provider),
+            None => Origin::Row(self.columns(&item.columns)),
+        }
+    }
+}
+
+impl Binder<'_> {
+    pub(in crate::bind) fn note_expr(&mut self, expr: &ast::Expr, bound: &Expr) {
+        let Some(key) = self.notes.as_ref().and_then(|_| numbering::key(expr)) else { return };
+        let ty = type_of(bound);
+        let fields = self.fields_of(bound);
+        let origin = match expr {
+            ast::Expr::ColumnRef(reference) => self.origin(reference, bound),
+            _ => None,
+        };
+        if let Some(notes) = &mut self.notes {
+            notes.exprs.insert(key, Note { ty, fields: fields.unwrap_or_default(), origin });
+        }
+    }
+
+    pub(in crate::bind) fn note_call(&mut self, location: u32, resolved: &ResolvedFunction) {
+        if let Some(notes) = self.notes.as_mut().filter(|_| location >= FIRST) {
+            notes.calls.entry(location).or_default().push(resolved.clone());
+        }
+    }
+
+    pub(in crate::bind) fn note_star(&mut self, location: u32, columns: &[ScopeColumn]) {
+        if let Some(notes) = self.notes.as_mut().filter(|_| location >= FIRST) {
+            let columns = notes.columns(columns);
+            notes.stars.insert(location, columns);
+        }
+    }
+
+    pub(in crate::bind) fn note_item(&mut self, item: &ast::FromItem, source: &Source) {
+        let number = numbering::item_number(item);
+        let Some(notes) = self.notes.as_mut().filter(|_| number >= FIRST) else { return };
+        let provider = Provider::Item(number);
+        // A join without an alias provides only the columns that it computes.
+        let is_transparent = matches!(item, ast::FromItem::Join(join) if join.alias.is_none());
+        let mut columns = notes.columns(&source.columns);
+        for (position, (column, note)) in source.columns.iter().zip(&mut columns).enumerate() {
+            if !is_transparent || matches!(note.origin, Origin::Bare) {
+                notes.provide(provider, position, column);
+                note.origin = Origin::Column(provider, position);
+            }
+        }
+        if let Some(row) = source.items.last().filter(|_| !is_transparent) {
+            notes.rows.insert(identity(&row.name, row.columns.first()), provider);
+        }
+        let is_cte = matches!(item, ast::FromItem::Table(table)
+            if self.ctes.iter().any(|cte| table.relation.name.parts == [cte.name.as_str()]));
+        notes.items.insert(number, ItemNote { columns, is_cte });
+    }
+
+    pub(super) fn note_own_row(&mut self, item: &Item, row: OwnRow) {
+        let Some(notes) = &mut self.notes else { return };
+        for (position, column) in item.columns.iter().enumerate() {
+            notes.provide(Provider::Own(row), position, column);
+        }
+        notes.rows.insert(identity(&item.name, item.columns.first()), Provider::Own(row));
+    }
+
+    /// An ungrouped column is allowed because its table's primary key is grouped.
+    pub(in crate::bind) fn note_functional_dependency(&mut self, column: ColumnId) {
+        let (Some(notes), Some(level)) = (&mut self.notes, self.levels.last()) else { return };
+        let is_own_query = level.items.iter().any(|item| notes.provider(item).is_some());
+        let table = self.catalog.relation_by_oid(self.columns.facts[column].table);
+        for constraint in table.iter().filter(|_| is_own_query).flat_map(|table| &table.constraints)
+        {
+            if matches!(constraint.kind, ConstraintKind::PrimaryKey { .. }) {
+                notes.constraints.push(constraint.oid);
+            }
+        }
+    }
+
+    /// Finds the entry of the current scope that a successfully bound reference came from.
+    fn origin(&self, reference: &ast::ColumnRef, bound: &Expr) -> Option<Origin> {
+        let notes = self.notes.as_ref()?;
+        if let Expr::Parameter { number, .. } = bound {
+            return Some(Origin::Parameter(*number));
+        } else if let Expr::Field { operand, .. } = bound
+            && let Expr::Parameter { number, ty } = &**operand
+        {
+            return Some(Origin::ParameterField(*number, *ty));
+        }
+        let item = |names: &[String]| {
+            let (name, schema) = names.split_last()?;
+            let (level, item) = self.find_item(schema.last().map(String::as_str), name)?;
+            Some(&self.levels[level].items[item])
+        };
+        let (name, qualifier) = reference.fields.split_last()?;
+        let column = |columns: &[ScopeColumn]| {
+            let position = columns.iter().position(|column| column.name == *name)?;
+            Some(notes.origin(&columns[position]).unwrap_or(Origin::Bare))
+        };
+        let attribute = |item: &Item| Some(Origin::Attribute(notes.provider(item)?, item.row_type));
+        let whole_row = || item(&reference.fields).map(|item| notes.whole_row(item));
+        if reference.star {
+            return whole_row();
+        } else if !qualifier.is_empty() {
+            return item(qualifier)
+                .and_then(|item| column(&item.columns).or_else(|| attribute(item)));
+        } else if name == "value" && self.domain_value.is_some() {
+            return Some(Origin::DomainValue);
+        }
+        let is_system = crate::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name);
+        let found = self.levels.iter().rev().filter(|level| !level.hidden).find_map(|level| {
+            let table = || level.items.iter().find(|item| is_system && item.stored.is_some());
+            let unlisted = || level.unlisted.iter().position(|one| one.1.name == *name);
+            column(&level.columns)
+                .or_else(|| unlisted().map(|_| Origin::Bare))
+                .or_else(|| attribute(table()?))
+        });
+        found.or_else(whole_row)
+    }
+}

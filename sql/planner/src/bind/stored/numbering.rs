@@ -1,0 +1,130 @@
+//! Gives each node of a syntax tree a number of its own, in place of its position in the text.
+//!
+//! Numbers survive the binder's cloning of subtrees, and are larger than any position in the stored definitions that it
+//! expands on the way. Shorthands that stand for several nodes are spelled out first.
+
+use syntax::ast::{self, Expr, FromItem, IndirectionStep};
+
+use crate::syntax_walk::{self, Place};
+
+pub(super) const FIRST: u32 = 1 << 30;
+
+pub(super) fn expression(expr: &Expr) -> Expr {
+    let (mut expr, mut last) = (expr.clone(), FIRST);
+    syntax_walk::expression(&mut expr, &mut |place| number(place, &mut last));
+    expr
+}
+
+pub(super) fn queries(queries: &[&ast::Query]) -> Vec<ast::Query> {
+    let mut queries: Vec<ast::Query> = queries.iter().copied().cloned().collect();
+    let mut last = FIRST;
+    for query in &mut queries {
+        syntax_walk::query(query, &mut |place| number(place, &mut last));
+    }
+    queries
+}
+
+/// A shared or mutable borrow of an expression's own location, if it has one.
+macro_rules! own_location {
+    ($expr:expr, $($borrow:tt)+) => {
+        match $expr {
+            Expr::Parameter { location, .. }
+            | Expr::Array { location, .. }
+            | Expr::Row { location, .. }
+            | Expr::Coalesce { location, .. }
+            | Expr::MinMax { location, .. }
+            | Expr::SqlValue { location, .. }
+            | Expr::Grouping { location, .. }
+            | Expr::MergeAction { location }
+            | Expr::Default { location }
+            | Expr::CurrentOf { location, .. } => Some(location),
+            Expr::ColumnRef(node) => Some($($borrow)+ node.location),
+            Expr::Literal(node) => Some($($borrow)+ node.location),
+            Expr::TypeCast(node) => Some($($borrow)+ node.location),
+            Expr::Operator(node) => Some($($borrow)+ node.location),
+            Expr::Is(node) => Some($($borrow)+ node.location),
+            Expr::IsDistinct(node) => Some($($borrow)+ node.location),
+            Expr::InList(node) => Some($($borrow)+ node.location),
+            Expr::Between(node) => Some($($borrow)+ node.location),
+            Expr::Like(node) => Some($($borrow)+ node.location),
+            Expr::Quantified(node) => Some($($borrow)+ node.location),
+            Expr::Subquery(node) => Some($($borrow)+ node.location),
+            Expr::Case(node) => Some($($borrow)+ node.location),
+            Expr::NullIf(node) => Some($($borrow)+ node.location),
+            Expr::Function(node) => Some($($borrow)+ node.location),
+            Expr::Collate(node) => Some($($borrow)+ node.location),
+            Expr::Xml(node) => Some($($borrow)+ node.location),
+            Expr::Json(node) => Some($($borrow)+ node.location),
+            Expr::And(_) | Expr::Or(_) | Expr::Not(_) | Expr::Indirection(_) => None,
+        }
+    };
+}
+
+/// The number of an expression, and how many field selections and subscripts are applied to it.
+pub(super) type Key = (u32, usize);
+
+pub(super) fn key(mut expr: &Expr) -> Option<Key> {
+    let mut steps = 0;
+    while let Expr::Indirection(indirection) = expr {
+        steps += indirection.steps.len();
+        expr = &indirection.base;
+    }
+    own_location!(expr, &).filter(|number| **number >= FIRST).map(|number| (*number, steps))
+}
+
+pub(super) fn item_number(item: &FromItem) -> u32 {
+    match item {
+        FromItem::Table(table) => table.location,
+        FromItem::Subquery(subquery) => subquery.location,
+        FromItem::Function(function) => function.location,
+        FromItem::Join(join) => join.location,
+    }
+}
+
+fn number(place: Place<'_>, last: &mut u32) {
+    let location = match place {
+        Place::Expr(expr) => {
+            split_indirection(expr);
+            expand_json_array(expr);
+            own_location!(expr, &mut)
+        }
+        Place::From(FromItem::Table(table)) => Some(&mut table.location),
+        Place::From(FromItem::Subquery(subquery)) => Some(&mut subquery.location),
+        Place::From(FromItem::Join(join)) => Some(&mut join.location),
+        Place::From(FromItem::Function(function)) => {
+            function.functions =
+                crate::bind::table_functions::each_array(&function.functions).into_owned();
+            Some(&mut function.location)
+        }
+    };
+    if let Some(location) = location {
+        *last += 1;
+        *location = *last;
+    }
+}
+
+/// `a[1].b` becomes `(a[1]).b`: a node has either one field or only subscripts.
+fn split_indirection(expr: &mut Expr) {
+    let Expr::Indirection(outer) = expr else { return };
+    let is_subscript =
+        |step: &&_| matches!(step, IndirectionStep::Index(_) | IndirectionStep::Slice { .. });
+    let own = outer.steps.iter().rev().take_while(is_subscript).count().max(1);
+    if own < outer.steps.len() {
+        let steps = outer.steps.drain(..outer.steps.len() - own).collect();
+        let base = std::mem::replace(&mut outer.base, Expr::And(Vec::new()));
+        outer.base = Expr::Indirection(Box::new(ast::Indirection { base, steps }));
+    }
+}
+
+/// `JSON_ARRAY(query)` is an aggregate over the query.
+fn expand_json_array(expr: &mut Expr) {
+    if let Expr::Json(json) = expr
+        && let Some(query) = &json.query
+    {
+        let returning = json.returning.as_ref().map_or("json".to_owned(), ToString::to_string);
+        let text = format!("(SELECT JSON_ARRAYAGG(q.a RETURNING {returning}) FROM ({query}) q(a))");
+        if let Ok(expanded) = syntax::parse_expression(&text) {
+            *expr = expanded;
+        }
+    }
+}
