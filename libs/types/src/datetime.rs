@@ -7,6 +7,7 @@
 mod abbreviations;
 mod arithmetic;
 mod calendar;
+mod decode;
 mod fields;
 mod format;
 mod format_interval;
@@ -15,6 +16,7 @@ mod parse;
 mod parse_interval;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod truncate;
 mod units;
 mod zone;

@@ -86,6 +86,7 @@ const UNITS: &[(&str, Unit)] = &[
     ("mils", Unit::Millennium),
     ("millennia", Unit::Millennium),
     ("millennium", Unit::Millennium),
+    ("millenniums", Unit::Millennium),
     ("dow", Unit::DayOfWeek),
     ("isodow", Unit::IsoDayOfWeek),
     ("doy", Unit::DayOfYear),

@@ -6,7 +6,8 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 
-use super::abbreviations::ABBREVIATIONS;
+use super::abbreviations::{ABBREVIATIONS, defining_zone};
+use super::tokens::{Failure, leading, offset};
 use super::{SECOND_MICROSECONDS, UNIX_EPOCH_SECONDS};
 use crate::error::{SqlError, SqlResult};
 use crate::formats::Formats;
@@ -24,39 +25,64 @@ enum Rules {
     /// Seconds east of UTC.
     Fixed(i32),
     Table(TimeZone),
+    /// An abbreviation that means what it last meant in this zone.
+    Abbreviation(TimeZone),
 }
 
+/// The zone that a name last resolved to.
+type Cache = RefCell<Option<(String, Zone)>>;
+
 thread_local! {
-    /// The zone last asked for by name: nearly always the session's.
-    static LAST: RefCell<Option<(String, Zone)>> = const { RefCell::new(None) };
+    static LAST_ARGUMENT: Cache = const { RefCell::new(None) };
+    static LAST_SETTING: Cache = const { RefCell::new(None) };
+}
+
+/// The Gregorian calendar repeats every 400 years, weekdays included.
+const CYCLE_MICROSECONDS: i64 = 146_097 * super::DAY_MICROSECONDS;
+/// POSIX offsets are shorter than a week.
+const MAX_POSIX_HOURS: i32 = 167;
+/// Applies to a POSIX zone that names daylight saving time without dates.
+const DEFAULT_DAYLIGHT_RULE: &str = ",M3.2.0,M11.1.0";
+/// How many transitions are searched for the last use of an abbreviation.
+const MAX_TRANSITIONS: usize = 4;
+
+fn cached(cache: &Cache, name: &str, look_up: fn(&str) -> Option<Zone>) -> SqlResult<Zone> {
+    if let Some((key, zone)) = &*cache.borrow()
+        && key == name
+    {
+        return Ok(zone.clone());
+    }
+    let zone = look_up(name.trim()).ok_or_else(|| not_recognized(name))?;
+    cache.replace(Some((name.to_owned(), zone.clone())));
+    Ok(zone)
 }
 
 fn not_recognized(name: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"))
 }
 
-/// Hours, or `hh:mm[:ss]`, or `hhmm`, in seconds.
-pub(super) fn parse_offset(text: &str) -> Option<i32> {
-    let parts: Vec<&str> = text.split(':').collect();
-    let number = |part: &str| -> Option<i32> {
-        (!part.is_empty() && part.len() <= 2 && part.bytes().all(|byte| byte.is_ascii_digit()))
-            .then(|| part.parse().ok())?
+/// Splits a POSIX zone into its abbreviation, its offset in seconds east, and its daylight saving part.
+fn posix_parts(name: &str) -> Option<(&str, i32, &str)> {
+    let (abbreviation, rest) = match name.strip_prefix('<') {
+        Some(quoted) => quoted.split_once('>')?,
+        None => name.split_at(name.find(|next: char| !next.is_ascii_alphabetic())?),
     };
-    let (hours, minutes, seconds) = match parts.as_slice() {
-        [hours] if hours.len() <= 2 => (number(hours)?, 0, 0),
-        [packed] if matches!(packed.len(), 3 | 4) && packed.is_ascii() => {
-            let (hours, minutes) = packed.split_at(packed.len() - 2);
-            (number(hours)?, number(minutes)?, 0)
+    let sign = if rest.starts_with('-') { 1 } else { -1 };
+    let digits = rest.strip_prefix(['+', '-']).unwrap_or(rest);
+    let (hours, mut rest) = leading::<i32>(digits).ok().filter(|(_, rest)| *rest != digits)?;
+    if hours > MAX_POSIX_HOURS || digits.len() - rest.len() > 3 {
+        return Some((abbreviation, sign * offset(digits).ok()?, ""));
+    }
+    let mut seconds = hours * 3600;
+    for unit in [60, 1] {
+        if let Some(digits) = rest.strip_prefix(':') {
+            let (count, after) = leading::<i32>(digits)
+                .ok()
+                .filter(|(count, after)| *count < 60 && *after != digits)?;
+            (seconds, rest) = (seconds + count * unit, after);
         }
-        [packed] if matches!(packed.len(), 5 | 6) && packed.is_ascii() => {
-            let (hours, rest) = packed.split_at(packed.len() - 4);
-            (number(hours)?, number(&rest[..2])?, number(&rest[2..])?)
-        }
-        [hours, minutes] => (number(hours)?, number(minutes)?, 0),
-        [hours, minutes, seconds] => (number(hours)?, number(minutes)?, number(seconds)?),
-        _ => return None,
-    };
-    (minutes < 60 && seconds < 60).then_some(hours * 3600 + minutes * 60 + seconds)
+    }
+    Some((abbreviation, sign * seconds, rest))
 }
 
 impl Zone {
@@ -76,51 +102,67 @@ impl Zone {
     /// Offsets without a name are as POSIX has them, positive to the west, because that is what `AT TIME ZONE '+5'` and
     /// `SET TimeZone = '+5'` do in PostgreSQL.
     pub fn parse(name: &str) -> SqlResult<Zone> {
-        let cached = LAST.with_borrow(|last| {
-            last.as_ref().filter(|(key, _)| key == name).map(|(_, zone)| zone.clone())
-        });
-        if let Some(zone) = cached {
-            return Ok(zone);
-        }
-        let zone = Zone::look_up(name)?;
-        LAST.set(Some((name.to_owned(), zone.clone())));
-        Ok(zone)
+        LAST_ARGUMENT.with(|cache| {
+            cached(cache, name, |name| Zone::abbreviated(name).or_else(|| Zone::named(name)))
+        })
     }
 
-    fn look_up(name: &str) -> SqlResult<Zone> {
-        let trimmed = name.trim();
-        if trimmed.eq_ignore_ascii_case("utc") || trimmed.eq_ignore_ascii_case("gmt") {
-            return Ok(Zone { name: trimmed.to_ascii_uppercase(), rules: Rules::Fixed(0) });
+    /// As [`Zone::parse`], but an IANA name wins over an abbreviation: as a setting, `CET` has summer time.
+    pub fn parse_setting(name: &str) -> SqlResult<Zone> {
+        LAST_SETTING.with(|cache| {
+            cached(cache, name, |name| Zone::named(name).or_else(|| Zone::abbreviated(name)))
+        })
+    }
+
+    /// As [`Zone::parse`], but a bare offset is positive to the east, as in a timestamp literal.
+    pub fn parse_iso(name: &str) -> SqlResult<Zone> {
+        let invalid = |message| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
+        if name.starts_with(|first: char| first.is_ascii_digit()) {
+            return Err(invalid(format!(
+                "invalid input syntax for type numeric time zone: \"{name}\""
+            ))
+            .hint("Numeric time zones must have \"-\" or \"+\" as first character."));
         }
-        if let Some((seconds, _)) = abbreviation(trimmed) {
-            let rules = Rules::Fixed(seconds);
-            return Ok(Zone { name: trimmed.to_ascii_uppercase(), rules });
-        }
-        if let Ok(zone) = TimeZone::get(trimmed) {
-            let name = zone.iana_name().unwrap_or(trimmed).to_owned();
-            return Ok(Zone { name, rules: Rules::Table(zone) });
-        }
-        let digits_at = trimmed.find(['+', '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9']);
-        let start = digits_at.ok_or_else(|| not_recognized(name))?;
-        let prefix = trimmed[..start].trim_matches(['<', '>']);
-        if prefix.chars().all(|character| character.is_ascii_alphabetic())
-            && (prefix.is_empty() || prefix.len() >= 3)
-        {
-            let rest = &trimmed[start..];
-            let (sign, digits) = match rest.strip_prefix('-') {
-                Some(digits) => (1, digits),
-                None => (-1, rest.strip_prefix('+').unwrap_or(rest)),
-            };
-            if let Some(seconds) = parse_offset(digits)
-                && seconds <= super::MAX_ZONE_SECONDS
-            {
-                return Ok(Zone { name: trimmed.to_owned(), rules: Rules::Fixed(sign * seconds) });
+        match name.strip_prefix(['+', '-']).map(offset) {
+            Some(Ok(size)) => Ok(Zone::fixed(if name.starts_with('-') { -size } else { size })),
+            Some(Err(Failure::Displacement)) => {
+                Err(invalid(format!("numeric time zone \"{name}\" out of range")))
             }
+            _ => Zone::parse(name),
         }
-        // `EST5EDT,M3.2.0,M11.1.0` and its like.
-        TimeZone::posix(trimmed)
-            .map(|zone| Zone { name: trimmed.to_owned(), rules: Rules::Table(zone) })
-            .map_err(|_| not_recognized(name))
+    }
+
+    fn abbreviated(name: &str) -> Option<Zone> {
+        let name = name.to_ascii_uppercase();
+        let rules = match ABBREVIATIONS.binary_search_by_key(&name.as_str(), |row| row.0) {
+            Ok(index) => Rules::Fixed(ABBREVIATIONS[index].1),
+            Err(_) => Rules::Abbreviation(TimeZone::get(defining_zone(&name)?).ok()?),
+        };
+        Some(Zone { name, rules })
+    }
+
+    fn named(name: &str) -> Option<Zone> {
+        let name = name.to_ascii_uppercase();
+        if name == "UTC" || name == "GMT" {
+            return Some(Zone { name, rules: Rules::Fixed(0) });
+        }
+        if let Ok(zone) = TimeZone::get(&name) {
+            return Some(Zone {
+                name: zone.iana_name().unwrap_or(&name).to_owned(),
+                rules: Rules::Table(zone),
+            });
+        }
+        let rules = match posix_parts(&name)? {
+            (_, seconds, "") => Rules::Fixed(seconds),
+            (.., daylight) if daylight.contains(',') => Rules::Table(TimeZone::posix(&name).ok()?),
+            _ => Rules::Table(TimeZone::posix(&format!("{name}{DEFAULT_DAYLIGHT_RULE}")).ok()?),
+        };
+        Some(Zone { name, rules })
+    }
+
+    /// Whether a time of day in this zone is ambiguous without a date.
+    pub(super) fn needs_date(&self) -> bool {
+        matches!(&self.rules, Rules::Table(zone) if zone.following(instant(i64::MIN)).next().is_some())
     }
 
     /// The zone of the session; UTC if the setting is not a zone. A bare number there is hours to the east.
@@ -130,7 +172,7 @@ impl Zone {
         {
             return Zone::fixed((hours * 3600.0) as i32);
         }
-        Zone::parse(&formats.time_zone).unwrap_or_else(|_| Zone::utc())
+        Zone::parse_setting(&formats.time_zone).unwrap_or_else(|_| Zone::utc())
     }
 
     /// Whether one offset holds at all times.
@@ -147,6 +189,19 @@ impl Zone {
         match &self.rules {
             Rules::Fixed(seconds) => *seconds,
             Rules::Table(zone) => zone.to_offset(instant(timestamptz)).seconds(),
+            Rules::Abbreviation(zone) => {
+                let at = instant(timestamptz);
+                let current = zone.to_offset_info(at);
+                if current.abbreviation() == self.name {
+                    return current.offset().seconds();
+                }
+                let mut nearby = zone
+                    .preceding(at)
+                    .take(MAX_TRANSITIONS)
+                    .chain(zone.following(at).take(MAX_TRANSITIONS));
+                let last_use = nearby.find(|transition| transition.abbreviation() == self.name);
+                last_use.map_or(current.offset(), |transition| transition.offset()).seconds()
+            }
         }
     }
 
@@ -155,19 +210,27 @@ impl Zone {
     pub fn offset_of_local(&self, timestamp: i64) -> i32 {
         let zone = match &self.rules {
             Rules::Fixed(seconds) => return *seconds,
-            Rules::Table(zone) => zone,
+            Rules::Table(zone) | Rules::Abbreviation(zone) => zone,
         };
-        match zone.to_ambiguous_timestamp(civil(timestamp)).offset() {
+        let east = match zone.to_ambiguous_timestamp(civil(timestamp)).offset() {
             AmbiguousOffset::Unambiguous { offset } => offset.seconds(),
             AmbiguousOffset::Gap { before, .. } => before.seconds(),
             AmbiguousOffset::Fold { after, .. } => after.seconds(),
+        };
+        match self.rules {
+            Rules::Abbreviation(_) => {
+                self.offset_at(timestamp.saturating_sub(i64::from(east) * SECOND_MICROSECONDS))
+            }
+            _ => east,
         }
     }
 
     /// `CET`, or a numeric form where there is no name.
     pub fn abbreviation_at(&self, timestamptz: i64) -> String {
         match &self.rules {
-            Rules::Fixed(_) => self.name.clone(),
+            Rules::Fixed(_) | Rules::Abbreviation(_) => {
+                posix_parts(&self.name).map_or(self.name.as_str(), |parts| parts.0).to_owned()
+            }
             Rules::Table(zone) => {
                 zone.to_offset_info(instant(timestamptz)).abbreviation().to_owned()
             }
@@ -175,35 +238,16 @@ impl Zone {
     }
 }
 
-/// Seconds east and whether it is daylight saving time, of a built-in abbreviation.
-pub(super) fn abbreviation(word: &str) -> Option<(i32, bool)> {
-    let word = word.to_ascii_uppercase();
-    let index = ABBREVIATIONS.binary_search_by(|(name, _, _)| (*name).cmp(word.as_str())).ok()?;
-    ABBREVIATIONS.get(index).map(|(_, seconds, daylight)| (*seconds, *daylight))
-}
-
-/// The nearest instant the library can represent: rules do not change beyond its years.
+/// An instant with the same rules within the years that the library supports.
 fn instant(timestamptz: i64) -> Timestamp {
-    let seconds = timestamptz.div_euclid(SECOND_MICROSECONDS).saturating_add(UNIX_EPOCH_SECONDS);
-    let bounded = seconds.clamp(Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
-    Timestamp::from_second(bounded).unwrap_or(Timestamp::UNIX_EPOCH)
+    let near = match timestamptz {
+        CYCLE_MICROSECONDS.. => CYCLE_MICROSECONDS + timestamptz % CYCLE_MICROSECONDS,
+        _ => timestamptz.max(-CYCLE_MICROSECONDS),
+    };
+    Timestamp::from_second(near.div_euclid(SECOND_MICROSECONDS) + UNIX_EPOCH_SECONDS)
+        .unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 fn civil(timestamp: i64) -> DateTime {
-    let (date, time) = super::split_timestamp(timestamp);
-    let (year, month, day) = super::date_fields(date);
-    let seconds = time / SECOND_MICROSECONDS;
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    let fraction = (time % SECOND_MICROSECONDS) as i32 * 1_000;
-    let year = year.clamp(-9_000, 9_000) as i16;
-    DateTime::new(
-        year,
-        month as i8,
-        day.min(super::days_in_month(year.into(), month)) as i8,
-        hour as i8,
-        minute as i8,
-        second as i8,
-        fraction,
-    )
-    .unwrap_or(DateTime::MIN)
+    jiff::tz::Offset::UTC.to_datetime(instant(timestamp))
 }
