@@ -19,6 +19,7 @@
 //! | inet | family, the network's bits in pairs, address |
 //! | range | type of the values, 0 if empty, else 1 and the bounds |
 //! | citext | the folded text, as text |
+//! | ltree | as text, with 01 between labels · hstore: its binary format, as bytea |
 //! | vector | 01 and a float for each, 00 |
 //! | multirange | type of the values, 01 range for each, 00 |
 //! | a user's type | the kind of its values, then the value |
@@ -237,7 +238,7 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
         None => {
             out.push(own as u8);
             if let Datum::Array(array) = value {
-                out.extend_from_slice(&array.element.to_be_bytes());
+                out.extend_from_slice(&oid::to_stored(array.element).to_be_bytes());
             }
         }
     }
@@ -259,6 +260,8 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
                 if type_oid == oid::BPCHAR { value.trim_end_matches(' ') } else { value };
             put_escaped(value.as_bytes(), out);
         }
+        Datum::Ltree(path) => put_escaped(path.replace('.', "\x01").as_bytes(), out),
+        Datum::Hstore(value) => put_escaped(&value.to_bytes(), out),
         Datum::Citext(value) => put_escaped(types::citext::fold(value).as_bytes(), out),
         Datum::Bytea(value) => put_escaped(value, out),
         Datum::Char(value) => out.push(*value),
@@ -287,12 +290,12 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
             for dimension in &array.dimensions {
                 out.extend_from_slice(&flip32(dimension.lower));
             }
-            out.extend_from_slice(&array.element.to_be_bytes());
+            out.extend_from_slice(&oid::to_stored(array.element).to_be_bytes());
         }
         Datum::Record(fields) => {
             for (field_type, field) in fields.iter() {
                 out.push(if field.is_null() { MEMBER_NULL } else { MEMBER_VALUE });
-                out.extend_from_slice(&field_type.to_be_bytes());
+                out.extend_from_slice(&oid::to_stored(*field_type).to_be_bytes());
                 if !field.is_null() {
                     encode_value(field, *field_type, out)?;
                 }
@@ -316,7 +319,7 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
         Datum::Inet(value) => encode_inet(value, out),
         Datum::Range(range) => encode_range(range, out)?,
         Datum::Multirange(multirange) => {
-            out.extend_from_slice(&multirange.element.to_be_bytes());
+            out.extend_from_slice(&oid::to_stored(multirange.element).to_be_bytes());
             for range in &multirange.ranges {
                 out.push(MEMBER_VALUE);
                 encode_range(range, out)?;
@@ -346,7 +349,7 @@ fn decode_value(bytes: &mut &[u8], type_oid: Oid, depth: usize) -> Result<Datum,
             let kind = Kind::from_number(take_byte(bytes)?)
                 .ok_or(EncodingError::Corrupt("kind of a key column"))?;
             let element = match kind {
-                Kind::Array => Some(u32::from_be_bytes(take_array(bytes)?)),
+                Kind::Array => Some(oid::from_stored(u32::from_be_bytes(take_array(bytes)?))),
                 _ => None,
             };
             (kind, element)
@@ -363,6 +366,8 @@ fn decode_value(bytes: &mut &[u8], type_oid: Oid, depth: usize) -> Result<Datum,
         Kind::Float8 => Datum::Float8(decode_float(bytes)?),
         Kind::Numeric => Datum::Numeric(decode_numeric(bytes)?),
         Kind::Text => Datum::Text(text(&take_escaped(bytes)?)?.into()),
+        Kind::Ltree => Datum::Ltree(text(&take_escaped(bytes)?)?.replace('\x01', ".").into()),
+        Kind::Hstore => crate::reader::hstore(&take_escaped(bytes)?)?,
         Kind::Citext => Datum::Citext(text(&take_escaped(bytes)?)?.into()),
         Kind::Bytea => Datum::Bytea(take_escaped(bytes)?.into()),
         Kind::Char => Datum::Char(take_byte(bytes)?),
@@ -405,7 +410,7 @@ fn decode_value(bytes: &mut &[u8], type_oid: Oid, depth: usize) -> Result<Datum,
         Kind::Inet => Datum::Inet(Arc::new(decode_inet(bytes)?)),
         Kind::Range => Datum::Range(Arc::new(decode_range(bytes, depth)?)),
         Kind::Multirange => {
-            let element = u32::from_be_bytes(take_array(bytes)?);
+            let element = oid::from_stored(u32::from_be_bytes(take_array(bytes)?));
             let mut ranges = Vec::new();
             loop {
                 match take_byte(bytes)? {
@@ -468,7 +473,7 @@ fn decode_array(
     if product != elements.len() as i64 {
         return Err(EncodingError::Corrupt("dimensions of an array"));
     }
-    let element = u32::from_be_bytes(take_array(bytes)?);
+    let element = oid::from_stored(u32::from_be_bytes(take_array(bytes)?));
     Ok(Datum::Array(Arc::new(Array { element, dimensions, elements })))
 }
 
@@ -507,7 +512,7 @@ fn decode_inet(bytes: &mut &[u8]) -> Result<Inet, EncodingError> {
 /// The type of the values; 0 for the empty range, 1 for others. A lower bound is 0 (infinite) or 1, the value, and 1 if
 /// the value itself is out; an upper bound is 1, the value, and 1 if the value is in, or 2 (infinite).
 fn encode_range(range: &Range, out: &mut Vec<u8>) -> Result<(), EncodingError> {
-    out.extend_from_slice(&range.element.to_be_bytes());
+    out.extend_from_slice(&oid::to_stored(range.element).to_be_bytes());
     if range.is_empty {
         out.push(0);
         return Ok(());
@@ -533,7 +538,7 @@ fn encode_range(range: &Range, out: &mut Vec<u8>) -> Result<(), EncodingError> {
 }
 
 fn decode_range(bytes: &mut &[u8], depth: usize) -> Result<Range, EncodingError> {
-    let element = u32::from_be_bytes(take_array(bytes)?);
+    let element = oid::from_stored(u32::from_be_bytes(take_array(bytes)?));
     if take_byte(bytes)? == 0 {
         return Ok(Range::empty(element));
     }
@@ -555,7 +560,7 @@ fn decode_record(bytes: &mut &[u8], depth: usize) -> Result<Datum, EncodingError
         if marker == MEMBERS_END {
             return Ok(Datum::Record(fields.into()));
         }
-        let field_type = u32::from_be_bytes(take_array(bytes)?);
+        let field_type = oid::from_stored(u32::from_be_bytes(take_array(bytes)?));
         fields.push(match marker {
             MEMBER_VALUE => (field_type, decode_value(bytes, field_type, depth + 1)?),
             MEMBER_NULL => (field_type, Datum::Null),

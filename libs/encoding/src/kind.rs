@@ -23,7 +23,7 @@ kinds! {
     Null = 0, Bool = 1, Int2 = 2, Int4 = 3, Int8 = 4, Float4 = 5, Float8 = 6, Numeric = 7, Text = 8, Bytea = 9, Char = 10,
     Oid = 11, Uuid = 12, Date = 13, Time = 14, TimeTz = 15, Timestamp = 16, TimestampTz = 17, Interval = 18, Jsonb = 19,
     Array = 20, Record = 21, Unsigned = 22, Money = 23, Enum = 24, Bits = 25, Inet = 26, Range = 27, Multirange = 28,
-    Vector = 29, Citext = 30,
+    Vector = 29, Citext = 30, Ltree = 31, Hstore = 32,
 }
 
 impl Kind {
@@ -60,6 +60,8 @@ impl Kind {
             Datum::Multirange(_) => Kind::Multirange,
             Datum::Vector(_) => Kind::Vector,
             Datum::Citext(_) => Kind::Citext,
+            Datum::Ltree(_) => Kind::Ltree,
+            Datum::Hstore(_) => Kind::Hstore,
         }
     }
 
@@ -85,6 +87,8 @@ impl Kind {
             | oid::VOID
             | oid::PG_NODE_TREE
             | oid::JSONPATH
+            | oid::LQUERY
+            | oid::LTXTQUERY
             | oid::TSVECTOR
             | oid::TSQUERY => Kind::Text,
             oid::BYTEA => Kind::Bytea,
@@ -117,6 +121,8 @@ impl Kind {
             oid::MONEY => Kind::Money,
             oid::VECTOR => Kind::Vector,
             oid::CITEXT => Kind::Citext,
+            oid::LTREE => Kind::Ltree,
+            oid::HSTORE => Kind::Hstore,
             oid::BIT | oid::VARBIT => Kind::Bits,
             oid::INET | oid::CIDR => Kind::Inet,
             _ if type_oid >= oid::FIRST_USER_OID => return None,

@@ -54,3 +54,7 @@ pub(crate) fn take_length(bytes: &mut &[u8]) -> Result<usize, EncodingError> {
 pub(crate) fn text(bytes: &[u8]) -> Result<&str, EncodingError> {
     std::str::from_utf8(bytes).map_err(|_| EncodingError::Corrupt("text is not UTF-8"))
 }
+
+pub(crate) fn hstore(bytes: &[u8]) -> Result<types::Datum, EncodingError> {
+    types::io::receive(types::oid::HSTORE, bytes, -1).map_err(|_| EncodingError::Corrupt("hstore"))
+}

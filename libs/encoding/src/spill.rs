@@ -38,7 +38,9 @@ fn fixed_length(kind: Kind) -> Option<usize> {
         | Kind::Range
         | Kind::Multirange
         | Kind::Vector
-        | Kind::Citext => None,
+        | Kind::Citext
+        | Kind::Ltree
+        | Kind::Hstore => None,
     }
 }
 

@@ -33,7 +33,10 @@ pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
         Datum::Float4(value) => out.extend_from_slice(&value.to_le_bytes()),
         Datum::Float8(value) => out.extend_from_slice(&value.to_le_bytes()),
         Datum::Numeric(value) => write_numeric(value, out),
-        Datum::Text(value) | Datum::Citext(value) => out.extend_from_slice(value.as_bytes()),
+        Datum::Hstore(value) => out.extend(value.to_bytes()),
+        Datum::Text(value) | Datum::Citext(value) | Datum::Ltree(value) => {
+            out.extend_from_slice(value.as_bytes())
+        }
         Datum::Bytea(value) => out.extend_from_slice(value),
         Datum::Char(value) => out.push(*value),
         Datum::Oid(value) => out.extend_from_slice(&value.to_le_bytes()),
@@ -49,7 +52,7 @@ pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
         }
         Datum::Jsonb(value) => write_json(value, out),
         Datum::Array(array) => {
-            out.extend_from_slice(&array.element.to_le_bytes());
+            out.extend_from_slice(&types::oid::to_stored(array.element).to_le_bytes());
             put_varint(array.dimensions.len() as u64, out);
             for dimension in &array.dimensions {
                 out.extend_from_slice(&dimension.length.to_le_bytes());
@@ -61,7 +64,7 @@ pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
         Datum::Record(fields) => {
             put_varint(fields.len() as u64, out);
             for (type_oid, field) in fields.iter() {
-                out.extend_from_slice(&type_oid.to_le_bytes());
+                out.extend_from_slice(&types::oid::to_stored(*type_oid).to_le_bytes());
                 write_datum(field, out);
             }
         }
@@ -81,7 +84,7 @@ pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
         }
         Datum::Range(value) => write_range(value, out),
         Datum::Multirange(value) => {
-            out.extend_from_slice(&value.element.to_le_bytes());
+            out.extend_from_slice(&types::oid::to_stored(value.element).to_le_bytes());
             put_varint(value.ranges.len() as u64, out);
             value.ranges.iter().for_each(|range| write_range(range, out));
         }
@@ -232,6 +235,8 @@ pub(crate) fn read_value(
         Kind::Float8 => Datum::Float8(f64::from_le_bytes(take_array(input)?)),
         Kind::Numeric => return Ok(Datum::Numeric(read_numeric(bytes)?)),
         Kind::Text => return Ok(Datum::Text(text(bytes)?.into())),
+        Kind::Ltree => return Ok(Datum::Ltree(text(bytes)?.into())),
+        Kind::Hstore => return crate::reader::hstore(bytes),
         Kind::Citext => return Ok(Datum::Citext(text(bytes)?.into())),
         Kind::Bytea => return Ok(Datum::Bytea(bytes.into())),
         Kind::Char => Datum::Char(take_byte(input)?),
@@ -257,7 +262,7 @@ pub(crate) fn read_value(
             let count = take_length(input)?;
             let mut fields = Vec::new();
             for _ in 0..count {
-                let type_oid = u32::from_le_bytes(take_array(input)?);
+                let type_oid = types::oid::from_stored(u32::from_le_bytes(take_array(input)?));
                 fields.push((type_oid, read_nested(input, depth + 1)?));
             }
             Datum::Record(fields.into())
@@ -282,7 +287,7 @@ pub(crate) fn read_value(
         Kind::Inet => Datum::Inet(Arc::new(read_inet(input)?)),
         Kind::Range => Datum::Range(Arc::new(read_range(input, depth)?)),
         Kind::Multirange => {
-            let element = u32::from_le_bytes(take_array(input)?);
+            let element = types::oid::from_stored(u32::from_le_bytes(take_array(input)?));
             let count = take_length(input)?;
             let mut ranges = Vec::new();
             for _ in 0..count {
@@ -295,7 +300,7 @@ pub(crate) fn read_value(
 }
 
 fn write_range(range: &Range, out: &mut Vec<u8>) {
-    out.extend_from_slice(&range.element.to_le_bytes());
+    out.extend_from_slice(&types::oid::to_stored(range.element).to_le_bytes());
     let flag = |condition: bool, bit: u8| u8::from(condition) << bit;
     out.push(
         flag(range.is_empty, 0) | flag(range.lower.inclusive, 1) | flag(range.upper.inclusive, 2),
@@ -306,7 +311,7 @@ fn write_range(range: &Range, out: &mut Vec<u8>) {
 }
 
 fn read_range(input: &mut &[u8], depth: usize) -> Result<Range, EncodingError> {
-    let element = u32::from_le_bytes(take_array(input)?);
+    let element = types::oid::from_stored(u32::from_le_bytes(take_array(input)?));
     let flags = take_byte(input)?;
     let mut bound = |bit: u8| -> Result<Bound, EncodingError> {
         let value = read_nested(input, depth + 1)?;
@@ -330,7 +335,7 @@ fn read_inet(input: &mut &[u8]) -> Result<Inet, EncodingError> {
 }
 
 fn read_array(input: &mut &[u8], depth: usize) -> Result<Datum, EncodingError> {
-    let element = u32::from_le_bytes(take_array(input)?);
+    let element = types::oid::from_stored(u32::from_le_bytes(take_array(input)?));
     let count = take_length(input)?;
     let mut dimensions = Vec::new();
     let mut product: i64 = i64::from(count > 0);

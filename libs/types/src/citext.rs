@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
 fn folded(value: &str) -> impl Iterator<Item = char> {
-    value.chars().flat_map(char::to_lowercase)
+    limits::Checked::checked(value.chars()).flat_map(char::to_lowercase)
 }
 
 /// What is compared in place of the value. Letter by letter, so that it is one with [`compare`].

@@ -57,6 +57,8 @@ pub fn compare(left: &Datum, right: &Datum) -> Ordering {
         (Datum::Range(left), Datum::Range(right)) => left.order(right),
         (Datum::Multirange(left), Datum::Multirange(right)) => left.order(right),
         (Datum::Citext(left), Datum::Citext(right)) => crate::citext::compare(left, right),
+        (Datum::Ltree(left), Datum::Ltree(right)) => crate::ltree::compare(left, right),
+        (Datum::Hstore(left), Datum::Hstore(right)) => left.order(right),
         (Datum::Vector(left), Datum::Vector(right)) => crate::vector::compare(left, right),
         _ => match (as_integer(left), as_integer(right)) {
             (Some(left), Some(right)) => left.cmp(&right),
@@ -117,6 +119,8 @@ fn rank(datum: &Datum) -> u8 {
         Datum::Multirange(_) => 24,
         Datum::Vector(_) => 25,
         Datum::Citext(_) => 26,
+        Datum::Ltree(_) => 27,
+        Datum::Hstore(_) => 28,
         Datum::Null => 255,
     }
 }
@@ -173,8 +177,9 @@ pub fn hash<H: Hasher>(datum: &Datum, state: &mut H) {
             bits.hash(state);
         }
         Datum::Numeric(value) => value.hash(state),
-        Datum::Text(value) => value.as_bytes().hash(state),
-        Datum::Bytea(value) => value.hash(state),
+        Datum::Text(value) | Datum::Ltree(value) => hash_bytes(value.as_bytes(), state),
+        Datum::Bytea(value) => hash_bytes(value, state),
+        Datum::Hstore(value) => value.hash(state),
         Datum::Char(value) => value.hash(state),
         Datum::Oid(value) => value.hash(state),
         Datum::Uuid(value) => value.as_bytes().hash(state),
@@ -208,6 +213,14 @@ pub fn hash<H: Hasher>(datum: &Datum, state: &mut H) {
         Datum::Vector(values) => {
             values.iter().for_each(|value| (value + 0.0).to_bits().hash(state))
         }
+    }
+}
+
+fn hash_bytes<H: Hasher>(bytes: &[u8], state: &mut H) {
+    state.write_usize(bytes.len());
+    for chunk in bytes.chunks(1 << 16) {
+        limits::check();
+        state.write(chunk);
     }
 }
 

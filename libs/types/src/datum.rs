@@ -62,6 +62,9 @@ pub enum Datum {
     Vector(Arc<[f32]>),
     /// `citext`: equal to whatever differs in the case of letters only.
     Citext(Arc<str>),
+    /// Labels joined by dots. Not [`Datum::Text`], because it orders label by label.
+    Ltree(Arc<str>),
+    Hstore(Arc<crate::hstore::Hstore>),
 }
 
 /// `interval`: months, days and microseconds are kept apart, as PostgreSQL does.

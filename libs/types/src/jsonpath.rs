@@ -110,6 +110,8 @@ pub struct RegexFlags {
     pub dot_all: bool,
     pub multi_line: bool,
     pub quote: bool,
+    /// Allowed only together with `quote`, which cancels it.
+    pub expanded: bool,
 }
 
 impl Method {

@@ -265,6 +265,8 @@ pub fn parse_macaddr(text: &str, is_long: bool) -> SqlResult<u64> {
             length * count == digits.len()
                 && parts.iter().all(|part| part.len() == length)
                 && length.is_multiple_of(2)
+                && (is_long
+                    || matches!((count, separator), (2, Some(':' | '-')) | (3, Some('.' | '-'))))
         }
     };
     if !regular || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {

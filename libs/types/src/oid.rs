@@ -94,8 +94,11 @@ oids! {
     INT4RANGE = 3904, NUMRANGE = 3906, TSRANGE = 3908, TSTZRANGE = 3910, DATERANGE = 3912, INT8RANGE = 3926,
     INT4MULTIRANGE = 4451, NUMMULTIRANGE = 4532, TSMULTIRANGE = 4533, TSTZMULTIRANGE = 4534,
     DATEMULTIRANGE = 4535, INT8MULTIRANGE = 4536, ANYMULTIRANGE = 4537, ANYCOMPATIBLEMULTIRANGE = 4538,
-    // The extension's types have identifiers of our own.
-    VECTOR = 9800, VECTOR_ARRAY = 9801, CITEXT = 9870, CITEXT_ARRAY = 9871,
+    PG_SNAPSHOT = 5038, REGDICTIONARY_ARRAY = 3770,
+    // Drivers take OIDs below 10,000 for core types, so types of extensions lie above.
+    VECTOR = 15_000, VECTOR_ARRAY = 15_001, CITEXT = 15_002, CITEXT_ARRAY = 15_003,
+    HSTORE = 15_004, HSTORE_ARRAY = 15_005, LTREE = 15_006, LTREE_ARRAY = 15_007,
+    LQUERY = 15_008, LQUERY_ARRAY = 15_009, LTXTQUERY = 15_010, LTXTQUERY_ARRAY = 15_011,
     REGPROCEDURE_ARRAY = 2207, REGOPER_ARRAY = 2208, REGOPERATOR_ARRAY = 2209,
 }
 
@@ -104,3 +107,15 @@ pub const FIRST_RECORD_SHAPE: Oid = 0xE000_0000;
 
 /// The first identifier given to an object that a user made.
 pub const FIRST_USER_OID: Oid = 16_384;
+
+/// Types that rows, keys and descriptors identify by another number than clients see: (OID, stored number).
+pub const STORED_AS: [(Oid, Oid); 4] =
+    [(VECTOR, 9800), (VECTOR_ARRAY, 9801), (CITEXT, 9870), (CITEXT_ARRAY, 9871)];
+
+pub fn to_stored(type_oid: Oid) -> Oid {
+    STORED_AS.iter().find(|pair| pair.0 == type_oid).map_or(type_oid, |pair| pair.1)
+}
+
+pub fn from_stored(stored: Oid) -> Oid {
+    STORED_AS.iter().find(|pair| pair.1 == stored).map_or(stored, |pair| pair.0)
+}

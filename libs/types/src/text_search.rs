@@ -7,7 +7,7 @@ mod matching;
 mod query;
 mod vector;
 
-pub use matching::matches;
+pub use matching::{Lookup, Places, holds, matches, places};
 pub use query::{Operand, Query, parse_query};
 pub use vector::{Lexeme, MAX_POSITION, Position, Vector};
 

@@ -1,5 +1,7 @@
 //! The binary form of every type, as drivers send and receive it.
 
+mod structured;
+
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
@@ -20,8 +22,6 @@ use crate::{Array, ArrayDimension, Datum, Interval, datetime, sqlstate, vector};
 
 /// Version byte of `jsonb`'s binary form.
 const JSONB_VERSION: u8 = 1;
-/// Version byte of `jsonpath`'s binary form.
-const JSONPATH_VERSION: u8 = 1;
 /// Families in the binary form of `inet`.
 const FAMILY_V4: u8 = 2;
 const FAMILY_V6: u8 = 3;
@@ -62,12 +62,12 @@ pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut)
             value.to_wire(&mut bytes);
             out.put_slice(&bytes);
         }
-        Datum::Text(value) => {
-            if type_oid == oid::JSONPATH {
-                out.put_u8(JSONPATH_VERSION);
-            }
+        Datum::Text(value) => structured::send_text(type_oid, value, out)?,
+        Datum::Ltree(value) => {
+            out.put_u8(structured::TEXT_VERSION);
             out.put_slice(value.as_bytes());
         }
+        Datum::Hstore(value) => out.put_slice(&value.to_bytes()),
         Datum::Citext(value) => out.put_slice(value.as_bytes()),
         Datum::Bytea(value) if type_oid == oid::TID => out.put_uint(crate::tid::external(value), 6),
         Datum::Bytea(value) => out.put_slice(value),
@@ -368,7 +368,7 @@ fn receive_value(
         }
         oid::JSONPATH => {
             let version = reader.array::<1>()?[0];
-            if version != JSONPATH_VERSION {
+            if version != structured::TEXT_VERSION {
                 return Err(SqlError::new(
                     sqlstate::INTERNAL_ERROR,
                     format!("unsupported jsonpath version number {version}"),
@@ -427,6 +427,11 @@ fn receive_value(
         oid::XID8 | oid::PG_LSN | oid::MACADDR8 => {
             Datum::Unsigned(u64::from_be_bytes(reader.array()?))
         }
+        oid::HSTORE => reader.hstore()?,
+        oid::LTREE | oid::LQUERY | oid::LTXTQUERY => reader.ltree(type_oid)?,
+        oid::TXID_SNAPSHOT | oid::PG_SNAPSHOT => reader.snapshot()?,
+        oid::TSVECTOR => reader.tsvector()?,
+        oid::TSQUERY => reader.tsquery()?,
         oid::MACADDR => {
             let mut bytes = [0; 8];
             bytes[2..].copy_from_slice(reader.take(6)?);
@@ -587,7 +592,7 @@ fn receive_array_with(
         return Err(malformed("invalid array flags"));
     }
     let sent = u32::from_be_bytes(reader.array()?);
-    if sent != element {
+    if oid::from_stored(sent) != element {
         return Err(SqlError::new(
             sqlstate::DATATYPE_MISMATCH,
             format!(

@@ -21,7 +21,7 @@ use crate::json::{self, Json};
 use crate::jsonpath::JsonPath;
 use crate::numeric::{Numeric, trim};
 use crate::oid::{self, Oid};
-use crate::{Array, Datum, datetime, money, network, range, sqlstate, text_search, vector};
+use crate::{Array, Datum, datetime, ltree, money, network, range, sqlstate, text_search, vector};
 
 /// Reads the text form of a value and fits it to the type modifier, as a literal or a parameter does.
 pub fn input(
@@ -109,6 +109,13 @@ pub fn input(
         oid::MACADDR => Datum::Unsigned(network::parse_macaddr(text, false)?),
         oid::MACADDR8 => Datum::Unsigned(network::parse_macaddr(text, true)?),
         oid::CITEXT => Datum::Citext(text.into()),
+        oid::TXID_SNAPSHOT | oid::PG_SNAPSHOT => {
+            Datum::text(crate::snapshot::Snapshot::parse(text)?.to_string())
+        }
+        oid::HSTORE => Datum::Hstore(Arc::new(crate::hstore::Hstore::parse(text)?)),
+        oid::LTREE => ltree::validate(text).map(|()| Datum::Ltree(text.into()))?,
+        oid::LQUERY => Datum::text(ltree::PathQuery::parse(text)?.to_string()),
+        oid::LTXTQUERY => Datum::text(ltree::TextQuery::parse(text)?.to_string()),
         oid::VECTOR => Datum::Vector(vector::parse(text)?.into()),
         oid::MONEY => Datum::Money(money::parse_money(text)?),
         oid::BIT | oid::VARBIT => Datum::Bits(Arc::new(BitString::parse(text)?)),
@@ -292,7 +299,8 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
         Datum::Numeric(value) => {
             let _ = write!(out, "{value}");
         }
-        Datum::Text(value) | Datum::Citext(value) => out.push_str(value),
+        Datum::Text(value) | Datum::Citext(value) | Datum::Ltree(value) => out.push_str(value),
+        Datum::Hstore(value) => value.write(out),
         Datum::Bytea(value) if type_oid == oid::TID => crate::tid::write(value, out),
         Datum::Bytea(value) => write_bytea(value, formats.bytea_format, out),
         Datum::Char(0) => {}

@@ -253,8 +253,9 @@ impl<'a> Lexer<'a> {
         let prefixed =
             at(start) == b'0' && matches!(at(start + 1), b'x' | b'X' | b'o' | b'O' | b'b' | b'B');
         let digit_run = |mut end: usize, radix: u32| {
+            let first = end;
             while char::from(at(end)).is_digit(radix)
-                || (at(end) == b'_' && char::from(at(end + 1)).is_digit(radix))
+                || (at(end) == b'_' && end > first && char::from(at(end + 1)).is_digit(radix))
             {
                 end += 1;
             }
@@ -285,7 +286,7 @@ impl<'a> Lexer<'a> {
             && digits.len() > 1
             && digits.starts_with('0')
             && digits.as_bytes()[1].is_ascii_digit();
-        if leading_zero || self.peek().is_some_and(is_word) || digits.ends_with(['x', 'o']) {
+        if leading_zero || self.peek().is_some_and(is_word) || (prefixed && digits.len() == 2) {
             if let Some(next) = self.peek() {
                 self.position += next.len_utf8();
             }

@@ -191,6 +191,7 @@ impl Parser<'_> {
                     's' => flags.dot_all = true,
                     'm' => flags.multi_line = true,
                     'q' => flags.quote = true,
+                    'x' if letters.contains('q') => flags.expanded = true,
                     'x' => {
                         return Err(SqlError::new(
                             sqlstate::FEATURE_NOT_SUPPORTED,

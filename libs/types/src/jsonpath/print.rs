@@ -119,6 +119,7 @@ fn write_node(node: &Node, brackets: bool, out: &mut String) {
                 (flags.ignore_case, 'i'),
                 (flags.dot_all, 's'),
                 (flags.multi_line, 'm'),
+                (flags.expanded, 'x'),
                 (flags.quote, 'q'),
             ];
             if letters.iter().any(|(set, _)| *set) {

@@ -81,12 +81,7 @@ impl Numeric {
 
     pub fn gcd(&self, other: &Numeric) -> SqlResult<Numeric> {
         if !self.is_finite() || !other.is_finite() {
-            return Ok(match (self.is_nan() || other.is_nan(), self.is_infinite()) {
-                (true, _) => Numeric::nan(),
-                (false, true) if other.is_infinite() => Numeric::infinity(),
-                (false, true) => other.abs(),
-                (false, false) => self.abs(),
-            });
+            return Ok(Numeric::nan());
         }
         let scale = i32::from(self.scale().max(other.scale()));
         let (mut left, mut right) = (self.abs(), other.abs());
@@ -102,8 +97,7 @@ impl Numeric {
 
     pub fn lcm(&self, other: &Numeric) -> SqlResult<Numeric> {
         if !self.is_finite() || !other.is_finite() {
-            let nan = self.is_nan() || other.is_nan();
-            return Ok(if nan { Numeric::nan() } else { Numeric::infinity() });
+            return Ok(Numeric::nan());
         }
         let scale = i32::from(self.scale().max(other.scale()));
         if self.is_zero() || other.is_zero() {
@@ -166,12 +160,16 @@ pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
             break;
         }
     }
-    let mut cut = root.clone();
-    cut.round(working - 2);
-    // An exact root must not be spoiled by the last digit of the iteration.
-    if cut.mul(&cut, 2 * working).compare(&value).is_eq() {
-        root = cut;
-    }
     root.round(scale);
-    root
+    // A root just below a midpoint may have been rounded up twice. Squaring the midpoints decides.
+    let unit = Digits::from_mantissa(1, scale.max(0) as u16);
+    let half_unit = unit.mul(&half, working);
+    let is_above = |midpoint: Digits| midpoint.mul(&midpoint, 2 * working).compare(&value).is_gt();
+    if scale >= 0 && !root.is_zero() && is_above(root.sub(&half_unit)) {
+        root.sub(&unit)
+    } else if scale >= 0 && !is_above(root.add(&half_unit)) {
+        root.add(&unit)
+    } else {
+        root
+    }
 }

@@ -1,78 +1,85 @@
 //! Whether a document satisfies a query.
 
 use super::query::{Operand, Query};
-use super::vector::{Position, Vector};
+use super::vector::Vector;
 
-/// `@@`
+/// The ascending positions of an operand in a document; `None` if it occurs at unknown positions.
+pub type Lookup<'a> = &'a dyn Fn(&Operand) -> Option<Vec<i32>>;
+
+/// `@@`. A lexeme without positions has every weight.
 pub fn matches(vector: &Vector, query: &Query) -> bool {
-    limits::check();
-    match query {
-        Query::Empty | Query::Stop => false,
-        Query::Word(operand) => has(vector, operand),
-        Query::Not(inner) => !matches(vector, inner),
-        Query::And(left, right) => matches(vector, left) && matches(vector, right),
-        Query::Or(left, right) => matches(vector, left) || matches(vector, right),
-        Query::Phrase(..) => {
-            let places = places(vector, query);
-            places.negated || !places.at.is_empty()
+    holds(query, &|operand| {
+        let mut at = Vec::new();
+        for lexeme in vector.find_all(&operand.word, operand.prefix) {
+            limits::check();
+            if lexeme.positions.is_empty() {
+                return None;
+            }
+            let weighted = lexeme.positions.iter().filter(|position| {
+                operand.weights == 0 || operand.weights & (1 << position.weight) != 0
+            });
+            at.extend(weighted.map(|position| i32::from(position.at)));
         }
-    }
-}
-
-fn fits(position: &Position, operand: &Operand) -> bool {
-    limits::check();
-    operand.weights == 0 || operand.weights & (1 << position.weight) != 0
-}
-
-fn has(vector: &Vector, operand: &Operand) -> bool {
-    vector.find_all(&operand.word, operand.prefix).iter().any(|lexeme| {
-        operand.weights == 0 || lexeme.positions.iter().any(|position| fits(position, operand))
+        at.sort_unstable();
+        at.dedup();
+        Some(at)
     })
 }
 
-/// Where a part of a phrase ends, or, `negated`, everywhere but there. `width` reaches back to its first word.
-struct Places {
-    at: Vec<i32>,
-    width: i32,
-    negated: bool,
-}
-
-fn places(vector: &Vector, query: &Query) -> Places {
+/// Whether the query is true. A phrase that depends on unknown positions is false.
+pub fn holds(query: &Query, lookup: Lookup<'_>) -> bool {
     limits::check();
     match query {
-        Query::Empty | Query::Stop => Places { at: Vec::new(), width: 0, negated: false },
-        Query::Word(operand) => {
-            let mut at: Vec<i32> = vector
-                .find_all(&operand.word, operand.prefix)
-                .iter()
-                .flat_map(|lexeme| &lexeme.positions)
-                .filter(|position| fits(position, operand))
-                .map(|position| i32::from(position.at))
-                .collect();
-            at.sort_unstable();
-            at.dedup();
-            Places { at, width: 0, negated: false }
-        }
-        Query::Not(inner) => {
-            let inner = places(vector, inner);
-            Places { negated: !inner.negated, ..inner }
-        }
-        Query::Phrase(left, right, distance) => {
-            let left = places(vector, left);
-            let right = places(vector, right);
-            let distance = i32::from(*distance);
-            let offset = distance + right.width;
-            let width = distance + left.width + right.width;
-            combined(&left, &right, offset, 0, width, true)
-        }
-        Query::And(left, right) | Query::Or(left, right) => {
-            let left = places(vector, left);
-            let right = places(vector, right);
-            let width = left.width.max(right.width);
-            let both = matches!(query, Query::And(..));
-            combined(&left, &right, width - left.width, width - right.width, width, both)
-        }
+        Query::Empty | Query::Stop => false,
+        Query::Word(operand) => lookup(operand).is_none_or(|at| !at.is_empty()),
+        Query::Not(inner) => !holds(inner, lookup),
+        Query::And(left, right) => holds(left, lookup) && holds(right, lookup),
+        Query::Or(left, right) => holds(left, lookup) || holds(right, lookup),
+        Query::Phrase(..) => places(query, lookup).is_some_and(|places| !places.is_nowhere()),
     }
+}
+
+/// Where a part of a phrase ends, or, `negated`, everywhere but there. `width` reaches back to its first word.
+#[derive(Default)]
+pub struct Places {
+    pub at: Vec<i32>,
+    pub width: i32,
+    pub negated: bool,
+}
+
+impl Places {
+    pub fn is_nowhere(&self) -> bool {
+        self.at.is_empty() && !self.negated
+    }
+}
+
+/// `None` if the answer depends on unknown positions.
+pub fn places(query: &Query, lookup: Lookup<'_>) -> Option<Places> {
+    limits::check();
+    let (left, right) = match query {
+        Query::Empty | Query::Stop => return Some(Places::default()),
+        Query::Word(operand) => return Some(Places { at: lookup(operand)?, ..Places::default() }),
+        Query::Not(inner) => {
+            return places(inner, lookup).map(|inner| Places { negated: !inner.negated, ..inner });
+        }
+        Query::Phrase(left, right, _) | Query::And(left, right) | Query::Or(left, right) => {
+            (places(left, lookup), places(right, lookup))
+        }
+    };
+    let both = !matches!(query, Query::Or(..));
+    let (left, right) =
+        match [&left, &right].map(|side| side.as_ref().is_some_and(Places::is_nowhere)) {
+            [false, false] => (left?, right?),
+            [false, true] if !both => return left,
+            [true, false] if !both => return right,
+            _ => return Some(Places::default()),
+        };
+    if let Query::Phrase(.., distance) = query {
+        let offset = i32::from(*distance) + right.width;
+        return Some(combined(&left, &right, offset, 0, offset + left.width, both));
+    }
+    let width = left.width.max(right.width);
+    Some(combined(&left, &right, width - left.width, width - right.width, width, both))
 }
 
 /// Joins two sets of places after shifting them; sets may be complements.

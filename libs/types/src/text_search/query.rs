@@ -342,6 +342,7 @@ impl Parser<'_, '_> {
             characters.next();
             let mut closed = false;
             while let Some((position, character)) = characters.next() {
+                limits::check();
                 match character {
                     '\'' if characters.next_if(|next| next.1 == '\'').is_some() => word.push('\''),
                     '\'' => {
@@ -358,6 +359,7 @@ impl Parser<'_, '_> {
             }
         } else {
             while let Some((position, character)) = characters.next() {
+                limits::check();
                 if character.is_whitespace() || "!&|()<:".contains(character) {
                     end = position;
                     break;

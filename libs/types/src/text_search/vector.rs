@@ -34,6 +34,7 @@ pub struct Vector {
 pub(super) fn write_word(word: &str, out: &mut String) {
     out.push('\'');
     for character in word.chars() {
+        limits::check();
         if matches!(character, '\'' | '\\') {
             out.push(character);
         }
@@ -45,7 +46,10 @@ pub(super) fn write_word(word: &str, out: &mut String) {
 impl Vector {
     /// Sorts, joins equal words, and orders and bounds their positions; of two weights at one place the higher stays.
     pub fn new(mut lexemes: Vec<Lexeme>) -> Vector {
-        lexemes.sort_by(|left, right| left.word.as_bytes().cmp(right.word.as_bytes()));
+        lexemes.sort_by(|left, right| {
+            limits::check();
+            left.word.cmp(&right.word)
+        });
         let mut joined: Vec<Lexeme> = Vec::with_capacity(lexemes.len());
         for lexeme in lexemes {
             limits::check();
@@ -138,6 +142,7 @@ impl Reader<'_> {
     }
 
     fn next(&mut self) -> Option<char> {
+        limits::check();
         let next = self.rest.chars().next()?;
         self.rest = &self.rest[next.len_utf8()..];
         Some(next)
@@ -168,7 +173,7 @@ impl Reader<'_> {
             return Ok(Some(word));
         }
         while let Some(next) = self.rest.chars().next() {
-            if next.is_whitespace() || next == ':' {
+            if next.is_whitespace() || (next == ':' && !word.is_empty()) {
                 break;
             }
             self.next();
@@ -198,17 +203,19 @@ impl Reader<'_> {
                 ));
             }
             self.rest = &self.rest[digits..];
-            let weight = match self.rest.bytes().next().map(|byte| byte.to_ascii_lowercase()) {
-                Some(b'a' | b'*') => Some(3),
-                Some(b'b') => Some(2),
-                Some(b'c') => Some(1),
-                Some(b'd') => Some(0),
-                _ => None,
-            };
-            if weight.is_some() {
+            let mut weight = 0;
+            // D is the default, so another letter may follow it.
+            while weight == 0 {
+                weight = match self.rest.bytes().next().map(|byte| byte.to_ascii_lowercase()) {
+                    Some(b'a' | b'*') => 3,
+                    Some(b'b') => 2,
+                    Some(b'c') => 1,
+                    Some(b'd') => 0,
+                    _ => break,
+                };
                 self.next();
             }
-            list.push(Position { at, weight: weight.unwrap_or(0) });
+            list.push(Position { at, weight });
             match self.rest.chars().next() {
                 Some(',') => {
                     self.next();

@@ -1,0 +1,154 @@
+//! `hstore`: a map from strings to strings or NULL.
+
+use std::cmp::Ordering;
+
+use limits::Checked;
+
+use crate::{SqlError, SqlResult, sqlstate};
+
+pub type Pair = (String, Option<String>);
+
+/// Keys are unique and ordered by length, then by bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Hstore(Vec<Pair>);
+
+fn compare_keys(left: &str, right: &str) -> Ordering {
+    limits::check();
+    (left.len(), left).cmp(&(right.len(), right))
+}
+
+/// Of equal keys, the first one stays.
+impl FromIterator<Pair> for Hstore {
+    fn from_iter<I: IntoIterator<Item = Pair>>(pairs: I) -> Hstore {
+        let mut pairs: Vec<Pair> = pairs.into_iter().checked().collect();
+        pairs.sort_by(|left, right| compare_keys(&left.0, &right.0));
+        pairs.dedup_by(|later, earlier| later.0 == earlier.0);
+        Hstore(pairs)
+    }
+}
+
+impl Hstore {
+    pub fn pairs(&self) -> &[Pair] {
+        &self.0
+    }
+
+    pub fn get(&self, key: &str) -> Option<&Pair> {
+        self.0.get(self.0.binary_search_by(|pair| compare_keys(&pair.0, key)).ok()?)
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.0
+            .iter()
+            .map(|(key, value)| key.len() + value.as_ref().map_or(0, String::len) + 8)
+            .sum()
+    }
+
+    /// The order of [`Hstore::to_bytes`], so that index keys agree with it.
+    pub fn order(&self, other: &Hstore) -> Ordering {
+        fn sort_key((key, value): &Pair) -> (usize, &str, usize, &Option<String>) {
+            (key.len(), key, value.as_ref().map_or(usize::MAX, String::len), value)
+        }
+        let by_pairs = || self.0.iter().map(sort_key).cmp(other.0.iter().map(sort_key));
+        self.0.len().cmp(&other.0.len()).then_with(by_pairs)
+    }
+
+    pub fn parse(text: &str) -> SqlResult<Hstore> {
+        let mut reader = Reader { text, rest: text.trim_ascii_start() };
+        let mut pairs = Vec::new();
+        while !reader.rest.is_empty() {
+            let key = reader.string('=')?;
+            reader.expect("=>")?;
+            let is_quoted = reader.rest.starts_with('"');
+            let value = reader.string(',')?;
+            pairs.push((key, (is_quoted || !value.eq_ignore_ascii_case("null")).then_some(value)));
+            if !reader.rest.is_empty() {
+                reader.expect(",")?;
+            }
+        }
+        Ok(pairs.into_iter().collect())
+    }
+
+    pub fn write(&self, out: &mut String) {
+        for (index, (key, value)) in self.0.iter().enumerate().checked() {
+            out.push_str(if index > 0 { ", " } else { "" });
+            write_quoted(key, out);
+            out.push_str("=>");
+            match value {
+                Some(value) => write_quoted(value, out),
+                None => out.push_str("NULL"),
+            }
+        }
+    }
+
+    /// The binary wire format, which is also the stored one: a count, then keys and values with their lengths.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = (self.0.len() as i32).to_be_bytes().to_vec();
+        for text in self.0.iter().flat_map(|(key, value)| [Some(key.as_str()), value.as_deref()]) {
+            bytes.extend(text.map_or(-1, |text| text.len() as i32).to_be_bytes());
+            bytes.extend_from_slice(text.unwrap_or("").as_bytes());
+        }
+        bytes
+    }
+}
+
+fn write_quoted(text: &str, out: &mut String) {
+    out.push('"');
+    for character in text.chars().checked() {
+        if matches!(character, '"' | '\\') {
+            out.push('\\');
+        }
+        out.push(character);
+    }
+    out.push('"');
+}
+
+struct Reader<'a> {
+    text: &'a str,
+    rest: &'a str,
+}
+
+impl Reader<'_> {
+    fn error(&self) -> SqlError {
+        let position = self.text.len() - self.rest.len();
+        let message = match self.rest.chars().next() {
+            Some(next) => format!("syntax error in hstore, near \"{next}\" at position {position}"),
+            None => "syntax error in hstore: unexpected end of string".to_owned(),
+        };
+        SqlError::new(sqlstate::SYNTAX_ERROR, message)
+    }
+
+    fn expect(&mut self, symbol: &str) -> SqlResult<()> {
+        for wanted in symbol.chars() {
+            self.rest = self.rest.strip_prefix(wanted).ok_or_else(|| self.error())?;
+        }
+        self.rest = self.rest.trim_ascii_start();
+        Ok(())
+    }
+
+    fn next(&mut self) -> SqlResult<char> {
+        limits::check();
+        let next = self.rest.chars().next().ok_or_else(|| self.error())?;
+        self.rest = &self.rest[next.len_utf8()..];
+        Ok(next)
+    }
+
+    /// A quoted string, or a bare one that ends at a space or at `delimiter`.
+    fn string(&mut self, delimiter: char) -> SqlResult<String> {
+        if delimiter == '=' && self.rest.starts_with('=') {
+            return Err(self.error());
+        }
+        let is_quoted = self.rest.starts_with('"');
+        self.rest = &self.rest[usize::from(is_quoted)..];
+        let mut string = String::new();
+        let continues = |next: char| next != delimiter && !next.is_ascii_whitespace();
+        while is_quoted || string.is_empty() || self.rest.starts_with(continues) {
+            match self.next()? {
+                '"' if is_quoted => break,
+                '\\' => string.push(self.next()?),
+                other => string.push(other),
+            }
+        }
+        self.rest = self.rest.trim_ascii_start();
+        Ok(string)
+    }
+}
