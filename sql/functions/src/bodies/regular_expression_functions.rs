@@ -3,14 +3,14 @@
 use types::{Array, Datum, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{int4, int4_result, invalid_parameter, reserve_length, text};
-use crate::bodies::regular_expressions::{Flags, Found, Matches, Pattern, compile};
+use crate::bodies::regular_expressions::{Flags, Found, Pattern, compile};
 use crate::context::EvalContext;
 
 macro_rules! match_functions {
     ($($name:ident: $fold:literal $negated:literal;)*) => {$(
         pub(crate) fn $name(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
             let flags = Flags { ignore_case: $fold, ..Flags::default() };
-            let matched = compile(text(arguments, 1)?, flags)?.is_match(text(arguments, 0)?)?;
+            let matched = compile(text(arguments, 1)?, flags)?.is_match(text(arguments, 0)?);
             Ok(Datum::Bool(matched != $negated))
         }
     )*};
@@ -47,20 +47,21 @@ fn similar_pattern(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
     };
     let mut result = String::from("^(?:");
     let mut escaped = false;
-    let mut in_bracket = false;
+    // How many brackets are open, and where in the result the members of the outermost start.
+    let (mut brackets, mut members) = (0, 0);
     // Escape-quote pairs split the pattern into what precedes, is wanted from, and follows a SUBSTRING.
     let mut separators = 0;
     for character in pattern.chars() {
         limits::check();
         if escaped {
-            if character == '"' && !in_bracket {
+            if character == '"' && brackets == 0 {
                 separators += 1;
                 match separators {
                     1 => result.push_str("){1,1}?("),
                     2 => result.push_str("){1,1}(?:"),
                     _ => {
                         return Err(SqlError::new(
-                            sqlstate::INVALID_ESCAPE_SEQUENCE,
+                            sqlstate::INVALID_USE_OF_ESCAPE_CHARACTER,
                             "SQL regular expression may not contain more than two escape-double-quote separators",
                         ));
                     }
@@ -72,16 +73,20 @@ fn similar_pattern(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
             escaped = false;
         } else if Some(character) == escape {
             escaped = true;
-        } else if in_bracket {
+        } else if brackets > 0 {
             if character == '\\' {
                 result.push('\\');
             }
             result.push(character);
-            in_bracket = character != ']';
+            match character {
+                '[' => brackets += 1,
+                ']' if !matches!(&result[members..], "]" | "^]") => brackets -= 1,
+                _ => {}
+            }
         } else {
             match character {
                 '[' => {
-                    in_bracket = true;
+                    (brackets, members) = (1, result.len() + 1);
                     result.push('[');
                 }
                 '%' => result.push_str(".*"),
@@ -118,10 +123,10 @@ pub(crate) fn similar_escape(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
 /// `substring(value from pattern)`: the first group, or the whole match.
 pub(crate) fn textregexsubstr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let regex = compile(text(arguments, 1)?, Flags::default())?;
-    let group = usize::from(regex.captures_len() > 1);
+
     Ok(regex
-        .captures_at(text(arguments, 0)?, 0)?
-        .and_then(|found| found.group(group))
+        .find_at(text(arguments, 0)?, 0)
+        .and_then(|found| found.group(usize::from(found.len() > 1)))
         .map_or(Datum::Null, Datum::text))
 }
 
@@ -170,8 +175,7 @@ fn replace(
 ) -> SqlResult<Datum> {
     let mut result = String::with_capacity(value.len());
     let mut copied = 0;
-    for (round, found) in Matches::new(context, regex, value, start).enumerate() {
-        let found = found?;
+    for (round, found) in regex.matches(value, start).enumerate() {
         if wanted == 0 || round + 1 == wanted {
             let whole = found.range(0).unwrap_or(0..0);
             result.push_str(&value[copied..whole.start]);
@@ -277,18 +281,18 @@ fn groups(found: &Found<'_>) -> Datum {
 
 pub(crate) fn regexp_match(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let regex = compile(text(arguments, 1)?, flags_at(arguments, 2, "regexp_match")?)?;
-    Ok(regex.captures_at(text(arguments, 0)?, 0)?.map_or(Datum::Null, |found| groups(&found)))
+    Ok(regex.find_at(text(arguments, 0)?, 0).map_or(Datum::Null, |found| groups(&found)))
 }
 
 pub(crate) fn regexp_matches(
-    context: &dyn EvalContext,
+    _: &dyn EvalContext,
     arguments: &[Datum],
     emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
 ) -> SqlResult<()> {
     let flags = flags_at(arguments, 2, "")?;
     let regex = compile(text(arguments, 1)?, flags)?;
-    for found in Matches::new(context, &regex, text(arguments, 0)?, 0) {
-        if !emit(vec![groups(&found?)])? || !flags.global {
+    for found in regex.matches(text(arguments, 0)?, 0) {
+        if !emit(vec![groups(&found)])? || !flags.global {
             break;
         }
     }
@@ -296,14 +300,12 @@ pub(crate) fn regexp_matches(
 }
 
 /// The parts between matches; empty matches at the ends and right after a match do not split.
-fn split(context: &dyn EvalContext, value: &str, regex: &Pattern) -> SqlResult<Vec<Datum>> {
+fn split(value: &str, regex: &Pattern) -> SqlResult<Vec<Datum>> {
     let mut parts = Vec::new();
     let mut from = 0;
-    for found in Matches::new(context, regex, value, 0) {
-        let range = found?.range(0).unwrap_or(0..0);
-        if range.is_empty()
-            && (range.start == from && range.start == 0 || range.start >= value.len())
-        {
+    for found in regex.matches(value, 0) {
+        let range = found.range(0).unwrap_or(0..0);
+        if range.is_empty() && (range.start == from || range.start >= value.len()) {
             continue;
         }
         parts.push(Datum::text(&value[from..range.start]));
@@ -313,22 +315,19 @@ fn split(context: &dyn EvalContext, value: &str, regex: &Pattern) -> SqlResult<V
     Ok(parts)
 }
 
-pub(crate) fn regexp_split_to_array(
-    context: &dyn EvalContext,
-    arguments: &[Datum],
-) -> SqlResult<Datum> {
+pub(crate) fn regexp_split_to_array(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let regex = compile(text(arguments, 1)?, flags_at(arguments, 2, "regexp_split_to_array")?)?;
-    let parts = split(context, text(arguments, 0)?, &regex)?;
+    let parts = split(text(arguments, 0)?, &regex)?;
     Ok(Datum::Array(Array::from_elements(oid::TEXT, parts).into()))
 }
 
 pub(crate) fn regexp_split_to_table(
-    context: &dyn EvalContext,
+    _: &dyn EvalContext,
     arguments: &[Datum],
     emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
 ) -> SqlResult<()> {
     let regex = compile(text(arguments, 1)?, flags_at(arguments, 2, "regexp_split_to_table")?)?;
-    for part in split(context, text(arguments, 0)?, &regex)? {
+    for part in split(text(arguments, 0)?, &regex)? {
         if !emit(vec![part])? {
             break;
         }
@@ -338,27 +337,21 @@ pub(crate) fn regexp_split_to_table(
 
 pub(crate) fn regexp_like(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let regex = compile(text(arguments, 1)?, flags_at(arguments, 2, "regexp_like")?)?;
-    Ok(Datum::Bool(regex.is_match(text(arguments, 0)?)?))
+    Ok(Datum::Bool(regex.is_match(text(arguments, 0)?)))
 }
 
-pub(crate) fn regexp_count(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn regexp_count(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
     let start = match arguments.get(2) {
         Some(_) => start_offset(value, int4(arguments, 2)?)?,
         None => 0,
     };
     let regex = compile(text(arguments, 1)?, flags_at(arguments, 3, "regexp_count")?)?;
-    let mut count = 0;
-    for found in Matches::new(context, &regex, value, start) {
-        found?;
-        count += 1;
-    }
-    int4_result(count)
+    int4_result(regex.matches(value, start).count())
 }
 
 /// The range of the wanted match or group of it.
 fn locate(
-    context: &dyn EvalContext,
     arguments: &[Datum],
     first: usize,
     flags_position: usize,
@@ -379,11 +372,11 @@ fn locate(
         None => 0,
     };
     let regex = compile(text(arguments, 1)?, flags_at(arguments, flags_position, function)?)?;
-    let found = Matches::new(context, &regex, value, start).nth(wanted - 1).transpose()?;
-    Ok(found.and_then(|found| found.range(group)))
+    let found = regex.matches(value, start).nth(wanted - 1);
+    Ok(found.and_then(|found| found.range(if found.len() == 1 && group == 1 { 0 } else { group })))
 }
 
-pub(crate) fn regexp_instr(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn regexp_instr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     // The first wrong one is told.
     for (position, name) in [(2, "start"), (3, "n")] {
         if arguments.len() > position {
@@ -397,15 +390,15 @@ pub(crate) fn regexp_instr(context: &dyn EvalContext, arguments: &[Datum]) -> Sq
     if end != 0 && end != 1 {
         return Err(invalid_parameter(format!("invalid value for parameter \"endoption\": {end}")));
     }
-    let Some(range) = locate(context, arguments, 2, 5, 6, "regexp_instr")? else {
+    let Some(range) = locate(arguments, 2, 5, 6, "regexp_instr")? else {
         return Ok(Datum::Int4(0));
     };
     let offset = if end == 1 { range.end } else { range.start };
     int4_result(text(arguments, 0)?[..offset].chars().count() + 1)
 }
 
-pub(crate) fn regexp_substr(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let range = locate(context, arguments, 2, 4, 5, "regexp_substr")?;
+pub(crate) fn regexp_substr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let range = locate(arguments, 2, 4, 5, "regexp_substr")?;
     Ok(match range {
         Some(range) => Datum::text(&text(arguments, 0)?[range]),
         None => Datum::Null,

@@ -3,7 +3,7 @@
 use super::{Flags, compile};
 
 fn first(pattern: &str, text: &str) -> Option<Vec<Option<String>>> {
-    let found = compile(pattern, Flags::default()).ok()?.captures_at(text, 0).ok()??;
+    let found = compile(pattern, Flags::default()).ok()?.find_at(text, 0)?;
     Some((0..found.len()).map(|group| found.group(group).map(str::to_owned)).collect())
 }
 

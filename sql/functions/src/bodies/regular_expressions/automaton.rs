@@ -1,0 +1,343 @@
+//! Finds the positions at which a node can end: a Thompson NFA, run as a DFA that is built on demand.
+//!
+//! A back reference is approximated by the body of its group, so positions are then only candidates.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use super::characters::{CharacterSet, is_word};
+use super::tree::{Assertion, Direction, Kind, Lookaround, Node, Quantifier, UNBOUNDED};
+
+/// A larger DFA is discarded and built again.
+const MAX_DFA_BYTES: usize = 1 << 20;
+/// Each ASCII character, then the end of the text.
+const COLUMNS: usize = 129;
+const ACCEPT: u32 = 0;
+
+/// A transition is a DFA state number above two flags.
+const STATE_SHIFT: u32 = 2;
+/// A match ends before the character.
+const MATCHED: u32 = 1;
+/// No attempt survives the character.
+const DEAD: u32 = 2;
+const UNKNOWN: u32 = u32::MAX;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Scan {
+    Forward,
+    Backward,
+    /// Forward, with a new attempt at every position.
+    Search,
+}
+
+/// The text being matched.
+#[derive(Clone, Copy)]
+pub(super) struct Input<'a> {
+    pub text: &'a str,
+    /// What the pattern's automata have allocated so far.
+    pub allocated_bytes: &'a Cell<usize>,
+}
+
+/// Each holds the number of the next instruction.
+enum Instruction {
+    Accept,
+    Set(Rc<CharacterSet>, u32),
+    Assertion(Assertion, u32),
+    Lookaround(Lookaround, u32),
+    Split(u32, u32),
+}
+
+/// What assertions need to know of an adjacent character.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Neighbor {
+    Edge,
+    Newline,
+    Word,
+    Other,
+}
+
+impl Neighbor {
+    fn of(character: Option<char>) -> Neighbor {
+        match character {
+            None => Neighbor::Edge,
+            Some('\n') => Neighbor::Newline,
+            Some(character) if is_word(character) => Neighbor::Word,
+            Some(_) => Neighbor::Other,
+        }
+    }
+}
+
+fn holds(assertion: Assertion, before: Neighbor, after: Neighbor) -> bool {
+    let words = (before == Neighbor::Word, after == Neighbor::Word);
+    match assertion {
+        Assertion::TextStart => before == Neighbor::Edge,
+        Assertion::TextEnd => after == Neighbor::Edge,
+        Assertion::LineStart => matches!(before, Neighbor::Edge | Neighbor::Newline),
+        Assertion::LineEnd => matches!(after, Neighbor::Edge | Neighbor::Newline),
+        Assertion::WordStart => words == (false, true),
+        Assertion::WordEnd => words == (true, false),
+        Assertion::WordBoundary => words.0 != words.1,
+        Assertion::NoWordBoundary => words.0 == words.1,
+    }
+}
+
+struct Compiler {
+    program: Vec<Instruction>,
+    scan: Scan,
+    /// The constraints of a group do not apply where it is referenced.
+    in_reference: bool,
+}
+
+impl Compiler {
+    fn push(&mut self, instruction: Instruction) -> u32 {
+        self.program.push(instruction);
+        self.program.len() as u32 - 1
+    }
+
+    /// Returns the entry of code that matches `node` and continues at `next`.
+    fn node(&mut self, node: &Node, next: u32) -> u32 {
+        limits::check();
+        match &node.kind {
+            Kind::Assertion(_) | Kind::Lookaround(_) if self.in_reference => next,
+            Kind::Set(set) => self.push(Instruction::Set(Rc::clone(set), next)),
+            Kind::Assertion(assertion) => self.push(Instruction::Assertion(*assertion, next)),
+            Kind::Lookaround(lookaround) => {
+                self.push(Instruction::Lookaround(lookaround.clone(), next))
+            }
+            Kind::Sequence(parts) => self.sequence(parts, next),
+            Kind::Pair(parts) => self.sequence(parts, next),
+            Kind::Alternatives(parts) => {
+                let entries: Vec<u32> = parts.iter().map(|part| self.node(part, next)).collect();
+                entries
+                    .into_iter()
+                    .reduce(|left, right| self.push(Instruction::Split(left, right)))
+                    .unwrap_or(next)
+            }
+            Kind::Repeat(body, quantifier) => self.repeat(body, *quantifier, next),
+            Kind::Group(_, body) => self.node(body, next),
+            Kind::BackReference(_, body) => {
+                let outer = std::mem::replace(&mut self.in_reference, true);
+                let entry = self.node(body, next);
+                self.in_reference = outer;
+                entry
+            }
+        }
+    }
+
+    fn sequence(&mut self, parts: &[Rc<Node>], next: u32) -> u32 {
+        match self.scan {
+            Scan::Backward => parts.iter().fold(next, |next, part| self.node(part, next)),
+            Scan::Forward | Scan::Search => {
+                parts.iter().rfold(next, |next, part| self.node(part, next))
+            }
+        }
+    }
+
+    fn repeat(
+        &mut self,
+        body: &Node,
+        Quantifier { mut min, max, .. }: Quantifier,
+        next: u32,
+    ) -> u32 {
+        let mut entry = next;
+        if max == UNBOUNDED {
+            let again = self.push(Instruction::Accept);
+            let first = self.node(body, again);
+            self.program[again as usize] = Instruction::Split(first, next);
+            (entry, min) = if min == 0 { (again, 0) } else { (first, min - 1) };
+        } else {
+            for _ in min..max {
+                let optional = self.node(body, entry);
+                entry = self.push(Instruction::Split(optional, next));
+            }
+        }
+        (0..min).fold(entry, |next, _| self.node(body, next))
+    }
+}
+
+/// The instructions reached by the last character, and the kind of that character.
+type State = (Rc<[u32]>, Neighbor);
+
+#[derive(Default)]
+struct Dfa {
+    states: Vec<State>,
+    numbers: HashMap<State, u32>,
+    /// By [`Neighbor`].
+    starts: [Option<u32>; 4],
+    transitions: Vec<[u32; COLUMNS]>,
+    non_ascii: HashMap<(u32, char), u32>,
+    bytes: usize,
+}
+
+impl Dfa {
+    fn charge(&mut self, bytes: usize, input: Input<'_>) {
+        self.bytes += bytes;
+        input.allocated_bytes.set(input.allocated_bytes.get() + bytes);
+    }
+
+    fn number(&mut self, state: State, input: Input<'_>) -> u32 {
+        if let Some(number) = self.numbers.get(&state) {
+            return *number;
+        }
+        let number = self.states.len() as u32;
+        self.charge(size_of::<u32>() * (COLUMNS + state.0.len()), input);
+        self.states.push(state.clone());
+        self.numbers.insert(state, number);
+        self.transitions.push([UNKNOWN; COLUMNS]);
+        number
+    }
+}
+
+pub(super) struct Automaton {
+    program: Vec<Instruction>,
+    entry: u32,
+    scan: Scan,
+    dfa: Dfa,
+    /// The step in which each instruction was last visited.
+    visited: Vec<u64>,
+    steps: u64,
+}
+
+impl Automaton {
+    fn new(node: &Node, scan: Scan, input: Input<'_>) -> Automaton {
+        let mut compiler =
+            Compiler { program: vec![Instruction::Accept], scan, in_reference: false };
+        let entry = compiler.node(node, ACCEPT);
+        let (program, mut dfa) = (compiler.program, Dfa::default());
+        dfa.charge(size_of_val(&program[..]), input);
+        Automaton { visited: vec![0; program.len()], program, entry, scan, dfa, steps: 0 }
+    }
+
+    fn start(&mut self, behind: Neighbor, input: Input<'_>) -> u32 {
+        let known = self.dfa.starts[behind as usize];
+        let number = known.unwrap_or_else(|| self.dfa.number(([self.entry].into(), behind), input));
+        *self.dfa.starts[behind as usize].insert(number)
+    }
+
+    /// Computes a transition. A check may unwind, so the DFA changes only after the last one.
+    #[cold]
+    fn step(&mut self, state: u32, character: Option<char>, at: usize, input: Input<'_>) -> u32 {
+        limits::check();
+        let (active, behind) = self.dfa.states[state as usize].clone();
+        let ahead = Neighbor::of(character);
+        let (before, after) =
+            if self.scan == Scan::Backward { (ahead, behind) } else { (behind, ahead) };
+        let mut pending = active.to_vec();
+        pending.extend((self.scan == Scan::Search).then_some(self.entry));
+        let (mut reached, mut flags, mut is_reusable) = (Vec::new(), 0, true);
+        self.steps += 1;
+        while let Some(index) = pending.pop() {
+            if std::mem::replace(&mut self.visited[index as usize], self.steps) == self.steps {
+                continue;
+            }
+            match &self.program[index as usize] {
+                Instruction::Accept => flags = MATCHED,
+                Instruction::Split(left, right) => pending.extend_from_slice(&[*left, *right]),
+                Instruction::Set(set, next) => reached
+                    .extend(character.filter(|character| set.contains(*character)).map(|_| *next)),
+                Instruction::Assertion(assertion, next) => {
+                    pending.extend(holds(*assertion, before, after).then_some(*next))
+                }
+                Instruction::Lookaround(lookaround, next) => {
+                    is_reusable = false;
+                    pending.extend(input.satisfies(lookaround, at).then_some(*next));
+                }
+            }
+        }
+        reached.sort_unstable();
+        reached.dedup();
+        flags |= if reached.is_empty() { DEAD } else { 0 };
+        if self.dfa.bytes > MAX_DFA_BYTES {
+            (self.dfa, is_reusable) = (Dfa::default(), false);
+        }
+        let transition = self.dfa.number((reached.into(), ahead), input) << STATE_SHIFT | flags;
+        match character {
+            _ if !is_reusable => {}
+            Some(wide) if !wide.is_ascii() => {
+                self.dfa.charge(size_of::<[u32; 4]>(), input);
+                self.dfa.non_ascii.insert((state, wide), transition);
+            }
+            _ => {
+                self.dfa.transitions[state as usize]
+                    [character.map_or(COLUMNS - 1, |ascii| ascii as usize)] = transition
+            }
+        }
+        transition
+    }
+
+    #[inline]
+    fn transition(
+        &mut self,
+        state: u32,
+        character: Option<char>,
+        at: usize,
+        input: Input<'_>,
+    ) -> u32 {
+        let known = match character {
+            Some(ascii @ '\0'..='\x7f') => self.dfa.transitions[state as usize][ascii as usize],
+            Some(wide) => self.dfa.non_ascii.get(&(state, wide)).copied().unwrap_or(UNKNOWN),
+            None => self.dfa.transitions[state as usize][COLUMNS - 1],
+        };
+        if known == UNKNOWN { self.step(state, character, at, input) } else { known }
+    }
+}
+
+impl Input<'_> {
+    /// Scans from `from` to `limit` and calls `found` wherever a match ends, until it returns false.
+    /// Returns the position before which all attempts had failed.
+    pub fn scan(
+        self,
+        node: &Node,
+        scan: Scan,
+        from: usize,
+        limit: usize,
+        mut found: impl FnMut(usize) -> bool,
+    ) -> usize {
+        let build = || Box::new(RefCell::new(Automaton::new(node, scan, self)));
+        let automaton = &mut *node.automata[scan as usize].get_or_init(build).borrow_mut();
+        let is_backward = scan == Scan::Backward;
+        let (mut before, mut after) = (self.text[..from].chars(), self.text[from..].chars());
+        let behind = if is_backward { after.next() } else { before.next_back() };
+        let mut state = automaton.start(Neighbor::of(behind), self);
+        let (mut at, mut failed_before) = (from, from);
+        loop {
+            limits::check();
+            for _ in 0..4096 {
+                let character = if is_backward { before.next_back() } else { after.next() };
+                let transition = automaton.transition(state, character, at, self);
+                if (transition & MATCHED != 0 && !found(at)) || at == limit {
+                    return failed_before;
+                }
+                let width = character.map_or(0, char::len_utf8);
+                at = if is_backward { at - width } else { at + width };
+                if transition & DEAD != 0 {
+                    failed_before = at;
+                    if scan != Scan::Search {
+                        return failed_before;
+                    }
+                }
+                state = transition >> STATE_SHIFT;
+            }
+        }
+    }
+
+    /// If any match is found, the position before which none starts.
+    pub fn find(self, node: &Node, scan: Scan, from: usize) -> Option<usize> {
+        let limit = if scan == Scan::Backward { 0 } else { self.text.len() };
+        let mut is_found = false;
+        let earliest = self.scan(node, scan, from, limit, |_| {
+            is_found = true;
+            false
+        });
+        is_found.then_some(earliest)
+    }
+
+    fn satisfies(self, lookaround: &Lookaround, at: usize) -> bool {
+        let scan = match lookaround.direction {
+            Direction::Forward => Scan::Forward,
+            Direction::Backward => Scan::Backward,
+        };
+        self.find(&lookaround.body, scan, at).is_some() != lookaround.is_negated
+    }
+}

@@ -1,0 +1,180 @@
+//! Divides a match among the parts of the pattern, which sets the groups and verifies back references.
+
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::automaton::{Input, Scan};
+use super::tree::{Kind, Node, Preference, Quantifier, UNBOUNDED};
+use crate::bodies::strings::lower_char;
+
+pub(super) type Span = Range<usize>;
+/// For a repetition `x{m,n}`, identified by its address, the node `x{m-1,n-1}`.
+pub(super) type Prefixes = RefCell<HashMap<*const Node, Rc<Node>>>;
+
+pub(super) struct Captures<'a> {
+    pub input: Input<'a>,
+    pub ignores_case: bool,
+    pub prefixes: &'a Prefixes,
+    pub groups: Vec<Option<Span>>,
+}
+
+impl Captures<'_> {
+    /// Where `node` can end if it starts at the start of `span`. The position that it prefers comes last.
+    pub fn ends(&self, node: &Node, span: Span) -> Vec<u32> {
+        let mut ends = Vec::new();
+        self.input.scan(node, Scan::Forward, span.start, span.end, |end| {
+            ends.push(end as u32);
+            true
+        });
+        if node.preference == Some(Preference::Shortest) {
+            ends.reverse();
+        }
+        ends
+    }
+
+    fn covers(&self, node: &Node, span: &Span) -> bool {
+        let mut last = None;
+        self.input.scan(node, Scan::Forward, span.start, span.end, |end| {
+            last = Some(end);
+            true
+        });
+        last == Some(span.end)
+    }
+
+    /// The automaton of `node` accepts `span`. Only a back reference can make this fail, which leaves no group set.
+    pub fn assign(&mut self, node: &Node, span: Span) -> bool {
+        limits::check();
+        if node.is_plain() {
+            return true;
+        }
+        self.groups[node.groups.clone()].fill(None);
+        let is_match = match &node.kind {
+            Kind::Set(_) | Kind::Assertion(_) | Kind::Lookaround(_) | Kind::Sequence(_) => true,
+            Kind::Group(number, body) => {
+                self.groups[*number] = Some(span.clone());
+                self.assign(body, span)
+            }
+            Kind::Alternatives(parts) => {
+                parts.iter().any(|part| self.covers(part, &span) && self.assign(part, span.clone()))
+            }
+            Kind::Pair([left, right]) => {
+                self.boundaries(left, right, &span).into_iter().rev().any(|middle| {
+                    self.assign(left, span.start..middle as usize)
+                        && self.assign(right, middle as usize..span.end)
+                })
+            }
+            Kind::BackReference(number, _) => self.repeats_group(*number, 1, 1, span),
+            Kind::Repeat(body, quantifier) => match body.kind {
+                Kind::BackReference(number, _) => {
+                    self.repeats_group(number, quantifier.min, quantifier.max, span)
+                }
+                _ if quantifier.min > 0 && !body.has_back_reference => {
+                    self.assign_last(node, body, *quantifier, span)
+                }
+                _ => self.assign_each(body, *quantifier, span),
+            },
+        };
+        if !is_match {
+            self.groups[node.groups.clone()].fill(None);
+        }
+        is_match
+    }
+
+    /// Where `left` can end and `right` start, ordered as [`Captures::ends`].
+    fn boundaries(&self, left: &Node, right: &Node, span: &Span) -> Vec<u32> {
+        let mut ends = self.ends(left, span.clone());
+        if ends.len() > 1 {
+            let mut starts = vec![false; span.len() + 1];
+            self.input.scan(right, Scan::Backward, span.end, span.start, |start| {
+                starts[start - span.start] = true;
+                true
+            });
+            ends.retain(|end| starts[*end as usize - span.start]);
+        }
+        ends
+    }
+
+    fn repeats_group(&self, number: usize, min: usize, max: usize, span: Span) -> bool {
+        let Some(group) = self.groups[number].clone() else { return false };
+        if group.is_empty() {
+            return span.is_empty();
+        }
+        let fold = |character| {
+            limits::check();
+            if self.ignores_case { lower_char(character) } else { character }
+        };
+        let (wanted, mut found) = (&self.input.text[group], self.input.text[span].chars());
+        let mut count = 0;
+        while count < max && !found.as_str().is_empty() {
+            if !wanted.chars().all(|next| found.next().map(fold) == Some(fold(next))) {
+                return false;
+            }
+            count += 1;
+        }
+        count >= min && found.as_str().is_empty()
+    }
+
+    /// Groups keep only the last iteration, so `x{m,n}` is divided as `x{m-1,n-1}x`.
+    fn assign_last(
+        &mut self,
+        node: &Node,
+        body: &Rc<Node>,
+        quantifier: Quantifier,
+        span: Span,
+    ) -> bool {
+        let build = || {
+            let max = if quantifier.max == UNBOUNDED { UNBOUNDED } else { quantifier.max - 1 };
+            let fewer = Quantifier { min: quantifier.min - 1, max, ..quantifier };
+            Node::new(Kind::Repeat(Rc::clone(body), fewer))
+                .expect("it is no larger than the whole repetition")
+        };
+        let prefix = Rc::clone(self.prefixes.borrow_mut().entry(node).or_insert_with(build));
+        self.boundaries(&prefix, body, &span)
+            .pop()
+            .is_some_and(|middle| self.assign(body, middle as usize..span.end))
+    }
+
+    /// Depth-first search for the end of each iteration. One is empty only if the minimum needs it.
+    fn assign_each(
+        &mut self,
+        body: &Node,
+        Quantifier { min, max, .. }: Quantifier,
+        span: Span,
+    ) -> bool {
+        if span.is_empty() {
+            let prefers_none = min == 0 && body.preference == Some(Preference::Shortest);
+            return prefers_none
+                || (self.covers(body, &span) && self.assign(body, span))
+                || min == 0;
+        }
+        let mut stack = vec![(span.start, self.ends(body, span.clone()))];
+        let mut tried = HashSet::new();
+        loop {
+            limits::check();
+            let count = stack.len();
+            let Some((start, ends)) = stack.last_mut() else { return false };
+            let (start, Some(end)) = (*start, ends.pop().map(|end| end as usize)) else {
+                stack.pop();
+                continue;
+            };
+            if end == span.end && count >= min {
+                if self.assign(body, start..end) {
+                    return true;
+                }
+                continue;
+            }
+            let may_be_empty =
+                || count < min && self.input.text[end..span.end].chars().nth(min - count).is_none();
+            if count < max
+                && end < span.end
+                && (start < end || may_be_empty())
+                && (!body.has_back_reference || self.assign(body, start..end))
+                && tried.insert((end, if max == UNBOUNDED { count.min(min) } else { count }))
+            {
+                stack.push((end, self.ends(body, end..span.end)));
+            }
+        }
+    }
+}
