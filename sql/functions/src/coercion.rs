@@ -143,7 +143,13 @@ pub fn apply_cast(
         }
         CastPath::InputOutput { source, target } => {
             let text = input_output::output(context, *source, value)?;
-            return input_output::input(context, *target, &text, modifier);
+            // An input function refuses a value of another length, which an explicit cast cuts or pads.
+            let element = types::builtin::element_of(*target).unwrap_or(*target);
+            if !explicit || !matches!(element, oid::BIT | oid::VARBIT | oid::BPCHAR | oid::VARCHAR)
+            {
+                return input_output::input(context, *target, &text, modifier);
+            }
+            (input_output::input(context, *target, &text, -1)?, *target)
         }
         CastPath::Array { element, target_element } => {
             let Datum::Array(array) = value else {

@@ -3,6 +3,8 @@
 pub use types::formats::{ByteaFormat, DateFormat, DateOrder, Formats, IntervalFormat};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
+use crate::bodies::text_search::{Dictionary, Mappings};
+
 /// A call of a function that a user made.
 pub struct RoutineCall<'a> {
     pub routine: Oid,
@@ -12,6 +14,17 @@ pub struct RoutineCall<'a> {
     pub result: Oid,
     /// Types of the columns that the call is to answer with; empty for one value.
     pub columns: &'a [types::SqlType],
+}
+
+/// What a user-defined type is made of.
+pub enum TypeLayout {
+    Domain {
+        base: Oid,
+        modifier: i32,
+    },
+    Array(Oid),
+    /// The name, type and modifier of each field.
+    Composite(Vec<(String, Oid, i32)>),
 }
 
 /// The session, transaction and statement around an expression. Every method has a default that suits a constant
@@ -139,6 +152,21 @@ pub trait EvalContext: Send + Sync {
     /// Fails (23502, 23514) if a value of the type under a domain is none of the domain.
     fn check_domain(&self, _domain: Oid, _value: &Datum) -> SqlResult<()> {
         Ok(())
+    }
+
+    /// `None` for built-in types, enums and ranges.
+    fn type_layout(&self, _type_oid: Oid) -> Option<TypeLayout> {
+        None
+    }
+
+    /// The mappings of a user-defined text search configuration.
+    fn text_search_mappings(&self, _configuration: Oid) -> Option<Mappings> {
+        None
+    }
+
+    /// A user-defined text search dictionary.
+    fn text_search_dictionary(&self, _dictionary: Oid) -> Option<Dictionary> {
+        None
     }
 
     /// The labels of an enum (or a domain over one) with their sort positions; `None` if it is none.

@@ -3,16 +3,31 @@
 
 use types::{Oid, oid};
 
-use crate::tables;
+use crate::{TypeCatalog, tables};
 
 const CITEXT: &str = "citext";
 const VECTOR: &str = "vector";
 const TRIGRAMS: &str = "pg_trgm";
+const HSTORE: &str = "hstore";
+const LTREE: &str = "ltree";
+pub const UNACCENT: &str = "unaccent";
+
+/// Whether the extension's objects exist only after CREATE EXTENSION. Those of the others are always usable.
+pub fn needs_creation(extension: &str) -> bool {
+    matches!(extension, HSTORE | LTREE | UNACCENT)
+}
+
+/// Whether names may resolve to an object of this extension, or of none.
+pub fn is_usable(catalog: &dyn TypeCatalog, extension: Option<&str>) -> bool {
+    extension.is_none_or(|extension| !needs_creation(extension) || catalog.is_installed(extension))
+}
 
 pub fn of_type(type_oid: Oid) -> Option<&'static str> {
     match type_oid {
         oid::CITEXT | oid::CITEXT_ARRAY => Some(CITEXT),
         oid::VECTOR | oid::VECTOR_ARRAY => Some(VECTOR),
+        oid::HSTORE | oid::HSTORE_ARRAY => Some(HSTORE),
+        oid::LTREE..=oid::LTXTQUERY_ARRAY => Some(LTREE),
         _ => None,
     }
 }
@@ -26,6 +41,9 @@ pub fn of_function(function: Oid) -> Option<&'static str> {
         9_730..=9_739 => Some(TRIGRAMS),
         9_810..=9_849 => Some(VECTOR),
         9_872..=9_924 => Some(CITEXT),
+        15_022..=15_023 => Some(UNACCENT),
+        15_100..=15_199 => Some(HSTORE),
+        15_200..=15_299 => Some(LTREE),
         _ => None,
     }
 }
@@ -35,6 +53,8 @@ pub fn of_operator(operator: Oid) -> Option<&'static str> {
         9_731..=9_739 => Some(TRIGRAMS),
         9_850..=9_869 => Some(VECTOR),
         9_925..=9_969 => Some(CITEXT),
+        15_300..=15_349 => Some(HSTORE),
+        15_350..=15_419 => Some(LTREE),
         _ => None,
     }
 }
@@ -42,6 +62,8 @@ pub fn of_operator(operator: Oid) -> Option<&'static str> {
 pub fn of_operator_class(name: &str) -> Option<&'static str> {
     match name {
         "citext_ops" => Some(CITEXT),
+        _ if name.ends_with("_hstore_ops") => Some(HSTORE),
+        _ if name.ends_with("ltree_ops") => Some(LTREE),
         "gin_trgm_ops" | "gist_trgm_ops" => Some(TRIGRAMS),
         _ => name.starts_with("vector_").then_some(VECTOR),
     }

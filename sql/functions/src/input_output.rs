@@ -4,7 +4,7 @@ use types::io::InputContext;
 use types::range::{Multirange, Range};
 use types::{Array, Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
-use crate::bodies::text_search::dictionaries;
+use crate::bodies::text_search;
 use crate::context::EvalContext;
 
 /// Types whose text form is the name of a catalog object.
@@ -40,17 +40,14 @@ fn mapped(
 pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlResult<String> {
     limits::check();
     match value {
-        Datum::Oid(object)
-            if matches!(type_oid, oid::REGCONFIG | oid::REGDICTIONARY)
-                && dictionaries::name_of(*object).is_some() =>
-        {
-            Ok(dictionaries::name_of(*object).unwrap_or_default().to_owned())
-        }
         Datum::Oid(object) if names_an_object(type_oid) => Ok(match *object {
             // No operator is `0`, as `-` is one.
             0 if matches!(type_oid, oid::REGOPER | oid::REGOPERATOR) => "0".to_owned(),
             0 => "-".to_owned(),
-            object => context.object_name(type_oid, object).unwrap_or_else(|| object.to_string()),
+            object => context
+                .object_name(type_oid, object)
+                .or_else(|| text_search::builtin_name(type_oid, object))
+                .unwrap_or_else(|| object.to_string()),
         }),
         // Names of objects need the session, so an array of them is first made one of texts.
         Datum::Array(array) if names_an_object(array.element) => {
@@ -212,12 +209,10 @@ pub fn input(
                 )
             });
         }
-        return match type_oid {
-            oid::REGCONFIG => dictionaries::configuration_named(text),
-            oid::REGDICTIONARY => dictionaries::dictionary_named(text),
-            _ => context.object_by_name(type_oid, text),
-        }
-        .map(Datum::Oid);
+        return context
+            .object_by_name(type_oid, text)
+            .or_else(|error| text_search::builtin_named(type_oid, text).ok_or(error))
+            .map(Datum::Oid);
     }
     if let Some(element) = types::builtin::element_of(type_oid)
         && names_an_object(element)
@@ -232,6 +227,9 @@ pub fn input(
     }
     if type_oid >= oid::FIRST_USER_OID {
         return context.user_type_input(type_oid, text);
+    }
+    if type_oid == oid::JSONPATH && text.contains("like_regex") {
+        crate::bodies::jsonpath::check_patterns(&types::jsonpath::JsonPath::parse(text)?.root)?;
     }
     let input_context =
         InputContext { formats: context.formats(), now: context.transaction_time() };

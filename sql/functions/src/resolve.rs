@@ -9,6 +9,7 @@ use types::{Oid, SqlError, SqlType, oid, sqlstate};
 use crate::candidates::{matching, select};
 use crate::coercion::find_cast;
 use crate::definition::{CastContext, FunctionDef, FunctionKind, OperatorDef};
+use crate::extensions::{is_usable, of_function, of_operator};
 use crate::polymorphism::{Bindings, bind};
 use crate::tables;
 use crate::type_catalog::{
@@ -187,7 +188,11 @@ pub fn resolve_function(
     let mut found: Vec<Candidate> = Vec::new();
     let built_in: &[&'static FunctionDef] =
         if call.routines_only { &[] } else { tables::functions_named(call.name) };
-    for &definition in built_in.iter().chain(call.routines) {
+    for &definition in built_in
+        .iter()
+        .filter(|known| is_usable(types, of_function(known.oid)))
+        .chain(call.routines)
+    {
         for candidate in candidates_of(definition, call) {
             insert_candidate(&mut found, candidate);
         }
@@ -445,6 +450,7 @@ pub fn resolve_operator_among(
     let built_in = if made.only { &[] } else { tables::operators_named(name) };
     let operators: Vec<&'static OperatorDef> = built_in
         .iter()
+        .filter(|known| is_usable(types, of_operator(known.oid)))
         .chain(&made.operators)
         .copied()
         .filter(|operator| (operator.left == 0) == left.is_none())

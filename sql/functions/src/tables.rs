@@ -22,9 +22,11 @@ mod enums_rows;
 mod extension_rows;
 mod formatting_rows;
 mod hashing_rows;
+mod hstore_rows;
 mod json_standard_rows;
 mod json_values_rows;
 mod jsonpath_rows;
+mod ltree_rows;
 mod mathematics_rows;
 mod money_rows;
 mod networks_rows;
@@ -39,6 +41,7 @@ mod strings_rows;
 mod system_numbers_rows;
 mod system_rows;
 mod text_search_rows;
+mod type_support_rows;
 mod vector_rows;
 mod window_rows;
 
@@ -61,6 +64,9 @@ static FUNCTION_TABLES: &[&[FunctionDef]] = &[
     extension_rows::ROWS,
     formatting_rows::ROWS,
     hashing_rows::ROWS,
+    hstore_rows::ROWS,
+    ltree_rows::ROWS,
+    type_support_rows::ROWS,
     json_standard_rows::ROWS,
     json_values_rows::ROWS,
     jsonpath_rows::ROWS,
@@ -79,9 +85,17 @@ static OPERATOR_TABLES: &[&[OperatorDef]] = &[
     operator_type_rows::ROWS,
     vector_rows::OPERATORS,
     citext_rows::OPERATORS,
+    hstore_rows::OPERATORS,
+    ltree_rows::OPERATORS,
+    type_support_rows::OPERATORS,
 ];
-static CAST_TABLES: &[&[CastDef]] =
-    &[cast_rows::ROWS, cast_type_rows::ROWS, vector_rows::CASTS, citext_rows::CASTS];
+static CAST_TABLES: &[&[CastDef]] = &[
+    cast_rows::ROWS,
+    cast_type_rows::ROWS,
+    vector_rows::CASTS,
+    citext_rows::CASTS,
+    hstore_rows::CASTS,
+];
 
 struct Indexes {
     functions: HashMap<Oid, &'static FunctionDef>,

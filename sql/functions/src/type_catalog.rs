@@ -48,6 +48,11 @@ pub trait TypeCatalog {
         builtin::RANGES.iter().find(|row| row.0 == type_oid || row.2 == type_oid).copied()
     }
 
+    /// Whether CREATE EXTENSION has run for it in this database.
+    fn is_installed(&self, _extension: &str) -> bool {
+        false
+    }
+
     /// The cast that a user made between two types.
     fn made_cast(&self, _source: Oid, _target: Oid) -> Option<&'static CastDef> {
         None

@@ -12,7 +12,8 @@ use crate::definition::Accumulator;
 pub(crate) fn datum_bytes(value: &Datum) -> usize {
     limits::check();
     match value {
-        Datum::Text(text) | Datum::Citext(text) => text.len() + 16,
+        Datum::Hstore(map) => map.size_bytes() + 48 * map.pairs().len(),
+        Datum::Text(text) | Datum::Citext(text) | Datum::Ltree(text) => text.len() + 16,
         Datum::Bytea(bytes) => bytes.len() + 16,
         Datum::Array(array) => {
             64 + array

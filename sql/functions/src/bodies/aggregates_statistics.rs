@@ -54,7 +54,13 @@ impl Accumulator for NumericSpread {
         }
         let divisor = if self.sample { Numeric::from(self.rows - 1) } else { rows.clone() };
         let variance = spread.div(&rows.mul(&divisor)?)?;
-        let result = if self.root { variance.sqrt()? } else { variance };
+        let result = if self.root {
+            // The root has the scale of the variance. Extra digits avoid rounding twice.
+            let scale = i32::from(variance.scale());
+            variance.round(scale + 20)?.sqrt()?.round(scale)?
+        } else {
+            variance
+        };
         Ok(Datum::Numeric(result))
     }
 

@@ -10,6 +10,17 @@ pub(crate) fn wrong_kind(wanted: &str, value: &Datum) -> SqlError {
     SqlError::new(sqlstate::INTERNAL_ERROR, format!("expected {wanted}, got {value:?}"))
 }
 
+/// Defines functions that need no session, each from an expression over its arguments.
+macro_rules! scalar_functions {
+    ($($name:ident($arguments:ident) => $result:expr;)*) => {$(
+        pub(crate) fn $name(_: &dyn EvalContext, $arguments: &[Datum]) -> SqlResult<Datum> {
+            let result = $result;
+            Ok(result)
+        }
+    )*};
+}
+pub(crate) use scalar_functions;
+
 macro_rules! getters {
     ($($name:ident: $type:ty = $variant:ident, $words:literal;)*) => {$(
         pub(crate) fn $name(arguments: &[Datum], position: usize) -> SqlResult<$type> {

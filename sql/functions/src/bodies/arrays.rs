@@ -369,6 +369,10 @@ fn filled(
         let Some(list) = optional(arguments, position)? else {
             return Err(null_error("dimension array or low bound array cannot be null"));
         };
+        if list.dimensions.len() > 1 {
+            return Err(subscript_error("wrong number of array subscripts")
+                .detail("Dimension array must be one dimensional."));
+        }
         list.elements
             .iter()
             .map(|item| match item {

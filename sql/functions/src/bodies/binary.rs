@@ -15,6 +15,15 @@ fn blob(value: impl Into<std::sync::Arc<[u8]>>) -> Datum {
     Datum::Bytea(value.into())
 }
 
+/// A large value in pieces, with a check for cancellation before each.
+pub(crate) fn pieces(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    value.chunks(1 << 16).checked()
+}
+
+pub(crate) fn digest<D: Digest>(message: &[u8]) -> Vec<u8> {
+    pieces(message).fold(D::new(), Digest::chain_update).finalize().to_vec()
+}
+
 fn hexadecimal(value: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut out = String::with_capacity(value.len() * 2);
@@ -38,18 +47,18 @@ macro_rules! binary_functions {
 binary_functions! {
     byteaoctetlen(value) => int4_result(value.len());
     bytea_bit_length(value) => int4_result(value.len().saturating_mul(8));
-    md5_bytea(value) => Ok(Datum::text(hexadecimal(&Md5::digest(value))));
-    sha224_bytea(value) => Ok(blob(Sha224::digest(value).to_vec()));
-    sha256_bytea(value) => Ok(blob(Sha256::digest(value).to_vec()));
-    sha384_bytea(value) => Ok(blob(Sha384::digest(value).to_vec()));
-    sha512_bytea(value) => Ok(blob(Sha512::digest(value).to_vec()));
+    md5_bytea(value) => Ok(Datum::text(hexadecimal(&digest::<Md5>(value))));
+    sha224_bytea(value) => Ok(blob(digest::<Sha224>(value)));
+    sha256_bytea(value) => Ok(blob(digest::<Sha256>(value)));
+    sha384_bytea(value) => Ok(blob(digest::<Sha384>(value)));
+    sha512_bytea(value) => Ok(blob(digest::<Sha512>(value)));
     bytea_bit_count(value) => {
-        Ok(Datum::Int8(value.iter().map(|byte| i64::from(byte.count_ones())).sum()))
+        Ok(Datum::Int8(pieces(value).flatten().map(|byte| i64::from(byte.count_ones())).sum()))
     };
 }
 
 pub(crate) fn md5_text(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::text(hexadecimal(&Md5::digest(text(arguments, 0)?.as_bytes()))))
+    Ok(Datum::text(hexadecimal(&digest::<Md5>(text(arguments, 0)?.as_bytes()))))
 }
 
 pub(crate) fn byteacat(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -118,7 +127,7 @@ pub(crate) fn byteapos(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
     if wanted.is_empty() {
         return Ok(Datum::Int4(1));
     }
-    match value.windows(wanted.len()).position(|window| window == wanted) {
+    match value.windows(wanted.len()).checked().position(|window| window == wanted) {
         Some(offset) => int4_result(offset + 1),
         None => Ok(Datum::Int4(0)),
     }
@@ -197,15 +206,11 @@ pub(crate) fn binary_encode(context: &dyn EvalContext, arguments: &[Datum]) -> S
     match text(arguments, 1)?.to_ascii_lowercase().as_str() {
         "hex" => Ok(Datum::text(hexadecimal(value))),
         "base64" => {
-            let encoded = base64::engine::general_purpose::STANDARD.encode(value);
-            // Lines of 76 characters, as RFC 2045 has them.
-            let mut lines = String::with_capacity(encoded.len() + encoded.len() / 76);
-            for (position, character) in encoded.chars().enumerate() {
-                limits::check();
-                if position > 0 && position % 76 == 0 {
-                    lines.push('\n');
-                }
-                lines.push(character);
+            // Lines of 76 characters, as in RFC 2045.
+            let mut lines = String::new();
+            for line in value.chunks(57).checked() {
+                base64::engine::general_purpose::STANDARD.encode_string(line, &mut lines);
+                lines.extend((line.len() == 57).then_some('\n'));
             }
             Ok(Datum::text(lines))
         }
@@ -268,7 +273,7 @@ fn decode_hexadecimal(value: &str) -> SqlResult<Vec<u8>> {
     if digits.len() % 2 != 0 {
         return Err(invalid_parameter("invalid hexadecimal data: odd number of digits"));
     }
-    Ok(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
+    Ok(digits.chunks(2).checked().map(|pair| pair[0] << 4 | pair[1]).collect())
 }
 
 fn decode_escape(value: &str) -> SqlResult<Vec<u8>> {

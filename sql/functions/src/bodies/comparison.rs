@@ -55,6 +55,11 @@ fn integers(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Order
     Ok(integer(left)?.cmp(&integer(right)?))
 }
 
+/// An integer compares by its bits.
+fn transaction_ids(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering> {
+    Ok((integer(left)? as u32).cmp(&(integer(right)? as u32)))
+}
+
 /// NaN equals itself and is above everything else.
 pub(crate) fn order_floats(left: f64, right: f64) -> Ordering {
     left.partial_cmp(&right).unwrap_or_else(|| left.is_nan().cmp(&right.is_nan()))
@@ -158,7 +163,7 @@ comparison_functions! {
     same: pg_lsn_eq , pg_lsn_ne , pg_lsn_lt , pg_lsn_le , pg_lsn_gt , pg_lsn_ge;
     same: enum_eq , enum_ne , enum_lt , enum_le , enum_gt , enum_ge;
     same: oidvectoreq , oidvectorne , oidvectorlt , oidvectorle , oidvectorgt , oidvectorge;
-    same: xideq , xidneq ,  ,  ,  , ;
+    transaction_ids: xideq , xidneq ,  ,  ,  , ;
     same: cideq ,  ,  ,  ,  , ;
     moments: date_eq_timestamp , date_ne_timestamp , date_lt_timestamp , date_le_timestamp , date_gt_timestamp , date_ge_timestamp;
     moments: date_eq_timestamptz , date_ne_timestamptz , date_lt_timestamptz , date_le_timestamptz , date_gt_timestamptz , date_ge_timestamptz;

@@ -8,11 +8,12 @@ use hmac::{Hmac, KeyInit, Mac};
 use limits::Checked;
 use md5::Md5;
 use sha1::Sha1;
-use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+use sha2::{Sha224, Sha256, Sha384, Sha512};
 use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
 use uuid::Uuid;
 
 use crate::bodies::arguments::{int4, invalid_parameter, text, wrong_kind};
+use crate::bodies::binary::{digest, pieces};
 use crate::context::EvalContext;
 
 /// Either of the types a function takes its message or key in.
@@ -36,12 +37,12 @@ pub(crate) fn pg_digest(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
     let message = octets(&arguments[0])?;
     let name = text(arguments, 1)?;
     Ok(match name.to_ascii_lowercase().as_str() {
-        "md5" => blob(Md5::digest(message)),
-        "sha1" => blob(Sha1::digest(message)),
-        "sha224" => blob(Sha224::digest(message)),
-        "sha256" => blob(Sha256::digest(message)),
-        "sha384" => blob(Sha384::digest(message)),
-        "sha512" => blob(Sha512::digest(message)),
+        "md5" => blob(digest::<Md5>(message)),
+        "sha1" => blob(digest::<Sha1>(message)),
+        "sha224" => blob(digest::<Sha224>(message)),
+        "sha256" => blob(digest::<Sha256>(message)),
+        "sha384" => blob(digest::<Sha384>(message)),
+        "sha512" => blob(digest::<Sha512>(message)),
         _ => return Err(external(format!("Cannot use \"{name}\": No such hash algorithm"))),
     })
 }
@@ -51,9 +52,12 @@ pub(crate) fn pg_hmac(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     let name = text(arguments, 2)?;
     macro_rules! with {
         ($hash:ty) => {{
+            // HMAC hashes a long key first. Doing that here lets it be cancelled.
+            let hashed = (key.len() > 1024).then(|| digest::<$hash>(key));
+            let key = hashed.as_deref().unwrap_or(key);
             let mut mac = <Hmac<$hash> as KeyInit>::new_from_slice(key)
                 .map_err(|_| external(format!("Cannot use \"{name}\": Invalid key")))?;
-            mac.update(message);
+            pieces(message).for_each(|piece| mac.update(piece));
             blob(mac.finalize().into_bytes())
         }};
     }
@@ -197,8 +201,8 @@ fn named(arguments: &[Datum], version: u8) -> SqlResult<Datum> {
     let mut message = namespace.as_bytes().to_vec();
     message.extend_from_slice(text(arguments, 1)?.as_bytes());
     let digest: Vec<u8> = match version {
-        3 => Md5::digest(&message).to_vec(),
-        _ => Sha1::digest(&message).to_vec(),
+        3 => digest::<Md5>(&message),
+        _ => digest::<Sha1>(&message),
     };
     let mut bytes = [0_u8; 16];
     bytes.copy_from_slice(&digest[..16]);
@@ -230,10 +234,23 @@ pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlR
     Ok(uuid(Uuid::from_bytes(bytes)))
 }
 
+/// [`str::to_lowercase`] in pieces that can be cancelled. No stored value is longer than one piece.
+fn lower_words(mut value: &str) -> String {
+    let mut lower = String::new();
+    while let Some((piece, rest)) =
+        (1..=value.len().min(4 << 20)).rev().find_map(|end| value.split_at_checked(end))
+    {
+        limits::check();
+        lower.push_str(&piece.to_lowercase());
+        value = rest;
+    }
+    lower
+}
+
 /// The sets of three neighbouring characters of each word, with two blanks before it and one after.
 pub(crate) fn trigrams(value: &str) -> BTreeSet<[char; 3]> {
     let mut set = BTreeSet::new();
-    let lower = value.to_lowercase();
+    let lower = lower_words(value);
     for word in lower.split(|character: char| !character.is_alphanumeric()) {
         limits::check();
         if word.is_empty() {
@@ -255,7 +272,7 @@ fn similarity_of(left: &str, right: &str) -> f32 {
 /// The greatest similarity of the first text with a run of trigrams of the second.
 fn word_similarity_of(left: &str, right: &str) -> f32 {
     let wanted = trigrams(left);
-    let lower = right.to_lowercase();
+    let lower = lower_words(right);
     let mut sequence: Vec<[char; 3]> = Vec::new();
     for word in lower.split(|character: char| !character.is_alphanumeric()) {
         limits::check();

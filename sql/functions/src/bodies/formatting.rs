@@ -43,8 +43,17 @@ const WORDS: &[&str] = &[
 
 /// One piece of a template.
 enum Piece<'a> {
-    Literal(&'a str),
-    Word { word: &'static str, written: &'a str, fill: bool, ordinal: Option<&'a str> },
+    /// A character outside of quotes.
+    Bare(char),
+    Quoted(char),
+    /// `FX`: the input has fixed widths.
+    Fixed,
+    Word {
+        word: &'static str,
+        written: &'a str,
+        fill: bool,
+        ordinal: Option<&'a str>,
+    },
 }
 
 fn pieces(template: &str) -> Vec<Piece<'_>> {
@@ -54,15 +63,21 @@ fn pieces(template: &str) -> Vec<Piece<'_>> {
     'next: while let Some(first) = rest.chars().next() {
         limits::check();
         if let Some(quoted) = rest.strip_prefix('"') {
-            let end = quoted.find('"').unwrap_or(quoted.len());
-            list.push(Piece::Literal(&quoted[..end]));
-            rest = quoted.get(end + 1..).unwrap_or("");
+            let mut characters = quoted.chars();
+            while let Some(next) = characters.next().filter(|next| *next != '"') {
+                limits::check();
+                list.push(Piece::Quoted(if next == '\\' {
+                    characters.next().unwrap_or(next)
+                } else {
+                    next
+                }));
+            }
+            rest = characters.as_str();
             continue;
         }
-        if let Some(escaped) = rest.strip_prefix('\\') {
-            let length = escaped.chars().next().map_or(0, char::len_utf8);
-            list.push(Piece::Literal(&escaped[..length]));
-            rest = &escaped[length..];
+        if let Some(after) = rest.strip_prefix("\\\"") {
+            list.push(Piece::Bare('"'));
+            rest = after;
             continue;
         }
         let starts =
@@ -73,6 +88,7 @@ fn pieces(template: &str) -> Vec<Piece<'_>> {
             continue;
         }
         if starts("FX") || starts("TM") {
+            list.extend(starts("FX").then_some(Piece::Fixed));
             // A name in the language of the session is never padded.
             if starts("TMMON") || starts("TMDAY") || starts("TMDY") {
                 fill = false;
@@ -93,7 +109,7 @@ fn pieces(template: &str) -> Vec<Piece<'_>> {
                 continue 'next;
             }
         }
-        list.push(Piece::Literal(&rest[..first.len_utf8()]));
+        list.push(Piece::Bare(first));
         rest = &rest[first.len_utf8()..];
     }
     list
@@ -201,6 +217,7 @@ fn write_word(
         if fill { format!("{name:<width$}") } else { name }
     };
     let number = |value: i64, width: usize| {
+        let width = width + usize::from(value < 0 && word != "DD");
         let text = if fill { format!("{value:0width$}") } else { value.to_string() };
         (text, Some(value))
     };
@@ -236,7 +253,14 @@ fn write_word(
             date()?;
             (cased(&MONTHS[month_index][..3], written), None)
         }
-        "RM" => (padded(ROMAN[month_index], 4), None),
+        "RM" => match (fields.year, fields.month) {
+            (0, 0) => (String::new(), None),
+            // Negative intervals count back from December.
+            (year, month) => {
+                let index = if year < 0 || month < 0 { month } else { month - 1 };
+                (padded(ROMAN[index.rem_euclid(12) as usize], 4), None)
+            }
+        },
         "DD" => number(fields.day, 2),
         "DDD" => number(day_of_year()?, 3),
         "IDDD" => {
@@ -300,7 +324,7 @@ fn write_word(
             let minutes = east.abs() / 60 % 60;
             let sign = if east < 0 { '-' } else { '+' };
             let tail = if minutes == 0 { String::new() } else { format!(":{minutes:02}") };
-            (format!("{sign}{:02}{tail}", east.abs() / 3600), None)
+            (format!("{sign}{}{tail}", number((east.abs() / 3600).into(), 2).0), None)
         }
         _ => (written.to_owned(), None),
     })
@@ -311,7 +335,8 @@ fn write_fields(context: &dyn EvalContext, fields: &Fields, template: &str) -> S
     for piece in pieces(template) {
         limits::check();
         match piece {
-            Piece::Literal(literal) => out.push_str(literal),
+            Piece::Bare(literal) | Piece::Quoted(literal) => out.push(literal),
+            Piece::Fixed => {}
             Piece::Word { word, written, fill, ordinal } => {
                 let (text, number) = write_word(fields, word, written, fill)?;
                 out.push_str(&text);

@@ -44,6 +44,7 @@ fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let word =
         |part: &[u8]| part.iter().rev().fold(0_u32, |word, &byte| word << 8 | u32::from(byte));
     for chunk in &mut chunks {
+        limits::check();
         for (sum, part) in state.iter_mut().zip(chunk.chunks_exact(4)) {
             *sum = sum.wrapping_add(word(part));
         }
@@ -117,6 +118,7 @@ hash_functions! {
     hashfloat8, hashfloat8extended(a, seed) => hash_float(float(&a[0])?, seed);
     hash_numeric, hash_numeric_extended(a, seed) => hash_decimal(&numeric(a, 0)?, seed);
     hash_array, hash_array_extended(a, seed) => hash_elements(&a[0], seed)?;
+    hstore_hash, hstore_hash_extended(a, seed) => hash_value(&a[0], seed)?.unwrap_or(seed);
     uuid_hash, uuid_hash_extended(a, seed) => hash_bytes(&uuid_bytes(&a[0])?, seed);
     moment_hash, moment_hash_extended(a, seed) => hash_long(ticks(&a[0])?, seed);
     timetz_hash, timetz_hash_extended(a, seed) => {
@@ -139,7 +141,8 @@ fn hash_value(value: &Datum, seed: u64) -> SqlResult<Option<u64>> {
         Datum::Int8(value) => hash_long(*value, seed),
         Datum::Float4(_) | Datum::Float8(_) => hash_float(float(value)?, seed),
         Datum::Numeric(value) => hash_decimal(value, seed),
-        Datum::Text(value) => hash_bytes(value.as_bytes(), seed),
+        Datum::Text(value) | Datum::Ltree(value) => hash_bytes(value.as_bytes(), seed),
+        Datum::Hstore(value) => hash_bytes(&value.to_bytes(), seed),
         Datum::Uuid(_) => hash_bytes(&uuid_bytes(value)?, seed),
         Datum::Time(_) | Datum::Timestamp(_) | Datum::TimestampTz(_) => {
             hash_long(ticks(value)?, seed)

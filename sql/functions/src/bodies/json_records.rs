@@ -1,278 +1,339 @@
-//! JSON objects as rows: `json_populate_record`, `json_to_recordset` and their relatives.
+//! JSON objects and `hstore` values as rows: `json_populate_record`, `json_to_recordset` and their relatives.
 //!
-//! What fields a row has is known when a statement is bound: the binder appends it to the arguments as a JSON value,
-//! `[function, [field, field …]]`, where a field is `[name, type, modifier, inner]` and `inner` the fields of a composite
-//! type, `{"element": type, "fields": fields or null}` of an array type, or null.
+//! The binder appends the shape of the result to the arguments as `[function, [[name, type, modifier], …], row type]`.
+//! Nested types are looked up in the session.
 
 use std::sync::Arc;
 
+use limits::Checked;
 use types::json::Json;
-use types::json::slices;
+use types::json::slices::{self, Parts};
 use types::{Array, ArrayDimension, Datum, Oid, Row, SqlError, SqlResult, builtin, oid, sqlstate};
 
 use crate::bodies::arguments::{invalid_parameter, wrong_kind};
-use crate::context::EvalContext;
+use crate::context::{EvalContext, TypeLayout};
 use crate::input_output::input;
 
-/// JSON values may contain each other this deep here.
-const MAXIMUM_DEPTH: usize = 64;
+const MAXIMUM_DIMENSIONS: usize = 6;
 
-struct Field<'a> {
-    name: &'a str,
-    type_oid: Oid,
-    modifier: i32,
-    inner: &'a Json,
+/// Name, type and modifier.
+type Field = (String, Oid, i32);
+type Emit<'a> = &'a mut dyn FnMut(Row) -> SqlResult<bool>;
+
+/// A `jsonb` value, or a `json` value as it was written.
+#[derive(Clone, Copy)]
+enum Value<'a> {
+    Tree(&'a Json),
+    Written(&'a str),
 }
 
-fn fields(specification: &Json) -> Vec<Field<'_>> {
-    let Json::Array(list) = specification else {
-        return Vec::new();
-    };
-    let number = |value: &Json| match value {
-        Json::Number(number) => number.to_i64().unwrap_or(0),
-        _ => 0,
-    };
-    list.iter()
-        .filter_map(|field| match field {
-            Json::Array(parts) => match parts.as_slice() {
-                [Json::String(name), type_oid, modifier, inner] => Some(Field {
-                    name,
-                    type_oid: number(type_oid) as Oid,
-                    modifier: number(modifier) as i32,
-                    inner,
-                }),
-                _ => None,
+#[derive(PartialEq)]
+enum Shape {
+    Null,
+    String,
+    Array,
+    Object,
+    Other,
+}
+
+impl<'a> Value<'a> {
+    fn shape(self) -> Shape {
+        match self {
+            Value::Tree(Json::Null) | Value::Written("null") => Shape::Null,
+            Value::Tree(Json::String(_)) => Shape::String,
+            Value::Tree(Json::Array(_)) => Shape::Array,
+            Value::Tree(Json::Object(_)) => Shape::Object,
+            Value::Written(text) if text.starts_with('"') => Shape::String,
+            Value::Written(text) if text.starts_with('[') => Shape::Array,
+            Value::Written(text) if text.starts_with('{') => Shape::Object,
+            _ => Shape::Other,
+        }
+    }
+
+    fn expect(self, shape: Shape, function: &str) -> SqlResult<()> {
+        let what = match self.shape() {
+            found if found == shape => return Ok(()),
+            Shape::Array => "an array",
+            Shape::Object => "an object",
+            _ => "a scalar",
+        };
+        Err(invalid_parameter(format!("cannot call {function} on {what}")))
+    }
+
+    /// The member for each field.
+    fn members(self, fields: &[Field]) -> SqlResult<Vec<Option<Value<'a>>>> {
+        self.expect(Shape::Object, "populate_composite")?;
+        let names = fields.iter().checked().map(|field| &field.0);
+        match self {
+            Value::Tree(tree) => Ok(names.map(|name| tree.get(name).map(Value::Tree)).collect()),
+            Value::Written(text) => slices::parts(text)
+                .map(|parts| names.map(|name| parts.member(name).map(Value::Written)).collect()),
+        }
+    }
+
+    fn elements(self) -> SqlResult<Vec<Value<'a>>> {
+        Ok(match self {
+            Value::Tree(Json::Array(list)) => list.iter().map(Value::Tree).collect(),
+            Value::Tree(_) => Vec::new(),
+            Value::Written(text) => match slices::parts(text)? {
+                Parts::Array(list) => list.into_iter().map(Value::Written).collect(),
+                _ => Vec::new(),
             },
-            _ => None,
         })
-        .collect()
-}
-
-/// A value with its text as written, if it is `json`.
-struct Value {
-    tree: Json,
-    written: Option<String>,
-}
-
-fn value_of(datum: &Datum) -> SqlResult<Option<Value>> {
-    match datum {
-        Datum::Null => Ok(None),
-        Datum::Jsonb(tree) => Ok(Some(Value { tree: (**tree).clone(), written: None })),
-        Datum::Text(text) => {
-            Ok(Some(Value { tree: Json::parse(text)?, written: Some(text.to_string()) }))
-        }
-        other => Err(wrong_kind("json", other)),
-    }
-}
-
-impl Value {
-    fn member(&self, key: &str) -> SqlResult<Option<Value>> {
-        let Some(tree) = self.tree.get(key) else {
-            return Ok(None);
-        };
-        let written = match &self.written {
-            Some(written) => slices::parts(written)?.member(key).map(str::to_owned),
-            None => None,
-        };
-        Ok(Some(Value { tree: tree.clone(), written }))
     }
 
-    fn elements(&self) -> SqlResult<Vec<Value>> {
-        let Json::Array(list) = &self.tree else {
-            return Ok(Vec::new());
-        };
-        list.iter()
-            .enumerate()
-            .map(|(index, tree)| {
-                let written = match &self.written {
-                    Some(written) => {
-                        slices::parts(written)?.element(index as i64).map(str::to_owned)
-                    }
-                    None => None,
-                };
-                Ok(Value { tree: tree.clone(), written })
-            })
-            .collect()
-    }
-
-    fn text(&self) -> String {
-        match (&self.tree, &self.written) {
-            (Json::String(text), _) => text.clone(),
-            (_, Some(written)) => written.trim().to_owned(),
-            (tree, None) => tree.to_string(),
+    fn text(self) -> SqlResult<String> {
+        match self {
+            Value::Tree(tree) => Ok(tree.to_text().unwrap_or_default()),
+            Value::Written(text) => slices::part_text(text).map(Option::unwrap_or_default),
         }
     }
 }
 
+fn layout(context: &dyn EvalContext, type_oid: Oid) -> Option<TypeLayout> {
+    match type_oid {
+        oid::FIRST_USER_OID.. => context.type_layout(type_oid),
+        _ => builtin::element_of(type_oid).map(TypeLayout::Array),
+    }
+}
+
+/// The value, if it satisfies the constraints of its type.
+fn checked(context: &dyn EvalContext, type_oid: Oid, value: Datum) -> SqlResult<Datum> {
+    if let Some(TypeLayout::Domain { .. }) = layout(context, type_oid) {
+        context.check_domain(type_oid, &value)?;
+    }
+    Ok(value)
+}
+
+fn record(fields: &[Field], row: Row) -> Datum {
+    Datum::Record(fields.iter().map(|field| field.1).zip(row).collect())
+}
+
+fn field_of(base: &Datum, position: usize) -> &Datum {
+    match base {
+        Datum::Record(fields) if position < fields.len() => &fields[position].1,
+        _ => &Datum::Null,
+    }
+}
+
+fn expected_array(key: &str) -> SqlError {
+    SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, "expected JSON array")
+        .hint(format!("See the value of key \"{key}\"."))
+}
+
+/// `base` supplies the fields that a nested object leaves out.
 fn converted(
     context: &dyn EvalContext,
-    value: &Value,
-    field: &Field<'_>,
-    depth: usize,
+    value: Value<'_>,
+    (key, type_oid, modifier): (&str, Oid, i32),
+    base: &Datum,
 ) -> SqlResult<Datum> {
     limits::check();
-    if depth > MAXIMUM_DEPTH {
-        return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
-    }
-    match (&value.tree, field.type_oid) {
-        (_, oid::JSONB) => return Ok(Datum::Jsonb(Arc::new(value.tree.clone()))),
-        (tree, oid::JSON) => {
-            return Ok(Datum::text(
-                value
-                    .written
-                    .as_ref()
-                    .map_or_else(|| tree.to_string(), |text| text.trim().to_owned()),
-            ));
+    match (layout(context, type_oid), value.shape()) {
+        (Some(TypeLayout::Domain { base: under, modifier }), _) => {
+            checked(context, type_oid, converted(context, value, (key, under, modifier), base)?)
         }
-        (Json::Null, _) => return Ok(Datum::Null),
-        _ => {}
-    }
-    let element = match field.inner.get("element") {
-        Some(Json::Number(number)) => Some(number.to_i64().unwrap_or(0) as Oid),
-        _ => builtin::element_of(field.type_oid),
-    };
-    if let Some(element) = element {
-        return match &value.tree {
-            Json::Array(_) => {
-                let inner = Field {
-                    name: field.name,
-                    type_oid: element,
-                    modifier: field.modifier,
-                    inner: field.inner.get("fields").unwrap_or(&Json::Null),
-                };
-                let mut elements = Vec::new();
-                let mut lengths = Vec::new();
-                gather(context, value, &inner, (0, depth), &mut lengths, &mut elements)?;
-                let dimensions = if elements.is_empty() {
-                    Vec::new()
-                } else {
-                    lengths.into_iter().map(|length| ArrayDimension { length, lower: 1 }).collect()
-                };
-                Ok(Datum::Array(Arc::new(Array { element, dimensions, elements })))
+        (_, Shape::Null) => Ok(Datum::Null),
+        (None, _) | (_, Shape::String) => match (value, type_oid) {
+            (Value::Tree(tree), oid::JSONB) => Ok(Datum::Jsonb(Arc::new(tree.clone()))),
+            (Value::Tree(tree), oid::JSON) => Ok(Datum::text(tree.to_string())),
+            (Value::Written(text), oid::JSON | oid::JSONB) => {
+                input(context, type_oid, text, modifier)
             }
-            Json::String(text) => input(context, field.type_oid, text, field.modifier),
-            _ => Err(SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, "expected JSON array")
-                .hint(format!("See the value of key \"{}\".", field.name))),
-        };
+            _ => input(context, type_oid, &value.text()?, modifier),
+        },
+        (Some(TypeLayout::Composite(fields)), _) => {
+            Ok(record(&fields, row_of(context, value, &fields, base)?))
+        }
+        (Some(TypeLayout::Array(element)), Shape::Array) => {
+            let (dimensions, items) = flattened(value, key)?;
+            let elements = items
+                .into_iter()
+                .map(|item| converted(context, item, (key, element, modifier), &Datum::Null));
+            Ok(Datum::Array(Arc::new(Array {
+                element,
+                dimensions,
+                elements: elements.collect::<SqlResult<_>>()?,
+            })))
+        }
+        (Some(TypeLayout::Array(_)), _) => Err(expected_array(key)),
     }
-    if let Json::Array(_) = field.inner {
-        return match &value.tree {
-            Json::Object(_) => record(context, value, &fields(field.inner), None, depth + 1),
-            Json::String(text) => input(context, field.type_oid, text, field.modifier),
-            Json::Array(_) => Err(invalid_parameter("cannot call populate_composite on an array")),
-            _ => Err(invalid_parameter("cannot call populate_composite on a scalar")),
-        };
-    }
-    input(context, field.type_oid, &value.text(), field.modifier)
 }
 
-/// The elements of an array of arrays in row-major order, and the length of each dimension.
-fn gather(
-    context: &dyn EvalContext,
-    value: &Value,
-    inner: &Field<'_>,
-    (dimension, depth): (usize, usize),
-    lengths: &mut Vec<i32>,
-    elements: &mut Vec<Datum>,
-) -> SqlResult<()> {
-    limits::check();
-    let malformed = || {
-        SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, "malformed JSON array")
-            .detail("Multidimensional arrays must have sub-arrays with matching dimensions.")
-    };
-    let items = value.elements()?;
-    let length = items.len() as i32;
-    match lengths.get(dimension) {
-        None => lengths.push(length),
-        Some(known) if *known != length => return Err(malformed()),
-        Some(_) => {}
-    }
-    if dimension >= 6 {
-        return Err(malformed());
-    }
-    for item in items {
-        if matches!(item.tree, Json::Array(_)) && !matches!(inner.type_oid, oid::JSON | oid::JSONB)
-        {
-            gather(context, &item, inner, (dimension + 1, depth), lengths, elements)?;
-        } else if lengths.len() > dimension + 1 {
-            return Err(malformed());
-        } else {
-            elements.push(converted(context, &item, inner, depth + 1)?);
+/// The dimensions and elements of nested arrays. The first element decides how many dimensions there are.
+fn flattened<'a>(array: Value<'a>, key: &str) -> SqlResult<(Vec<ArrayDimension>, Vec<Value<'a>>)> {
+    let (mut dimensions, mut level) = (Vec::new(), vec![array]);
+    while level.first().is_some_and(|first| first.shape() == Shape::Array) {
+        if dimensions.len() == MAXIMUM_DIMENSIONS {
+            return Err(SqlError::new(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                format!(
+                    "number of array dimensions exceeds the maximum allowed ({MAXIMUM_DIMENSIONS})"
+                ),
+            ));
         }
+        let mut length = None;
+        for row in std::mem::take(&mut level).into_iter().checked() {
+            if row.shape() != Shape::Array {
+                return Err(expected_array(key));
+            }
+            let items = row.elements()?;
+            if *length.get_or_insert(items.len()) != items.len() {
+                return Err(SqlError::new(
+                    sqlstate::INVALID_TEXT_REPRESENTATION,
+                    "malformed JSON array",
+                )
+                .detail("Multidimensional arrays must have sub-arrays with matching dimensions."));
+            }
+            level.extend(items);
+        }
+        dimensions.push(ArrayDimension { length: length.unwrap_or(0) as i32, lower: 1 });
     }
-    Ok(())
+    Ok((if level.is_empty() { Vec::new() } else { dimensions }, level))
 }
 
 fn row_of(
     context: &dyn EvalContext,
-    value: &Value,
-    fields: &[Field<'_>],
-    base: Option<&[(Oid, Datum)]>,
-    depth: usize,
+    value: Value<'_>,
+    fields: &[Field],
+    base: &Datum,
 ) -> SqlResult<Row> {
-    if !matches!(value.tree, Json::Object(_)) {
-        let what = if matches!(value.tree, Json::Array(_)) { "an array" } else { "a scalar" };
-        return Err(invalid_parameter(format!("cannot call populate_composite on {what}")));
-    }
-    fields
-        .iter()
-        .enumerate()
-        .map(|(position, field)| match value.member(field.name)? {
-            Some(member) => converted(context, &member, field, depth),
-            None => Ok(base
-                .and_then(|base| base.get(position))
-                .map_or(Datum::Null, |(_, datum)| datum.clone())),
+    let members = fields.iter().zip(value.members(fields)?).enumerate();
+    members
+        .map(|(position, ((name, type_oid, modifier), member))| match member {
+            None if !base.is_null() => Ok(field_of(base, position).clone()),
+            _ => converted(
+                context,
+                member.unwrap_or(Value::Written("null")),
+                (name, *type_oid, *modifier),
+                field_of(base, position),
+            ),
         })
         .collect()
 }
 
-fn record(
-    context: &dyn EvalContext,
-    value: &Value,
-    fields: &[Field<'_>],
-    base: Option<&[(Oid, Datum)]>,
-    depth: usize,
-) -> SqlResult<Datum> {
-    let row = row_of(context, value, fields, base, depth)?;
-    Ok(Datum::Record(fields.iter().map(|field| field.type_oid).zip(row).collect()))
-}
-
-/// What every call gives: the row to start from, the document, and the fields.
-struct Parts<'a> {
-    base: Option<&'a [(Oid, Datum)]>,
-    document: &'a Datum,
-    fields: Vec<Field<'a>>,
-    function: &'a str,
-}
-
-fn parts(arguments: &[Datum]) -> SqlResult<Parts<'_>> {
-    let unknown = || {
-        SqlError::new(
-            sqlstate::FEATURE_NOT_SUPPORTED,
-            "could not determine row type for result of json_to_record",
-        )
-        .hint(
-            "Provide a non-null record argument, or call the function in the FROM clause using a \
+fn unknown_row_type(function: &str) -> SqlError {
+    SqlError::new(
+        sqlstate::FEATURE_NOT_SUPPORTED,
+        format!("could not determine row type for result of {function}"),
+    )
+    .hint(
+        "Provide a non-null record argument, or call the function in the FROM clause using a \
              column definition list.",
-        )
-    };
-    let (specification, given) = match arguments.split_last() {
-        Some((Datum::Jsonb(specification), given)) if !given.is_empty() => (specification, given),
-        _ => return Err(unknown()),
-    };
-    let (function, specification) = match &**specification {
-        Json::Array(list) => match list.as_slice() {
-            [Json::String(function), specification] => (function, specification),
-            _ => return Err(unknown()),
-        },
-        _ => return Err(unknown()),
-    };
-    let base = match given.first() {
-        Some(Datum::Record(fields)) => Some(&**fields),
-        _ => None,
-    };
-    let document = if given.len() > 1 { &given[1] } else { &given[0] };
-    Ok(Parts { base, document, fields: fields(specification), function })
+    )
+}
+
+/// The fields of a row type; those of an anonymous record come from its value.
+fn fields_of(
+    context: &dyn EvalContext,
+    row_type: Oid,
+    base: &Datum,
+    function: &str,
+) -> SqlResult<Vec<Field>> {
+    match (layout(context, row_type), base) {
+        (Some(TypeLayout::Composite(fields)), _) => Ok(fields),
+        (Some(TypeLayout::Domain { base: under, .. }), _) => {
+            fields_of(context, under, base, function)
+        }
+        (_, Datum::Record(values)) => {
+            let names = context
+                .field_names(row_type)
+                .unwrap_or_else(|| (1..=values.len()).map(|number| format!("f{number}")).collect());
+            Ok(names
+                .into_iter()
+                .zip(values.iter())
+                .map(|(name, value)| (name, value.0, -1))
+                .collect())
+        }
+        _ if row_type == oid::RECORD => Err(unknown_row_type(function)),
+        _ => Err(SqlError::new(
+            sqlstate::DATATYPE_MISMATCH,
+            format!("first argument of {function} must be a row type"),
+        )),
+    }
+}
+
+struct Call<'a> {
+    context: &'a dyn EvalContext,
+    function: &'a str,
+    row_type: Oid,
+    fields: Vec<Field>,
+    base: &'a Datum,
+    document: Option<Value<'a>>,
+}
+
+impl<'a> Call<'a> {
+    fn new(context: &'a dyn EvalContext, arguments: &'a [Datum]) -> SqlResult<Call<'a>> {
+        let (base, document, shape) = match arguments {
+            [document, Datum::Jsonb(shape)] => (&Datum::Null, document, shape),
+            [base, document, .., Datum::Jsonb(shape)] => (base, document, shape),
+            _ => return Err(unknown_row_type("json_to_recordset")),
+        };
+        let (Some(Json::String(function)), Some(Json::Array(list))) =
+            (shape.get_index(0), shape.get_index(1))
+        else {
+            return Err(unknown_row_type("json_to_recordset"));
+        };
+        let number = |list: &Json, index| match list.get_index(index) {
+            Some(Json::Number(number)) => number.to_i64().ok(),
+            _ => None,
+        };
+        let field = |parts: &Json| {
+            Some((
+                parts.get_index(0)?.to_text()?,
+                number(parts, 1)? as Oid,
+                number(parts, 2)? as i32,
+            ))
+        };
+        let row_type = number(shape, 2).map_or(oid::RECORD, |row_type| row_type as Oid);
+        let fields = if list.is_empty() {
+            fields_of(context, row_type, base, function)?
+        } else {
+            list.iter().filter_map(field).collect()
+        };
+        if let (oid::RECORD, Datum::Record(given)) = (row_type, base)
+            && !given.iter().map(|value| value.0).eq(fields.iter().map(|field| field.1))
+        {
+            return Err(SqlError::new(
+                sqlstate::DATATYPE_MISMATCH,
+                "function return row and query-specified return row do not match",
+            ));
+        }
+        let document = match document {
+            Datum::Null => None,
+            Datum::Jsonb(tree) => Some(Value::Tree(tree)),
+            Datum::Text(text) => Some(Value::Written(text.trim_ascii())),
+            other => return Err(wrong_kind("json", other)),
+        };
+        Ok(Call { context, function, row_type, fields, base, document })
+    }
+
+    fn record(&self, object: Option<Value<'_>>) -> SqlResult<Datum> {
+        let Some(object) = object else { return Ok(self.base.clone()) };
+        let row = row_of(self.context, object, &self.fields, self.base)?;
+        checked(self.context, self.row_type, record(&self.fields, row))
+    }
+
+    fn columns(&self, record: &Datum) -> Row {
+        (0..self.fields.len()).map(|position| field_of(record, position).clone()).collect()
+    }
+
+    fn each_record(&self, mut emit: impl FnMut(Datum) -> SqlResult<bool>) -> SqlResult<()> {
+        let Some(document) = self.document else { return Ok(()) };
+        document.expect(Shape::Array, self.function)?;
+        for element in document.elements()?.into_iter().checked() {
+            if element.shape() != Shape::Object {
+                return Err(invalid_parameter(format!(
+                    "argument of {} must be an array of objects",
+                    self.function
+                )));
+            }
+            if !emit(self.record(Some(element))?)? {
+                break;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// `json_populate_record` in an expression.
@@ -282,81 +343,32 @@ pub(crate) fn populate_record(
     _: &[Oid],
     _: Oid,
 ) -> SqlResult<Datum> {
-    let parts = parts(arguments)?;
-    match value_of(parts.document)? {
-        Some(value) => record(context, &value, &parts.fields, parts.base, 0),
-        None => Ok(arguments[0].clone()),
-    }
+    Call::new(context, arguments).and_then(|call| call.record(call.document))
 }
 
-/// `json_to_record` in an expression: nothing says what its fields are.
-pub(crate) fn to_record(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    parts(&arguments[..1]).map(|_| Datum::Null)
+/// `json_to_record` in an expression, where nothing names its fields.
+pub(crate) fn to_record(_: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
+    Err(unknown_row_type("json_to_record"))
 }
 
-type Emit<'a> = &'a mut dyn FnMut(Row) -> SqlResult<bool>;
-
-/// Any of the four that make one row, in FROM.
+/// The functions that return one row, in FROM.
 pub(crate) fn record_row(
     context: &dyn EvalContext,
     arguments: &[Datum],
     emit: Emit<'_>,
 ) -> SqlResult<()> {
-    let parts = parts(arguments)?;
-    let row = match value_of(parts.document)? {
-        Some(value) => row_of(context, &value, &parts.fields, parts.base, 0)?,
-        None => parts
-            .fields
-            .iter()
-            .enumerate()
-            .map(|(position, _)| {
-                parts
-                    .base
-                    .and_then(|base| base.get(position))
-                    .map_or(Datum::Null, |field| field.1.clone())
-            })
-            .collect(),
-    };
-    emit(row).map(drop)
+    let call = Call::new(context, arguments)?;
+    emit(call.columns(&call.record(call.document)?)).map(drop)
 }
 
-fn each_row(
-    context: &dyn EvalContext,
-    parts: &Parts<'_>,
-    emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
-) -> SqlResult<()> {
-    let Some(value) = value_of(parts.document)? else {
-        return Ok(());
-    };
-    let function = parts.function;
-    match &value.tree {
-        Json::Array(_) => {}
-        Json::Object(_) => {
-            return Err(invalid_parameter(format!("cannot call {function} on an object")));
-        }
-        _ => return Err(invalid_parameter(format!("cannot call {function} on a scalar"))),
-    }
-    for (index, element) in value.elements()?.into_iter().enumerate() {
-        crate::bodies::arguments::check_every(context, index)?;
-        if !matches!(element.tree, Json::Object(_)) {
-            return Err(invalid_parameter(format!(
-                "argument of {function} must be an array of objects"
-            )));
-        }
-        if !emit(row_of(context, &element, &parts.fields, parts.base, 0)?)? {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Any of the four that make rows, in FROM.
+/// The functions that return a set, in FROM.
 pub(crate) fn record_rows(
     context: &dyn EvalContext,
     arguments: &[Datum],
     emit: Emit<'_>,
 ) -> SqlResult<()> {
-    each_row(context, &parts(arguments)?, emit)
+    let call = Call::new(context, arguments)?;
+    call.each_record(|record| emit(call.columns(&record)))
 }
 
 /// `json_populate_recordset` in a select list: each row is one value.
@@ -365,9 +377,24 @@ pub(crate) fn populate_recordset(
     arguments: &[Datum],
     emit: Emit<'_>,
 ) -> SqlResult<()> {
-    let parts = parts(arguments)?;
-    let types: Vec<Oid> = parts.fields.iter().map(|field| field.type_oid).collect();
-    each_row(context, &parts, &mut |row| {
-        emit(vec![Datum::Record(types.iter().copied().zip(row).collect())])
-    })
+    Call::new(context, arguments)?.each_record(|record| emit(vec![record]))
+}
+
+/// `populate_record(row, hstore)` and `#=`.
+pub(crate) fn populate_from_hstore(
+    context: &dyn EvalContext,
+    arguments: &[Datum],
+    types: &[Oid],
+    _: Oid,
+) -> SqlResult<Datum> {
+    let [base, Datum::Hstore(map)] = arguments else { return Ok(arguments[0].clone()) };
+    let fields = fields_of(context, types[0], base, "populate_record")?;
+    let row = fields.iter().enumerate().map(|(position, (name, type_oid, modifier))| {
+        match map.get(name) {
+            Some((_, Some(text))) => input(context, *type_oid, text, *modifier),
+            None if !base.is_null() => Ok(field_of(base, position).clone()),
+            _ => checked(context, *type_oid, Datum::Null),
+        }
+    });
+    checked(context, types[0], record(&fields, row.collect::<SqlResult<_>>()?))
 }

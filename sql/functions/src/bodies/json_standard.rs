@@ -123,10 +123,7 @@ pub(crate) fn is_json(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
             return Ok(Datum::Bool(kind_fits(first)));
         }
         Datum::Text(text) => text.to_string(),
-        Datum::Bytea(bytes) => match std::str::from_utf8(bytes) {
-            Ok(text) => text.to_owned(),
-            Err(_) => return Ok(Datum::Bool(false)),
-        },
+        Datum::Bytea(bytes) => text(&[types::io::receive(oid::TEXT, bytes, -1)?], 0)?.to_owned(),
         other => return Err(crate::bodies::arguments::wrong_kind("json", other)),
     };
     if json::validate(&document).is_err() || !kind_fits(document.trim_start().chars().next()) {

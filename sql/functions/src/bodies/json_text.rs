@@ -18,8 +18,16 @@ macro_rules! slice_functions {
             })
         }
     )*};
-    (@value $found:ident) => { Datum::text($found) };
+    (@value $found:ident) => { checked_part($found)? };
     (@text $found:ident) => { part_datum($found)? };
+}
+
+/// `json` input allows unpaired surrogates, but extracting one is an error.
+fn checked_part(part: &str) -> SqlResult<Datum> {
+    if part.starts_with('"') && part.contains("\\u") {
+        slices::part_text(part)?;
+    }
+    Ok(Datum::text(part))
 }
 
 fn part_datum(part: &str) -> SqlResult<Datum> {

@@ -2,12 +2,13 @@
 
 mod evaluate;
 mod moments;
+mod object_ids;
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use types::json::Json;
-use types::jsonpath::JsonPath;
+use types::jsonpath::{Accessor, JsonPath, Node};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::{boolean, invalid_parameter, jsonb, text};
@@ -37,6 +38,49 @@ fn parsed(path: &str) -> SqlResult<Arc<JsonPath>> {
         cache.push((path.into(), Arc::clone(&tree)));
     });
     Ok(tree)
+}
+
+/// Fails if a `like_regex` pattern is invalid. During evaluation that error would be suppressed.
+pub(crate) fn check_patterns(node: &Node) -> SqlResult<()> {
+    limits::check();
+    match node {
+        Node::Null
+        | Node::Bool(_)
+        | Node::Number(_)
+        | Node::String(_)
+        | Node::Variable(_)
+        | Node::Root
+        | Node::Current
+        | Node::Last => Ok(()),
+        Node::LikeRegex { subject, pattern, flags } => {
+            evaluate::compiled(pattern, *flags).and(check_patterns(subject))
+        }
+        Node::Plus(inner)
+        | Node::Minus(inner)
+        | Node::Not(inner)
+        | Node::IsUnknown(inner)
+        | Node::Exists(inner) => check_patterns(inner),
+        Node::Arithmetic(_, left, right)
+        | Node::Compare(_, left, right)
+        | Node::And(left, right)
+        | Node::Or(left, right)
+        | Node::StartsWith(left, right) => check_patterns(left).and(check_patterns(right)),
+        Node::Path(start, steps) => check_patterns(start).and(steps.iter().try_for_each(|step| {
+            match step {
+                Accessor::Filter(condition) => check_patterns(condition),
+                Accessor::Elements(ranges) => ranges
+                    .iter()
+                    .flat_map(|(from, to)| to.iter().chain([from]))
+                    .try_for_each(check_patterns),
+                Accessor::Key(_)
+                | Accessor::AnyKey
+                | Accessor::AnyElement
+                | Accessor::Levels(..)
+                | Accessor::Method(_)
+                | Accessor::Datetime(_) => Ok(()),
+            }
+        })),
+    }
 }
 
 /// What a call gives: the document, the path, variables and whether errors are kept quiet.

@@ -239,16 +239,16 @@ double_unary_functions! {
     };
     datanh: value => Ok(Datum::Float8(unit(value)?.atanh()));
     dsind: value => Ok(Datum::Float8(sine_of_degrees(finite_angle(value)?)));
-    dcosd: value => Ok(Datum::Float8(sine_of_degrees(90.0 - finite_angle(value)?.abs() % 360.0)));
+    dcosd: value => Ok(Datum::Float8(cosine_of_degrees(finite_angle(value)?)));
     dtand: value => {
         let value = finite_angle(value)?;
-        let (sine, cosine) = (sine_of_degrees(value), sine_of_degrees(90.0 - value.abs() % 360.0));
+        let (sine, cosine) = (sine_of_degrees(value), cosine_of_degrees(value));
         // Zero has no sign here.
         Ok(Datum::Float8(sine / cosine + 0.0))
     };
     dcotd: value => {
         let value = finite_angle(value)?;
-        let (sine, cosine) = (sine_of_degrees(value), sine_of_degrees(90.0 - value.abs() % 360.0));
+        let (sine, cosine) = (sine_of_degrees(value), cosine_of_degrees(value));
         Ok(Datum::Float8(cosine / sine + 0.0))
     };
     dasind: value => Ok(Datum::Float8(exact_degrees(unit(value)?.asin().to_degrees())));
@@ -296,6 +296,11 @@ fn sine_of_degrees(angle: f64) -> f64 {
     sign * sine
 }
 
+/// Never negative zero.
+fn cosine_of_degrees(angle: f64) -> f64 {
+    sine_of_degrees(90.0 - angle.abs() % 360.0) + 0.0
+}
+
 pub(crate) fn datan2(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Float8(float8(arguments, 0)?.atan2(float8(arguments, 1)?)))
 }
@@ -314,7 +319,7 @@ pub(crate) fn dpow(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum>
     if base == 0.0 && exponent < 0.0 {
         return Err(power_error("zero raised to a negative power is undefined"));
     }
-    if base < 0.0 && base.is_finite() && exponent.is_finite() && exponent.fract() != 0.0 {
+    if base < 0.0 && exponent.is_finite() && exponent.fract() != 0.0 {
         return Err(power_error(
             "a negative number raised to a non-integer power yields a complex result",
         ));
@@ -371,15 +376,20 @@ pub(crate) fn width_bucket_float8(_: &dyn EvalContext, arguments: &[Datum]) -> S
     if low == high {
         return Err(bucket_error("lower bound cannot equal upper bound"));
     }
-    // A falling range is counted from its upper end.
-    let (position, span) =
-        if low < high { (operand - low, high - low) } else { (low - operand, low - high) };
-    let bucket = if position < 0.0 {
+    // Halves keep the widest range finite.
+    let scale = if (high - low).is_infinite() { 0.5 } else { 1.0 };
+    let (position, span) = (operand * scale - low * scale, high * scale - low * scale);
+    let (is_before, is_beyond) = if low < high {
+        (operand < low, operand >= high)
+    } else {
+        (operand > low, operand <= high)
+    };
+    let bucket = if is_before {
         0
-    } else if position >= span {
+    } else if is_beyond {
         count.checked_add(1).ok_or_else(|| out_of_range("integer"))?
     } else {
-        ((position / span * f64::from(count)).floor() as i32).saturating_add(1)
+        ((position / span * f64::from(count)).floor() as i32).min(count - 1) + 1
     };
     Ok(Datum::Int4(bucket))
 }

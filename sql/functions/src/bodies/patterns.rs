@@ -28,6 +28,9 @@ pub(crate) fn like(value: &[u8], pattern: &[u8], by_characters: bool) -> SqlResu
     let (mut at, mut wanted) = (0, 0);
     let mut retry: Option<(usize, usize)> = None;
     loop {
+        if wanted % 4096 == 4095 {
+            limits::check();
+        }
         let matched = match pattern.get(wanted) {
             Some(b'%') => {
                 retry = Some((at, wanted + 1));
@@ -127,7 +130,7 @@ pub(crate) fn like_escape(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
             result.push('\\');
             escaped = true;
         } else {
-            if character == '\\' && (!escaped || escape != Some('\\')) && escape != Some('\\') {
+            if character == '\\' && !escaped {
                 result.push('\\');
             }
             result.push(character);
@@ -135,4 +138,22 @@ pub(crate) fn like_escape(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
         }
     }
     Ok(Datum::text(result))
+}
+
+pub(crate) fn like_escape_bytea(
+    context: &dyn EvalContext,
+    arguments: &[Datum],
+) -> SqlResult<Datum> {
+    let widened = |position| {
+        bytes(arguments, position).map(|value| {
+            Datum::text(
+                super::binary::pieces(value)
+                    .flatten()
+                    .map(|byte| char::from(*byte))
+                    .collect::<String>(),
+            )
+        })
+    };
+    let escaped = [like_escape(context, &[widened(0)?, widened(1)?])?];
+    Ok(Datum::Bytea(text(&escaped, 0)?.chars().map(|narrow| narrow as u8).collect()))
 }

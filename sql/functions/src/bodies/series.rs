@@ -85,6 +85,9 @@ pub(crate) fn generate_series_numeric(
         if !emit(vec![Datum::Numeric(current.clone())])? {
             break;
         }
+        if current == stop {
+            break;
+        }
         current = current.add(&step)?;
     }
     Ok(())

@@ -6,7 +6,7 @@ use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
 use crate::bodies::arguments::{
     check_length, int4, int4_result, integer, invalid_parameter, out_of_range, reserve_length, text,
 };
-use crate::context::EvalContext;
+use crate::context::{EvalContext, NoSession};
 
 macro_rules! text_functions {
     ($($name:ident: $value:ident => $result:expr;)*) => {$(
@@ -25,7 +25,7 @@ pub(crate) fn lower_case(value: &str) -> String {
     value.chars().checked().map(lower_char).collect()
 }
 
-fn lower_char(character: char) -> char {
+pub(crate) fn lower_char(character: char) -> char {
     let mut mapped = character.to_lowercase();
     match (mapped.next(), mapped.next()) {
         (Some(single), None) => single,
@@ -33,7 +33,7 @@ fn lower_char(character: char) -> char {
     }
 }
 
-fn upper_char(character: char) -> char {
+pub(crate) fn upper_char(character: char) -> char {
     let mut mapped = character.to_uppercase();
     match (mapped.next(), mapped.next()) {
         (Some(single), None) => single,
@@ -79,7 +79,21 @@ text_functions! {
     text_name: value => Ok(Datum::text(cut_name(value)));
     bpchar_name: value => Ok(Datum::text(cut_name(value.trim_end_matches(' '))));
     name_bpchar: value => Ok(Datum::text(value));
-    text_char: value => Ok(Datum::Char(value.bytes().next().unwrap_or(0)));
+    text_char: value => crate::input_output::input(&NoSession::default(), oid::CHAR, value, -1);
+}
+
+/// The first `count` characters, and the rest.
+fn split_after(value: &str, count: usize) -> (&str, &str) {
+    let mut rest = value.chars();
+    if let Some(last) = count.checked_sub(1) {
+        rest.nth(last);
+    }
+    value.split_at(value.len() - rest.as_str().len())
+}
+
+/// [`str::replace`] that can be cancelled.
+fn replaced(value: &str, from: &str, to: &str) -> String {
+    value.split(from).checked().flat_map(|part| [to, part]).skip(1).collect()
 }
 
 /// At most 63 bytes, cut at a character.
@@ -276,14 +290,14 @@ pub fn quoted_identifier(name: &str) -> String {
     let safe = bytes.next().is_some_and(|first| first.is_ascii_lowercase() || first == b'_')
         && bytes.all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
         && QUOTED_WORDS.binary_search(&name).is_err();
-    if safe { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+    if safe { name.to_owned() } else { format!("\"{}\"", replaced(name, "\"", "\"\"")) }
 }
 
 /// As `quote_literal`.
 pub fn quoted_literal(value: &str) -> String {
-    let quoted = value.replace('\'', "''");
+    let quoted = replaced(value, "'", "''");
     if value.contains('\\') {
-        format!("E'{}'", quoted.replace('\\', "\\\\"))
+        format!("E'{}'", replaced(&quoted, "\\", "\\\\"))
     } else {
         format!("'{quoted}'")
     }
@@ -352,7 +366,7 @@ pub(crate) fn substring(value: &str, start: i32, length: Option<i32>) -> SqlResu
     };
     let skip = usize::try_from((first - 1).max(0)).unwrap_or(usize::MAX);
     let take = usize::try_from((end - first.max(1)).max(0)).unwrap_or(usize::MAX);
-    Ok(value.chars().skip(skip).take(take).collect())
+    Ok(split_after(split_after(value, skip).1, take).0.to_owned())
 }
 
 pub(crate) fn text_substr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -446,7 +460,7 @@ fn pad(
     reserve_length(context, length)?;
     let present = value.chars().count();
     if present >= length || filling.is_empty() {
-        return Ok(Datum::text(value.chars().take(length).collect::<String>()));
+        return Ok(Datum::text(split_after(value, length).0));
     }
     check_length(context, value.len() + (length - present).saturating_mul(4))?;
     let added: String = filling.chars().cycle().take(length - present).checked().collect();
@@ -480,14 +494,14 @@ fn kept_characters(value: &str, wanted: i32) -> usize {
 pub(crate) fn text_left(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
     let kept = kept_characters(value, int4(arguments, 1)?);
-    Ok(Datum::text(value.chars().take(kept).collect::<String>()))
+    Ok(Datum::text(split_after(value, kept).0))
 }
 
 pub(crate) fn text_right(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
     let kept = kept_characters(value, int4(arguments, 1)?);
     let skipped = value.chars().count().saturating_sub(kept);
-    Ok(Datum::text(value.chars().skip(skipped).collect::<String>()))
+    Ok(Datum::text(split_after(value, skipped).1))
 }
 
 pub(crate) fn repeat(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -503,11 +517,11 @@ pub(crate) fn replace_text(context: &dyn EvalContext, arguments: &[Datum]) -> Sq
         return Ok(arguments[0].clone());
     }
     if to.len() > from.len() {
-        let matches = value.matches(from).count();
+        let matches = value.matches(from).checked().count();
         let growth = matches.saturating_mul(to.len() - from.len());
         reserve_length(context, value.len().saturating_add(growth))?;
     }
-    Ok(Datum::text(value.replace(from, to)))
+    Ok(Datum::text(replaced(value, from, to)))
 }
 
 pub(crate) fn translate(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {

@@ -1,13 +1,16 @@
 //! Full text search: `to_tsvector`, `to_tsquery` and their relatives, matching, ranking and headlines. Functions are
 //! named as `pg_proc.prosrc`.
 
-pub(crate) mod dictionaries;
+mod configuration;
+mod dictionaries;
 mod headline;
 mod ranking;
 mod rewriting;
+mod scanner;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod unaccent;
 mod vectors;
 
 use std::sync::Arc;
@@ -19,8 +22,11 @@ use types::{Array, Datum, Row, Severity, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{int4, integer, invalid_parameter, jsonb, text};
 use crate::context::EvalContext;
-use dictionaries::Configuration;
+use configuration::Configuration;
+pub use configuration::{Mappings, SIMPLE_CONFIGURATION, builtin_mappings};
+pub use dictionaries::*;
 pub(crate) use rewriting::*;
+pub use tokens::KINDS as TOKEN_TYPES;
 pub(crate) use vectors::*;
 
 fn vector(arguments: &[Datum], position: usize) -> SqlResult<Vector> {
@@ -42,7 +48,7 @@ fn configured<'a>(
     given: bool,
 ) -> SqlResult<(Configuration, &'a [Datum])> {
     match arguments.split_first() {
-        Some((first, rest)) if given => Ok((Configuration::of(first)?, rest)),
+        Some((first, rest)) if given => Ok((Configuration::of(context, first)?, rest)),
         _ => Ok((Configuration::of_session(context)?, arguments)),
     }
 }
@@ -50,12 +56,12 @@ fn configured<'a>(
 macro_rules! configured_functions {
     ($($name:ident, $by_id:ident($context:ident, $configuration:ident, $arguments:ident) => $result:expr;)*) => {$(
         pub(crate) fn $name($context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-            let ($configuration, $arguments) = configured($context, arguments, false)?;
+            let (ref $configuration, $arguments) = configured($context, arguments, false)?;
             $result
         }
 
         pub(crate) fn $by_id($context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-            let ($configuration, $arguments) = configured($context, arguments, true)?;
+            let (ref $configuration, $arguments) = configured($context, arguments, true)?;
             $result
         }
     )*};
@@ -117,14 +123,14 @@ fn plain(text: &str) -> Operand {
 }
 
 /// The query that a text becomes; nothing at all is not the same as nothing but stop words.
-fn plain_query(configuration: Configuration, text: &str, join: Join) -> Query {
+fn plain_query(configuration: &Configuration, text: &str, join: Join) -> Query {
     if text.is_empty() { Query::Empty } else { morphed(configuration, &plain(text), join) }
 }
 
 /// The query that a word becomes by the dictionaries.
-fn morphed(configuration: Configuration, operand: &Operand, join: Join) -> Query {
+fn morphed(configuration: &Configuration, operand: &Operand, join: Join) -> Query {
     let mut whole: Option<Query> = None;
-    for (count, (word, _)) in configuration.words(&operand.word).into_iter().enumerate() {
+    for (count, word) in configuration.words(&operand.word).enumerate() {
         limits::check_depth(count, Query::MAX_OPERATORS);
         let part = match word {
             Some(word) => Query::Word(Operand { word, ..operand.clone() }),
@@ -162,48 +168,46 @@ fn finished(context: &dyn EvalContext, query: Query, given: &str) -> SqlResult<D
 }
 
 /// Words, `"phrases"`, `or` and `-`; anything is a valid query.
-fn websearch(configuration: Configuration, value: &str) -> Query {
+fn websearch(configuration: &Configuration, value: &str) -> Query {
     let mut alternatives: Vec<Query> = Vec::new();
     let mut current: Option<Query> = None;
     let mut rest = value;
-    let mut after_or = false;
+    let is_delimiter = |next: char| next.is_whitespace() || "!&|()<".contains(next);
+    let mut negations = 0;
     for count in 0.. {
         limits::check_depth(count, Query::MAX_OPERATORS);
-        rest = rest.trim_start();
+        rest = rest.trim_start_matches(is_delimiter);
         let Some(first) = rest.chars().next() else { break };
-        let word_end =
-            rest.find(|next: char| next.is_whitespace() || next == '"').unwrap_or(rest.len());
-        if rest[..word_end].eq_ignore_ascii_case("or")
-            && !after_or
+        if let Some((word, after)) = rest.split_at_checked(2)
+            && word.eq_ignore_ascii_case("or")
             && current.is_some()
-            && !rest[word_end..].trim().is_empty()
+            && negations == 0
+            && after
+                .strip_prefix(|next: char| !next.is_alphanumeric() && !"-_".contains(next))
+                .is_some_and(|operand| !operand.trim_start().is_empty())
         {
             alternatives.extend(current.take());
-            after_or = true;
-            rest = &rest[word_end..];
+            rest = after;
             continue;
         }
-        let negated = first == '-'
-            && rest[1..].starts_with(|next: char| next.is_alphanumeric() || next == '"');
-        if negated {
-            rest = &rest[1..];
-        }
-        let part = if let Some(inside) = rest.strip_prefix('"') {
-            let end = inside.find('"').unwrap_or(inside.len());
-            rest = inside.get(end + 1..).unwrap_or("");
-            morphed(configuration, &plain(&inside[..end]), Join::Phrase)
-        } else {
-            let end =
-                rest.find(|next: char| next.is_whitespace() || next == '"').unwrap_or(rest.len());
-            let (word, after) = rest.split_at(end);
-            rest = after;
-            if !word.contains(char::is_alphanumeric) {
+        let after = &rest[first.len_utf8()..];
+        let word;
+        (word, rest) = match first {
+            '-' => {
+                (negations, rest) = (negations + 1, after);
                 continue;
             }
-            morphed(configuration, &plain(word), Join::Phrase)
+            '"' => after.split_once('"').unwrap_or((after, "")),
+            _ => rest.split_at(
+                after
+                    .find(|next| is_delimiter(next) || matches!(next, '"' | ':'))
+                    .map_or(rest.len(), |end| end + first.len_utf8()),
+            ),
         };
-        after_or = false;
-        let part = if negated { Query::Not(Box::new(part)) } else { part };
+        let part = morphed(configuration, &plain(word), Join::Phrase);
+        // A long run of dashes must not nest deeper than a query may.
+        let part = (0..std::mem::take(&mut negations) % 64)
+            .fold(part, |part, _| Query::Not(Box::new(part)));
         current = Some(match current {
             None => part,
             Some(left) => Query::And(Box::new(left), Box::new(part)),
@@ -267,7 +271,7 @@ impl JsonParts {
 }
 
 fn json_vector(
-    configuration: Configuration,
+    configuration: &Configuration,
     document: &Json,
     parts: JsonParts,
 ) -> SqlResult<Datum> {
@@ -278,7 +282,7 @@ fn json_vector(
 }
 
 fn collect(
-    configuration: Configuration,
+    configuration: &Configuration,
     value: &Json,
     parts: JsonParts,
     position: &mut u16,
@@ -331,7 +335,7 @@ pub(crate) fn ts_match_qv(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
 
 pub(crate) fn ts_match_tt(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let configuration = Configuration::of_session(context)?;
-    let wanted = morphed(configuration, &plain(text(arguments, 1)?), Join::And);
+    let wanted = morphed(&configuration, &plain(text(arguments, 1)?), Join::And);
     let document = configuration.vector(text(arguments, 0)?);
     Ok(Datum::Bool(matches(&document, &wanted.without_stop_words())))
 }
@@ -400,10 +404,18 @@ fn phrase(arguments: &[Datum], distance: i32) -> SqlResult<Datum> {
     })
 }
 
-/// The order of queries: by how many words and operators they have, then by their text.
+/// The order of queries: by how many words and operators they have, then by size and structure.
 fn compare(arguments: &[Datum]) -> SqlResult<std::cmp::Ordering> {
     let (left, right) = (query(arguments, 0)?, query(arguments, 1)?);
-    Ok(left.nodes().cmp(&right.nodes()).then_with(|| left.to_string().cmp(&right.to_string())))
+    let size = |query: &Query| {
+        let mut words = Vec::new();
+        query.operands(&mut words);
+        (query.nodes(), words.iter().map(|operand| operand.word.len() + 1).sum::<usize>())
+    };
+    Ok(size(&left)
+        .cmp(&size(&right))
+        .then_with(|| structural_order(left, right))
+        .then(text(arguments, 0)?.cmp(text(arguments, 1)?)))
 }
 
 query_functions! {
@@ -464,11 +476,54 @@ fn indexable(query: Query) -> Option<Query> {
     }
 }
 
-pub(crate) fn ts_lexize(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let dictionary = integer(&arguments[0])? as u32;
-    let words = dictionaries::lexize(dictionary, text(arguments, 1)?)?;
-    let words = words.into_iter().map(Datum::text).collect();
-    Ok(Datum::Array(Arc::new(Array::from_elements(oid::TEXT, words))))
+fn lexeme_array(result: Lexized) -> Option<Datum> {
+    let words = match result {
+        Lexized::Unknown => return None,
+        Lexized::StopWord => Vec::new(),
+        Lexized::Filtered(word) | Lexized::Lexeme(word) => vec![Datum::text(word)],
+    };
+    Some(Datum::Array(Arc::new(Array::from_elements(oid::TEXT, words))))
+}
+
+pub(crate) fn ts_lexize(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let dictionary = Dictionary::of(context, integer(&arguments[0])? as u32)?;
+    Ok(lexeme_array(dictionary.lexize(text(arguments, 1)?)).unwrap_or_default())
+}
+
+/// `unaccent([dictionary,] text)`.
+pub(crate) fn unaccent(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let last = arguments.len() - 1;
+    let dictionary = if last == 0 {
+        Dictionary::Unaccent
+    } else {
+        Dictionary::of(context, integer(&arguments[0])? as u32)?
+    };
+    Ok(match dictionary.lexize(text(arguments, last)?) {
+        Lexized::Filtered(word) | Lexized::Lexeme(word) => Datum::text(word),
+        Lexized::Unknown | Lexized::StopWord => arguments[last].clone(),
+    })
+}
+
+pub(crate) fn ts_debug(
+    context: &dyn EvalContext,
+    arguments: &[Datum],
+    emit: Emit<'_>,
+) -> SqlResult<()> {
+    let (configuration, arguments) = configured(context, arguments, arguments.len() > 1)?;
+    for (kind, token) in tokens::tokens(text(arguments, 0)?) {
+        let (alias, description) = TOKEN_TYPES[kind as usize];
+        let asked = configuration.dictionaries(kind).map(|found| Datum::Oid(found.0)).collect();
+        let answer = configuration.dictionaries(kind).find_map(|(oid, dictionary)| {
+            Some([Datum::Oid(oid), lexeme_array(dictionary.lexize(token))?])
+        });
+        let mut row = [alias, description, token].map(Datum::text).to_vec();
+        row.push(Datum::Array(Arc::new(Array::from_elements(oid::REGDICTIONARY, asked))));
+        row.extend(answer.unwrap_or_default());
+        if !emit(row)? {
+            break;
+        }
+    }
+    Ok(())
 }
 
 type Emit<'a> = &'a mut dyn FnMut(Row) -> SqlResult<bool>;

@@ -9,6 +9,22 @@ use crate::context::EvalContext;
 use crate::input_output::input;
 
 fn normalized(value: &str, form: &str) -> SqlResult<String> {
+    // Each run of combining marks is sorted in one step that cannot be cancelled.
+    const MAXIMUM_MARKS: usize = 1 << 20;
+    let is_base = |next| {
+        limits::check();
+        !unicode_normalization::char::is_combining_mark(next)
+    };
+    if value.len() > MAXIMUM_MARKS
+        && value
+            .split(is_base)
+            .any(|marks| marks.len() > MAXIMUM_MARKS && marks.chars().count() > MAXIMUM_MARKS)
+    {
+        return Err(SqlError::new(
+            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            "too many consecutive combining marks",
+        ));
+    }
     let characters = value.chars().checked();
     Ok(match form.to_ascii_uppercase().as_str() {
         "NFC" => characters.nfc().collect(),

@@ -8,6 +8,15 @@ use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
 use crate::tables::row::{I, S, STRICT, V, row};
 
+const DEBUG_COLUMNS: &[(&str, Oid)] = &[
+    ("alias", TEXT),
+    ("description", TEXT),
+    ("token", TEXT),
+    ("dictionaries", REGDICTIONARY_ARRAY),
+    ("dictionary", REGDICTIONARY),
+    ("lexemes", TEXT_ARRAY),
+];
+
 #[rustfmt::skip]
 pub(super) static ROWS: &[FunctionDef] = &[
     row(3319, "ts_filter", &[TSVECTOR, CHAR_ARRAY], TSVECTOR, STRICT, I, Scalar(bodies::tsvector_filter)),
@@ -96,4 +105,8 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(5006, "phraseto_tsquery", &[REGCONFIG, TEXT], TSQUERY, STRICT, I, Scalar(bodies::phraseto_tsquery_byid)),
     row(5007, "websearch_to_tsquery", &[REGCONFIG, TEXT], TSQUERY, STRICT, I, Scalar(bodies::websearch_to_tsquery_byid)),
     row(5009, "websearch_to_tsquery", &[TEXT], TSQUERY, STRICT, S, Scalar(bodies::websearch_to_tsquery)),
+    FunctionDef { argument_names: &["config", "document"], columns: DEBUG_COLUMNS, kind: FunctionKind::SetReturning, ..row(6183, "ts_debug", &[REGCONFIG, TEXT], RECORD, STRICT, S, Set(bodies::ts_debug)) },
+    FunctionDef { argument_names: &["document"], columns: DEBUG_COLUMNS, kind: FunctionKind::SetReturning, ..row(6184, "ts_debug", &[TEXT], RECORD, STRICT, S, Set(bodies::ts_debug)) },
+    row(15022, "unaccent", &[REGDICTIONARY, TEXT], TEXT, STRICT, S, Scalar(bodies::unaccent)),
+    row(15023, "unaccent", &[TEXT], TEXT, STRICT, S, Scalar(bodies::unaccent)),
 ];

@@ -237,17 +237,33 @@ fn ordinal(digits: &[u8], lower: bool) -> SqlResult<&'static str> {
 }
 
 /// `1.23e+04`, or `#` for what has no digits.
-fn write_scientific(template: &NumberTemplate, value: &Numeric) -> String {
+fn write_scientific(
+    template: &NumberTemplate,
+    value: &Numeric,
+    float: Option<f64>,
+) -> SqlResult<String> {
     let digits = template.after;
     if !value.is_finite() {
-        return format!(" {}.{}", "#".repeat(template.before), "#".repeat(digits + 4));
+        return Ok(format!(" {}.{}", "#".repeat(template.before), "#".repeat(digits + 4)));
     }
-    let shown = format!("{:.digits$e}", value.to_f64());
+    let shown = match float {
+        Some(float) => format!("{float:.*e}", digits.min(1_000)),
+        None => {
+            let written = value.abs().to_string();
+            let all = written.replace('.', "") + "0";
+            let first = all.find(|digit| digit != '0').unwrap_or(0);
+            let exponent = written.find('.').unwrap_or(written.len()) as i32 - first as i32 - 1;
+            let minus = if value.signum() < 0 { "-" } else { "" };
+            let fraction = &all[first + 1..all.len().min(first + digits + 2)];
+            let mantissa = Numeric::parse(&format!("{minus}{}.{fraction}", &all[first..=first]))?;
+            format!("{}e{exponent}", mantissa.round(digits as i32)?)
+        }
+    };
     let (mantissa, exponent) = shown.split_once('e').unwrap_or((&shown, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let sign = if exponent < 0 { '-' } else { '+' };
     let blank = if value.signum() < 0 { "" } else { " " };
-    format!("{blank}{mantissa}e{sign}{:02}", exponent.abs())
+    Ok(format!("{blank}{mantissa}e{sign}{:02}", exponent.abs()))
 }
 
 fn write_roman(template: &NumberTemplate, value: &Numeric) -> String {
@@ -300,7 +316,8 @@ fn write_number(
         return Ok(Datum::text(write_roman(&parsed, &whole)));
     }
     if parsed.scientific {
-        return Ok(Datum::text(write_scientific(&parsed, value)));
+        return write_scientific(&parsed, value, float.as_ref().map(|float| float.value))
+            .map(Datum::text);
     }
     let scaled = match parsed.shift {
         0 => value.clone(),
@@ -308,7 +325,7 @@ fn write_number(
     };
     let whole_length = |value: &Numeric| value.abs().round(0).map(|whole| whole.to_string().len());
     let mut places = parsed.after;
-    if let (Some(precision), true) = (precision, scaled.is_finite()) {
+    if let Some(precision) = precision {
         places = places.min(precision.saturating_sub(whole_length(&scaled)?));
     }
     if precision.is_some() {

@@ -3,30 +3,55 @@
 use types::datetime::{self, Zone};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
-use super::{DAYS, MONTHS, Piece, pieces};
+use super::{DAYS, MONTHS, Piece, ROMAN, pieces};
 use crate::bodies::arguments::text;
 use crate::context::EvalContext;
 
-/// What a template read from a text.
+/// What a template read from a text. A field that is 0 counts as not given.
 #[derive(Default)]
 struct Read {
-    year: Option<i64>,
-    before_christ: bool,
-    month: Option<i64>,
-    day: Option<i64>,
-    day_of_year: Option<i64>,
-    julian: Option<i64>,
+    year: i64,
+    year_digits: usize,
+    century: i64,
+    is_bc: i64,
+    month: i64,
+    day: i64,
+    day_of_year: i64,
+    julian: i64,
+    week: i64,
+    week_of_month: i64,
+    /// 1 is Sunday.
+    weekday: i64,
+    is_iso: bool,
     hour: i64,
-    afternoon: Option<bool>,
+    is_twelve_hour: bool,
+    is_pm: i64,
     minute: i64,
     second: i64,
+    second_of_day: i64,
+    millisecond: i64,
     microsecond: i64,
-    east: Option<i64>,
-    /// Which calendar the template's fields belong to, once one was seen.
-    iso_calendar: Option<bool>,
-    week: Option<i64>,
-    week_of_month: Option<i64>,
-    iso_weekday: Option<i64>,
+    /// The digits that `FF1` to `FF6` round to.
+    precision: Option<i32>,
+    zone_sign: Option<i64>,
+    zone_hours: i64,
+    zone_minutes: i64,
+    has_date: bool,
+    has_time: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    /// Spaces and separators are flexible.
+    Free,
+    /// After `FX`: each template character takes one input character.
+    Fixed,
+    /// SQL/JSON: the input must match exactly.
+    Standard,
+}
+
+fn bad_format(message: impl Into<String>) -> SqlError {
+    SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, message)
 }
 
 fn bad_value(word: &str, value: &str) -> SqlError {
@@ -106,7 +131,6 @@ fn is_digits(word: &str) -> bool {
             | "RM"
             | "TZ"
             | "TZH"
-            | "TZM"
             | "OF"
     )
 }
@@ -132,8 +156,8 @@ fn calendar_of(list: &[Piece<'_>]) -> SqlResult<Option<bool>> {
         let Piece::Word { word, .. } = piece else { continue };
         let iso = match *word {
             "IYYY" | "IYY" | "IY" | "I" | "IDDD" | "ID" | "IW" => true,
-            "YYYY" | "Y,YYY" | "YYY" | "YY" | "Y" | "MM" | "MON" | "MONTH" | "RM" | "DDD" | "D"
-            | "WW" | "W" => false,
+            "YYYY" | "Y,YYY" | "YYY" | "YY" | "Y" | "MM" | "MON" | "MONTH" | "RM" | "DDD"
+            | "DD" | "D" | "WW" | "W" => false,
             _ => continue,
         };
         if seen.replace(iso).is_some_and(|before| before != iso) {
@@ -147,147 +171,82 @@ fn calendar_of(list: &[Piece<'_>]) -> SqlResult<Option<bool>> {
     Ok(seen)
 }
 
-fn read_template(value: &str, template: &str) -> SqlResult<Read> {
-    let mut read = Read::default();
-    let mut rest = value;
-    let list = pieces(template);
-    read.iso_calendar = calendar_of(&list)?;
-    // Blanks that were skipped before a field, which stand for characters of the template.
-    let mut skipped = 0_usize;
-    for (position, piece) in list.iter().enumerate() {
-        limits::check();
-        if rest.is_empty() {
-            break;
-        }
-        let (word, written, fill, ordinal) = match piece {
-            Piece::Literal(literal) => {
-                for expected in literal.chars() {
-                    let Some(next) = rest.chars().next() else { break };
-                    let separates =
-                        |sign: char| sign.is_whitespace() || sign.is_ascii_punctuation();
-                    let step = if !separates(expected) {
-                        let step = skipped == 0;
-                        skipped = skipped.saturating_sub(1);
-                        step
-                    } else {
-                        // A separator takes one separator, or nothing.
-                        let step = separates(next);
-                        skipped = if step { skipped } else { skipped.saturating_sub(1) };
-                        step
-                    };
-                    if step {
-                        rest = &rest[next.len_utf8()..];
-                    }
-                }
-                continue;
+/// Years of fewer than four digits are those nearest to 2020.
+fn full_year(year: i64) -> i64 {
+    match year {
+        ..70 | 100..520 => year + 2000,
+        70..100 => year + 1900,
+        520..1000 => year + 1000,
+        _ => year,
+    }
+}
+
+impl Read {
+    /// Reads one field. `exact` says that a number must have its full width.
+    fn field(&mut self, rest: &mut &str, word: &str, written: &str, exact: bool) -> SqlResult<()> {
+        let digits =
+            |rest: &mut &str, characters| take_digits(rest, word, Width { characters, exact });
+        let number = |rest: &mut &str| digits(rest, word.len()).map(|found| found.0);
+        let name = |rest: &mut &str, names: &[&str]| {
+            take_name(rest, written, names, matches!(word, "MON" | "DY")).map(|index| index as i64)
+        };
+        let fraction = |(value, length): (i64, usize), places: usize| {
+            value * 10_i64.pow(places.saturating_sub(length) as u32)
+        };
+        let is_meridiem = matches!(word, "AM" | "PM" | "A.M." | "P.M.");
+        let is_time = is_meridiem
+            || ["HH", "MI", "SS", "MS", "US", "FF"].iter().any(|head| word.starts_with(head));
+        self.is_twelve_hour |= is_meridiem || matches!(word, "HH" | "HH12");
+        self.has_time |= is_time;
+        self.has_date |= !is_time && !word.starts_with("TZ");
+        let (field, value) = match word {
+            "YYYY" | "IYYY" | "YYY" | "YY" | "Y" | "IYY" | "IY" | "I" => {
+                let (year, length) = digits(rest, word.len())?;
+                self.year_digits = word.len();
+                (&mut self.year, if length.max(word.len()) < 4 { full_year(year) } else { year })
             }
-            Piece::Word { word, written, fill, ordinal } => (*word, *written, *fill, *ordinal),
-        };
-        let trimmed = rest.trim_start();
-        skipped += rest.len() - trimmed.len();
-        rest = trimmed;
-        if rest.is_empty() {
-            break;
-        }
-        // A number runs on as far as it goes unless the next piece is a number too.
-        let exact = fill
-            && ordinal.is_none()
-            && match list.get(position + 1) {
-                Some(Piece::Word { word, .. }) => is_digits(word),
-                Some(Piece::Literal(literal)) => {
-                    literal.starts_with(|next: char| next.is_ascii_digit())
-                }
-                None => false,
-            };
-        let take = |rest: &mut &str, characters: usize| {
-            take_digits(rest, word, Width { characters, exact })
-        };
-        let take_number = |rest: &mut &str, characters: usize| -> SqlResult<i64> {
-            Ok(take(rest, characters)?.0)
-        };
-        match word {
-            "YYYY" | "IYYY" => read.year = Some(take_number(&mut rest, 4)?),
             "Y,YYY" => {
                 let part = Width { characters: 3, exact: false };
-                let (thousands, _) = take_digits(&mut rest, word, part)?;
-                rest = rest.strip_prefix(',').unwrap_or(rest);
-                read.year = Some(thousands * 1000 + take_digits(&mut rest, word, part)?.0);
+                let (thousands, _) = take_digits(rest, word, part)?;
+                *rest = rest.strip_prefix(',').unwrap_or(rest);
+                self.year_digits = 4;
+                (&mut self.year, thousands * 1000 + take_digits(rest, word, part)?.0)
             }
-            "YYY" | "YY" | "Y" | "IYY" | "IY" | "I" => {
-                let (year, length) = take(&mut rest, word.len())?;
-                read.year = Some(match year {
-                    _ if length > 3 => year,
-                    0..70 => year + 2000,
-                    70..100 => year + 1900,
-                    100..520 => year + 2000,
-                    520..1000 => year + 1000,
-                    _ => year,
-                });
+            "CC" => (&mut self.century, number(rest)?),
+            "AD" | "BC" => (&mut self.is_bc, name(rest, &["AD", "BC"])?),
+            "A.D." | "B.C." => (&mut self.is_bc, name(rest, &["A.D.", "B.C."])?),
+            "Q" => return number(rest).map(drop),
+            "MM" => (&mut self.month, number(rest)?),
+            "MONTH" | "MON" => (&mut self.month, name(rest, &MONTHS)? + 1),
+            "RM" => {
+                (&mut self.month, 12 - name(rest, &ROMAN.into_iter().rev().collect::<Vec<_>>())?)
             }
-            "MM" => read.month = Some(take_number(&mut rest, 2)?),
-            "MONTH" => read.month = Some(take_name(&mut rest, written, &MONTHS, false)? as i64 + 1),
-            "MON" => read.month = Some(take_name(&mut rest, written, &MONTHS, true)? as i64 + 1),
-            "DAY" => drop(take_name(&mut rest, written, &DAYS, false)?),
-            "DY" => drop(take_name(&mut rest, written, &DAYS, true)?),
-            "DD" => read.day = Some(take_number(&mut rest, 2)?),
-            "DDD" | "IDDD" => read.day_of_year = Some(take_number(&mut rest, word.len())?),
-            "WW" | "IW" => read.week = Some(take_number(&mut rest, 2)?),
-            "W" => read.week_of_month = Some(take_number(&mut rest, 1)?),
-            "ID" => read.iso_weekday = Some(take_number(&mut rest, 1)?),
-            "J" => read.julian = Some(take_number(&mut rest, 1)?),
-            "HH24" => read.hour = take_number(&mut rest, 2)?,
-            "HH" | "HH12" => {
-                read.hour = take_number(&mut rest, 2)?;
-                if !(1..=12).contains(&read.hour) {
-                    return Err(SqlError::new(
-                        sqlstate::INVALID_DATETIME_FORMAT,
-                        format!("hour \"{}\" is invalid for the 12-hour clock", read.hour),
-                    )
-                    .hint("Use the 24-hour clock, or give an hour between 1 and 12."));
-                }
-                read.afternoon.get_or_insert(false);
+            "WW" | "IW" => (&mut self.week, number(rest)?),
+            "W" => (&mut self.week_of_month, number(rest)?),
+            "DAY" | "DY" => (&mut self.weekday, name(rest, &DAYS)? + 1),
+            "D" => (&mut self.weekday, number(rest)?),
+            "ID" => (&mut self.weekday, digits(rest, 1)?.0.min(7) % 7 + 1),
+            "DD" => (&mut self.day, number(rest)?),
+            "DDD" | "IDDD" => (&mut self.day_of_year, digits(rest, 3)?.0),
+            "J" => (&mut self.julian, number(rest)?),
+            "HH24" | "HH12" | "HH" => (&mut self.hour, digits(rest, 2)?.0),
+            "AM" | "PM" => (&mut self.is_pm, name(rest, &["AM", "PM"])?),
+            "A.M." | "P.M." => (&mut self.is_pm, name(rest, &["A.M.", "P.M."])?),
+            "MI" => (&mut self.minute, number(rest)?),
+            "SS" => (&mut self.second, number(rest)?),
+            "SSSS" | "SSSSS" => (&mut self.second_of_day, number(rest)?),
+            "MS" => (&mut self.millisecond, fraction(digits(rest, 3)?, 3)),
+            "US" | "FF1" | "FF2" | "FF3" | "FF4" | "FF5" | "FF6" => {
+                self.precision = word[2..].parse().ok();
+                (
+                    &mut self.microsecond,
+                    fraction(digits(rest, self.precision.unwrap_or(6) as usize)?, 6),
+                )
             }
-            "AM" | "PM" => {
-                read.afternoon = Some(take_name(&mut rest, written, &["AM", "PM"], false)? == 1);
-            }
-            "A.M." | "P.M." => {
-                read.afternoon =
-                    Some(take_name(&mut rest, written, &["A.M.", "P.M."], false)? == 1);
-            }
-            "AD" | "BC" => {
-                read.before_christ = take_name(&mut rest, written, &["AD", "BC"], false)? == 1;
-            }
-            "A.D." | "B.C." => {
-                read.before_christ = take_name(&mut rest, written, &["A.D.", "B.C."], false)? == 1;
-            }
-            "MI" => read.minute = take_number(&mut rest, 2)?,
-            "SS" => read.second = take_number(&mut rest, 2)?,
-            "SSSS" | "SSSSS" => {
-                let seconds = take_number(&mut rest, word.len())?;
-                (read.hour, read.minute, read.second) =
-                    (seconds / 3600, seconds / 60 % 60, seconds % 60);
-            }
-            "MS" | "US" | "FF1" | "FF2" | "FF3" | "FF4" | "FF5" | "FF6" => {
-                let width = match word {
-                    "MS" => 3,
-                    "US" => 6,
-                    _ => usize::from(word.as_bytes()[2] - b'0'),
-                };
-                let (fraction, digits) = take(&mut rest, width)?;
-                read.microsecond = fraction.saturating_mul(10i64.pow(6 - digits.min(6) as u32));
-            }
-            "TZH" => {
-                let negative = rest.trim_start().starts_with('-');
-                let hours = take_number(&mut rest, 2)?.abs() * 3600;
-                read.east = Some(if negative { -hours } else { hours });
-            }
+            "TZH" => (&mut self.zone_hours, digits(rest, 2)?.0),
             "TZM" => {
-                let minutes = take_number(&mut rest, 2)? * 60;
-                let east = read.east.unwrap_or(0);
-                read.east = Some(if east < 0 { east - minutes } else { east + minutes });
-            }
-            "D" | "Q" | "CC" => {
-                take_number(&mut rest, word.len())?;
+                self.zone_sign.get_or_insert(1);
+                (&mut self.zone_minutes, digits(rest, 2)?.0)
             }
             _ => {
                 return Err(SqlError::new(
@@ -295,26 +254,191 @@ fn read_template(value: &str, template: &str) -> SqlResult<Read> {
                     format!("formatting field \"{written}\" is only supported in to_char"),
                 ));
             }
+        };
+        if ![0, value].contains(&std::mem::replace(field, value)) {
+            return Err(bad_format(format!(
+                "conflicting values for \"{written}\" field in formatting string"
+            ))
+            .detail("This value contradicts a previous setting for the same field type."));
         }
-        if ordinal.is_some() {
-            let mut letters = rest.chars();
-            letters.by_ref().take(2).for_each(drop);
-            rest = letters.as_str();
+        Ok(())
+    }
+
+    /// 0 is 1 BC.
+    fn astronomical_year(&self) -> i64 {
+        let sign = if self.is_bc == 1 { -1 } else { 1 };
+        let year = match (self.century, self.year) {
+            (century, year) if century == 0 || (year != 0 && self.year_digits > 2) => year,
+            (century, year) => {
+                let within = if year != 0 {
+                    (year - 1) % 100 + 1
+                } else if century * sign > 0 {
+                    1
+                } else {
+                    100
+                };
+                century.signum() * ((century.abs() - 1) * 100 + within)
+            }
+        };
+        year * sign + i64::from(year * sign < 0)
+    }
+
+    fn date(&self, value: &str) -> SqlResult<i32> {
+        let range = || out_of_field_range(value);
+        let plus =
+            |date, days: i64| datetime::date_plus_days(date, days.try_into().map_err(|_| range())?);
+        if self.julian != 0 {
+            return plus(datetime::MIN_DATE, self.julian);
+        }
+        let year = self.astronomical_year();
+        if !(-4713..5_874_898).contains(&year) {
+            return Err(SqlError::new(
+                sqlstate::DATETIME_FIELD_OVERFLOW,
+                format!("date out of range: \"{value}\""),
+            ));
+        }
+        let or_first = |field: i64| if field == 0 { 1 } else { u32::try_from(field).unwrap_or(0) };
+        let date = |month, day| {
+            datetime::date_from_fields(year as i32, or_first(month), or_first(day))
+                .ok_or_else(range)
+        };
+        let week_start = |week, otherwise| if week == 0 { otherwise } else { week * 7 - 6 };
+        let (day, day_of_year) =
+            (week_start(self.week_of_month, self.day), week_start(self.week, self.day_of_year));
+        if day_of_year == 0 || (self.month > 1 && day > 1) {
+            return date(self.month, day);
+        }
+        if year == 0 && self.is_bc == 0 && !(self.is_iso && self.week != 0) {
+            return Err(bad_format("cannot calculate day of year without year information"));
+        }
+        if self.is_iso {
+            let fourth = date(1, 4)?;
+            let into_week =
+                if self.week != 0 && self.weekday != 0 { (self.weekday + 5) % 7 } else { 0 };
+            return plus(fourth - (fourth + 5).rem_euclid(7), day_of_year - 1 + into_week);
+        }
+        let (counted_year, counted_month, counted_day) =
+            datetime::date_fields(plus(date(1, 1)?, day_of_year - 1)?);
+        if i64::from(counted_year) != year {
+            return Err(range());
+        }
+        date(
+            if self.month > 1 { self.month } else { counted_month.into() },
+            if day > 1 { day } else { counted_day.into() },
+        )
+    }
+
+    /// Microseconds since midnight.
+    fn time(&self, value: &str) -> SqlResult<i64> {
+        let or = |given: i64, counted| if given == 0 { counted } else { given };
+        let mut hour = or(self.hour, self.second_of_day / 3600);
+        if self.is_twelve_hour {
+            if !(1..=12).contains(&hour) {
+                return Err(bad_format(format!(
+                    "hour \"{hour}\" is invalid for the 12-hour clock"
+                ))
+                .hint("Use the 24-hour clock, or give an hour between 1 and 12."));
+            }
+            hour = hour % 12 + 12 * self.is_pm;
+        }
+        let parts = [
+            (hour, 24),
+            (or(self.minute, self.second_of_day / 60 % 60), 60),
+            (or(self.second, self.second_of_day % 60), 60),
+            (self.millisecond * 1000 + self.microsecond, 1_000_000),
+        ];
+        parts
+            .into_iter()
+            .try_fold(0, |time, (part, limit)| {
+                (0..limit).contains(&part).then_some(time * limit + part)
+            })
+            .ok_or_else(|| out_of_field_range(value))
+    }
+
+    /// Seconds east of UTC.
+    fn offset(&self, value: &str) -> SqlResult<Option<i32>> {
+        if !(0..16).contains(&self.zone_hours) || !(0..60).contains(&self.zone_minutes) {
+            return Err(SqlError::new(
+                sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+                format!("time zone displacement out of range: \"{value}\""),
+            ));
+        }
+        Ok(self
+            .zone_sign
+            .map(|sign| (sign * (self.zone_hours * 3600 + self.zone_minutes * 60)) as i32))
+    }
+}
+
+fn is_separator(character: char) -> bool {
+    character.is_ascii_whitespace() || character.is_ascii_punctuation()
+}
+
+fn skip_spaces(rest: &mut &str, mode: Mode) -> isize {
+    let before = rest.len();
+    if mode == Mode::Free {
+        *rest = rest.trim_ascii_start();
+    }
+    (before - rest.len()) as isize
+}
+
+fn skip_character(rest: &mut &str) {
+    *rest = rest.strip_prefix(|_| true).unwrap_or("");
+}
+
+fn read_template(value: &str, template: &str, mut mode: Mode) -> SqlResult<Read> {
+    let list = pieces(template);
+    let mut read = Read { is_iso: calendar_of(&list)? == Some(true), ..Read::default() };
+    let mut rest = value;
+    // Skipped spaces stand in for literal characters of the template.
+    let mut skipped =
+        if matches!(list.first(), Some(Piece::Fixed)) { 0 } else { skip_spaces(&mut rest, mode) };
+    for (position, piece) in list.iter().enumerate() {
+        limits::check();
+        match (piece, mode) {
+            (_, Mode::Standard) if rest.is_empty() => {
+                return Err(bad_format("input string is too short for datetime format"));
+            }
+            _ if rest.is_empty() => break,
+            (Piece::Fixed, Mode::Standard) => {}
+            (Piece::Fixed, _) => mode = Mode::Fixed,
+            (Piece::Bare(other), Mode::Standard) if !"-./,':; ".contains(*other) => {
+                return Err(bad_format(format!("invalid datetime format separator: \"{other}\"")));
+            }
+            (Piece::Bare(wanted) | Piece::Quoted(wanted), Mode::Standard)
+                if !rest.starts_with(*wanted) =>
+            {
+                let kind = if matches!(piece, Piece::Bare(_)) { "separator" } else { "character" };
+                return Err(bad_format(format!("unmatched format {kind} \"{wanted}\"")));
+            }
+            (Piece::Bare(wanted), Mode::Free) if is_separator(*wanted) => {
+                match rest.strip_prefix(is_separator) {
+                    Some(after) => rest = after,
+                    None => skipped -= 1,
+                }
+            }
+            (Piece::Bare(_) | Piece::Quoted(_), Mode::Free) if skipped > 0 => skipped -= 1,
+            (Piece::Bare(_) | Piece::Quoted(_), _) => skip_character(&mut rest),
+            (&Piece::Word { word, written, fill, ordinal }, _) => {
+                skipped += skip_spaces(&mut rest, mode);
+                if word == "TZH" {
+                    let lost_minus =
+                        skipped > 0 && value[..value.len() - rest.len()].ends_with('-');
+                    read.zone_sign = Some(if rest.starts_with('-') || lost_minus { -1 } else { 1 });
+                    rest = rest.strip_prefix(['+', '-', ' ']).unwrap_or(rest);
+                }
+                let digits_follow = match list.get(position + 1) {
+                    Some(Piece::Word { word, .. }) => is_digits(word),
+                    Some(Piece::Bare(next) | Piece::Quoted(next)) => next.is_ascii_digit(),
+                    Some(Piece::Fixed) | None => false,
+                };
+                read.field(&mut rest, word, written, fill && ordinal.is_none() && digits_follow)?;
+                ordinal.unwrap_or("").chars().for_each(|_| skip_character(&mut rest));
+                skipped = skip_spaces(&mut rest, mode);
+            }
         }
     }
-    // What is given as 0 is not given.
-    for field in [
-        &mut read.month,
-        &mut read.day,
-        &mut read.day_of_year,
-        &mut read.week,
-        &mut read.week_of_month,
-        &mut read.julian,
-    ] {
-        *field = field.filter(|value| *value != 0);
-    }
-    if let Some(afternoon) = read.afternoon {
-        read.hour = read.hour % 12 + if afternoon { 12 } else { 0 };
+    if mode == Mode::Standard && !rest.trim_ascii().is_empty() {
+        return Err(bad_format("trailing characters remain in input string after datetime format"));
     }
     Ok(read)
 }
@@ -326,76 +450,30 @@ fn out_of_field_range(value: &str) -> SqlError {
     )
 }
 
-fn read_date(read: &Read, value: &str) -> SqlResult<i32> {
-    let range = || out_of_field_range(value);
-    if let Some(julian) = read.julian {
-        return i32::try_from(julian - 2_451_545).map_err(|_| range());
-    }
-    let year = match read.year {
-        None if read.before_christ => 0,
-        None => 0,
-        Some(year) if read.before_christ => 1 - year,
-        Some(year) if year < 0 => year + 1,
-        Some(year) => year,
-    };
-    let year = i32::try_from(year).map_err(|_| range())?;
-    if !(-4713..5_874_898).contains(&year) {
-        return Err(SqlError::new(
-            sqlstate::DATETIME_FIELD_OVERFLOW,
-            format!("date out of range: \"{value}\""),
-        ));
-    }
-    let monday_of_week = |week: i64| {
-        let fourth = datetime::date_from_fields(year, 1, 4).ok_or_else(range)?;
-        let monday = fourth - (fourth + 5).rem_euclid(7);
-        let offset = (week - 1).checked_mul(7).and_then(|days| i32::try_from(days).ok());
-        datetime::date_plus_days(monday, offset.ok_or_else(range)?)
-    };
-    if read.iso_calendar == Some(true) && (read.week.is_some() || read.day_of_year.is_some()) {
-        let (week, day) = match (read.week, read.day_of_year) {
-            // Any day beyond Saturday is Sunday.
-            (Some(week), _) => (
-                week,
-                read.iso_weekday.map_or(1, |day| if (1..7).contains(&day) { day } else { 7 }),
-            ),
-            (None, day) => (1, day.unwrap_or(1)),
-        };
-        let offset = i32::try_from(day - 1).map_err(|_| range())?;
-        return datetime::date_plus_days(monday_of_week(week)?, offset);
-    }
-    let week_start = |week: Option<i64>| week.map(|week| (week - 1) * 7 + 1);
-    let day_of_year = week_start(read.week).or(read.day_of_year);
-    let day_of_month = week_start(read.week_of_month).or(read.day);
-    let field = |value: Option<i64>| u32::try_from(value.unwrap_or(1)).map_err(|_| range());
-    if let (Some(day), None) = (day_of_year, day_of_month) {
-        let first = datetime::date_from_fields(year, 1, 1).ok_or_else(range)?;
-        let offset = i32::try_from(day - 1).map_err(|_| range())?;
-        return datetime::date_plus_days(first, offset);
-    }
-    datetime::date_from_fields(year, field(read.month)?, field(day_of_month)?).ok_or_else(range)
+/// The date, time and offset east of UTC, as far as the template has them.
+pub(crate) fn read_standard(
+    value: &str,
+    template: &str,
+) -> SqlResult<(Option<i32>, Option<i64>, Option<i32>)> {
+    let read = read_template(value, template, Mode::Standard)?;
+    Ok((
+        read.has_date.then_some(read.date(value)?),
+        read.has_time.then_some(read.time(value)?),
+        read.offset(value)?,
+    ))
 }
 
 pub(crate) fn to_date(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
-    let read = read_template(value, text(arguments, 1)?)?;
-    read_date(&read, value).map(Datum::Date)
+    let read = read_template(value, text(arguments, 1)?, Mode::Free)?;
+    read.time(value).and(read.date(value)).map(Datum::Date)
 }
 
 pub(crate) fn to_timestamp(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
-    let read = read_template(value, text(arguments, 1)?)?;
-    if !(0..24).contains(&read.hour)
-        || !(0..60).contains(&read.minute)
-        || !(0..60).contains(&read.second)
-    {
-        return Err(out_of_field_range(value));
-    }
-    let start = datetime::date_to_timestamp(read_date(&read, value)?)?;
-    let time = (read.hour * 3600 + read.minute * 60 + read.second) * 1_000_000 + read.microsecond;
-    let local = start.checked_add(time).ok_or_else(|| out_of_field_range(value))?;
-    let zone = match read.east {
-        Some(east) => Zone::fixed(east.clamp(-604_800, 604_800) as i32),
-        None => Zone::of(context.formats()),
-    };
-    datetime::timestamp_to_timestamptz(local, &zone).map(Datum::TimestampTz)
+    let read = read_template(value, text(arguments, 1)?, Mode::Free)?;
+    let local = read.time(value)? + datetime::date_to_timestamp(read.date(value)?)?;
+    let zone = read.offset(value)?.map_or_else(|| Zone::of(context.formats()), Zone::fixed);
+    let instant = datetime::timestamp_to_timestamptz(local, &zone)?;
+    Ok(Datum::TimestampTz(datetime::round_to_modifier(instant, read.precision.unwrap_or(-1))))
 }

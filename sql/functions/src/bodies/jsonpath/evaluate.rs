@@ -15,7 +15,8 @@ use types::numeric::Numeric;
 use types::{SqlError, SqlResult, sqlstate};
 
 use super::moments::Moment;
-use crate::bodies::regular_expressions::{Flags, compile};
+use super::object_ids::ObjectIds;
+use crate::bodies::regular_expressions::{Flags, Pattern, Syntax, compile};
 use crate::context::EvalContext;
 
 /// What a path finds.
@@ -75,6 +76,7 @@ pub(super) struct Evaluation<'a> {
     variables: Option<&'a Json>,
     /// Values with and without time zone may be compared, through the session's zone.
     zones: bool,
+    object_ids: ObjectIds<'a>,
 }
 
 /// What `@` and `last` mean, and whether structural errors are forgiven, at one place of the path.
@@ -97,7 +99,14 @@ impl<'a> Evaluation<'a> {
         variables: Option<&'a Json>,
         zones: bool,
     ) -> Evaluation<'a> {
-        Evaluation { context, path, document, variables, zones }
+        Evaluation {
+            context,
+            path,
+            document,
+            variables,
+            zones,
+            object_ids: ObjectIds::new(document),
+        }
     }
 
     pub(super) fn run(&self, emit: Emit<'_, 'a>) -> SqlResult<()> {
@@ -293,7 +302,7 @@ impl<'a> Evaluation<'a> {
                         "jsonpath item method .datetime() can only be applied to a string",
                     ));
                 };
-                let moment = Moment::read(self.context, text, template.as_deref())?;
+                let moment = Moment::read(text, template.as_deref())?;
                 self.apply(Item::Moment(moment), rest, scope, true, emit)
             }
         }
@@ -484,17 +493,18 @@ impl<'a> Evaluation<'a> {
             }
             Method::Double => number(double(item)?),
             Method::KeyValue => {
-                let Some(Json::Object(pairs)) = item.json() else {
+                let Some(object @ Json::Object(pairs)) = item.json() else {
                     return Err(error(
                         sqlstate::SQL_JSON_OBJECT_NOT_FOUND,
                         "jsonpath item method .keyvalue() can only be applied to an object",
                     ));
                 };
+                let id = self.object_ids.of(object);
                 Ok(pairs
                     .iter()
                     .map(|(key, value)| {
                         Item::Made(Json::object(vec![
-                            ("id".to_owned(), Json::Number(Numeric::zero())),
+                            ("id".to_owned(), Json::Number(Numeric::from(id))),
                             ("key".to_owned(), Json::String(key.clone())),
                             ("value".to_owned(), value.clone()),
                         ]))
@@ -686,17 +696,20 @@ fn like_regex(subject: &Item<'_>, pattern: &str, flags: RegexFlags) -> SqlResult
     let Some(Json::String(text)) = subject.json() else {
         return Ok(None);
     };
-    let compiled = compile(
+    Ok(Some(compiled(pattern, flags)?.is_match(text)))
+}
+
+pub(super) fn compiled(pattern: &str, flags: RegexFlags) -> SqlResult<std::rc::Rc<Pattern>> {
+    compile(
         pattern,
         Flags {
             ignore_case: flags.ignore_case,
-            literal: flags.quote,
+            syntax: if flags.quote { Syntax::Literal } else { Syntax::Advanced },
             newline_stops: !flags.dot_all && !flags.quote,
             newline_anchors: flags.multi_line && !flags.quote,
             ..Flags::default()
         },
-    )?;
-    Ok(Some(compiled.is_match(text)?))
+    )
 }
 
 fn double(item: &Item<'_>) -> SqlResult<Numeric> {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use types::datetime;
 use types::formats::Formats;
-use types::io::InputContext;
+
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::formatting;
@@ -30,141 +30,48 @@ fn not_recognized(text: &str) -> SqlError {
     .hint("Use a datetime template argument to specify the input data format.")
 }
 
-/// What of an ISO text is there.
-struct Shape {
-    date: bool,
-    time: bool,
-    zone: Option<i32>,
-}
-
-/// `2023-08-15`, `12:34:56.789+05:30` or both with `T` or a blank between; nothing else.
-fn shape(text: &str) -> Option<Shape> {
-    let mut rest = text;
-    let digits = |rest: &mut &str, count: usize| {
-        let found = rest.bytes().take(count).take_while(u8::is_ascii_digit).count();
-        let whole = found == count;
-        if whole {
-            *rest = &rest[count..];
-        }
-        whole
-    };
-    let mut shape = Shape { date: false, time: false, zone: None };
-    if rest.as_bytes().get(4) == Some(&b'-') {
-        let parts = digits(&mut rest, 4)
-            && strip(&mut rest, '-')
-            && digits(&mut rest, 2)
-            && strip(&mut rest, '-')
-            && digits(&mut rest, 2);
-        if !parts {
-            return None;
-        }
-        shape.date = true;
-        if rest.is_empty() {
-            return Some(shape);
-        }
-        if !strip(&mut rest, 'T') && !strip(&mut rest, ' ') {
-            return None;
-        }
-    }
-    let parts = digits(&mut rest, 2)
-        && strip(&mut rest, ':')
-        && digits(&mut rest, 2)
-        && strip(&mut rest, ':')
-        && digits(&mut rest, 2);
-    if !parts {
-        return None;
-    }
-    shape.time = true;
-    if strip(&mut rest, '.') {
-        let fraction = rest.bytes().take_while(u8::is_ascii_digit).count();
-        if fraction == 0 {
-            return None;
-        }
-        rest = &rest[fraction..];
-    }
-    rest = rest.trim_start_matches(' ');
-    if rest.is_empty() {
-        return Some(shape);
-    }
-    let sign = if strip(&mut rest, '-') {
-        -1
-    } else if strip(&mut rest, '+') {
-        1
-    } else {
-        return None;
-    };
-    let hour: i32 = rest.get(..2)?.parse().ok()?;
-    rest = &rest[2..];
-    let mut minute = 0;
-    if strip(&mut rest, ':') {
-        minute = rest.get(..2)?.parse().ok()?;
-        rest = &rest[2..];
-    }
-    shape.zone = Some(-sign * (hour * 3600 + minute * 60));
-    rest.is_empty().then_some(shape)
-}
-
-fn strip(rest: &mut &str, wanted: char) -> bool {
-    match rest.strip_prefix(wanted) {
-        Some(after) => {
-            *rest = after;
-            true
-        }
-        None => false,
-    }
-}
-
 impl Moment {
-    pub(super) fn read(
-        context: &dyn EvalContext,
-        text: &str,
-        template: Option<&str>,
-    ) -> SqlResult<Moment> {
+    /// Without a template, any ISO 8601 form is accepted.
+    pub(super) fn read(text: &str, template: Option<&str>) -> SqlResult<Moment> {
         if let Some(template) = template {
-            return Moment::by_template(context, text, template);
+            return Moment::by_template(text, template);
         }
-        let shape = shape(text).ok_or_else(|| not_recognized(text))?;
-        let formats = Formats::default();
-        let input = InputContext { formats: &formats, now: context.transaction_time() };
-        Ok(match (shape.date, shape.time, shape.zone) {
-            (true, false, _) => Moment::Date(datetime::parse_date(text, &input)?),
-            (true, true, None) => Moment::Timestamp(datetime::parse_timestamp(text, -1, &input)?),
-            (true, true, Some(west)) => {
-                Moment::TimestampTz(datetime::parse_timestamptz(text, -1, &input)?, west)
+        let mut iso = String::from("YYYY-MM-DD");
+        if let Some((head, clock)) = text.split_once(':') {
+            match (head.contains('-'), head.contains('T')) {
+                (false, _) => iso.clear(),
+                (true, true) => iso.push_str("\"T\""),
+                (true, false) => iso.push(' '),
             }
-            (false, _, None) => Moment::Time(datetime::parse_time(text, -1, &input)?),
-            (false, _, Some(_)) => {
-                let (time, west) = datetime::parse_timetz(text, -1, &input)?;
-                Moment::TimeTz(time, west)
+            iso.push_str(if clock.contains('.') { "HH24:MI:SS.US" } else { "HH24:MI:SS" });
+            if let Some((_, zone)) = clock.trim_end().split_once(['+', '-', ' ']) {
+                iso.push_str(if zone.contains(':') { "TZH:TZM" } else { "TZH" });
             }
-        })
+        }
+        Moment::by_template(text, &iso).map_err(|_| not_recognized(text))
     }
 
-    /// Which type a template makes is said by its fields.
-    fn by_template(context: &dyn EvalContext, text: &str, template: &str) -> SqlResult<Moment> {
-        let upper = template.to_ascii_uppercase();
-        let has = |words: &[&str]| words.iter().any(|word| upper.contains(word));
-        let date = has(&["YY", "DD", "MON", "CC", "J", "IW", "WW"]) || has(&["MM"]);
-        let time = has(&["HH", "SS", "MI", "MS", "US", "FF"]);
-        let zone = has(&["TZ", "OF"]);
-        let arguments = [Datum::text(text), Datum::text(template)];
-        let Datum::TimestampTz(instant) = formatting::to_timestamp(context, &arguments)? else {
-            return Err(not_recognized(text));
+    /// The fields of the template decide the type.
+    fn by_template(text: &str, template: &str) -> SqlResult<Moment> {
+        let local =
+            |date, time: i64| datetime::date_to_timestamp(date).map(|midnight| midnight + time);
+        let invalid = |what| {
+            SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, format!("datetime format is {what}"))
         };
-        let session = datetime::Zone::of(context.formats());
-        let local = datetime::timestamptz_to_timestamp(instant, &session)?;
-        Ok(match (date, time, zone) {
-            (true, true, true) => {
-                Moment::TimestampTz(instant, ((instant - local) / 1_000_000) as i32)
-            }
-            (true, true, false) => Moment::Timestamp(local),
-            (true, false, _) => Moment::Date(datetime::timestamp_to_date(local)),
-            (false, _, true) => {
-                let (time, west) =
-                    datetime::timestamptz_to_timetz(instant, &session).unwrap_or((0, 0));
-                Moment::TimeTz(time, west)
-            }
-            (false, ..) => Moment::Time(datetime::timestamp_to_time(local).unwrap_or(0)),
+        Ok(match formatting::read_standard(text, template)? {
+            (Some(date), Some(time), Some(east)) => Moment::TimestampTz(
+                datetime::timestamp_to_timestamptz(
+                    local(date, time)?,
+                    &datetime::Zone::fixed(east),
+                )?,
+                -east,
+            ),
+            (Some(date), Some(time), None) => Moment::Timestamp(local(date, time)?),
+            (Some(date), None, None) => Moment::Date(date),
+            (None, Some(time), Some(east)) => Moment::TimeTz(time, -east),
+            (None, Some(time), None) => Moment::Time(time),
+            (Some(_), None, Some(_)) => return Err(invalid("zoned but not timed")),
+            (None, None, _) => return Err(invalid("not dated and not timed")),
         })
     }
 
@@ -216,8 +123,8 @@ impl Moment {
         let order = match (self, other) {
             (Date(left), Date(right)) => left.cmp(right),
             (Time(left), Time(right)) | (Timestamp(left), Timestamp(right)) => left.cmp(right),
-            (Date(left), Timestamp(right)) => datetime::date_to_timestamp(*left)?.cmp(right),
-            (Timestamp(left), Date(right)) => left.cmp(&datetime::date_to_timestamp(*right)?),
+            (Date(left), Timestamp(right)) => (*left, 0).cmp(&datetime::split_timestamp(*right)),
+            (Timestamp(left), Date(right)) => datetime::split_timestamp(*left).cmp(&(*right, 0)),
             (TimestampTz(..), Date(_) | Timestamp(_) | TimestampTz(..))
             | (Date(_) | Timestamp(_), TimestampTz(..)) => instant(self)?.cmp(&instant(other)?),
             (TimeTz(..) | Time(_), TimeTz(..) | Time(_)) => {

@@ -1,18 +1,23 @@
-//! Configurations and dictionaries: `simple`, which only puts words in lower case, and `english`, which also drops
-//! frequent words and cuts endings by the Snowball algorithm.
+//! Text search dictionaries: the templates `simple`, `snowball` and `unaccent`, and the built-in languages.
+
+use std::collections::HashSet;
+use std::sync::OnceLock;
 
 use rust_stemmers::{Algorithm, Stemmer};
-use types::text_search::{Lexeme, MAX_POSITION, Position, Vector};
-use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
-use super::tokens::{Kind, tokens};
+use super::configuration::SIMPLE_CONFIGURATION;
+use crate::bodies::arguments::invalid_parameter;
+use crate::bodies::strings::lower_case;
 use crate::context::EvalContext;
 
-/// `pg_ts_config` and `pg_ts_dict` rows: PostgreSQL's identifiers.
-const SIMPLE: Oid = 3748;
-const ENGLISH: Oid = 12_361;
-const SIMPLE_DICTIONARY: Oid = 3765;
-const ENGLISH_DICTIONARY: Oid = 12_360;
+pub const SIMPLE_TEMPLATE: Oid = 3727;
+pub const SNOWBALL_TEMPLATE: Oid = 12_347;
+pub const UNACCENT_TEMPLATE: Oid = 15_020;
+pub const SIMPLE_DICTIONARY: Oid = 3765;
+pub const UNACCENT_DICTIONARY: Oid = 15_021;
+/// Longer words are not stemmed.
+const MAX_STEM_BYTES: usize = 1000;
 
 /// Words so frequent in English that searching for them finds nothing: the set that the Snowball project gives for English
 /// and that PostgreSQL's `english` uses, because both have to drop the same ones.
@@ -24,137 +29,210 @@ const ENGLISH_STOP_WORDS: &str = "\
     these they this those through to too under until up very was we were what when where which while who whom why will \
     with you your yours yourself yourselves";
 
-/// A text search configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Configuration {
-    Simple,
-    English,
+/// A language has a configuration of its name and a dictionary `name_stem`.
+pub struct Language {
+    pub name: &'static str,
+    pub dictionary: Oid,
+    algorithm: Algorithm,
+    /// ISO 639-1; empty if it has no stop words.
+    code: &'static str,
+    stop_words: OnceLock<HashSet<&'static str>>,
 }
 
-impl Configuration {
-    pub(crate) fn of(value: &Datum) -> SqlResult<Configuration> {
-        match value {
-            Datum::Oid(SIMPLE) => Ok(Configuration::Simple),
-            Datum::Oid(ENGLISH) => Ok(Configuration::English),
-            Datum::Oid(other) => Err(SqlError::new(
-                sqlstate::INTERNAL_ERROR,
-                format!("cache lookup failed for text search configuration {other}"),
-            )),
-            other => Err(crate::bodies::arguments::wrong_kind("regconfig", other)),
+const fn language(
+    name: &'static str,
+    dictionary: Oid,
+    algorithm: Algorithm,
+    code: &'static str,
+) -> Language {
+    Language { name, dictionary, algorithm, code, stop_words: OnceLock::new() }
+}
+
+/// English comes first.
+pub static LANGUAGES: [Language; 18] = [
+    language("english", 12_360, Algorithm::English, "en"),
+    language("arabic", 15_030, Algorithm::Arabic, ""),
+    language("danish", 15_032, Algorithm::Danish, "da"),
+    language("dutch", 15_034, Algorithm::Dutch, "nl"),
+    language("finnish", 15_036, Algorithm::Finnish, "fi"),
+    language("french", 15_038, Algorithm::French, "fr"),
+    language("german", 15_040, Algorithm::German, "de"),
+    language("greek", 15_042, Algorithm::Greek, ""),
+    language("hungarian", 15_044, Algorithm::Hungarian, "hu"),
+    language("italian", 15_046, Algorithm::Italian, "it"),
+    language("norwegian", 15_048, Algorithm::Norwegian, "no"),
+    language("portuguese", 15_050, Algorithm::Portuguese, "pt"),
+    language("romanian", 15_052, Algorithm::Romanian, ""),
+    language("russian", 15_054, Algorithm::Russian, "ru"),
+    language("spanish", 15_056, Algorithm::Spanish, "es"),
+    language("swedish", 15_058, Algorithm::Swedish, "sv"),
+    language("tamil", 15_060, Algorithm::Tamil, ""),
+    language("turkish", 15_062, Algorithm::Turkish, "tr"),
+];
+
+impl Language {
+    pub fn configuration(&self) -> Oid {
+        self.dictionary + 1
+    }
+
+    pub fn has_stop_words(&self) -> bool {
+        !self.code.is_empty()
+    }
+
+    fn is_stop_word(&self, word: &str) -> bool {
+        let load = || {
+            // The library's lists and PostgreSQL's both come from Snowball. These words are in only one of them.
+            let differences = match self.code {
+                "en" => return ENGLISH_STOP_WORDS.split(' ').collect(),
+                "de" => "dass unse unsem unsen unses unsere unserem unseren unseres",
+                "es" => "vosotras vosotros",
+                "fr" => "ils les",
+                "hu" => "első elő először előtt ő ők őket",
+                "pt" => "estar haver ser é",
+                _ => "",
+            };
+            let listed: HashSet<&str> = stop_words::lookup(self.code)
+                .unwrap_or_default()
+                .iter()
+                .map(|word| word.trim())
+                .collect();
+            &listed ^ &differences.split_whitespace().collect()
+        };
+        self.stop_words.get_or_init(load).contains(word)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub enum Dictionary {
+    Simple { stop_words: Option<&'static Language>, accepts: bool },
+    Snowball { stop_words: Option<&'static Language>, language: &'static Language },
+    Unaccent,
+}
+
+pub(super) enum Lexized {
+    /// The next dictionary is asked.
+    Unknown,
+    /// The next dictionary is asked about this word instead.
+    Filtered(String),
+    StopWord,
+    Lexeme(String),
+}
+
+fn missing_file(kind: &str, name: &str) -> SqlError {
+    SqlError::new(sqlstate::CONFIG_FILE_ERROR, format!("could not open {kind} file \"{name}\""))
+        .hint("Only the built-in files are available.")
+}
+
+impl Dictionary {
+    /// Validates the options of CREATE TEXT SEARCH DICTIONARY.
+    pub fn new(template: Oid, options: &[(String, String)]) -> SqlResult<Dictionary> {
+        let named =
+            |name: &str| LANGUAGES.iter().find(|known| known.name.eq_ignore_ascii_case(name));
+        let (mut stop_words, mut language, mut accepts) = (None, None, true);
+        for (index, (name, value)) in options.iter().enumerate() {
+            if options[..index].iter().any(|earlier| earlier.0 == *name) {
+                return Err(invalid_parameter(format!("multiple {name} parameters")));
+            }
+            match (template, name.as_str()) {
+                (SIMPLE_TEMPLATE | SNOWBALL_TEMPLATE, "stopwords") => {
+                    stop_words = Some(
+                        named(value)
+                            .filter(|found| found.has_stop_words())
+                            .ok_or_else(|| missing_file("stop-word", value))?,
+                    )
+                }
+                (SIMPLE_TEMPLATE, "accept") => accepts = types::io::parse_bool(value)?,
+                (SNOWBALL_TEMPLATE, "language") => {
+                    let message =
+                        || format!("no Snowball stemmer available for language \"{value}\"");
+                    language = Some(
+                        named(value)
+                            .ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, message()))?,
+                    );
+                }
+                (UNACCENT_TEMPLATE, "rules") if value == "unaccent" => {}
+                (UNACCENT_TEMPLATE, "rules") => return Err(missing_file("unaccent", value)),
+                _ => {
+                    return Err(invalid_parameter(format!(
+                        "unrecognized dictionary parameter: \"{name}\""
+                    )));
+                }
+            }
+        }
+        match (template, language) {
+            (_, Some(language)) => Ok(Dictionary::Snowball { stop_words, language }),
+            (SNOWBALL_TEMPLATE, _) => Err(invalid_parameter("missing Language parameter")),
+            (UNACCENT_TEMPLATE, _) if options.is_empty() => {
+                Err(invalid_parameter("missing Rules parameter"))
+            }
+            (UNACCENT_TEMPLATE, _) => Ok(Dictionary::Unaccent),
+            _ => Ok(Dictionary::Simple { stop_words, accepts }),
         }
     }
 
-    /// The session's `default_text_search_config`.
-    pub(crate) fn of_session(context: &dyn EvalContext) -> SqlResult<Configuration> {
-        let name = context.setting("default_text_search_config")?;
-        Configuration::of(&Datum::Oid(configuration_named(
-            name.as_deref().unwrap_or("pg_catalog.english"),
-        )?))
+    pub(super) fn of(context: &dyn EvalContext, dictionary: Oid) -> SqlResult<Dictionary> {
+        let found = match dictionary {
+            SIMPLE_DICTIONARY => Some(Dictionary::Simple { stop_words: None, accepts: true }),
+            UNACCENT_DICTIONARY => Some(Dictionary::Unaccent),
+            oid::FIRST_USER_OID.. => context.text_search_dictionary(dictionary),
+            _ => LANGUAGES
+                .iter()
+                .find(|known| known.dictionary == dictionary)
+                .map(|language| Dictionary::Snowball { stop_words: Some(language), language }),
+        };
+        found.ok_or_else(|| {
+            SqlError::new(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("text search dictionary with OID {dictionary} does not exist"),
+            )
+        })
     }
 
-    pub(crate) fn oid(self) -> Oid {
+    pub(super) fn lexize(self, word: &str) -> Lexized {
+        let (Dictionary::Simple { stop_words, .. } | Dictionary::Snowball { stop_words, .. }) =
+            self
+        else {
+            return super::unaccent::unaccented(word).map_or(Lexized::Unknown, Lexized::Filtered);
+        };
+        let lower = lower_case(word);
         match self {
-            Configuration::Simple => SIMPLE,
-            Configuration::English => ENGLISH,
-        }
-    }
-
-    /// The lexeme of a token; `None` if it is a stop word.
-    fn lexeme(self, kind: Kind, token: &str) -> Option<String> {
-        let lower = token.to_lowercase();
-        if self == Configuration::Simple || !kind.is_language() {
-            return Some(lower);
-        }
-        english(&lower)
-    }
-
-    /// The lexemes of a text with their positions; stop words are `None`.
-    pub(crate) fn words(self, text: &str) -> Vec<(Option<String>, u16)> {
-        let mut position: u16 = 0;
-        let mut list = Vec::new();
-        for (kind, token) in tokens(text) {
-            limits::check();
-            if !kind.is_indexed() {
-                continue;
+            _ if lower.is_empty() || stop_words.is_some_and(|list| list.is_stop_word(&lower)) => {
+                Lexized::StopWord
             }
-            position = position.saturating_add(1).min(MAX_POSITION);
-            list.push((self.lexeme(kind, token), position));
-        }
-        list
-    }
-
-    /// Appends the lexemes of a text; positions go on from `position`, which is moved.
-    pub(crate) fn append(self, text: &str, position: &mut u16, lexemes: &mut Vec<Lexeme>) {
-        let start = *position;
-        for (word, at) in self.words(text) {
-            *position = start.saturating_add(at).min(MAX_POSITION);
-            if let Some(word) = word {
-                let positions = vec![Position { at: *position, weight: 0 }];
-                lexemes.push(Lexeme { word, positions });
+            Dictionary::Simple { accepts: false, .. } => Lexized::Unknown,
+            Dictionary::Snowball { language, .. } if word.len() <= MAX_STEM_BYTES => {
+                let stem = Stemmer::create(language.algorithm).stem(&lower).into_owned();
+                Lexized::Lexeme(if stem.is_empty() { lower } else { stem })
             }
+            _ => Lexized::Lexeme(lower),
         }
     }
+}
 
-    pub(crate) fn vector(self, text: &str) -> Vector {
-        let mut lexemes = Vec::new();
-        self.append(text, &mut 0, &mut lexemes);
-        Vector::new(lexemes)
+/// The configurations or dictionaries of `pg_catalog`, for callers without a catalog.
+fn builtin(reg_type: Oid) -> Vec<(Oid, String)> {
+    let simple = |object| [(object, "simple".to_owned())];
+    match reg_type {
+        oid::REGCONFIG => LANGUAGES
+            .iter()
+            .map(|known| (known.configuration(), known.name.to_owned()))
+            .chain(simple(SIMPLE_CONFIGURATION))
+            .collect(),
+        oid::REGDICTIONARY => LANGUAGES
+            .iter()
+            .map(|known| (known.dictionary, format!("{}_stem", known.name)))
+            .chain(simple(SIMPLE_DICTIONARY))
+            .collect(),
+        _ => Vec::new(),
     }
 }
 
-fn english(lower: &str) -> Option<String> {
-    if ENGLISH_STOP_WORDS.split(' ').any(|word| word == lower) {
-        return None;
-    }
-    Some(Stemmer::create(Algorithm::English).stem(lower).into_owned())
-}
-
-/// `ts_lexize`
-pub(crate) fn lexize(dictionary: Oid, word: &str) -> SqlResult<Vec<String>> {
-    let lower = word.to_lowercase();
-    match dictionary {
-        SIMPLE_DICTIONARY => Ok(vec![lower]),
-        ENGLISH_DICTIONARY => Ok(english(&lower).into_iter().collect()),
-        other => Err(SqlError::new(
-            sqlstate::INTERNAL_ERROR,
-            format!("cache lookup failed for text search dictionary {other}"),
-        )),
-    }
-}
-
-fn plain(name: &str) -> String {
+pub(crate) fn builtin_named(reg_type: Oid, name: &str) -> Option<Oid> {
     let name = name.trim().to_ascii_lowercase();
-    name.strip_prefix("pg_catalog.").unwrap_or(&name).trim_matches('"').to_owned()
+    let name = name.strip_prefix("pg_catalog.").unwrap_or(&name).trim_matches('"');
+    builtin(reg_type).into_iter().find(|known| known.1 == name).map(|known| known.0)
 }
 
-pub(crate) fn configuration_named(name: &str) -> SqlResult<Oid> {
-    match plain(name).as_str() {
-        "simple" => Ok(SIMPLE),
-        "english" => Ok(ENGLISH),
-        _ => Err(SqlError::new(
-            sqlstate::UNDEFINED_OBJECT,
-            format!("text search configuration \"{name}\" does not exist"),
-        )),
-    }
-}
-
-pub(crate) fn dictionary_named(name: &str) -> SqlResult<Oid> {
-    match plain(name).as_str() {
-        "simple" => Ok(SIMPLE_DICTIONARY),
-        "english_stem" => Ok(ENGLISH_DICTIONARY),
-        _ => Err(SqlError::new(
-            sqlstate::UNDEFINED_OBJECT,
-            format!("text search dictionary \"{name}\" does not exist"),
-        )),
-    }
-}
-
-/// The name of a configuration or dictionary.
-pub(crate) fn name_of(object: Oid) -> Option<&'static str> {
-    match object {
-        SIMPLE | SIMPLE_DICTIONARY => Some("simple"),
-        ENGLISH => Some("english"),
-        ENGLISH_DICTIONARY => Some("english_stem"),
-        _ => None,
-    }
+pub(crate) fn builtin_name(reg_type: Oid, object: Oid) -> Option<String> {
+    builtin(reg_type).into_iter().find(|known| known.0 == object).map(|known| known.1)
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use limits::Checked;
 use types::json::Json;
-use types::text_search::{Operand, Query};
+use types::text_search::{Lookup, MAX_POSITION, Operand, Places, Query, holds, places};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
-use super::dictionaries::Configuration;
+use super::configuration::Configuration;
 use super::tokens::{Kind, tokens};
 use crate::bodies::arguments::{jsonb, text};
 
@@ -105,10 +105,11 @@ struct Word<'a> {
     kind: Kind,
     /// Which words of the query it is.
     operands: Vec<usize>,
+    position: i32,
 }
 
 pub(super) fn headline(
-    configuration: Configuration,
+    configuration: &Configuration,
     text: &str,
     query: &Query,
     given: &str,
@@ -116,28 +117,23 @@ pub(super) fn headline(
     let options = options(given)?;
     let mut operands: Vec<&Operand> = Vec::new();
     query.operands(&mut operands);
-    let words: Vec<Word<'_>> = tokens(text)
-        .into_iter()
-        .filter(|(kind, _)| !is_part(*kind))
-        .map(|(kind, token)| {
-            let lexemes: Vec<String> = if kind.is_indexed() {
-                configuration.words(token).into_iter().filter_map(|(word, _)| word).collect()
-            } else {
-                Vec::new()
-            };
-            let fits = |operand: &Operand| {
-                lexemes.iter().checked().any(|lexeme| {
-                    if operand.prefix {
-                        lexeme.starts_with(&operand.word)
-                    } else {
-                        *lexeme == operand.word
-                    }
-                })
-            };
-            let operands = (0..operands.len()).filter(|&index| fits(operands[index])).collect();
-            Word { text: token, kind, operands }
-        })
-        .collect();
+    operands.sort();
+    operands.dedup();
+    let (mut words, mut position) = (Vec::new(), 0);
+    for (kind, text) in tokens(text) {
+        let lexeme = configuration.lexize(kind, text);
+        position = (position + i32::from(lexeme.is_some())).min(MAX_POSITION.into());
+        let lexeme = lexeme.flatten().unwrap_or_default();
+        let fits = |operand: &Operand| {
+            if operand.prefix { lexeme.starts_with(&operand.word) } else { lexeme == operand.word }
+        };
+        words.push(Word {
+            text,
+            kind,
+            position,
+            operands: (0..operands.len()).filter(|&index| fits(operands[index])).collect(),
+        });
+    }
     if options.all {
         return Ok(written(&words, 0..words.len(), &options));
     }
@@ -148,33 +144,51 @@ pub(super) fn headline(
     Ok(written(&words, stretch(&words, &covers, &options), &options))
 }
 
-/// Parts repeat what stands in the whole before them.
-fn is_part(kind: Kind) -> bool {
-    matches!(kind, Kind::AsciiPart | Kind::WordPart | Kind::NumberPart | Kind::Host | Kind::UrlPath)
+/// Such a token is shown through the parts that follow it.
+fn has_parts(kind: Kind) -> bool {
+    matches!(kind, Kind::AsciiCompound | Kind::Compound | Kind::NumberCompound | Kind::Url)
 }
 
 fn counts(word: &Word<'_>) -> bool {
-    word.kind.is_indexed()
+    !has_parts(word.kind) && !matches!(word.kind, Kind::Blank | Kind::Tag)
 }
 
 /// Whether a headline should not begin or end here.
 fn is_bad_end(word: &Word<'_>, options: &Options) -> bool {
-    !counts(word) || (word.text.chars().count() <= options.short_word && word.operands.is_empty())
+    use Kind::{Entity, Float, Integer, Protocol, Scientific, Unsigned, Version};
+    let is_symbol =
+        matches!(word.kind, Entity | Float | Integer | Protocol | Scientific | Unsigned | Version);
+    (is_symbol || !counts(word) || word.text.len() <= options.short_word)
+        && word.operands.is_empty()
 }
 
-fn satisfied(query: &Query, operands: &[&Operand], present: &[bool]) -> bool {
+/// Sets of places of which a cover needs one each; `None` if the document does not match.
+fn required(query: &Query, lookup: Lookup<'_>) -> Option<Vec<Places>> {
     limits::check();
     match query {
-        Query::Empty | Query::Stop => false,
-        Query::Word(operand) => {
-            operands.iter().zip(present).any(|(other, present)| *present && *other == operand)
+        Query::Not(inner) => required(inner, lookup).is_none().then(Vec::new),
+        Query::And(left, right) => {
+            Some(required(left, lookup)?.into_iter().chain(required(right, lookup)?).collect())
         }
-        Query::Not(_) => true,
-        Query::And(left, right) | Query::Phrase(left, right, _) => {
-            satisfied(left, operands, present) && satisfied(right, operands, present)
-        }
-        Query::Or(left, right) => {
-            satisfied(left, operands, present) || satisfied(right, operands, present)
+        Query::Or(left, right) => match (required(left, lookup), required(right, lookup)) {
+            (Some(left), Some(right)) if !left.is_empty() && !right.is_empty() => {
+                let either = |one: &Places, other: &Places| {
+                    let mut at = [&one.at[..], &other.at].concat();
+                    at.sort_unstable();
+                    Places { at, width: one.width.max(other.width), negated: false }
+                };
+                Some(
+                    left.iter()
+                        .flat_map(|one| right.iter().map(move |other| either(one, other)))
+                        .checked()
+                        .collect(),
+                )
+            }
+            (left, right) => left.into_iter().chain(right).max_by_key(Vec::len),
+        },
+        Query::Empty | Query::Stop | Query::Word(_) | Query::Phrase(..) => {
+            let found = places(query, lookup).filter(|found| !found.is_nowhere())?;
+            Some(if found.negated { Vec::new() } else { vec![found] })
         }
     }
 }
@@ -183,71 +197,84 @@ fn satisfied(query: &Query, operands: &[&Operand], present: &[bool]) -> bool {
 fn covers(words: &[Word<'_>], query: &Query, operands: &[&Operand]) -> Vec<(usize, usize)> {
     let marked: Vec<usize> =
         (0..words.len()).filter(|&index| !words[index].operands.is_empty()).collect();
-    let mut list = Vec::new();
-    let mut start = 0;
-    while start < marked.len() {
-        limits::check();
-        let mut present = vec![false; operands.len()];
-        let Some(last) = (start..marked.len()).find(|&index| {
-            words[marked[index]].operands.iter().for_each(|&operand| present[operand] = true);
-            satisfied(query, operands, &present)
-        }) else {
-            break;
-        };
-        present.fill(false);
-        let first = (start..=last)
-            .rev()
-            .find(|&index| {
-                words[marked[index]].operands.iter().for_each(|&operand| present[operand] = true);
-                satisfied(query, operands, &present)
-            })
-            .unwrap_or(start);
-        list.push((marked[first], marked[last]));
-        start = first + 1;
+    let positions = |among: &[usize], operand: &Operand| {
+        let index = operands.binary_search(&operand).ok()?;
+        Some(
+            among
+                .iter()
+                .map(|at| &words[*at])
+                .filter(|word| word.operands.contains(&index))
+                .map(|word| word.position)
+                .collect(),
+        )
+    };
+    let required = required(query, &|operand| positions(&marked, operand)).unwrap_or_default();
+    let next = |from: i32| {
+        let ends: Option<Vec<i32>> = required
+            .iter()
+            .map(|set| set.at.get(set.at.partition_point(|end| *end < from)).copied())
+            .collect();
+        let end = ends?.into_iter().max()?;
+        let starts = required
+            .iter()
+            .map(|set| set.at[set.at.partition_point(|at| at - set.width <= end) - 1] - set.width);
+        Some((starts.min()?.max(from), end))
+    };
+    let before = |position: i32| marked.partition_point(|at| words[*at].position < position);
+    std::iter::successors(next(0), |(start, _)| next(start + 1))
+        .checked()
+        .filter_map(|(start, end)| {
+            let among = marked.get(before(start)..before(end + 1))?;
+            holds(query, &|operand| positions(among, operand))
+                .then_some((*among.first()?, *among.last()?))
+        })
+        .collect()
+}
+
+/// Grows or cuts a cover to the wanted length, avoiding bad ends.
+fn fitted(
+    words: &[Word<'_>],
+    (first, last): (usize, usize),
+    options: &Options,
+) -> std::ops::Range<usize> {
+    let (most, least) = (options.most_words, options.least_words);
+    let size = |at: usize| usize::from(counts(&words[at]));
+    let is_bad = |at: usize| is_bad_end(&words[at], options);
+    let (mut start, mut end, mut count) = (first, first, 0);
+    while end <= last && count < most {
+        (count, end) = (count + size(end), end + 1);
     }
-    list
+    if count >= most {
+        for at in (first..=end.min(last)).rev() {
+            if count <= least || !is_bad(at) {
+                break;
+            }
+            (count, end) = (count - size(at), at);
+        }
+        return start..end;
+    }
+    while end < words.len() && count < most && (count < least || is_bad(end - 1)) {
+        (count, end) = (count + size(end), end + 1);
+    }
+    while start > 0 && count < most && (count < least || is_bad(start)) {
+        (count, start) = (count + size(start - 1), start - 1);
+    }
+    start..end
 }
 
-fn words_in(words: &[Word<'_>], range: std::ops::Range<usize>) -> usize {
-    words[range].iter().filter(|word| counts(word)).count()
-}
-
-/// The best cover, grown to the wanted length.
+/// The best cover: complete if possible, then with the most words of the query, then with a good end.
 fn stretch(
     words: &[Word<'_>],
     covers: &[(usize, usize)],
     options: &Options,
 ) -> std::ops::Range<usize> {
-    let mut best: Option<(usize, bool, std::ops::Range<usize>)> = None;
-    for &(first, last) in covers {
-        limits::check();
-        let mut range = first..last + 1;
-        while words_in(words, range.clone()) > options.most_words {
-            limits::check();
-            range.end -= 1;
-        }
-        let mut count = words_in(words, range.clone());
-        // To the right until there are enough words and the last is a good one.
-        while range.end < words.len()
-            && (count < options.least_words || is_bad_end(&words[range.end - 1], options))
-            && count < options.most_words
-        {
-            count += usize::from(counts(&words[range.end]));
-            range.end += 1;
-        }
-        while range.start > 0 && count < options.least_words {
-            range.start -= 1;
-            count += usize::from(counts(&words[range.start]));
-        }
+    let candidates =
+        covers.iter().rev().checked().map(|cover| (fitted(words, *cover, options), cover.1));
+    let best = candidates.max_by_key(|(range, last)| {
         let marked = words[range.clone()].iter().filter(|word| !word.operands.is_empty()).count();
-        let good = !is_bad_end(&words[range.end - 1], options);
-        if best.as_ref().is_none_or(|(most, best_good, _)| {
-            marked > *most || (marked == *most && good && !best_good)
-        }) {
-            best = Some((marked, good, range));
-        }
-    }
-    if let Some((_, _, range)) = best {
+        (range.end > *last, marked, !is_bad_end(&words[range.end - 1], options))
+    });
+    if let Some((range, _)) = best {
         return range;
     }
     let mut end = 0;
@@ -357,11 +384,11 @@ fn grown(
 
 fn written(words: &[Word<'_>], range: std::ops::Range<usize>, options: &Options) -> String {
     let mut out = String::new();
-    for word in &words[range] {
+    for word in words[range].iter().filter(|word| !has_parts(word.kind)) {
         limits::check();
         if word.operands.is_empty() {
             // Markup of the document would mix with the headline's own.
-            out.push_str(if word.kind == Kind::Tag { " " } else { word.text });
+            out.push_str(if word.kind == Kind::Tag && !options.all { " " } else { word.text });
         } else {
             out.push_str(&options.start);
             out.push_str(word.text);
@@ -377,7 +404,7 @@ fn options_of(arguments: &[Datum]) -> SqlResult<&str> {
 }
 
 /// The headlines of all strings that are values of a `jsonb` document.
-pub(super) fn of_jsonb(configuration: Configuration, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(super) fn of_jsonb(configuration: &Configuration, arguments: &[Datum]) -> SqlResult<Datum> {
     let (query, options) = (Query::parse(text(arguments, 1)?)?, options_of(arguments)?);
     let shown = |value: &str| headline(configuration, value, &query, options);
     fn walk(value: &Json, shown: &dyn Fn(&str) -> SqlResult<String>) -> SqlResult<Json> {
@@ -398,7 +425,7 @@ pub(super) fn of_jsonb(configuration: Configuration, arguments: &[Datum]) -> Sql
 }
 
 /// As [`of_jsonb`], of a `json` text, which keeps its order of keys and the form of its numbers.
-pub(super) fn of_json(configuration: Configuration, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(super) fn of_json(configuration: &Configuration, arguments: &[Datum]) -> SqlResult<Datum> {
     let (query, options) = (Query::parse(text(arguments, 1)?)?, options_of(arguments)?);
     let source = text(arguments, 0)?;
     let bytes = source.as_bytes();

@@ -1,6 +1,6 @@
 //! `ts_rank` and `ts_rank_cd`, by PostgreSQL's formulas and in its precision.
 
-use types::text_search::{Operand, Position, Query, Vector};
+use types::text_search::{Operand, Position, Query, Vector, holds};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::array;
@@ -181,23 +181,18 @@ struct Place {
     operands: Vec<usize>,
 }
 
-fn satisfied(query: &Query, operands: &[&Operand], present: &[bool]) -> bool {
-    limits::check();
-    match query {
-        Query::Empty | Query::Stop => false,
-        Query::Word(operand) => operands
-            .iter()
-            .position(|other| *other == operand)
-            .is_some_and(|index| present.get(index).copied().unwrap_or(false)),
-        // What must not occur says nothing about how close the rest is.
-        Query::Not(_) => true,
-        Query::And(left, right) | Query::Phrase(left, right, _) => {
-            satisfied(left, operands, present) && satisfied(right, operands, present)
-        }
-        Query::Or(left, right) => {
-            satisfied(left, operands, present) || satisfied(right, operands, present)
-        }
-    }
+/// Whether the query is true of these places alone.
+fn satisfied(query: &Query, operands: &[&Operand], places: &[Place]) -> bool {
+    holds(query, &|operand| {
+        let index = operands.binary_search(&operand).ok()?;
+        Some(
+            places
+                .iter()
+                .filter(|place| place.operands.contains(&index))
+                .map(|place| place.at.into())
+                .collect(),
+        )
+    })
 }
 
 /// `ts_rank_cd`: by how dense the covers are, the shortest stretches that satisfy the query.
@@ -282,24 +277,7 @@ fn cover(
     operands: &[&Operand],
     start: usize,
 ) -> Option<(usize, usize)> {
-    let mut present = vec![false; operands.len()];
-    let mut last = None;
-    for (index, place) in places.iter().enumerate().skip(start) {
-        limits::check();
-        place.operands.iter().for_each(|&operand| present[operand] = true);
-        if satisfied(query, operands, &present) {
-            last = Some(index);
-            break;
-        }
-    }
-    let last = last?;
-    present.fill(false);
-    for index in (start..=last).rev() {
-        limits::check();
-        places[index].operands.iter().for_each(|&operand| present[operand] = true);
-        if satisfied(query, operands, &present) {
-            return Some((index, last));
-        }
-    }
-    None
+    let last =
+        (start..places.len()).find(|last| satisfied(query, operands, &places[start..=*last]))?;
+    Some(((start..=last).rfind(|first| satisfied(query, operands, &places[*first..=last]))?, last))
 }

@@ -73,7 +73,24 @@ fn compare(left: &Node, right: &Node) -> Ordering {
     }
 }
 
+pub(super) fn structural_order(left: Query, right: Query) -> Ordering {
+    Node::of(left)
+        .zip(Node::of(right))
+        .map_or(Ordering::Equal, |(left, right)| compare(&left, &right))
+}
+
 impl Node {
+    /// Sorts every list without merging any.
+    fn sort(&mut self) {
+        limits::check();
+        if let Node::Operator { operator, children, .. } = self {
+            children.iter_mut().for_each(Node::sort);
+            if !matches!(operator, Operator::Phrase(_)) {
+                children.sort_by(compare);
+            }
+        }
+    }
+
     fn of(query: Query) -> Option<Node> {
         limits::check();
         let (operator, parts) = match query {
@@ -91,11 +108,13 @@ impl Node {
     }
 
     fn into_query(self) -> Query {
-        let (operator, children) = match self {
+        let (operator, mut children) = match self {
             Node::Word(operand) => return Query::Word(operand),
             Node::Operator { operator, children, .. } => (operator, children),
         };
         limits::check_depth(children.len(), Query::MAX_OPERATORS);
+        // The first two are joined first, then the others from the end.
+        children.get_mut(2..).unwrap_or_default().reverse();
         let mut whole: Option<Query> = None;
         for child in children.into_iter().map(Node::into_query) {
             whole = Some(match (whole, operator) {
@@ -165,7 +184,11 @@ impl Node {
         }
         let mut kept: Vec<Node> =
             children.into_iter().filter_map(|child| child.replaced(target, substitute)).collect();
-        kept.extend(added);
+        if let Some(mut added) = added {
+            added.sort();
+            kept.push(added);
+            kept.sort_by(compare);
+        }
         if operator != Operator::Not && kept.len() == 1 {
             return kept.pop();
         }

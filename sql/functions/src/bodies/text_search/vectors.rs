@@ -49,11 +49,13 @@ pub(crate) fn tsvector_length(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
 
 pub(crate) fn tsvector_setweight(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let wanted = weight(byte(arguments, 1)?)?;
-    let chosen = if arguments.len() > 2 { Some(texts(arguments, 2)?) } else { None };
+    let chosen = if arguments.len() > 2 { Some(&array(arguments, 2)?.elements) } else { None };
     let mut vector = vector(arguments, 0)?;
     for lexeme in &mut vector.lexemes {
         limits::check();
-        if chosen.as_ref().is_none_or(|chosen| chosen.contains(&lexeme.word)) {
+        if chosen.is_none_or(|chosen| {
+            chosen.iter().any(|word| matches!(word, Datum::Text(word) if **word == lexeme.word))
+        }) {
             lexeme.positions.iter_mut().for_each(|position| position.weight = wanted);
         }
     }
