@@ -342,6 +342,24 @@ impl EvalContext for StatementEnvironment {
         catalog::user_values::enum_labels(&self.catalog, type_oid)
     }
 
+    fn type_layout(&self, type_oid: Oid) -> Option<functions::context::TypeLayout> {
+        catalog::user_values::layout(&self.catalog, type_oid)
+    }
+
+    fn text_search_mappings(
+        &self,
+        configuration: Oid,
+    ) -> Option<functions::bodies::text_search::Mappings> {
+        self.catalog.text_search_object(configuration)?.mappings().cloned()
+    }
+
+    fn text_search_dictionary(
+        &self,
+        dictionary: Oid,
+    ) -> Option<functions::bodies::text_search::Dictionary> {
+        self.catalog.text_search_object(dictionary)?.dictionary()
+    }
+
     fn range_element(&self, type_oid: Oid) -> Option<Oid> {
         catalog::user_values::range_element(&self.catalog, type_oid)
     }
@@ -399,6 +417,10 @@ impl TypeCatalog for StatementEnvironment {
 
     fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)> {
         self.catalog.range_row(type_oid)
+    }
+
+    fn is_installed(&self, extension: &str) -> bool {
+        self.catalog.is_installed(extension)
     }
 
     fn made_cast(&self, source: Oid, target: Oid) -> Option<&'static CastDef> {

@@ -23,6 +23,7 @@ pub enum Descriptor {
     RowSecurity(crate::row_security::RowSecurity),
     Operator(crate::operators::Operator),
     Cast(crate::operators::Cast),
+    TextSearch(crate::pg_catalog::text_search::TextSearchObject),
 }
 
 /// Who may do what: PostgreSQL's aclitem.

@@ -10,6 +10,7 @@ use crate::descriptor::{Routine, UserType, UserTypeKind};
 use crate::facts;
 use crate::names::{qualified, quote_identifier};
 use crate::pg_catalog::routines::function_schema;
+use crate::pg_catalog::text_search;
 use crate::scope::{format_type, part_oid};
 use crate::snapshot::{Catalog, PG_CATALOG, TEMPORARY_SCHEMA};
 use crate::system::SystemContext;
@@ -140,7 +141,9 @@ pub fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
     if let Some(info) = types::builtin::type_by_name(name) {
         let extension = functions::extensions::of_type(info.oid);
         let is_here = |name| catalog.extensions().any(|e| e.name == name && e.schema == schema);
-        if schema == PG_CATALOG || extension.is_some_and(is_here) {
+        if (schema == PG_CATALOG && functions::extensions::is_usable(catalog, extension))
+            || extension.is_some_and(is_here)
+        {
             return Some(info.oid);
         }
     }
@@ -172,7 +175,9 @@ pub fn type_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> O
         }
         _ => name.to_owned(),
     };
-    if let Some(found) = types::builtin::type_by_sql_name(&plain) {
+    if let Some(found) = types::builtin::type_by_sql_name(&plain)
+        && functions::extensions::is_usable(catalog, functions::extensions::of_type(found))
+    {
         return Some(found);
     }
     // `interval day to second`: which fields it has is a modifier, too.
@@ -627,10 +632,13 @@ pub fn object_by_name(
                 )
             })
         }
-        _ => Err(undefined(
-            sqlstate::UNDEFINED_OBJECT,
-            format!("text search configuration \"{text}\" does not exist"),
-        )),
+        _ => text_search::find(
+            catalog,
+            &search_path(catalog, context),
+            text_search::class_of_type(reg_type),
+            &parts()?,
+        )
+        .map(|found| found.oid),
     }
 }
 
@@ -666,6 +674,9 @@ pub fn object_name(
     match reg_type {
         oid::REGCLASS => relation_name(catalog, context, object),
         oid::REGTYPE => type_name(catalog, context, object),
+        oid::REGCONFIG | oid::REGDICTIONARY => {
+            text_search::name(catalog, &search_path(catalog, context), object)
+        }
         oid::REGPROC => regproc_name(catalog, context, object),
         oid::REGPROCEDURE => {
             let of_types = || {

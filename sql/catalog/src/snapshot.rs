@@ -1,6 +1,7 @@
 //! The catalog as of one timestamp: immutable, shared, cheap to derive from another.
 
 mod stored;
+mod type_numbers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,6 +19,8 @@ use crate::descriptor::{
 };
 use crate::operators::{Cast, Operator};
 use crate::present_access::PresentAccess;
+
+use crate::pg_catalog::text_search::TextSearchObject;
 use crate::row_security::RowSecurity;
 use crate::statistics::ExtendedStatistics;
 
@@ -74,6 +77,7 @@ pub struct Catalog {
     /// Source and target type → cast.
     cast_types: HashMap<(Oid, Oid), Oid>,
     statistics: BTreeMap<Oid, Arc<ExtendedStatistics>>,
+    text_search: BTreeMap<Oid, Arc<TextSearchObject>>,
     row_security: BTreeMap<Oid, Arc<RowSecurity>>,
     /// Table → its row-level security.
     secured_tables: HashMap<Oid, Oid>,
@@ -106,6 +110,7 @@ impl Descriptor {
             Descriptor::Extension(extension) => Some(extension.schema),
             Descriptor::Routine(routine) => Some(routine.schema),
             Descriptor::Statistics(statistics) => Some(statistics.schema),
+            Descriptor::TextSearch(object) => Some(object.schema),
             Descriptor::Operator(operator) => Some(operator.schema),
             Descriptor::Database(_)
             | Descriptor::Schema(_)
@@ -130,6 +135,7 @@ impl Descriptor {
             Descriptor::Extension(extension) => extension.oid,
             Descriptor::Routine(routine) => routine.oid,
             Descriptor::Statistics(statistics) => statistics.oid,
+            Descriptor::TextSearch(object) => object.oid,
             Descriptor::RowSecurity(security) => security.oid,
             Descriptor::Operator(operator) => operator.oid,
             Descriptor::Cast(cast) => cast.oid,
@@ -142,6 +148,11 @@ impl Descriptor {
         match self {
             Descriptor::Database(database) => vec![key(b'd', 0, &database.name)],
             Descriptor::Schema(schema) => vec![key(b'n', 0, &schema.name)],
+            Descriptor::TextSearch(object) => vec![key(
+                b'x',
+                object.schema,
+                &format!("{}\0{}", object.name, object.class() as Oid),
+            )],
             Descriptor::Role(role) => vec![key(b'a', 0, &role.name)],
             Descriptor::Type(user_type) => vec![key(b't', user_type.schema, &user_type.name)],
             Descriptor::Extension(extension) => vec![key(b'e', 0, &extension.name)],
@@ -149,15 +160,24 @@ impl Descriptor {
                 vec![key(b's', statistics.schema, &statistics.name)]
             }
             Descriptor::Operator(operator) => {
-                let name = format!("{}\0{}\0{}", operator.name, operator.left, operator.right);
+                let name = format!(
+                    "{}\0{}\0{}",
+                    operator.name,
+                    oid::to_stored(operator.left),
+                    oid::to_stored(operator.right)
+                );
                 vec![key(b'o', operator.schema, &name)]
             }
-            Descriptor::Cast(cast) => vec![key(b'c', cast.source, &cast.target.to_string())],
+            Descriptor::Cast(cast) => vec![key(
+                b'c',
+                oid::to_stored(cast.source),
+                &oid::to_stored(cast.target).to_string(),
+            )],
             // One for each table.
             Descriptor::RowSecurity(security) => vec![key(b'p', security.table, "")],
             Descriptor::Routine(routine) => {
                 let mut name = routine.name.clone();
-                for ty in routine.input_types() {
+                for ty in routine.input_types().into_iter().map(oid::to_stored) {
                     name.push_str(&format!("\0{ty}"));
                 }
                 vec![key(b'f', routine.schema, &name)]
@@ -174,7 +194,11 @@ impl Descriptor {
 
     pub fn encode(&self) -> Bytes {
         let mut bytes = vec![DESCRIPTOR_VERSION];
-        bytes.extend(postcard::to_stdvec(self).expect("descriptors always serialize"));
+        let serialize = |descriptor: &Descriptor| {
+            postcard::to_stdvec(descriptor).expect("descriptors always serialize")
+        };
+        let encoded = serialize(self);
+        bytes.extend(type_numbers::swapped(self, &encoded).as_ref().map_or(encoded, serialize));
         Bytes::from(bytes)
     }
 
@@ -188,14 +212,15 @@ impl Descriptor {
     /// The fields that this binary knows, and the bytes of those that a newer one has added.
     fn decode_prefix(bytes: &[u8]) -> Option<(Descriptor, &[u8])> {
         let body = bytes.strip_prefix(&[DESCRIPTOR_VERSION])?;
-        match postcard::take_from_bytes(body) {
+        let (descriptor, extra): (Descriptor, &[u8]) = match postcard::take_from_bytes(body) {
             Err(postcard::Error::DeserializeUnexpectedEnd) => {
                 let mut longer = body.to_vec();
                 longer.resize(body.len() + ADDED_BYTES, 0);
-                Some((postcard::from_bytes(&longer).ok()?, &[]))
+                (postcard::from_bytes(&longer).ok()?, &[])
             }
-            read => read.ok(),
-        }
+            read => read.ok()?,
+        };
+        Some((type_numbers::swapped(&descriptor, body).unwrap_or(descriptor), extra))
     }
 }
 
@@ -272,6 +297,9 @@ impl Catalog {
         if let Some(operator) = self.operators.get(&oid) {
             return Some(Descriptor::Operator((**operator).clone()));
         }
+        if let Some(object) = self.text_search.get(&oid) {
+            return Some(Descriptor::TextSearch((**object).clone()));
+        }
         if let Some(cast) = self.casts.get(&oid) {
             return Some(Descriptor::Cast((**cast).clone()));
         }
@@ -311,6 +339,7 @@ impl Catalog {
         }
         self.extensions.remove(&oid);
         self.statistics.remove(&oid);
+        self.text_search.remove(&oid);
         self.operators.remove(&oid);
         if let Some(cast) = self.casts.remove(&oid) {
             self.cast_types.remove(&(cast.source, cast.target));
@@ -356,6 +385,9 @@ impl Catalog {
             }
             Descriptor::Operator(operator) => {
                 self.operators.insert(operator.oid, Arc::new(operator));
+            }
+            Descriptor::TextSearch(object) => {
+                self.text_search.insert(object.oid, Arc::new(object));
             }
             Descriptor::Cast(cast) => {
                 self.cast_types.insert((cast.source, cast.target), cast.oid);
@@ -445,6 +477,15 @@ impl Catalog {
 
     pub fn statistics_by_name(&self, schema: Oid, name: &str) -> Option<&Arc<ExtendedStatistics>> {
         self.statistics.values().find(|known| known.schema == schema && known.name == name)
+    }
+
+    /// User-defined text search configurations and dictionaries.
+    pub fn text_search_objects(&self) -> impl Iterator<Item = &Arc<TextSearchObject>> {
+        self.text_search.values()
+    }
+
+    pub fn text_search_object(&self, oid: Oid) -> Option<&Arc<TextSearchObject>> {
+        self.text_search.get(&oid)
     }
 
     pub fn databases(&self) -> impl Iterator<Item = &Arc<Database>> {
@@ -666,6 +707,10 @@ impl TypeCatalog for Catalog {
         }
         let found = crate::ranges::range_type(self, type_oid)?;
         Some((found.range, found.element, found.multirange))
+    }
+
+    fn is_installed(&self, extension: &str) -> bool {
+        self.extensions().any(|known| known.name == extension)
     }
 
     fn made_cast(&self, source: Oid, target: Oid) -> Option<&'static CastDef> {

@@ -1,5 +1,6 @@
 //! Values of types that users made: enums, composites, domains, arrays of them, and row types of relations.
 
+use functions::context::TypeLayout;
 use functions::input_output::{input, receive};
 use functions::{EvalContext, TypeCatalog};
 use types::range::{parse_multirange, parse_range};
@@ -31,6 +32,18 @@ pub fn composite_fields(catalog: &Catalog, type_oid: Oid) -> Option<Vec<Composit
         (column.name.clone(), column.type_oid, column.modifier)
     };
     Some(relation.live_columns().map(field).collect())
+}
+
+pub fn layout(catalog: &Catalog, type_oid: Oid) -> Option<TypeLayout> {
+    if let Some(&UserTypeKind::Domain { base, modifier, .. }) =
+        catalog.user_type(type_oid).map(|found| &found.kind)
+    {
+        return Some(TypeLayout::Domain { base, modifier });
+    }
+    match catalog.facts(type_oid)?.element {
+        0 => composite_fields(catalog, type_oid).map(TypeLayout::Composite),
+        element => Some(TypeLayout::Array(element)),
+    }
 }
 
 /// The type of the bounds of a range or multirange type.

@@ -28,6 +28,7 @@ pub(crate) enum Object {
     Statistics(Oid),
     Operator(Oid),
     Cast(Oid),
+    TextSearch(Oid),
 }
 
 /// A dependent: `true` if it goes without being asked for.
@@ -67,6 +68,7 @@ impl Object {
             | Object::Statistics(oid)
             | Object::Operator(oid)
             | Object::Cast(oid)
+            | Object::TextSearch(oid)
             | Object::Index(_, oid)
             | Object::Constraint(_, oid)
             | Object::Trigger(_, oid)
@@ -171,7 +173,15 @@ impl Run<'_> {
                     format!("procedure {}", self.routine_text(routine))
                 }
                 Some(routine) => format!("function {}", self.routine_text(routine)),
-                None => format!("function {oid}"),
+                None => functions::tables::function(oid).map_or_else(
+                    || format!("function {oid}"),
+                    |known| {
+                        format!(
+                            "function {}",
+                            catalog::objects::function_signature(&self.catalog, known)
+                        )
+                    },
+                ),
             },
             Object::Statistics(oid) => {
                 let found = self.catalog.statistics(oid);
@@ -190,6 +200,7 @@ impl Run<'_> {
                     format!("cast from {} to {}", self.type_name(source), self.type_name(target))
                 },
             ),
+            Object::TextSearch(oid) => self.text_search_described(oid),
             Object::Type(oid) => format!("type {}", self.type_name(oid)),
             Object::Schema(oid) => format!("schema {}", self.schema_name(oid)),
             Object::Extension(oid) => {
@@ -208,6 +219,13 @@ impl Run<'_> {
     fn own_dependents(&self, object: Object) -> SqlResult<Vec<Dependent>> {
         match object {
             Object::Schema(schema) => Ok(self.in_schema(schema)),
+            Object::Extension(oid) => {
+                Ok(self.extension_members(oid).into_iter().map(|member| (member, true)).collect())
+            }
+            Object::TextSearch(oid) => Ok(self
+                .text_search_where(|known| known.needs().contains(&oid))
+                .map(|found| (found, false))
+                .collect()),
             Object::Relation(oid) => self.on_relation(oid),
             Object::Column(table, number) => self.on_column(table, number),
             Object::Type(oid) => self.on_type(oid),
@@ -224,7 +242,6 @@ impl Run<'_> {
             Object::Operator(oid) => self.on_operator(oid),
             Object::Cast(oid) => self.on_cast(oid),
             Object::Default(..)
-            | Object::Extension(_)
             | Object::Trigger(..)
             | Object::Policy(..)
             | Object::Statistics(_) => Ok(Vec::new()),
@@ -253,6 +270,9 @@ impl Run<'_> {
                 found.push((Object::Statistics(statistics.oid), false));
             }
         }
+        found.extend(
+            self.text_search_where(|known| known.schema == schema).map(|object| (object, false)),
+        );
         for extension in self.catalog.extensions().filter(|known| known.schema == schema) {
             found.push((Object::Extension(extension.oid), false));
         }

@@ -31,6 +31,7 @@ pub fn is_definition(statement: &Statement) -> bool {
         | Statement::CreateCast(_)
         | Statement::SecurityLabel(_)
         | Statement::AlterOperator(_)
+        | Statement::AlterTextSearch(_)
         | Statement::CreateStatistics(_)
         | Statement::AlterStatistics(_)
         | Statement::AlterDomain(_)
@@ -79,8 +80,7 @@ fn unsupported_name(statement: &Statement) -> Option<&'static str> {
         Statement::CreateDefinition(create) => match create.object_type {
             ObjectType::Aggregate | ObjectType::Operator => return None,
             ObjectType::Collation => "CREATE COLLATION",
-            ObjectType::TextSearchConfiguration => "CREATE TEXT SEARCH CONFIGURATION",
-            ObjectType::TextSearchDictionary => "CREATE TEXT SEARCH DICTIONARY",
+            ObjectType::TextSearchConfiguration | ObjectType::TextSearchDictionary => return None,
             ObjectType::TextSearchParser => "CREATE TEXT SEARCH PARSER",
             ObjectType::TextSearchTemplate => "CREATE TEXT SEARCH TEMPLATE",
             _ => "this CREATE statement",
@@ -113,6 +113,9 @@ pub fn execute(statement: &Statement, context: &dyn DefinitionContext) -> SqlRes
 
 /// Runs one statement on the catalog as it is by now.
 pub(crate) fn run(run: &mut Run<'_>, statement: &Statement) -> SqlResult<()> {
+    if let Some(result) = run.text_search_statement(statement) {
+        return result;
+    }
     match statement {
         Statement::Query(query) if has_into(query) => run.select_into(query),
         Statement::Truncate(truncate) => run.truncate(truncate),

@@ -40,6 +40,9 @@ impl Run<'_> {
                 | ObjectType::Aggregate => self.if_exists(drop, object, Self::routine_target)?,
                 ObjectType::Operator => self.if_exists(drop, object, Self::operator_target)?,
                 ObjectType::Cast => self.if_exists(drop, object, Self::cast_target)?,
+                ObjectType::TextSearchConfiguration | ObjectType::TextSearchDictionary => {
+                    self.if_exists(drop, object, Self::text_search_target)?
+                }
                 ObjectType::Trigger => self.trigger_target(drop, object)?,
                 ObjectType::Policy => self.policy_target(drop, object)?,
                 ObjectType::Statistics => self.statistics_target(drop, &name_in(object)?)?,
@@ -185,7 +188,11 @@ impl Run<'_> {
                     let message = format!("extension \"{}\" does not exist", name.name());
                     self.missing(drop, message, sqlstate::UNDEFINED_OBJECT)?;
                 }
-                Ok(found.map(Object::Extension))
+                found
+                    .map(|oid| {
+                        self.require_extension_owner(name.name()).map(|()| Object::Extension(oid))
+                    })
+                    .transpose()
             }
             _ if drop.if_exists => {
                 self.notice(
@@ -401,6 +408,9 @@ impl Run<'_> {
                         tables.entry(of.parent).or_default();
                     }
                 }
+                // Members of extensions are built in.
+                Object::Routine(oid) | Object::Operator(oid) | Object::TextSearch(oid)
+                    if oid < types::oid::FIRST_USER_OID => {}
                 // Types of arrays and rows are in the descriptor that they belong to.
                 Object::Type(oid) if self.catalog.user_type(oid).is_none() => {}
                 Object::Type(oid)
@@ -408,6 +418,7 @@ impl Run<'_> {
                 | Object::Extension(oid)
                 | Object::Statistics(oid)
                 | Object::Cast(oid)
+                | Object::TextSearch(oid)
                 | Object::Routine(oid) => {
                     changes.push(DescriptorChange::Remove(oid));
                 }

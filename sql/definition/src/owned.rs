@@ -97,6 +97,7 @@ impl Run<'_> {
             .chain(types.map(|known| Object::Type(known.oid)))
             .chain(routines.map(|known| Object::Routine(known.oid)))
             .chain(operators.map(|known| Object::Operator(known.oid)))
+            .chain(self.text_search_where(|known| roles.contains(&known.owner)))
             .chain(statistics.map(|known| Object::Statistics(known.oid)))
             .collect()
     }
@@ -188,6 +189,14 @@ impl Run<'_> {
             let mut user_type = catalog::UserType { owner: new, ..(**known).clone() };
             pass_on(&mut user_type.grants, old, new);
             changed.push(Descriptor::Type(user_type));
+        }
+        for known in catalog.text_search_objects().filter(|known| known.owner == old) {
+            changed.push(Descriptor::TextSearch(
+                catalog::pg_catalog::text_search::TextSearchObject {
+                    owner: new,
+                    ..(**known).clone()
+                },
+            ));
         }
         for known in catalog.operators().filter(|known| known.owner == old) {
             let operator = catalog::operators::Operator { owner: new, ..(**known).clone() };

@@ -491,6 +491,9 @@ impl Run<'_> {
             self.put_type(user_type);
             return self.rename_in_texts([&old, &type_name], [&schema.name, &type_name]);
         }
+        if alter.object_type == ObjectType::Extension {
+            return self.set_extension_schema(name.name(), &alter.schema);
+        }
         if alter.object_type == ObjectType::Statistics {
             return self.set_statistics_schema(&name, &alter.schema);
         }

@@ -396,6 +396,9 @@ impl Run<'_> {
             let shown = self.routine_text(routine);
             note(routine.owner, &routine.grants, format!("{kind} {shown}"));
         }
+        for object in self.catalog.text_search_objects() {
+            note(object.owner, &None, self.text_search_described(object.oid));
+        }
         for operator in self.catalog.operators() {
             note(operator.owner, &None, format!("operator {}", self.operator_text(operator)));
         }
@@ -565,6 +568,10 @@ impl Run<'_> {
             Some(schema) => self.schema_named(schema)?.oid,
             None => self.context.search_path().first().copied().unwrap_or(PUBLIC),
         };
+        if functions::extensions::needs_creation(name) {
+            self.context
+                .require_version(protocol::ClusterVersion::V2, &format!("extension \"{name}\""))?;
+        }
         let version = create.version.clone().unwrap_or_else(|| (*version).to_owned());
         let comment = Some((*comment).to_owned());
         let extension =

@@ -26,7 +26,10 @@ impl Run<'_> {
             [.., schema, last] => (Some(schema.clone()), last.clone()),
         };
         let builtin = builtin_type_by_name(&last).filter(|found| match schema.as_deref() {
-            None | Some("pg_catalog") => true,
+            None | Some("pg_catalog") => functions::extensions::is_usable(
+                &self.catalog,
+                functions::extensions::of_type(*found),
+            ),
             Some(schema) => functions::extensions::of_type(*found)
                 .is_some_and(|extension| self.catalog.has_extension(schema, extension)),
         });

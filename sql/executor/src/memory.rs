@@ -116,7 +116,8 @@ pub fn row_bytes(row: &Row) -> usize {
 pub fn datum_bytes(datum: &Datum) -> usize {
     limits::check();
     let outside = match datum {
-        Datum::Text(text) | Datum::Citext(text) => 16 + text.len(),
+        Datum::Hstore(map) => map.size_bytes() + 48 * map.pairs().len(),
+        Datum::Text(text) | Datum::Citext(text) | Datum::Ltree(text) => 16 + text.len(),
         Datum::Bytea(bytes) => 16 + bytes.len(),
         Datum::Numeric(_) => 48,
         Datum::Uuid(_) | Datum::Interval(_) => 32,

@@ -284,6 +284,8 @@ fn description(scope: &Scope<'_>, object: Oid, class: Option<&str>, part: i32) -
         "pg_cast" => constraints::CAST_CATALOG,
         "pg_trigger" => constraints::TRIGGER_CATALOG,
         "pg_extension" => constraints::EXTENSION_CATALOG,
+        "pg_ts_config" => crate::pg_catalog::text_search::Class::Configuration as Oid,
+        "pg_ts_dict" => crate::pg_catalog::text_search::Class::Dictionary as Oid,
         "pg_policy" => constraints::POLICY_CATALOG,
         "pg_statistic_ext" => constraints::STATISTICS_CATALOG,
         _ => 0,

@@ -47,9 +47,14 @@ pub(super) fn call(
         "pg_opfamily_is_visible" => is_fixed("pg_opfamily", object),
         "pg_collation_is_visible" => is_fixed("pg_collation", object),
         "pg_ts_parser_is_visible" => is_fixed("pg_ts_parser", object),
-        "pg_ts_dict_is_visible" => is_fixed("pg_ts_dict", object),
-        "pg_ts_config_is_visible" => is_fixed("pg_ts_config", object),
-        "pg_ts_template_is_visible" => is_fixed("pg_ts_template", object),
+        "pg_ts_dict_is_visible" | "pg_ts_config_is_visible" | "pg_ts_template_is_visible" => {
+            crate::pg_catalog::text_search::is_visible(
+                catalog,
+                &objects::search_path(catalog, context),
+                object,
+            )
+            .map_or(Datum::Null, Datum::Bool)
+        }
         "pg_conversion_is_visible" => Datum::Null,
         "regclass" => {
             return Some(

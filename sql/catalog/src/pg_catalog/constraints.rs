@@ -309,6 +309,9 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
     for extension in scope.catalog.extensions() {
         add(extension.oid, EXTENSION_CATALOG, 0, &extension.comment);
     }
+    for object in scope.catalog.text_search_objects() {
+        add(object.oid, object.class() as Oid, 0, &object.comment);
+    }
     for statistics in scope.catalog.extended_statistics() {
         add(statistics.oid, STATISTICS_CATALOG, 0, &statistics.comment);
     }

@@ -79,6 +79,7 @@ pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
     }
     super::operators::dependencies(scope, &mut rows);
     own_dependencies(scope, &mut rows);
+    of_text_search(scope.catalog, &mut rows);
     rows
 }
 
@@ -292,5 +293,29 @@ fn of_constraint(
             on_columns(&key.parent_columns, key.parent, 'n', rows);
             rows.push(dependency(own, (CLASS_CATALOG, key.parent_index, 0), 'n'));
         }
+    }
+}
+
+fn of_text_search(catalog: &crate::Catalog, rows: &mut Vec<Row>) {
+    use crate::pg_catalog::text_search::{TextSearchObject, by_oid, members};
+    let address = |object: &TextSearchObject| (object.class() as Oid, object.oid, 0);
+    for object in catalog.text_search_objects() {
+        let needed = object
+            .needs()
+            .into_iter()
+            .filter_map(|needed| by_oid(catalog, needed))
+            .map(|needed| address(&needed));
+        rows.extend(
+            needed
+                .chain([(NAMESPACE_CATALOG, object.schema, 0)])
+                .map(|on| dependency(address(object), on, 'n')),
+        );
+    }
+    for extension in catalog.extensions() {
+        rows.extend(
+            members(extension).iter().map(|member| {
+                dependency(address(member), (EXTENSION_CATALOG, extension.oid, 0), 'e')
+            }),
+        );
     }
 }

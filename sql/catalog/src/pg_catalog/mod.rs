@@ -4,10 +4,12 @@ pub mod activity;
 pub mod classes;
 pub mod constraints;
 mod dependencies;
+mod extensions;
 mod operators;
 pub mod partitions;
 mod roles;
 pub mod routines;
+pub mod text_search;
 mod user_types;
 mod views;
 
@@ -23,6 +25,12 @@ const HNSW: Oid = 9_961;
 /// All rows, or those that the query's equalities leave. Relations not listed have only fixed rows, or none: there is
 /// nothing of their kind (rules, publications …).
 pub fn rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
+    let mut rows = base_rows(scope)?;
+    extensions::adapt(scope.catalog, &scope.relation.name, &mut rows);
+    Ok(rows)
+}
+
+fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     Ok(match scope.relation.name.as_str() {
         "pg_class" => {
             let mut rows = classes::pg_class(scope);
@@ -55,6 +63,9 @@ pub fn rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_operator" => operators::pg_operator(scope),
         "pg_cast" => operators::pg_cast(scope),
         "pg_aggregate" => operators::pg_aggregate(scope),
+        name @ ("pg_ts_config" | "pg_ts_config_map" | "pg_ts_dict" | "pg_ts_template") => {
+            text_search::rows(scope.catalog, name)
+        }
         "pg_extension" => routines::pg_extension(scope),
         "pg_available_extensions" => routines::pg_available_extensions(scope),
         "pg_authid" => roles::pg_authid(scope),

@@ -252,8 +252,11 @@ pub fn pg_extension(scope: &Scope<'_>) -> Vec<Row> {
 
 /// Extensions whose functions are built in; CREATE EXTENSION only records that they were asked for.
 pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
+    ("btree_gin", "1.3", "support for indexing common datatypes in GIN"),
     ("btree_gist", "1.7", "support for indexing common datatypes in GiST"),
     ("citext", "1.6", "data type for case-insensitive character strings"),
+    ("hstore", "1.8", "data type for storing sets of (key, value) pairs"),
+    ("ltree", "1.2", "data type for hierarchical tree-like structures"),
     (
         "pg_stat_statements",
         "1.10",
@@ -262,6 +265,7 @@ pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
     ("pg_trgm", "1.6", "text similarity measurement and index searching based on trigrams"),
     ("pgcrypto", "1.3", "cryptographic functions"),
     ("plpgsql", "1.0", "PL/pgSQL procedural language"),
+    ("unaccent", "1.1", "text search dictionary that removes accents"),
     ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
     ("vector", "0.8.0", "vector data type and ivfflat and hnsw access methods"),
 ];

@@ -3,19 +3,17 @@
 
 use std::sync::Arc;
 
+use functions::type_catalog::{base_type, category};
 use syntax::ast;
 use types::json::Json;
 use types::numeric::Numeric;
-use types::{Datum, Oid, SqlResult, SqlType, oid, sqlstate};
+use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use super::expressions::constant;
 use super::type_names::resolve_type;
 use super::{Binder, error, unsupported};
 use crate::expression::Expr;
 use crate::walk::type_of;
-
-/// Types may contain each other this deep in a row that JSON is read into.
-const MAXIMUM_NESTING: usize = 32;
 
 /// `json_populate_record`, `json_populate_recordset` and their `jsonb` forms.
 const POPULATE: [Oid; 4] = [3960, 3961, 3209, 3475];
@@ -41,57 +39,55 @@ pub fn row_source(function: Oid) -> Option<&'static functions::FunctionDef> {
     functions::tables::functions_named(source).first().copied()
 }
 
+fn utf8() -> Expr {
+    constant(Datum::text("UTF8"), oid::NAME)
+}
+
+fn check_encoding(encoding: Option<&str>, location: u32) -> SqlResult<()> {
+    match encoding {
+        None | Some("utf8") => Ok(()),
+        Some("utf16" | "utf32") => Err(unsupported("unsupported JSON encoding", location)
+            .hint("Only UTF8 JSON encoding is supported.")),
+        Some(other) => Err(SqlError::new(
+            sqlstate::INVALID_PARAMETER_VALUE,
+            format!("unrecognized JSON encoding: {other}"),
+        )),
+    }
+}
+
 impl Binder<'_> {
     /// The fields of a row as the functions that read JSON take them.
     pub fn field_list(&self, function: &str, fields: &[(String, SqlType)]) -> Expr {
-        let name = Json::String(function.to_owned());
-        let list = Json::Array(vec![name, self.described(fields, 0)]);
-        constant(Datum::Jsonb(Arc::new(list)), oid::JSONB)
+        self.row_shape(function, oid::RECORD, fields)
     }
 
-    fn described(&self, fields: &[(String, SqlType)], depth: usize) -> Json {
+    /// The shape of the result, as the functions that read JSON take it.
+    pub fn row_shape(&self, function: &str, row_type: Oid, fields: &[(String, SqlType)]) -> Expr {
         let number = |value: i64| Json::Number(Numeric::from(value));
-        let list = fields.iter().map(|(name, ty)| {
-            let nested = |ty: Oid| match self.composite_fields(ty) {
-                Some(inner) if depth < MAXIMUM_NESTING => self.described(&inner, depth + 1),
-                _ => Json::Null,
-            };
-            let inner = match self.catalog.types().facts(ty.oid).map_or(0, |facts| facts.element) {
-                0 => nested(ty.oid),
-                element => Json::object(vec![
-                    ("element".to_owned(), number(element.into())),
-                    ("fields".to_owned(), nested(element)),
-                ]),
-            };
+        let fields = fields.iter().map(|(name, ty)| {
             Json::Array(vec![
                 Json::String(name.clone()),
                 number(ty.oid.into()),
                 number(ty.modifier.into()),
-                inner,
             ])
         });
-        Json::Array(list.collect())
+        let shape = vec![
+            Json::String(function.to_owned()),
+            Json::Array(fields.collect()),
+            number(row_type.into()),
+        ];
+        constant(Datum::Jsonb(Arc::new(Json::Array(shape))), oid::JSONB)
     }
 
-    /// The fields of what `json_populate_record` makes, or why they are not known.
+    /// The fields of what `json_populate_record` returns. Those of an anonymous record are known only when it runs.
     pub fn populated_fields(
         &self,
         ty: Oid,
         name: &str,
         location: u32,
     ) -> SqlResult<Vec<(String, SqlType)>> {
-        self.composite_fields(ty).ok_or_else(|| {
-            if ty == oid::RECORD {
-                return error(
-                    sqlstate::INVALID_PARAMETER_VALUE,
-                    format!("could not determine row type for result of {name}"),
-                    location,
-                )
-                .hint(
-                    "Provide a non-null record argument, or call the function in the FROM clause \
-                     using a column definition list.",
-                );
-            }
+        let fields = self.composite_fields(base_type(self.catalog.types(), ty));
+        fields.or((ty == oid::RECORD).then(Vec::new)).ok_or_else(|| {
             error(
                 sqlstate::DATATYPE_MISMATCH,
                 format!("first argument of {name} must be a row type"),
@@ -102,10 +98,47 @@ impl Binder<'_> {
 
     fn json_value(&mut self, argument: &ast::JsonArgument, location: u32) -> SqlResult<Expr> {
         let value = self.expr(&argument.value)?;
-        if argument.format_json && !matches!(type_of(&value).oid, oid::JSON | oid::JSONB) {
-            return self.explicit_cast(value, SqlType::new(oid::JSON), location);
+        let ty = base_type(self.catalog.types(), type_of(&value).oid);
+        let mismatch = |message| Err(error(sqlstate::DATATYPE_MISMATCH, message, location));
+        check_encoding(argument.encoding.as_deref(), location)?;
+        let text = match ty {
+            _ if !argument.format_json => return Ok(value),
+            oid::BYTEA => self.call_by_name("convert_from", vec![value, utf8()], location)?,
+            _ if argument.encoding.is_some() => {
+                return mismatch("JSON ENCODING clause is only allowed for bytea input type");
+            }
+            oid::JSON | oid::JSONB => return Ok(value),
+            _ if ty == oid::UNKNOWN || category(self.catalog.types(), ty) == 'S' => value,
+            _ => return mismatch("cannot use non-string types with explicit FORMAT JSON clause"),
+        };
+        self.explicit_cast(text, SqlType::new(oid::JSON), location)
+    }
+
+    /// Converts the result to the type after RETURNING.
+    fn json_returning(
+        &mut self,
+        built: Expr,
+        json: &ast::JsonExpr,
+        default: Oid,
+    ) -> SqlResult<Expr> {
+        let location = json.location;
+        let ty = match &json.returning {
+            Some(returning) => resolve_type(returning, self.catalog)?,
+            None if type_of(&built).oid == default => return Ok(built),
+            None => SqlType::new(default),
+        };
+        check_encoding(json.returning_encoding.as_deref(), location)?;
+        if ty.oid == oid::BYTEA {
+            let text = self.explicit_cast(built, SqlType::new(oid::TEXT), location)?;
+            return self.call_by_name("convert_to", vec![text, utf8()], location);
         }
-        Ok(value)
+        if json.returning_encoding.is_some() {
+            return Err(unsupported(
+                "cannot set JSON encoding for non-bytea output types",
+                location,
+            ));
+        }
+        self.explicit_cast(built, ty, location)
     }
 
     pub fn json_constructor(&mut self, json: &ast::JsonExpr) -> SqlResult<Expr> {
@@ -113,6 +146,8 @@ impl Binder<'_> {
         let unique = modifier("with unique");
         let flag = |value: bool| constant(Datum::Bool(value), oid::BOOL);
         let location = json.location;
+        // One `jsonb` value makes the result `jsonb`.
+        let mut has_jsonb = false;
         let built = match json.function.as_str() {
             "json_object" => {
                 let mut arguments = vec![flag(modifier("absent on null")), flag(unique)];
@@ -123,10 +158,15 @@ impl Binder<'_> {
                     arguments.push(self.expr(key)?);
                     arguments.push(self.json_value(argument, location)?);
                 }
+                has_jsonb = arguments.iter().any(|value| type_of(value).oid == oid::JSONB);
                 self.call_by_name("json_object_constructor", arguments, location)?
             }
             "json_array" => match &json.query {
                 Some(query) => {
+                    // Binding it as a scalar subquery checks that it has one column.
+                    if let Ok(scalar) = syntax::parse_expression(&format!("({query})")) {
+                        has_jsonb = type_of(&self.expr(&scalar)?).oid == oid::JSONB;
+                    }
                     let aggregate = format!(
                         "(SELECT json_agg_strict(json_array_query.item) FROM ({query}) AS json_array_query(item))"
                     );
@@ -139,6 +179,7 @@ impl Binder<'_> {
                     for argument in &json.arguments {
                         arguments.push(self.json_value(argument, location)?);
                     }
+                    has_jsonb = arguments.iter().any(|value| type_of(value).oid == oid::JSONB);
                     self.call_by_name("json_array_constructor", arguments, location)?
                 }
             },
@@ -150,13 +191,7 @@ impl Binder<'_> {
                 ));
             }
         };
-        match &json.returning {
-            Some(returning) => {
-                let ty = resolve_type(returning, self.catalog)?;
-                self.explicit_cast(built, ty, location)
-            }
-            None => Ok(built),
-        }
+        self.json_returning(built, json, if has_jsonb { oid::JSONB } else { oid::JSON })
     }
 
     /// `JSON_ARRAYAGG` and `JSON_OBJECTAGG` as the aggregate that does the same.
@@ -179,7 +214,19 @@ impl Binder<'_> {
         let Some(argument) = json.arguments.first() else {
             return Err(unsupported("an aggregate needs a value", json.location));
         };
-        let values = argument.key.iter().chain(Some(&argument.value)).cloned().collect();
+        check_encoding(argument.encoding.as_deref(), json.location)?;
+        let written = argument.value.to_string();
+        let typed = match (argument.format_json, &argument.encoding) {
+            (true, Some(_)) => Some(format!("pg_catalog.convert_from({written}, 'UTF8')::json")),
+            (true, None) => Some(format!("({written})::json")),
+            // The aggregate is polymorphic, so an untyped literal needs a type.
+            _ => (written == "NULL" || written.starts_with('\''))
+                .then(|| format!("COALESCE({written})")),
+        };
+        let value = typed
+            .and_then(|typed| syntax::parse_expression(&typed).ok())
+            .unwrap_or_else(|| argument.value.clone());
+        let values = argument.key.iter().cloned().chain([value]).collect();
         let name = ast::ObjectName { parts: vec![name], location: json.location };
         let mut call = ast::FunctionCall::new(name, values);
         call.order_by = json.order_by.clone();

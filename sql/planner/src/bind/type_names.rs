@@ -19,7 +19,9 @@ pub fn resolve_type(name: &ast::TypeName, catalog: &dyn CatalogView) -> SqlResul
         [.., schema, last] => (Some(schema.as_str()), last.as_str()),
         [] => (None, ""),
     };
-    let builtin = builtin_type_by_name(last);
+    let builtin = builtin_type_by_name(last).filter(|found| {
+        functions::extensions::is_usable(catalog.types(), functions::extensions::of_type(*found))
+    });
     let of_extension = |schema| {
         let extension = builtin.and_then(functions::extensions::of_type);
         extension.is_some_and(|extension| catalog.has_extension(schema, extension))

@@ -486,6 +486,7 @@ pub struct JsonExpr {
     pub returning: Option<TypeName>,
     /// `FORMAT JSON` after the returned type.
     pub returning_format: bool,
+    pub returning_encoding: Option<String>,
     /// Lower-case: `with wrapper`, `keep quotes`, `absent on null`, `with unique keys`, ...
     pub modifiers: Vec<String>,
     pub on_empty: Option<JsonBehavior>,
@@ -504,6 +505,7 @@ pub struct JsonArgument {
     pub key: Option<Expr>,
     pub value: Expr,
     pub format_json: bool,
+    pub encoding: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -10,6 +10,7 @@ mod data;
 mod definition;
 mod expression;
 mod query;
+mod text_search;
 mod type_name;
 mod utility;
 
@@ -18,6 +19,7 @@ pub use data::*;
 pub use definition::*;
 pub use expression::*;
 pub use query::*;
+pub use text_search::*;
 pub use type_name::*;
 pub use utility::*;
 
@@ -156,6 +158,7 @@ pub enum Statement {
     CreateStatistics(Box<CreateStatistics>),
     AlterStatistics(AlterStatistics),
     AlterOperator(AlterOperator),
+    AlterTextSearch(AlterTextSearch),
     /// `CREATE AGGREGATE | OPERATOR | COLLATION | TEXT SEARCH ... (definition)`.
     CreateDefinition(CreateDefinition),
     CreateCast(CreateCast),

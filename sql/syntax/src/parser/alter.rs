@@ -148,6 +148,13 @@ impl Parser<'_> {
                 let policy = AlterPolicy { name, table, roles, using, with_check, location };
                 Ok(Statement::AlterPolicy(Box::new(policy)))
             }
+            (ObjectType::TextSearchDictionary, ObjectReference::Name(name)) => {
+                let options = self.definition_list()?;
+                Ok(Statement::AlterTextSearch(AlterTextSearch::Dictionary { name, options }))
+            }
+            (ObjectType::TextSearchConfiguration, ObjectReference::Name(name)) => {
+                self.alter_mapping(name).map(Statement::AlterTextSearch)
+            }
             (ObjectType::Operator, operator) => {
                 self.expect("set")?;
                 let options = self.definition_list()?;
@@ -160,6 +167,33 @@ impl Parser<'_> {
             }
             _ => Err(self.unexpected()),
         }
+    }
+
+    fn alter_mapping(&mut self, name: ObjectName) -> Parse<AlterTextSearch> {
+        let verb = self.expect_any(&["add", "alter", "drop"])?;
+        self.expect("mapping")?;
+        let if_exists = verb == "drop" && self.if_exists();
+        let mut token_types = Vec::new();
+        if verb != "alter" || !self.at("replace") {
+            self.expect("for")?;
+            token_types = self.comma_list(Self::column_name)?;
+        }
+        let change = if verb == "drop" {
+            MappingChange::Drop { if_exists }
+        } else if verb == "alter" && self.accept("replace") {
+            let old = self.object_name()?;
+            self.expect("with")?;
+            MappingChange::Replace { old, new: self.object_name()? }
+        } else {
+            self.expect("with")?;
+            let dictionaries = self.comma_list(Self::object_name)?;
+            if verb == "add" {
+                MappingChange::Add(dictionaries)
+            } else {
+                MappingChange::Set(dictionaries)
+            }
+        };
+        Ok(AlterTextSearch::Configuration { name, token_types, change })
     }
 
     fn alter_sequence(&mut self, location: Location) -> Parse<Statement> {

@@ -107,6 +107,7 @@ impl Parser<'_> {
             passing: Vec::new(),
             returning: None,
             returning_format: false,
+            returning_encoding: None,
             modifiers: Vec::new(),
             on_empty: None,
             on_error: None,
@@ -149,13 +150,22 @@ impl Parser<'_> {
         }
         if self.accept("returning") {
             json.returning = Some(self.type_name()?);
-            json.returning_format = self.accept_words(&["format", "json"]);
+            (json.returning_format, json.returning_encoding) = self.json_format()?;
         }
         self.expect_symbol(")")?;
         if word.ends_with("agg") {
             (json.filter, json.over) = self.filter_and_over()?;
         }
         Ok(Expr::Json(Box::new(json)))
+    }
+
+    /// `[FORMAT JSON [ENCODING name]]`.
+    fn json_format(&mut self) -> Parse<(bool, Option<String>)> {
+        let is_given = self.accept_words(&["format", "json"]);
+        Ok((
+            is_given,
+            (is_given && self.accept("encoding")).then(|| self.column_name()).transpose()?,
+        ))
     }
 
     fn json_argument(&mut self) -> Parse<JsonArgument> {
@@ -165,7 +175,7 @@ impl Parser<'_> {
             key = Some(value);
             value = self.expression()?;
         }
-        let format_json = self.accept_words(&["format", "json"]);
-        Ok(JsonArgument { key, value, format_json })
+        let (format_json, encoding) = self.json_format()?;
+        Ok(JsonArgument { key, value, format_json, encoding })
     }
 }
