@@ -140,6 +140,16 @@ pub struct ColumnSummary {
 pub trait SystemContext: EvalContext {
     fn current_role(&self) -> Oid;
 
+    /// Binds a definition that is stored as text; `None` if that fails or there is no binder.
+    fn bind_stored(
+        &self,
+        _owner: crate::bound::Owner<'_>,
+        _usage: crate::bound::Usage,
+        _text: &str,
+    ) -> Option<crate::bound::Tree> {
+        None
+    }
+
     /// The sessions of this node.
     fn sessions(&self) -> Vec<SessionActivity>;
 
