@@ -139,6 +139,11 @@ impl Run<'_> {
                 let names: Vec<String> =
                     option_text(options).into_iter().map(|(name, _)| name).collect();
                 table.options.retain(|(known, _)| !names.contains(known));
+                if let Some(view) = &mut table.view
+                    && names.iter().any(|name| name == "check_option")
+                {
+                    view.check_option = None;
+                }
                 self.set_options(table)
             }
             AlterTableAction::OwnerTo(role) => {
@@ -233,11 +238,17 @@ impl Run<'_> {
         if let Some(view) = &mut relation.view {
             let is_on = |wanted: &str| {
                 relation.options.iter().any(|(name, value)| {
-                    name == wanted && matches!(value.as_str(), "true" | "on" | "1" | "yes")
+                    name == wanted
+                        && matches!(value.to_lowercase().as_str(), "true" | "on" | "1" | "yes")
                 })
             };
             view.security_barrier = is_on("security_barrier");
             view.security_invoker = is_on("security_invoker");
+            if let Some((_, value)) =
+                relation.options.iter().find(|(name, _)| name == "check_option")
+            {
+                view.check_option = Some(value.to_lowercase());
+            }
         }
         let old = self.known_relation(relation.oid)?;
         // All keys change: another shard looks after them from then on.

@@ -15,6 +15,24 @@ pub(crate) static IDENTITY: FunctionDef =
 pub(crate) static CHECK_RECORD: FunctionDef =
     define("check_record", FunctionBody::TypedScalar(check_record));
 
+/// The `xmin` of the rows that the current transaction writes.
+pub(crate) static CURRENT_STAMP: FunctionDef = define(
+    "current_stamp",
+    FunctionBody::Scalar(|session, _| Ok(Datum::Oid(transaction_stamp(session)))),
+);
+
+/// The version stamp of the rows that the session's transaction writes.
+pub fn transaction_stamp(session: &dyn EvalContext) -> u32 {
+    let identity =
+        (i128::from(session.transaction_time()) << 32) ^ i128::from(session.backend_pid());
+    stamp_of(&identity.to_le_bytes())
+}
+
+/// Stamps fit `integer`, which clients compare `xmin` with, and avoid the ids 0 to 2 that PostgreSQL reserves.
+pub fn stamp_of(bytes: &[u8]) -> u32 {
+    ((types::tid::stable_hash(bytes) >> 33) as u32).max(3)
+}
+
 const fn define(name: &'static str, body: FunctionBody) -> FunctionDef {
     FunctionDef {
         oid: 0,

@@ -52,6 +52,8 @@ pub struct ColumnFacts {
 pub struct Columns {
     /// Tables whose `ctid` the statement names.
     pub addressed_tables: Vec<Oid>,
+    /// Columns that tell whether an outer join found a row, and that no whole-row reference has needed.
+    pub unused_markers: std::collections::BTreeSet<ColumnId>,
     pub facts: Vec<ColumnFacts>,
     pub subqueries: Vec<Option<Subquery>>,
     pub ctes: Vec<BoundCte>,

@@ -12,6 +12,7 @@ mod privileges;
 mod programs;
 mod row_security;
 mod statistics;
+mod system_columns;
 mod temporary;
 mod usage;
 mod vectors;

@@ -67,7 +67,11 @@ fn call(
             let value =
                 invoke(set.function, &arguments, &set.argument_types, result, context.env())?;
             let row = match value {
-                Datum::Record(fields) if set.columns.len() > 1 || set.function.gives_row() => {
+                Datum::Record(fields)
+                    if set.columns.len() > 1
+                        || set.function.gives_row()
+                        || set.function.result == oid::RECORD =>
+                {
                     fields.iter().map(|(_, value)| value.clone()).collect()
                 }
                 value => vec![value],

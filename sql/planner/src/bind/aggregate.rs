@@ -142,6 +142,12 @@ impl Binder<'_> {
             let expression = self.expr(&item.expr)?;
             order_by.push(self.sort_key(expression, item)?);
         }
+        if call.within_group {
+            // Direct arguments stand outside of the aggregation.
+            for (argument, place) in arguments.iter().zip(super::calls::argument_places(call)) {
+                walk::columns(argument, &mut |id| self.level().references.push((id, place)));
+            }
+        }
         let written = if call.distinct { arguments.clone() } else { Vec::new() };
         if call.within_group && arguments.len() == order_by.len() && is_hypothetical(name) {
             for (direct, key) in arguments.iter_mut().zip(&mut order_by) {

@@ -22,6 +22,8 @@ pub enum CteKind {
     Shared { id: usize, columns: Vec<(String, SqlType)>, returns: bool },
     /// It uses columns of the query around it: bound anew at each use.
     Inline { table: Rc<ast::CommonTable>, recursive: bool, levels: usize, visible: usize },
+    /// It uses columns of the query around it and is volatile.
+    Buffered(Box<super::cte_buffers::CteBuffer>),
     /// The recursive name inside its own recursive term.
     Working {
         id: usize,
@@ -130,6 +132,18 @@ impl Binder<'_> {
         if let Some(Boundary::SubPlan(parameters)) = level.map(|level| level.boundary)
             && !parameters.is_empty()
         {
+            if !recursive
+                && let Bound::Query { mut input, outputs } = bound
+                && crate::tree::is_volatile(&mut input, &mut self.columns.subqueries)
+            {
+                let columns = outputs
+                    .iter()
+                    .map(|output| (output.name.clone(), self.columns.facts[output.id].ty));
+                let mut columns: Vec<_> = columns.collect();
+                rename(&mut columns, table)?;
+                let buffer = self.buffer(BoundQuery { input, outputs }, parameters, columns);
+                return Ok(CteKind::Buffered(Box::new(buffer)));
+            }
             return Ok(CteKind::Inline {
                 table: Rc::new(table.clone()),
                 recursive,
@@ -172,8 +186,14 @@ impl Binder<'_> {
             let parameters = self.parameters.clone();
             let kind = CteKind::Forbidden { place: "a subquery" };
             self.ctes.push(VisibleCte { name: table.name.clone(), kind });
-            let bound = self
-                .with_ctes(query.with.as_ref(), |binder| binder.recursive(table, query, operation));
+            let first_cte = self.ctes.len();
+            let bound = self.with_ctes(query.with.as_ref(), |binder| {
+                let mut bound = binder.recursive(table, query, operation)?;
+                if let Some(bound) = &mut bound {
+                    binder.add_buffers(bound.input_mut(), first_cte);
+                }
+                Ok(bound)
+            });
             self.ctes.pop();
             if let Some(bound) = bound? {
                 return Ok(bound);
@@ -219,10 +239,10 @@ impl Binder<'_> {
             .map(|output| (output.name.clone(), self.columns.facts[output.id].ty))
             .collect();
         rename(&mut columns, table)?;
-        // Later iterations may put records of any shape into these columns.
+        // Later iterations may put records with other field types into these columns.
         for (_, ty) in &mut columns {
             if super::record_names::is_anonymous(ty.oid) {
-                ty.modifier = -1;
+                ty.modifier = super::record_names::names_only(ty.modifier);
             }
         }
         let names: Vec<String> = columns.iter().map(|column| column.0.clone()).collect();
@@ -296,7 +316,10 @@ impl Binder<'_> {
                 )
                 .hint("Cast the output of the non-recursive term to the correct type.")
             };
-            if ty.modifier >= 0 && source.modifier != ty.modifier {
+            if ty.modifier >= 0
+                && source.modifier != ty.modifier
+                && !super::record_names::is_anonymous(ty.oid)
+            {
                 return Err(wrong(self));
             }
             match cast {
@@ -387,6 +410,7 @@ impl Binder<'_> {
         };
         let kind = self.ctes[position].kind.clone();
         let query = match kind {
+            CteKind::Buffered(buffer) => self.read_buffer(*buffer)?,
             CteKind::Pending { .. } => {
                 self.bind_pending(position)?;
                 return self.cte_reference(name, table);

@@ -398,7 +398,8 @@ impl Binder<'_> {
     fn null_if(&mut self, null_if: &ast::NullIfExpr) -> SqlResult<Expr> {
         let left = self.expr(&null_if.left)?;
         let right = self.expr(&null_if.right)?;
-        let comparison = self.operator("=", Some(left), right, null_if.location)?;
+        let places = Places { left: null_if.location, right: null_if.location, fields: &[] };
+        let comparison = self.scalar_operator("=", Some(left), right, null_if.location, places)?;
         let Expr::Call(call) = comparison else {
             return Err(unsupported("NULLIF of these types is not supported", null_if.location));
         };

@@ -363,7 +363,9 @@ impl Binder<'_> {
             merged.push(ScopeColumn { name: name.clone(), expr });
         }
         for (side, missing) in [(&mut left, left_missing), (&mut right, right_missing)] {
-            side.items.iter_mut().for_each(|item| item.may_be_missing |= missing);
+            if missing {
+                self.mark_nullable(side);
+            }
         }
         let mut items = left.items;
         items.extend(right.items);
@@ -405,6 +407,24 @@ impl Binder<'_> {
         }
         let node = Join { kind, left: left.input, right: right.input, on };
         Ok(Source { input: Logical::Join(Box::new(node)), items, columns })
+    }
+
+    /// Lets whole-row references tell a row of NULLs from a row that the outer join did not find.
+    fn mark_nullable(&mut self, side: &mut Source) {
+        let mut markers = Vec::new();
+        for item in side.items.iter_mut().filter(|item| !item.may_be_missing) {
+            item.may_be_missing = true;
+            let table = item.stored.and_then(|(first, _)| {
+                self.catalog.relation_by_oid(self.columns.facts[first].table)
+            });
+            if table.is_none_or(|table| table.is_virtual()) {
+                let id = self.columns.add("*", SqlType::new(oid::BOOL));
+                self.columns.unused_markers.insert(id);
+                self.level().presence_markers.push((item.name.clone(), id));
+                markers.push((id, constant(Datum::Bool(true), oid::BOOL)));
+            }
+        }
+        side.input = std::mem::replace(&mut side.input, Logical::one_row()).projected(markers);
     }
 
     fn join_side(&mut self, side: &ast::FromItem, may_be_missing: bool) -> SqlResult<Source> {
@@ -507,10 +527,9 @@ impl Binder<'_> {
     /// LIMIT and OFFSET are bigint.
     pub fn row_count(&mut self, expr: &ast::Expr, clause: Clause) -> SqlResult<Option<Expr>> {
         let location = location_of(expr);
+        let references = self.level().references.len();
         let bound = self.in_clause(clause, |binder| binder.expr(expr))?;
-        let mut uses_columns = false;
-        walk::columns(&bound, &mut |_| uses_columns = true);
-        if uses_columns {
+        if self.level().references.len() > references {
             return Err(error(
                 sqlstate::INVALID_COLUMN_REFERENCE,
                 format!("argument of {} must not contain variables", clause.name()),

@@ -6,10 +6,10 @@ use types::{Datum, SqlResult, SqlType, oid, sqlstate};
 
 use super::expressions::{constant, location_of};
 use super::scope::Clause;
-use super::select::{Target, has_equality, position};
+use super::select::{Target, has_equality, position, repeated_target};
 use super::{Binder, error};
 use crate::expression::Expr;
-use crate::logical::{Aggregation, ColumnId, Logical};
+use crate::logical::{Aggregation, ColumnId, Logical, SYSTEM_COLUMNS};
 use crate::optimize::push::substituted;
 use crate::walk::{self, type_of};
 
@@ -221,7 +221,9 @@ impl Binder<'_> {
         if let Some(target) = position(expr, targets, "GROUP BY")? {
             return Ok(targets[target].expr.clone());
         }
-        self.in_clause(Clause::GroupBy, |binder| binder.expr(expr))
+        let bound = self.in_clause(Clause::GroupBy, |binder| binder.expr(expr))?;
+        Ok(repeated_target(expr, &bound, targets)
+            .map_or(bound, |target| targets[target].expr.clone()))
     }
 
     /// Puts the aggregation above `input` and makes `all` (everything evaluated above it) refer to its columns.
@@ -239,6 +241,12 @@ impl Binder<'_> {
         let groupings = std::mem::take(&mut self.level().groupings);
         let mut keys = std::mem::take(&mut groups.keys);
         let mut sets = std::mem::take(&mut groups.sets);
+        for (id, key) in &mut keys {
+            // A column of an outer query stays that query's.
+            if matches!(key, Expr::Column { .. }) && !input.makes(*id) {
+                *id = self.columns.add("?column?", type_of(key));
+            }
+        }
         for (argument, location) in groupings.iter().flat_map(|grouping| &grouping.1) {
             if !keys.iter().any(|key| walk::same_text(&key.1, argument)) {
                 return Err(error(
@@ -290,6 +298,9 @@ impl Binder<'_> {
             let value = self.grouping_value(&arguments, &keys, mask)?;
             items.push((id, value));
         }
+        // HAVING without GROUP BY or aggregates needs no input rows.
+        let input =
+            if keys.is_empty() && aggregates.is_empty() { Logical::one_row() } else { input };
         let aggregation = Aggregation { input, keys, sets, aggregates, mask };
         Ok(Logical::Aggregate(Box::new(aggregation)).projected(items))
     }
@@ -336,9 +347,11 @@ impl Binder<'_> {
         let Some(relation) = self.catalog.relation_by_oid(facts.table) else {
             return false;
         };
-        let first = match facts.attribute {
-            attribute if attribute > 0 => id - (attribute as usize - 1),
-            _ => return false,
+        let system = SYSTEM_COLUMNS.iter().position(|column| column.0 == facts.name);
+        let first = match (facts.attribute, system) {
+            (1.., _) => id - (facts.attribute as usize - 1),
+            (_, Some(offset)) => id - offset - relation.columns.len(),
+            (_, None) => return false,
         };
         let Some(primary) = relation.primary_key() else {
             return false;

@@ -7,6 +7,7 @@ pub mod calls;
 pub mod coerce;
 pub mod collations;
 pub mod cte;
+mod cte_buffers;
 pub mod deltas;
 pub mod expressions;
 pub mod from;

@@ -115,7 +115,7 @@ impl Binder<'_> {
     }
 
     /// An operator over two whole values, even if they are row constructors.
-    fn scalar_operator(
+    pub(super) fn scalar_operator(
         &mut self,
         name: &str,
         mut left: Option<Expr>,
@@ -142,6 +142,7 @@ impl Binder<'_> {
         }
         arguments.push(self.coerce(right, resolved.right, places.right)?);
         argument_types.push(resolved.right);
+        self.compare_with_own_stamp(&mut arguments);
         let arguments =
             arguments.into_iter().map(|operand| self.resolved_tid(name, operand)).collect();
         let call = Call { function, arguments, argument_types, ty: resolved.result, location };
@@ -340,7 +341,7 @@ impl Binder<'_> {
         let symmetric = between.symmetric;
         let left = location_of(&between.expr);
         let bounds = (location_of(&between.low), location_of(&between.high));
-        self.shared(operand, |binder, operand| {
+        let compare = |binder: &mut Self, operand: Expr| {
             let mut ranges = vec![(low.clone(), high.clone(), bounds)];
             if symmetric {
                 ranges.push((high, low, (bounds.1, bounds.0)));
@@ -374,7 +375,13 @@ impl Binder<'_> {
                 _ if negated => Expr::And(tests),
                 _ => Expr::Or(tests),
             })
-        })
+        };
+        // A row constructor is compared field by field.
+        if constructor_fields(&operand).is_some() {
+            compare(self, operand)
+        } else {
+            self.shared(operand, compare)
+        }
     }
 
     pub fn like(&mut self, like: &ast::LikeExpr) -> SqlResult<Expr> {
@@ -452,7 +459,15 @@ impl Binder<'_> {
             ));
         }
         let left = self.coerce(left, resolved.left, location)?;
-        let array = self.explicit_cast(array, SqlType::new(wanted), location)?;
+        let (left, array) =
+            if wanted == oid::RECORD_ARRAY && self.composite_fields(element).is_some() {
+                let sample = self.null(SqlType::new(element));
+                let left = self.like_record(left, &sample, location)?;
+                self.check_comparable(&left, &sample)?;
+                (left, array)
+            } else {
+                (left, self.explicit_cast(array, SqlType::new(wanted), location)?)
+            };
         self.refuse_ordering(name, &[&left, &array], location)?;
         // As a subquery, `ctid = ANY (ARRAY(…))` can become a join.
         if resolved.left == oid::TID

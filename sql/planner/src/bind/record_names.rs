@@ -1,7 +1,7 @@
 //! Carries the fields of anonymous records through function calls.
 
 use functions::ResolvedFunction;
-use functions::record_shapes::{identifier, typed_row};
+use functions::record_shapes::{identifier, names, row_type, typed_row};
 use types::{Oid, SqlType, oid};
 
 use crate::expression::Expr;
@@ -38,10 +38,23 @@ pub fn is_anonymous(ty: Oid) -> bool {
 /// The type modifier that all records and arrays of records among the values have, or −1.
 pub fn common_shape(values: &[Expr]) -> i32 {
     let values = values.iter().filter(|value| !super::expressions::is_null_constant(value));
-    let mut shapes =
-        values.map(shaped_type).filter(|ty| is_anonymous(ty.oid)).map(|ty| ty.modifier);
-    let first = shapes.next().unwrap_or(-1);
-    if shapes.all(|shape| shape == first) { first } else { -1 }
+    let shapes = values.map(shaped_type).filter(|ty| is_anonymous(ty.oid)).map(|ty| ty.modifier);
+    let common = shapes.reduce(|one, other| {
+        if one == other {
+            one
+        } else if names_only(one) == names_only(other) {
+            names_only(one)
+        } else {
+            -1
+        }
+    });
+    common.unwrap_or(-1)
+}
+
+/// The shape with the same field names and unknown field types.
+pub fn names_only(shape: i32) -> i32 {
+    names(identifier(SqlType::with_modifier(oid::RECORD, shape)))
+        .map_or(-1, |names| row_type(names).modifier)
 }
 
 /// The type of an expression, with the fields of a row constructor or of a row that was relabelled as `record`.

@@ -187,8 +187,10 @@ pub struct Level {
     pub references: Vec<(ColumnId, u32)>,
     /// What the columns of the views in scope stand for, with the view and the column's number: for column privileges.
     pub view_columns: Vec<(Expr, Oid, catalog::AttributeNumber)>,
-    /// Columns of SEARCH and CYCLE in a recursive term, with their qualifier: they can be named, but `*` leaves them out.
+    /// Columns that `*` leaves out, such as those of CYCLE in a recursive term, with their qualifier.
     pub unlisted: Vec<(String, ScopeColumn)>,
+    /// For items without a row key on the nullable side of an outer join: a column that is NULL where they have no row.
+    pub presence_markers: Vec<(String, ColumnId)>,
 }
 
 impl Level {
@@ -214,6 +216,7 @@ impl Level {
             references: Vec::new(),
             view_columns: Vec::new(),
             unlisted: Vec::new(),
+            presence_markers: Vec::new(),
         }
     }
 }
@@ -250,10 +253,8 @@ impl Binder<'_> {
             let is_of = |id: ColumnId| written.columns.iter().any(|row| row.contains(&id));
             written.is_read = !walk::all_columns(&expr, &|id| !is_of(id));
         }
-        if let Expr::Column { index, .. } = &expr
-            && !self.levels[found].in_aggregate
-        {
-            self.levels[found].references.push((*index, location));
+        if !self.levels[found].in_aggregate {
+            walk::columns(&expr, &mut |id| self.levels[found].references.push((id, location)));
         }
         self.reads_column(found, &expr);
         let mut expr = expr;
@@ -307,8 +308,9 @@ impl Binder<'_> {
         location: u32,
     ) -> Option<Expr> {
         let mut unlisted = self.levels[level].unlisted.iter();
-        let found = unlisted
-            .find(|(of, column)| column.name == name && item.is_none_or(|item| item == of))?;
+        let found = unlisted.find(|(of, column)| {
+            column.name == name && item.map_or(of != name, |item| item == of)
+        })?;
         let expr = found.1.expr.clone();
         Some(self.bring_in(level, expr, location))
     }
@@ -476,6 +478,10 @@ impl Binder<'_> {
             let value = types::Datum::Oid(relation);
             return Ok(Some(Expr::Constant { value, ty: SqlType::new(types::oid::OID) }));
         }
+        if matches!(name, "xmin" | "xmax") && self.level().clause == Clause::MergeWhen {
+            let message = format!("cannot use system column \"{name}\" in MERGE WHEN condition");
+            return Err(error(sqlstate::INVALID_COLUMN_REFERENCE, message, location));
+        }
         if name == "ctid" && !self.columns.addressed_tables.contains(&relation) {
             self.columns.addressed_tables.push(relation);
         }
@@ -503,24 +509,16 @@ impl Binder<'_> {
         if !missing {
             return Ok(Expr::Row { fields, ty });
         }
-        // A stored row that is there has a place; of a computed row it is enough that a column has a value.
-        let stored = stored.filter(|(first, attributes)| {
-            let relation = self.columns.facts[first + attributes].table;
-            self.catalog.relation_by_oid(relation).is_some_and(|relation| !relation.is_virtual())
-        });
-        let signs = match stored {
-            Some((first, attributes)) => {
-                let place = self.columns.column(first + attributes);
-                vec![self.bring_in(level, place, location)]
-            }
-            None => fields.clone(),
+        let name = &self.levels[level].items[item].name;
+        let marker = self.levels[level].presence_markers.iter().rfind(|marker| marker.0 == *name);
+        let row_key = stored.map(|(first, attributes)| first + attributes);
+        let Some(marker) = marker.map(|marker| marker.1).or(row_key) else {
+            return Ok(Expr::Row { fields, ty });
         };
-        let present = signs
-            .into_iter()
-            .map(|sign| Expr::IsNull { operand: Box::new(sign), negated: true })
-            .collect();
+        self.columns.unused_markers.remove(&marker);
+        let operand = Box::new(self.bring_in(level, self.columns.column(marker), location));
         Ok(Expr::Case {
-            branches: vec![(Expr::Or(present), Expr::Row { fields, ty })],
+            branches: vec![(Expr::IsNull { operand, negated: true }, Expr::Row { fields, ty })],
             otherwise: None,
             ty,
         })
@@ -636,6 +634,14 @@ impl Binder<'_> {
         }
         if let Some(expr) = self.system_column(level, column, Some(item), location)? {
             return Ok(expr);
+        }
+        // `t.f` also means `f(t)`.
+        let row_type = self.levels[level].items[item].row_type;
+        if self.catalog.routines(None, column).iter().any(|routine| {
+            routine.kind == functions::FunctionKind::Scalar && routine.arguments == [row_type]
+        }) {
+            let row = self.whole_row(level, item, location)?;
+            return self.call_by_name(column, vec![row], location);
         }
         Err(error(
             sqlstate::UNDEFINED_COLUMN,

@@ -24,6 +24,8 @@ pub struct Target {
     pub name: String,
     pub expr: Expr,
     pub location: u32,
+    /// The SQL of an item with a subquery, if the query has GROUP BY or DISTINCT, which may repeat it.
+    text: Option<String>,
 }
 
 /// Entries of one select list, as in PostgreSQL.
@@ -50,6 +52,7 @@ impl Binder<'_> {
         keep_unknown: bool,
         locks: RowLocks,
     ) -> SqlResult<BoundQuery> {
+        let first_cte = self.ctes.len();
         self.with_ctes(query.with.as_ref(), |binder| {
             let outer = binder.levels.len();
             binder.levels.push(Level::new(Boundary::Open));
@@ -57,6 +60,10 @@ impl Binder<'_> {
                 binder.nested(|binder| binder.query_inner(query, keep_unknown))
             });
             binder.levels.truncate(outer);
+            let bound = bound.map(|mut bound| {
+                binder.add_buffers(&mut bound.input, first_cte);
+                bound
+            });
             bound
         })
     }
@@ -91,6 +98,7 @@ impl Binder<'_> {
                 name: column.name.clone(),
                 expr: column.expr.clone(),
                 location: query.location,
+                text: None,
             })
             .collect();
         self.level().columns = columns;
@@ -185,6 +193,12 @@ impl Binder<'_> {
         }
         self.name_windows(&select.windows)?;
         let mut targets = self.targets(&select.items, keep_unknown)?;
+        if !select.group_by.is_empty() || select.distinct != ast::Distinct::All {
+            for target in targets.iter_mut().filter(|target| walk::has_subplan(&target.expr)) {
+                let item = select.items.iter().find(|item| item.location == target.location);
+                target.text = item.map(|item| item.expr.to_string());
+            }
+        }
         let mut groups = self.group_by(select, &targets)?;
         let mut having = match &select.having {
             Some(having) => self.condition(having, Clause::Having, "HAVING")?,
@@ -376,6 +390,7 @@ impl Binder<'_> {
                     name,
                     expr,
                     location,
+                    text: None,
                 }));
                 continue;
             }
@@ -385,7 +400,7 @@ impl Binder<'_> {
                 Some(alias) => alias.clone(),
                 None => figure_name(&item.expr).0,
             };
-            targets.push(Target { name, expr, location });
+            targets.push(Target { name, expr, location, text: None });
         }
         if targets.len() > MAXIMUM_TARGETS {
             return Err(types::SqlError::new(
@@ -438,7 +453,9 @@ impl Binder<'_> {
         }
         let sets = self.level().sets.len();
         let bound = self.in_clause(clause, |binder| binder.expr(expr))?;
-        Ok((self.known_set(bound, sets), None))
+        let bound = self.known_set(bound, sets);
+        let target = repeated_target(expr, &bound, targets);
+        Ok((target.map_or(bound, |target| targets[target].expr.clone()), target))
     }
 
     fn check_locking(
@@ -489,6 +506,12 @@ pub fn refuse_into(query: &ast::Query) -> SqlResult<()> {
         }
     }
     Ok(())
+}
+
+/// The target with the same subquery as `expr`. Bound subqueries cannot be compared, so their SQL is.
+pub fn repeated_target(expr: &ast::Expr, bound: &Expr, targets: &[Target]) -> Option<usize> {
+    let text = walk::has_subplan(bound).then(|| expr.to_string())?;
+    targets.iter().position(|target| target.text.as_ref() == Some(&text))
 }
 
 /// An integer literal is a position in the select list.

@@ -9,7 +9,7 @@ use super::scope::{Boundary, Level};
 use super::select::BoundQuery;
 use super::{Binder, error, unsupported};
 use crate::expression::{ExecParameter, Expr, SubPlan, SubPlanKind};
-use crate::logical::{Output, Subquery};
+use crate::logical::{Logical, Output, Subquery};
 use crate::walk::type_of;
 
 impl Binder<'_> {
@@ -29,7 +29,7 @@ impl Binder<'_> {
         }
     }
 
-    fn subplan(
+    pub(super) fn subplan(
         &mut self,
         kind: SubPlanKind,
         bound: BoundQuery,
@@ -47,7 +47,13 @@ impl Binder<'_> {
 
     /// A query of one row as a row value, with the types of its fields.
     pub fn row_subquery(&mut self, query: &ast::Query) -> SqlResult<(Expr, Vec<SqlType>)> {
-        let (mut bound, parameters) = self.inner_query(query)?;
+        let (bound, parameters) = self.inner_query(query)?;
+        let (bound, types) = self.single_record(bound);
+        Ok((self.subplan(SubPlanKind::Scalar, bound, parameters, SqlType::new(oid::RECORD)), types))
+    }
+
+    /// A query with its columns packed into one record, and their types.
+    pub(super) fn single_record(&mut self, mut bound: BoundQuery) -> (BoundQuery, Vec<SqlType>) {
         let fields: Vec<Expr> =
             bound.outputs.iter().map(|output| self.columns.column(output.id)).collect();
         let types = fields.iter().map(type_of).collect();
@@ -55,7 +61,7 @@ impl Binder<'_> {
         let id = self.columns.add("row", ty);
         bound.input = bound.input.projected(vec![(id, Expr::Row { fields, ty })]);
         bound.outputs = vec![Output { name: "row".to_owned(), id }];
-        Ok((self.subplan(SubPlanKind::Scalar, bound, parameters, ty), types))
+        (bound, types)
     }
 
     pub fn subquery(&mut self, subquery: &ast::SubqueryExpr) -> SqlResult<Expr> {
@@ -75,7 +81,15 @@ impl Binder<'_> {
         };
         match &subquery.kind {
             ast::SubqueryKind::Exists => {
-                let (bound, parameters) = self.inner_query(&subquery.query)?;
+                let (mut bound, parameters) = self.inner_query(&subquery.query)?;
+                // The select list is not evaluated.
+                if let Logical::Project { items, .. } = &mut bound.input {
+                    for (_, value) in
+                        items.iter_mut().filter(|item| crate::walk::is_volatile(&item.1))
+                    {
+                        *value = self.null(type_of(value));
+                    }
+                }
                 let ty = SqlType::new(oid::BOOL);
                 Ok(self.subplan(SubPlanKind::Exists, bound, parameters, ty))
             }

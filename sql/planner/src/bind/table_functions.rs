@@ -91,6 +91,11 @@ impl Binder<'_> {
             returned.push(id);
             shown.push(id);
         }
+        // Views stored by earlier releases name a function's only result `alias.alias`, even if it has fields or a name of its own.
+        if let [only] = returned[..returned.len() - usize::from(function.with_ordinality)] {
+            let column = ScopeColumn { name: name.clone(), expr: self.columns.column(only) };
+            self.level().unlisted.push((name.clone(), column));
+        }
         let column = |id: ColumnId| ScopeColumn {
             name: self.columns.facts[id].name.clone(),
             expr: self.columns.column(id),
@@ -140,6 +145,7 @@ impl Binder<'_> {
         let composite = self.composite_fields(base);
         let is_undescribed = result.oid == oid::RECORD && names.is_empty();
         if is_undescribed == definitions.is_empty() {
+            let location = definitions.first().map_or(location, |first| first.location);
             let problem = match (is_undescribed, result.oid, &composite) {
                 (true, _, _) => "required for functions returning \"record\"",
                 (_, oid::RECORD, _) => "redundant for a function with OUT parameters",

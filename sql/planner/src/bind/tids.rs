@@ -1,4 +1,4 @@
-//! Comparisons with `ctid`: a value that came from a client is first resolved to a row key (see [`types::tid`]).
+//! Comparisons with system columns. A `tid` that came from a client is first resolved to a row key (see [`types::tid`]).
 
 use types::{Datum, oid};
 
@@ -13,6 +13,19 @@ use crate::walk::type_of;
 impl Binder<'_> {
     fn is_system_column(&self, id: ColumnId) -> bool {
         self.columns.facts.get(id).is_some_and(|facts| facts.table != 0 && facts.attribute == 0)
+    }
+
+    /// `xmin = pg_current_xact_id()::xid` asks whether this transaction wrote the row, which its stamp tells.
+    pub(super) fn compare_with_own_stamp(&self, operands: &mut [Expr]) {
+        let is_stamp = |operand: &Expr| matches!(operand, Expr::Column { index, ty } if ty.oid == oid::XID && self.is_system_column(*index));
+        if operands.iter().any(is_stamp) {
+            for operand in operands.iter_mut().filter(|operand| {
+                type_of(operand).oid == oid::XID && is_current_transaction(operand)
+            }) {
+                *operand =
+                    intrinsics::call(&intrinsics::CURRENT_STAMP, Vec::new(), type_of(operand));
+            }
+        }
     }
 
     /// Whether a subquery of type `tid` returns a table's `ctid` unchanged.
@@ -47,4 +60,13 @@ impl Binder<'_> {
         }
         intrinsics::call(&RESOLVE_TID, arguments, ty)
     }
+}
+
+fn is_current_transaction(mut expr: &Expr) -> bool {
+    while let Expr::Cast(cast) = expr {
+        expr = &cast.operand;
+    }
+    let Expr::Call(call) = expr else { return false };
+    call.function.oid < oid::FIRST_USER_OID
+        && matches!(call.function.name, "pg_current_xact_id" | "txid_current")
 }

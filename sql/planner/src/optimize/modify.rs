@@ -9,7 +9,7 @@ use super::inline_ctes::inline_ctes;
 use super::physical::{Need, Physical, Planner};
 use crate::bind::Binder;
 use crate::expression::Expr;
-use crate::logical::{Bound, BoundMergeAction, ColumnId, Logical, system_columns};
+use crate::logical::{Bound, BoundMergeAction, ColumnId, Columns, Logical, system_columns};
 use crate::plan::{
     Access, Check, ConflictAction, Cte, Delete, EqualTo, Estimate, Insert, Merge, MergeAction,
     MergeKind, OnConflict, Operator, OutputColumn, Plan, PolicyCheck, Statement, StatementKind,
@@ -30,6 +30,7 @@ pub fn plan_statement(binder: Binder<'_>, bound: Bound) -> SqlResult<Statement> 
     };
     let mut bound = bound;
     inline_ctes(&mut bound, &mut planner.columns);
+    drop_unused_markers(&mut bound, &mut planner.columns);
     let mut ctes = Vec::new();
     for cte in std::mem::take(&mut planner.columns.ctes) {
         let plan = planner.bound(cte.bound)?;
@@ -57,6 +58,23 @@ pub fn plan_statement(binder: Binder<'_>, bound: Bound) -> SqlResult<Statement> 
         relations,
         routines: planner.columns.routines,
     })
+}
+
+/// Their projections would hide the tables below them from index joins.
+fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
+    let Columns { ctes, subqueries, unused_markers, .. } = columns;
+    if unused_markers.is_empty() {
+        return;
+    }
+    for bound in ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]) {
+        crate::tree::each_statement_node(bound, subqueries, &mut |node| {
+            if let Logical::Project { input, items } = node
+                && items.iter().all(|item| unused_markers.contains(&item.0))
+            {
+                *node = std::mem::replace(&mut **input, Logical::one_row());
+            }
+        });
+    }
 }
 
 impl Planner<'_> {

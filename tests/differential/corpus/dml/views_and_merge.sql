@@ -32,3 +32,8 @@ merge into ledger using (select 1) s on false when not matched then insert overr
 merge into ledger l using (select 1) s on false when not matched then insert (k) values (l.k);
 insert into ledger values (default, 10 * generate_series(1, 2));
 select * from ledger order by id;
+create view low_items as select * from item where id < 10;
+alter view low_items set (check_option = local);
+insert into low_items values (20);
+alter view low_items reset (check_option);
+insert into low_items values (20);
