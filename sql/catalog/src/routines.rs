@@ -117,6 +117,7 @@ pub fn definition(catalog: &Catalog, routine: &Routine) -> &'static FunctionDef 
     let is_variadic = inputs.last().is_some_and(|argument| argument.mode == 'v');
     let variadic = match inputs.last() {
         Some(last) if is_variadic && last.type_oid == oid::ANYARRAY => oid::ANYELEMENT,
+        Some(last) if is_variadic && last.type_oid == oid::ANYCOMPATIBLEARRAY => oid::ANYCOMPATIBLE,
         Some(last) if is_variadic => functions::type_catalog::element_type(catalog, last.type_oid),
         _ => 0,
     };

@@ -1,7 +1,7 @@
 //! CREATE AGGREGATE: a routine made of a state and functions over it.
 
 use catalog::{AggregateParts, MovingParts, Routine, RoutineArgument};
-use functions::type_catalog::is_polymorphic;
+use functions::type_catalog::{is_polymorphic, is_polymorphic_compatible as is_compatible_family};
 use functions::{
     Call, CastContext, CastPath, FunctionDef, FunctionKind, Resolution, resolve_function,
 };
@@ -139,10 +139,6 @@ impl Attributes {
     }
 }
 
-fn is_compatible_family(ty: Oid) -> bool {
-    matches!(ty, oid::ANYCOMPATIBLE | oid::ANYCOMPATIBLEARRAY | oid::ANYCOMPATIBLENONARRAY)
-}
-
 /// A real type in place of a polymorphic one, so that a call can be tried.
 fn example(ty: Oid) -> Oid {
     match ty {
@@ -150,19 +146,23 @@ fn example(ty: Oid) -> Oid {
             oid::INT4
         }
         oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY => oid::INT4_ARRAY,
-        oid::ANYRANGE => oid::INT4RANGE,
-        oid::ANYMULTIRANGE => oid::INT4MULTIRANGE,
+        oid::ANYRANGE | oid::ANYCOMPATIBLERANGE => oid::INT4RANGE,
+        oid::ANYMULTIRANGE | oid::ANYCOMPATIBLEMULTIRANGE => oid::INT4MULTIRANGE,
         other => other,
     }
 }
 
 /// Why no call could say what a polymorphic result is.
-fn missing_polymorphic(result: Oid, name: &str, arguments: &[Oid]) -> Option<String> {
+pub(crate) fn missing_polymorphic(result: Oid, name: &str, arguments: &[Oid]) -> Option<String> {
     let has = |wanted: fn(Oid) -> bool| arguments.iter().any(|argument| wanted(*argument));
     let (found, wanted) = match result {
         oid::ANYRANGE | oid::ANYMULTIRANGE => (
             has(|ty| matches!(ty, oid::ANYRANGE | oid::ANYMULTIRANGE)),
             "anyrange or anymultirange",
+        ),
+        oid::ANYCOMPATIBLERANGE | oid::ANYCOMPATIBLEMULTIRANGE => (
+            has(|ty| matches!(ty, oid::ANYCOMPATIBLERANGE | oid::ANYCOMPATIBLEMULTIRANGE)),
+            "anycompatiblerange or anycompatiblemultirange",
         ),
         _ if is_compatible_family(result) => (
             has(is_compatible_family),
@@ -231,9 +231,19 @@ impl Run<'_> {
                 || is_polymorphic(*declared)
                     && is_compatible_family(*given) == is_compatible_family(*declared)
         });
+        // One polymorphic type cannot stand for both a concrete type and any type.
+        let pairs =
+            || given.iter().zip(definition.arguments).filter(|pair| is_polymorphic(*pair.1));
+        let is_mixed = pairs().any(|(open, family)| {
+            is_polymorphic(*open)
+                && pairs().any(|(given, declared)| {
+                    !is_polymorphic(*given)
+                        && is_compatible_family(*declared) == is_compatible_family(*family)
+                })
+        });
         let is_spread = found.pack.is_some() || found.sources.len() != given.len();
         match definition.kind {
-            FunctionKind::Scalar if stays_open && !is_spread => {}
+            FunctionKind::Scalar if stays_open && !is_mixed && !is_spread => {}
             FunctionKind::SetReturning => {
                 let message = format!("function {} returns a set", signature(given));
                 return Err(error(sqlstate::DATATYPE_MISMATCH, message));

@@ -119,7 +119,8 @@ pub fn apply_cast(
 ) -> SqlResult<Datum> {
     limits::check();
     if let CastPath::Domain { base, domain } = path {
-        let converted = apply_cast(context, base, value, modifier, explicit)?;
+        let converted =
+            apply_cast(context, base, value, context.domain_modifier(*domain), explicit)?;
         context.check_domain(*domain, &converted)?;
         return Ok(converted);
     }
@@ -232,7 +233,9 @@ pub(crate) fn can_coerce_one(
         return true;
     }
     let composite = |type_oid: Oid| {
-        types.facts(type_oid).is_some_and(|facts| facts.kind == TypeKind::Composite)
+        types
+            .facts(base_type(types, type_oid))
+            .is_some_and(|facts| facts.kind == TypeKind::Composite)
     };
     if given == oid::RECORD && composite(wanted) || wanted == oid::RECORD && composite(given) {
         return true;

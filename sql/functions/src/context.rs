@@ -149,6 +149,11 @@ pub trait EvalContext: Send + Sync {
         Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type {type_oid} does not exist")))
     }
 
+    /// The type modifier that a domain gives to its base type.
+    fn domain_modifier(&self, _domain: Oid) -> i32 {
+        -1
+    }
+
     /// Fails (23502, 23514) if a value of the type under a domain is none of the domain.
     fn check_domain(&self, _domain: Oid, _value: &Datum) -> SqlResult<()> {
         Ok(())

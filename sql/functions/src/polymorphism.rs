@@ -19,6 +19,8 @@ pub struct Bindings {
     pub multirange: Oid,
     pub compatible: Oid,
     pub compatible_array: Oid,
+    pub compatible_range: Oid,
+    pub compatible_multirange: Oid,
 }
 
 impl Bindings {
@@ -31,13 +33,30 @@ impl Bindings {
             oid::ANYMULTIRANGE => self.multirange,
             oid::ANYCOMPATIBLE | oid::ANYCOMPATIBLENONARRAY => self.compatible,
             oid::ANYCOMPATIBLEARRAY => self.compatible_array,
+            oid::ANYCOMPATIBLERANGE => self.compatible_range,
+            oid::ANYCOMPATIBLEMULTIRANGE => self.compatible_multirange,
             other => other,
+        }
+    }
+
+    /// As [`Bindings::apply`], but fails if the arguments did not determine the type.
+    pub fn resolve(&self, types: &dyn TypeCatalog, declared: Oid) -> Result<Oid, ResolveError> {
+        match self.apply(declared) {
+            0 => Err(mismatch(
+                format!("could not determine polymorphic type {}", name_of(types, declared)),
+                None,
+            )),
+            resolved => Ok(resolved),
         }
     }
 }
 
 fn mismatch(message: String, detail: Option<String>) -> ResolveError {
     ResolveError::Polymorphic { message, detail }
+}
+
+fn range_mismatch() -> ResolveError {
+    mismatch("range arguments of anycompatible family do not match".to_owned(), None)
 }
 
 fn pseudo_name(declared: Oid) -> &'static str {
@@ -220,6 +239,7 @@ fn bind_compatible(
     bindings: &mut Bindings,
 ) -> Result<(), ResolveError> {
     let mut members = Vec::new();
+    let mut range = None;
     let mut wanted = false;
     for (&given, &declared) in actual.iter().zip(declared) {
         if !is_polymorphic_compatible(declared) {
@@ -242,6 +262,13 @@ fn bind_compatible(
                 ));
             }
             members.push(element);
+        } else if matches!(declared, oid::ANYCOMPATIBLERANGE | oid::ANYCOMPATIBLEMULTIRANGE) {
+            let given = base_type(types, given);
+            let is_multirange = declared == oid::ANYCOMPATIBLEMULTIRANGE;
+            let row = types.range_row(given).filter(|row| {
+                (row.2 == given) == is_multirange && *range.get_or_insert(*row) == *row
+            });
+            members.push(row.ok_or_else(range_mismatch)?.1);
         } else {
             members.push(given);
         }
@@ -272,6 +299,13 @@ fn bind_compatible(
             ),
             None,
         ));
+    }
+    if let Some((range, subtype, multirange)) = range {
+        // Ranges have no casts, so their subtype must be the common type.
+        if subtype != common {
+            return Err(range_mismatch());
+        }
+        (bindings.compatible_range, bindings.compatible_multirange) = (range, multirange);
     }
     bindings.compatible = common;
     bindings.compatible_array = array_type(types, common);

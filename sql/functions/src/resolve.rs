@@ -180,6 +180,20 @@ struct Candidate {
     packed_from: Option<usize>,
 }
 
+impl Candidate {
+    /// The declared types of the arguments that the call gives, in the order in which it gives them.
+    fn in_call_order(&self) -> Vec<Oid> {
+        let given =
+            self.sources.iter().zip(&self.declared).filter_map(|(source, declared)| match source {
+                ArgumentSource::Given(index) => Some((*index, *declared)),
+                ArgumentSource::Default(_) => None,
+            });
+        let mut given: Vec<(usize, Oid)> = given.collect();
+        given.sort_unstable();
+        given.into_iter().map(|(_, declared)| declared).collect()
+    }
+}
+
 /// Resolves a call of a built-in function.
 pub fn resolve_function(
     types: &dyn TypeCatalog,
@@ -197,39 +211,21 @@ pub fn resolve_function(
             insert_candidate(&mut found, candidate);
         }
     }
-    let given: Vec<Vec<Oid>> = found.iter().map(|candidate| given_types(candidate, call)).collect();
-    if let Some(position) =
-        found.iter().enumerate().position(|(index, candidate)| candidate.declared == given[index])
-    {
+    // Defaults take no part in the choice.
+    let declared: Vec<Vec<Oid>> = found.iter().map(Candidate::in_call_order).collect();
+    if let Some(position) = declared.iter().position(|declared| declared == call.arguments) {
         return finish(types, call, found.swap_remove(position)).map(Resolution::Function);
     }
     if let Some(target) = coercion_target(types, call) {
         return Ok(Resolution::Coercion { target });
     }
-    let declared: Vec<&[Oid]> =
-        found.iter().map(|candidate| candidate.declared.as_slice()).collect();
-    // Without names and defaults every candidate sees the same given types.
-    let mut fitting: Vec<usize> = Vec::new();
-    for index in 0..found.len() {
-        if !matching(types, &given[index], &declared[index..=index]).is_empty() {
-            fitting.push(index);
-        }
-    }
+    let declared: Vec<&[Oid]> = declared.iter().map(Vec::as_slice).collect();
+    let fitting = matching(types, call.arguments, &declared);
     if fitting.is_empty() {
         return Err(ResolveError::UndefinedFunction { signature: signature(types, call) });
     }
-    let chosen = if fitting.len() == 1 {
-        fitting[0]
-    } else {
-        let shortest = fitting.iter().map(|&index| declared[index].len()).min().unwrap_or(0);
-        let given_here = given[fitting[0]][..shortest.min(given[fitting[0]].len())].to_vec();
-        let cut: Vec<&[Oid]> = declared
-            .iter()
-            .map(|declared| &declared[..declared.len().min(given_here.len())])
-            .collect();
-        select(types, &given_here, &cut, fitting)
-            .ok_or_else(|| ResolveError::AmbiguousFunction { signature: signature(types, call) })?
-    };
+    let chosen = select(types, call.arguments, &declared, fitting)
+        .ok_or_else(|| ResolveError::AmbiguousFunction { signature: signature(types, call) })?;
     finish(types, call, found.swap_remove(chosen)).map(Resolution::Function)
 }
 
@@ -262,7 +258,10 @@ fn candidates_of(definition: &'static FunctionDef, call: &Call<'_>) -> Vec<Candi
         let spread = call.arguments.len() - fixed;
         let mut declared = definition.arguments[..fixed].to_vec();
         declared.extend(std::iter::repeat_n(definition.variadic, spread));
-        if definition.variadic == oid::ANY {
+        // Without the VARIADIC key word, a user's function takes the array whole only if its type is exactly the declared one.
+        let is_inexact = definition.oid >= oid::FIRST_USER_OID
+            && definition.arguments.last() != call.arguments.last();
+        if definition.variadic == oid::ANY || is_inexact {
             found.clear();
         }
         found.push(Candidate {
@@ -314,22 +313,9 @@ fn plain_candidate(definition: &'static FunctionDef, call: &Call<'_>) -> Option<
 
 /// Of two candidates that look alike to this call the one that is not spread out and needs fewer defaults wins.
 fn insert_candidate(found: &mut Vec<Candidate>, candidate: Candidate) {
-    fn visible(candidate: &Candidate) -> Vec<(usize, Oid)> {
-        let mut list: Vec<(usize, Oid)> = candidate
-            .sources
-            .iter()
-            .zip(&candidate.declared)
-            .filter_map(|(source, &declared)| match source {
-                ArgumentSource::Given(index) => Some((*index, declared)),
-                ArgumentSource::Default(_) => None,
-            })
-            .collect();
-        list.sort_unstable();
-        list
-    }
     let rank = |candidate: &Candidate| (candidate.packed_from.is_some(), candidate.declared.len());
-    let key = visible(&candidate);
-    match found.iter().position(|other| visible(other) == key) {
+    let key = candidate.in_call_order();
+    match found.iter().position(|other| other.in_call_order() == key) {
         Some(index) if rank(&candidate) < rank(&found[index]) => found[index] = candidate,
         Some(index) if rank(&candidate) == rank(&found[index]) => found.push(candidate),
         Some(_) => {}
@@ -370,6 +356,11 @@ fn finish(
     let definition = candidate.definition;
     let given = given_types(&candidate, call);
     let bindings = bind(types, &given, &candidate.declared, false)?;
+    if definition.oid >= oid::FIRST_USER_OID {
+        for declared in candidate.declared.iter().chain([&definition.result]) {
+            bindings.resolve(types, *declared)?;
+        }
+    }
     let argument_types: Vec<Oid> = candidate
         .declared
         .iter()

@@ -41,6 +41,7 @@ mod strings_rows;
 mod system_numbers_rows;
 mod system_rows;
 mod text_search_rows;
+pub mod trigger_rows;
 mod type_support_rows;
 mod vector_rows;
 mod window_rows;
@@ -79,6 +80,7 @@ static FUNCTION_TABLES: &[&[FunctionDef]] = &[
     text_search_rows::ROWS,
     vector_rows::ROWS,
     window_rows::ROWS,
+    trigger_rows::ROWS,
 ];
 static OPERATOR_TABLES: &[&[OperatorDef]] = &[
     operator_rows::ROWS,

@@ -156,6 +156,13 @@ pub(crate) fn is_polymorphic_simple(type_oid: Oid) -> bool {
     )
 }
 
-pub(crate) fn is_polymorphic_compatible(type_oid: Oid) -> bool {
-    matches!(type_oid, oid::ANYCOMPATIBLE | oid::ANYCOMPATIBLEARRAY | oid::ANYCOMPATIBLENONARRAY)
+pub fn is_polymorphic_compatible(type_oid: Oid) -> bool {
+    matches!(
+        type_oid,
+        oid::ANYCOMPATIBLE
+            | oid::ANYCOMPATIBLEARRAY
+            | oid::ANYCOMPATIBLENONARRAY
+            | oid::ANYCOMPATIBLERANGE
+            | oid::ANYCOMPATIBLEMULTIRANGE
+    )
 }

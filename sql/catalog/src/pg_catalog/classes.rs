@@ -502,6 +502,7 @@ pub fn class_input_type(catalog: &Catalog, base: Oid) -> Oid {
         oid::CIDR => oid::INET,
         oid::VARCHAR => oid::TEXT,
         _ if facts.is_some_and(|facts| facts.kind == functions::TypeKind::Enum) => oid::ANYENUM,
+        _ if facts.is_some_and(|facts| facts.kind == functions::TypeKind::Composite) => oid::RECORD,
         _ if facts.is_some_and(|facts| facts.category == 'A') => oid::ANYARRAY,
         _ if facts.is_some_and(|facts| facts.kind == functions::TypeKind::Range) => oid::ANYRANGE,
         _ if facts.is_some_and(|facts| facts.kind == functions::TypeKind::Multirange) => {
