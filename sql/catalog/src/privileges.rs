@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use crate::databases::DATABASE_OWNER;
 use crate::descriptor::{
-    AttributeNumber, Database, Grant, Relation, RelationKind, Routine, Schema, UserType,
+    AttributeNumber, Database, Grant, Membership, Relation, RelationKind, Routine, Schema, UserType,
 };
 use crate::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, PUBLIC, SYS, TEMPORARY_SCHEMA};
 
@@ -49,27 +50,38 @@ pub fn is_superuser(catalog: &Catalog, role: Oid) -> bool {
     catalog.role(role).is_some_and(|role| role.superuser)
 }
 
+/// `role` and the roles that it reaches over the memberships that `follows` accepts, nearest first.
+pub fn reachable_roles(catalog: &Catalog, role: Oid, follows: fn(&Membership) -> bool) -> Vec<Oid> {
+    crate::inheritance::closure(role, |role| {
+        let memberships = catalog.role(role).into_iter().flat_map(|role| &role.member_of);
+        let implicit = (catalog.standing_for(DATABASE_OWNER) == role).then_some(DATABASE_OWNER);
+        memberships.filter(|one| follows(one)).map(|one| one.role).chain(implicit).collect()
+    })
+}
+
 /// Whether `role` has the privileges of `of` without `SET ROLE`: it is `of`, or inherits from it.
 pub fn has_privileges_of(catalog: &Catalog, role: Oid, of: Oid) -> bool {
-    let of = catalog.standing_for(of);
-    if role == of || is_superuser(catalog, role) {
-        return true;
-    }
-    let mut seen = vec![role];
-    let mut next = 0;
-    while let Some(current) = seen.get(next).copied() {
-        if current == of {
-            return true;
-        }
-        next += 1;
-        let Some(current) = catalog.role(current) else { continue };
-        for membership in current.member_of.iter().filter(|membership| membership.inherit) {
-            if !seen.contains(&membership.role) {
-                seen.push(membership.role);
-            }
-        }
-    }
-    false
+    role == of
+        || is_superuser(catalog, role)
+        || reachable_roles(catalog, role, |one| one.inherit).contains(&of)
+}
+
+/// Whether `member` may `SET ROLE` to `role`.
+pub fn can_set_role(catalog: &Catalog, member: Oid, role: Oid) -> bool {
+    is_superuser(catalog, member) || reachable_roles(catalog, member, |one| one.set).contains(&role)
+}
+
+/// Whether `member` itself was granted `role` WITH ADMIN OPTION.
+pub fn holds_admin_option(catalog: &Catalog, member: Oid, role: Oid) -> bool {
+    catalog
+        .role(member)
+        .is_some_and(|member| member.member_of.iter().any(|one| one.role == role && one.admin))
+}
+
+/// Whether `member` has the ADMIN option on `role`, directly or through any membership.
+pub fn is_admin_of(catalog: &Catalog, member: Oid, role: Oid) -> bool {
+    is_superuser(catalog, member)
+        || catalog.memberships(member).into_iter().any(|one| holds_admin_option(catalog, one, role))
 }
 
 /// Whether the role may see the activity of all roles in all databases.
@@ -110,6 +122,11 @@ pub fn relation_grants(relation: &Relation) -> Vec<Grant> {
     let mut grants = vec![made(relation.owner, relation.owner, all)];
     if relation.is_virtual() && !SECRET.contains(&relation.name.as_str()) {
         grants.push(made(0, relation.owner, "r"));
+    }
+    if relation.is_virtual()
+        && matches!(relation.name.as_str(), "pg_backend_memory_contexts" | "pg_shmem_allocations")
+    {
+        grants.extend(STATISTICS_READERS.map(|reader| made(reader, relation.owner, "r")));
     }
     grants
 }

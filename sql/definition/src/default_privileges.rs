@@ -9,7 +9,8 @@ use catalog::{
 use syntax::ast::{AlterDefaultPrivileges, ObjectType};
 use types::{Oid, SqlResult, sqlstate};
 
-use crate::grant::{Change, INVALID_GRANT_OPERATION, defaults, letters};
+use crate::grant::acl::Change;
+use crate::grant::{INVALID_GRANT_OPERATION, defaults, letters};
 use crate::run::{Run, error, unsupported};
 
 /// The letter of `pg_default_acl` and the word of privileges.
@@ -46,7 +47,7 @@ pub(crate) fn plural(kind: char) -> &'static str {
 }
 
 /// Both lists as one, in the order of the first.
-fn merged(mut list: Vec<Grant>, more: &[Grant]) -> Vec<Grant> {
+pub(crate) fn merged(mut list: Vec<Grant>, more: &[Grant]) -> Vec<Grant> {
     for grant in more {
         let known = list
             .iter_mut()
@@ -96,6 +97,12 @@ impl Run<'_> {
             return Err(error(
                 INVALID_GRANT_OPERATION,
                 "cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS",
+            ));
+        }
+        if grant.privileges.iter().any(|privilege| !privilege.columns.is_empty()) {
+            return Err(error(
+                INVALID_GRANT_OPERATION,
+                "default privileges cannot be set for columns",
             ));
         }
         let grantees = self.grantees(grant)?;

@@ -1,8 +1,12 @@
 //! GRANT and REVOKE on tables, sequences, columns, schemas, databases, types, functions and procedures.
 
+pub(crate) mod acl;
+
 use catalog::{Descriptor, PUBLIC, Relation, RelationKind, UserTypeKind};
 use syntax::ast::{Grant, GrantTarget, ObjectReference, ObjectType, Privilege};
 use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use acl::Protected;
 
 use crate::comment::name_in;
 use crate::names::{is_system_schema, written};
@@ -13,8 +17,6 @@ use crate::type_names::undefined_type;
 const ORDER: &str = "arwdDxtXUCTc";
 
 pub(crate) const INVALID_GRANT_OPERATION: &str = "0LP01";
-const WARNING_NOT_GRANTED: &str = "01007";
-const WARNING_NOT_REVOKED: &str = "01006";
 
 fn letter(name: &str) -> Option<char> {
     Some(match name {
@@ -110,53 +112,6 @@ pub(crate) fn defaults(kind: &str, oid: Oid, owner: Oid) -> Vec<catalog::Grant> 
     grants
 }
 
-/// A change of one access list.
-pub(crate) struct Change<'g> {
-    pub grant: &'g Grant,
-    pub grantees: &'g [Oid],
-    pub letters: String,
-    pub grantor: Oid,
-}
-
-impl Change<'_> {
-    pub fn apply(&self, list: &mut Vec<catalog::Grant>) {
-        for grantee in self.grantees {
-            let place = list
-                .iter()
-                .position(|known| known.grantee == *grantee && known.grantor == self.grantor)
-                .or_else(|| list.iter().position(|known| known.grantee == *grantee));
-            let index = match (place, self.grant.is_grant) {
-                (Some(index), _) => index,
-                (None, false) => continue,
-                (None, true) => {
-                    list.push(catalog::Grant {
-                        grantee: *grantee,
-                        grantor: self.grantor,
-                        privileges: String::new(),
-                        grantable: String::new(),
-                    });
-                    list.len() - 1
-                }
-            };
-            let known = &mut list[index];
-            let (had, could) = (known.privileges.clone(), known.grantable.clone());
-            let named = |letter| self.letters.contains(letter);
-            if self.grant.is_grant {
-                known.privileges = ordered(|letter| had.contains(letter) || named(letter));
-                if self.grant.grant_option {
-                    known.grantable = ordered(|letter| could.contains(letter) || named(letter));
-                }
-            } else {
-                known.grantable = ordered(|letter| could.contains(letter) && !named(letter));
-                if !self.grant.grant_option {
-                    known.privileges = ordered(|letter| had.contains(letter) && !named(letter));
-                }
-            }
-        }
-        list.retain(|known| !known.privileges.is_empty());
-    }
-}
-
 impl Run<'_> {
     pub fn grant(&mut self, grant: &Grant) -> SqlResult<()> {
         self.tag(if grant.is_grant { "GRANT" } else { "REVOKE" });
@@ -165,6 +120,14 @@ impl Run<'_> {
             && self.role_named(by)? != self.role()
         {
             return Err(unsupported("grantor must be current user"));
+        }
+        if grant.object_type != ObjectType::Table
+            && grant.privileges.iter().any(|privilege| !privilege.columns.is_empty())
+        {
+            return Err(error(
+                INVALID_GRANT_OPERATION,
+                "column privileges are only valid for relations",
+            ));
         }
         match grant.object_type {
             ObjectType::Table | ObjectType::Sequence => self.grant_relations(grant, &grantees),
@@ -260,6 +223,7 @@ impl Run<'_> {
                     }
                     // System relations are open to all; a grant changes nothing.
                     if is_system_schema(relation.schema) {
+                        self.warn_built_in(grant, &relation.name);
                         continue;
                     }
                     relations.push(relation.oid);
@@ -287,6 +251,9 @@ impl Run<'_> {
             RelationKind::Sequence => "sequence",
             _ => "table",
         };
+        let inherited = catalog::privileges::relation_grants(relation);
+        let object =
+            Protected { kind, name: &relation.name, owner: relation.owner, inherited: &inherited };
         let names = grant.privileges.iter().any(|privilege| privilege.columns.is_empty());
         if names || grant.privileges.is_empty() {
             relation.grants = self.changed_list(
@@ -295,32 +262,45 @@ impl Run<'_> {
                 (kind, relation.oid, relation.owner, &relation.name),
                 &relation.grants,
             )?;
+            // Revoking a privilege on a table revokes it on its columns too.
+            for column in relation.columns.iter_mut().filter(|_| !grant.is_grant) {
+                let Some(mut list) = column.grants.take() else { continue };
+                self.change_acl(
+                    grant,
+                    grantees,
+                    object,
+                    &mut list,
+                    &letters(&grant.privileges, kind)?,
+                )?;
+                column.grants = (!list.is_empty()).then_some(list);
+            }
         }
         for privilege in grant.privileges.iter().filter(|privilege| !privilege.columns.is_empty()) {
             let mut letters = String::new();
             push_privilege(&mut letters, privilege, "column")?;
-            self.require_grantor(
-                relation.grants.as_deref(),
-                relation.owner,
-                &letters,
-                "table",
-                &relation.name,
-            )?;
             for name in &privilege.columns {
                 let relation_name = relation.name.clone();
-                let owner = relation.owner;
+
                 let Some(column) =
                     relation.columns.iter_mut().find(|known| !known.dropped && known.name == *name)
                 else {
                     return Err(crate::table::constraints::undefined_column(name, &relation_name));
                 };
                 let mut list = column.grants.clone().unwrap_or_default();
-                let change = Change { grant, grantees, letters: letters.clone(), grantor: owner };
-                change.apply(&mut list);
+                let done = self.change_acl(grant, grantees, object, &mut list, &letters)?;
+                let described = format!("column \"{name}\" of relation \"{relation_name}\"");
+                self.warn_if_partial(grant, &described, done, letters.len());
                 column.grants = (!list.is_empty()).then_some(list);
             }
         }
         Ok(())
+    }
+
+    /// Built-in objects have fixed privileges, and a REVOKE must not look as if it had worked.
+    fn warn_built_in(&mut self, grant: &Grant, name: &str) {
+        if !grant.is_grant {
+            self.warn_if_partial(grant, &format!("\"{name}\""), 0, 1);
+        }
     }
 
     fn grant_routines(&mut self, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
@@ -345,6 +325,8 @@ impl Run<'_> {
                     // Functions that nobody made are open to all.
                     if !self.is_built_in(object)? {
                         routines.push(self.routine_of(grant.object_type, object)?);
+                    } else if let ObjectReference::Routine { name, .. } = object {
+                        self.warn_built_in(grant, name.name());
                     }
                 }
             }
@@ -372,6 +354,7 @@ impl Run<'_> {
             let Some(found) = self.user_type(schema, last)? else {
                 // Types that nobody made are open to all.
                 if types::builtin::type_by_sql_name(last).is_some() && self.is_superuser() {
+                    self.warn_built_in(grant, last);
                     continue;
                 }
                 return Err(undefined_type(&written(&name)));
@@ -394,33 +377,6 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn require_grantor(
-        &self,
-        grants: Option<&[catalog::Grant]>,
-        owner: Oid,
-        letters: &str,
-        kind: &str,
-        name: &str,
-    ) -> SqlResult<String> {
-        if self.owns(owner) {
-            return Ok(letters.to_owned());
-        }
-        let mine = |grant: &&catalog::Grant| {
-            grant.grantee == 0 || self.catalog.is_member(self.role(), grant.grantee)
-        };
-        let held: Vec<&catalog::Grant> = grants.into_iter().flatten().filter(mine).collect();
-        if !held.iter().any(|grant| !grant.privileges.is_empty()) {
-            return Err(error(
-                sqlstate::INSUFFICIENT_PRIVILEGE,
-                format!("permission denied for {kind} {name}"),
-            ));
-        }
-        Ok(letters
-            .chars()
-            .filter(|letter| held.iter().any(|grant| grant.grantable.contains(*letter)))
-            .collect())
-    }
-
     /// The access list after the grant; warns where the session could not grant.
     fn changed_list(
         &mut self,
@@ -430,24 +386,15 @@ impl Run<'_> {
         grants: &Option<Vec<catalog::Grant>>,
     ) -> SqlResult<Option<Vec<catalog::Grant>>> {
         let wanted = letters(&grant.privileges, kind)?;
-        let may = self.require_grantor(grants.as_deref(), owner, &wanted, kind, name)?;
-        if may.is_empty() && !wanted.is_empty() {
-            if grant.is_grant {
-                self.warning(
-                    WARNING_NOT_GRANTED,
-                    format!("no privileges were granted for \"{name}\""),
-                );
-            } else {
-                self.warning(
-                    WARNING_NOT_REVOKED,
-                    format!("no privileges could be revoked for \"{name}\""),
-                );
-            }
-            return Ok(grants.clone());
-        }
-        let grantor = if self.owns(owner) { owner } else { self.role() };
         let mut list = grants.clone().unwrap_or_else(|| defaults(kind, oid, owner));
-        Change { grant, grantees, letters: may, grantor }.apply(&mut list);
+        let done = self.change_acl(
+            grant,
+            grantees,
+            Protected { kind, name, owner, inherited: &[] },
+            &mut list,
+            &wanted,
+        )?;
+        self.warn_if_partial(grant, &format!("\"{name}\""), done, wanted.len());
         Ok(Some(list))
     }
 }

@@ -16,13 +16,16 @@ pub(crate) fn pass_on(grants: &mut Option<Vec<Grant>>, old: Oid, new: Oid) {
             }
         }
     }
+    if let Some(list) = grants {
+        *list = crate::default_privileges::merged(Vec::new(), list);
+    }
 }
 
 /// Takes away what the role may do with an object, and what others may do by its word.
-fn revoke_all(grants: &mut Option<Vec<Grant>>, role: Oid) -> bool {
+fn revoke_all(grants: &mut Option<Vec<Grant>>, owner: Oid, role: Oid) -> bool {
     let Some(list) = grants else { return false };
     let before = list.len();
-    list.retain(|grant| grant.grantee != role && grant.grantor != role);
+    crate::grant::acl::remove_role(list, owner, role);
     list.len() != before
 }
 
@@ -70,6 +73,7 @@ impl Run<'_> {
         }
         for role in roles {
             self.revoke_everywhere(role);
+            self.revoke_memberships_granted_by(role);
             self.forget_in_policies(role)?;
             self.forget_in_default_privileges(role);
         }
@@ -106,9 +110,9 @@ impl Run<'_> {
         let mut changed = Vec::new();
         for relation in self.catalog.relations().filter(|relation| !relation.is_virtual()) {
             let mut relation = (**relation).clone();
-            let mut lost = revoke_all(&mut relation.grants, role);
+            let mut lost = revoke_all(&mut relation.grants, relation.owner, role);
             for column in &mut relation.columns {
-                lost |= revoke_all(&mut column.grants, role);
+                lost |= revoke_all(&mut column.grants, relation.owner, role);
                 // A column without grants has no list.
                 column.grants = column.grants.take().filter(|grants| !grants.is_empty());
             }
@@ -118,25 +122,25 @@ impl Run<'_> {
         }
         for routine in self.catalog.routines() {
             let mut routine: Routine = (**routine).clone();
-            if revoke_all(&mut routine.grants, role) {
+            if revoke_all(&mut routine.grants, routine.owner, role) {
                 changed.push(Descriptor::Routine(Box::new(routine)));
             }
         }
         for user_type in self.catalog.user_types() {
             let mut user_type = (**user_type).clone();
-            if revoke_all(&mut user_type.grants, role) {
+            if revoke_all(&mut user_type.grants, user_type.owner, role) {
                 changed.push(Descriptor::Type(user_type));
             }
         }
         for schema in self.catalog.schemas() {
             let mut schema: Schema = (**schema).clone();
-            if revoke_all(&mut schema.grants, role) {
+            if revoke_all(&mut schema.grants, schema.owner, role) {
                 changed.push(Descriptor::Schema(schema));
             }
         }
         for database in self.catalog.databases() {
             let mut database = (**database).clone();
-            if revoke_all(&mut database.grants, role) {
+            if revoke_all(&mut database.grants, database.owner, role) {
                 changed.push(Descriptor::Database(database));
             }
         }
@@ -168,6 +172,7 @@ impl Run<'_> {
         for known in catalog.relations().filter(|known| known.owner == old) {
             let mut relation = Relation { owner: new, ..(**known).clone() };
             pass_on(&mut relation.grants, old, new);
+            relation.columns.iter_mut().for_each(|column| pass_on(&mut column.grants, old, new));
             changed.push(Descriptor::Relation(Box::new(relation)));
         }
         for known in catalog.schemas().filter(|known| known.owner == old) {

@@ -1,5 +1,6 @@
 //! Who may define what: ownership, superusers, memberships, CREATE on schemas.
 
+use catalog::privileges::{can_set_role, has_privileges_of};
 use catalog::{PUBLIC, Relation, Schema, UserType};
 use syntax::ast::RoleName;
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -18,7 +19,7 @@ impl Run<'_> {
 
     /// Whether the session acts with the rights of the owner.
     pub fn owns(&self, owner: Oid) -> bool {
-        self.is_superuser() || self.catalog.is_member(self.role(), owner)
+        has_privileges_of(&self.catalog, self.role(), owner)
     }
 
     pub fn role_name(&self, role: Oid) -> String {
@@ -81,11 +82,10 @@ impl Run<'_> {
             return true;
         }
         match grants {
-            None => self.catalog.is_member(role, owner),
-            Some(grants) => grants.iter().any(|grant| {
-                grant.privileges.contains(privilege)
-                    && (grant.grantee == 0 || self.catalog.is_member(role, grant.grantee))
-            }),
+            None => has_privileges_of(&self.catalog, role, owner),
+            Some(grants) => {
+                catalog::privileges::granted(&self.catalog, role, grants, privilege, false)
+            }
         }
     }
 
@@ -125,7 +125,7 @@ impl Run<'_> {
 
     /// The new owner of something must be a role that the session could become.
     pub fn require_may_give_to(&self, owner: Oid) -> SqlResult<()> {
-        if self.owns(owner) {
+        if can_set_role(&self.catalog, self.role(), owner) {
             return Ok(());
         }
         Err(error(

@@ -1,19 +1,18 @@
 //! Schemas, roles, extensions and what is said of databases.
 
+mod membership;
+
 use std::sync::Arc;
 
 use catalog::pg_catalog::routines::AVAILABLE_EXTENSIONS;
-use catalog::{Database, Descriptor, Extension, Membership, PUBLIC, Role, Schema};
+use catalog::{Database, Descriptor, Extension, PUBLIC, Role, Schema};
 use syntax::ast::{
-    AlterRole, CreateExtension, CreateRole, CreateSchema, DropRole, GrantRole, ObjectName,
+    AlterRole, CreateExtension, CreateRole, CreateSchema, DropBehavior, DropRole, ObjectName,
     RoleKind, RoleName, RoleOption, Statement,
 };
 use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::run::{Run, error, unsupported};
-
-/// PostgreSQL's invalid_grant_operation.
-const INVALID_GRANT_OPERATION: &str = "0LP01";
 
 fn denied(message: impl Into<String>, detail: impl Into<String>) -> SqlError {
     error(sqlstate::INSUFFICIENT_PRIVILEGE, message).detail(detail)
@@ -120,19 +119,22 @@ impl Run<'_> {
         self.set_attributes(&mut role, &create.options, "create")?;
         let new = role.oid;
         self.put(Descriptor::Role(role));
+        self.grant_to_creator(new)?;
         for option in &create.options {
             match option {
                 RoleOption::InRole(groups) => {
                     for group in groups {
                         let group = self.role_named(group)?;
-                        self.join_role(new, group, &[])?;
+                        let grantor = self.role_grantor(group, None, "grant")?;
+                        self.add_member(group, new, grantor, &[])?;
                     }
                 }
                 RoleOption::Members(members) | RoleOption::Admins(members) => {
                     let is_admin = matches!(option, RoleOption::Admins(_));
                     for member in members {
                         let member = self.role_named(member)?;
-                        self.join_role(member, new, &[("admin".to_owned(), is_admin)])?;
+                        let grantor = self.role_grantor(new, None, "grant")?;
+                        self.add_member(new, member, grantor, &[("admin".to_owned(), is_admin)])?;
                     }
                 }
                 _ => {}
@@ -178,18 +180,29 @@ impl Run<'_> {
                     role.superuser = *value;
                 }
                 RoleOption::CreateDatabase(value) => {
-                    require(me.as_ref().is_some_and(|me| me.create_database), "CREATEDB")?;
+                    require(
+                        !value && verb == "create"
+                            || me.as_ref().is_some_and(|me| me.create_database),
+                        "CREATEDB",
+                    )?;
                     role.create_database = *value;
                 }
                 RoleOption::CreateRole(value) => role.create_role = *value,
                 RoleOption::Inherit(value) => role.inherit = *value,
                 RoleOption::Login(value) => role.login = *value,
                 RoleOption::Replication(value) => {
-                    require(me.as_ref().is_some_and(|me| me.replication), "REPLICATION")?;
+                    require(
+                        !value && verb == "create" || me.as_ref().is_some_and(|me| me.replication),
+                        "REPLICATION",
+                    )?;
                     role.replication = *value;
                 }
                 RoleOption::BypassRowSecurity(value) => {
-                    require(me.as_ref().is_some_and(|me| me.bypass_row_security), "BYPASSRLS")?;
+                    require(
+                        !value && verb == "create"
+                            || me.as_ref().is_some_and(|me| me.bypass_row_security),
+                        "BYPASSRLS",
+                    )?;
                     role.bypass_row_security = *value;
                 }
                 RoleOption::ConnectionLimit(limit) => {
@@ -226,16 +239,6 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whether the session may administer the role.
-    fn administers(&self, role: Oid) -> bool {
-        self.is_superuser()
-            || self.my_role().is_some_and(|me| {
-                me.member_of.iter().any(|member| member.role == role && member.admin)
-            })
-            || self.my_role().is_some_and(|me| me.create_role)
-                && self.catalog.role(role).is_some_and(|role| !role.superuser)
-    }
-
     pub fn alter_role(&mut self, alter: &AlterRole) -> SqlResult<()> {
         self.tag("ALTER ROLE");
         let oid = self.role_named(&alter.role)?;
@@ -244,7 +247,8 @@ impl Run<'_> {
         };
         let only_password =
             alter.options.iter().all(|option| matches!(option, RoleOption::Password(_)));
-        if !(self.administers(oid) || oid == self.role() && only_password) {
+        let only_members = matches!(alter.options[..], [RoleOption::Members(_)]);
+        if !(only_members || self.administers(oid) || oid == self.role() && only_password) {
             let detail = if role.superuser {
                 "Only roles with the SUPERUSER attribute may alter roles with the SUPERUSER \
                  attribute."
@@ -263,9 +267,11 @@ impl Run<'_> {
                 for member in members {
                     let member = self.role_named(member)?;
                     if alter.drop_members {
-                        self.leave_role(member, oid, &[])?;
+                        let grantor = self.role_grantor(oid, None, "revoke")?;
+                        self.remove_member(oid, member, grantor, &[], DropBehavior::Restrict)?;
                     } else {
-                        self.join_role(member, oid, &[])?;
+                        let grantor = self.role_grantor(oid, None, "grant")?;
+                        self.add_member(oid, member, grantor, &[])?;
                     }
                 }
                 return Ok(());
@@ -308,7 +314,17 @@ impl Run<'_> {
                     ),
                 ));
             }
-            let uses = self.uses_of_role(oid)?;
+            let mut uses = self.uses_of_role(oid)?;
+            for (group, member) in self.memberships_granted_by(oid) {
+                let is_dropped =
+                    |name| self.role_named(name).is_ok_and(|one| one == group || one == member);
+                if !drop.roles.iter().any(is_dropped) {
+                    let (group, member) = (self.role_name(group), self.role_name(member));
+                    uses.push(format!(
+                        "privileges for membership of role {member} in role {group}"
+                    ));
+                }
+            }
             if !uses.is_empty() {
                 return Err(error(
                     sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
@@ -366,7 +382,7 @@ impl Run<'_> {
 
     fn uses_here(&self, role: Oid) -> Vec<String> {
         let granted = |grants: &Option<Vec<catalog::Grant>>| {
-            grants.iter().flatten().any(|grant| grant.grantee == role)
+            grants.iter().flatten().any(|grant| grant.grantee == role || grant.grantor == role)
         };
         let mut uses = Vec::new();
         let mut note = |owner: Oid, grants: &Option<Vec<catalog::Grant>>, object: String| {
@@ -431,111 +447,6 @@ impl Run<'_> {
             }
         }
         uses
-    }
-
-    /// Makes `member` a member of `group`.
-    fn join_role(&mut self, member: Oid, group: Oid, options: &[(String, bool)]) -> SqlResult<()> {
-        let (member_name, group_name) = (self.role_name(member), self.role_name(group));
-        if self.catalog.is_member(group, member) {
-            return Err(error(
-                INVALID_GRANT_OPERATION,
-                format!("role \"{group_name}\" is a member of role \"{member_name}\""),
-            ));
-        }
-        let Some(mut role) = self.catalog.role(member).map(|role| (**role).clone()) else {
-            return Ok(());
-        };
-        let value = |name: &str, default: bool| {
-            options.iter().find(|(option, _)| option == name).map_or(default, |(_, value)| *value)
-        };
-        let grantor = if self.is_superuser() { catalog::BOOTSTRAP_ROLE } else { self.role() };
-        let known = role.member_of.iter_mut().find(|membership| membership.role == group);
-        match known {
-            Some(known) => {
-                let before = known.clone();
-                known.admin = value("admin", known.admin);
-                known.inherit = value("inherit", known.inherit);
-                known.set = value("set", known.set);
-                if *known == before {
-                    let grantor = self.role_name(known.grantor);
-                    self.notice(
-                        sqlstate::SUCCESSFUL_COMPLETION,
-                        format!(
-                            "role \"{member_name}\" has already been granted membership in role \
-                             \"{group_name}\" by role \"{grantor}\""
-                        ),
-                    );
-                    return Ok(());
-                }
-            }
-            None => role.member_of.push(Membership {
-                role: group,
-                grantor,
-                admin: value("admin", false),
-                inherit: value("inherit", role.inherit),
-                set: value("set", true),
-            }),
-        }
-        self.put(Descriptor::Role(role));
-        Ok(())
-    }
-
-    fn leave_role(&mut self, member: Oid, group: Oid, options: &[(String, bool)]) -> SqlResult<()> {
-        let Some(mut role) = self.catalog.role(member).map(|role| (**role).clone()) else {
-            return Ok(());
-        };
-        let Some(position) = role.member_of.iter().position(|known| known.role == group) else {
-            let grantor = self.role_name(catalog::BOOTSTRAP_ROLE);
-            self.warning(
-                sqlstate::WARNING,
-                format!(
-                    "role \"{}\" has not been granted membership in role \"{}\" by role \
-                     \"{grantor}\"",
-                    role.name,
-                    self.role_name(group)
-                ),
-            );
-            return Ok(());
-        };
-        if options.is_empty() {
-            role.member_of.remove(position);
-        }
-        for (option, _) in options {
-            let membership = &mut role.member_of[position];
-            match option.as_str() {
-                "admin" => membership.admin = false,
-                "inherit" => membership.inherit = false,
-                _ => membership.set = false,
-            }
-        }
-        self.put(Descriptor::Role(role));
-        Ok(())
-    }
-
-    pub fn grant_role(&mut self, grant: &GrantRole) -> SqlResult<()> {
-        self.tag(if grant.is_grant { "GRANT ROLE" } else { "REVOKE ROLE" });
-        for group in &grant.granted {
-            let group = self.role_named(&RoleName::Name(group.clone()))?;
-            if !self.administers(group) {
-                let name = self.role_name(group);
-                let verb = if grant.is_grant { "grant" } else { "revoke" };
-                return Err(denied(
-                    format!("permission denied to {verb} role \"{name}\""),
-                    format!(
-                        "Only roles with the ADMIN option on role \"{name}\" may {verb} this role."
-                    ),
-                ));
-            }
-            for grantee in &grant.grantees {
-                let member = self.role_named(grantee)?;
-                if grant.is_grant {
-                    self.join_role(member, group, &grant.options)?;
-                } else {
-                    self.leave_role(member, group, &grant.options)?;
-                }
-            }
-        }
-        Ok(())
     }
 
     pub fn create_extension(&mut self, create: &CreateExtension) -> SqlResult<()> {

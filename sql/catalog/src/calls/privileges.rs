@@ -117,6 +117,12 @@ pub(super) fn call(
 fn table(scope: &Scope<'_>, arguments: &Arguments<'_>, allowed: &str) -> SqlResult<Datum> {
     let (role, at) = role(scope, arguments, 2)?;
     let Some(relation) = relation(scope, arguments, at)? else { return Ok(Datum::Null) };
+    if allowed == SEQUENCE_PRIVILEGES && relation.sequence.is_none() {
+        return Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("\"{}\" is not a sequence", relation.name),
+        ));
+    }
     let wanted = parse(arguments.text(at + 1), allowed)?;
     Ok(any(wanted.into_iter().map(|(letter, option)| {
         privileges::has_relation_privilege(scope.catalog, role, relation, letter, option)
@@ -148,6 +154,9 @@ fn column(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
         i16::try_from(arguments.integer(at + 1)).unwrap_or(0)
     };
     let wanted = parse(arguments.text(at + 2), "arwx")?;
+    if number >= 0 && relation.column_by_number(number).is_none_or(|column| column.dropped) {
+        return Ok(Datum::Null);
+    }
     Ok(any(wanted.into_iter().map(|(letter, option)| {
         privileges::has_column_privilege(scope.catalog, role, relation, number, letter, option)
     })))
@@ -274,13 +283,10 @@ fn has_role(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
         let upper = word.trim().to_uppercase();
         held |= match upper.as_str() {
             "USAGE" => privileges::has_privileges_of(scope.catalog, member, of),
-            "MEMBER" | "SET" => superuser || scope.catalog.is_member(member, of),
+            "SET" => privileges::can_set_role(scope.catalog, member, of),
+            "MEMBER" => superuser || scope.catalog.is_member(member, of),
             _ if upper.ends_with("WITH ADMIN OPTION") || upper.ends_with("WITH GRANT OPTION") => {
-                superuser
-                    || scope
-                        .catalog
-                        .role(member)
-                        .is_some_and(|role| role.member_of.iter().any(|m| m.role == of && m.admin))
+                privileges::is_admin_of(scope.catalog, member, of)
             }
             _ => {
                 return Err(SqlError::new(

@@ -7,6 +7,7 @@ mod dependencies;
 mod extensions;
 mod operators;
 pub mod partitions;
+mod role_dependencies;
 mod roles;
 pub mod routines;
 pub mod text_search;
@@ -75,6 +76,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_group" => roles::pg_group(scope),
         "pg_auth_members" => roles::pg_auth_members(scope),
         "pg_database" => roles::pg_database(scope),
+        "pg_shdepend" => role_dependencies::pg_shdepend(scope),
         "pg_default_acl" => roles::pg_default_acl(scope),
         "pg_db_role_setting" => roles::pg_db_role_setting(scope),
         "pg_tables" => views::pg_tables(scope),

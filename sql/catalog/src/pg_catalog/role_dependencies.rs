@@ -1,0 +1,50 @@
+//! `pg_shdepend`.
+
+use types::{Datum, Oid, Row, oid};
+
+use super::constraints::{
+    AUTHID_CATALOG, CLASS_CATALOG, DATABASE_CATALOG, NAMESPACE_CATALOG, POLICY_CATALOG,
+    PROC_CATALOG, TYPE_CATALOG,
+};
+use crate::descriptor::Grant;
+use crate::scope::{Scope, letter};
+
+/// The dependencies on roles of databases, and of this database's schemas, relations, types, functions and policies.
+pub fn pg_shdepend(scope: &Scope<'_>) -> Vec<Row> {
+    let catalog = scope.catalog;
+    let mut found = std::collections::BTreeSet::new();
+    let mut add =
+        |class: Oid, object: Oid, column: i16, owner: Oid, grants: &Option<Vec<Grant>>| {
+            found.extend((column == 0).then_some((class, object, column, owner, 'o')));
+            let named = grants.iter().flatten().flat_map(|grant| [grant.grantee, grant.grantor]);
+            found.extend(
+                named.filter(|role| *role != owner).map(|role| (class, object, column, role, 'a')),
+            );
+        };
+    catalog.databases().for_each(|one| add(DATABASE_CATALOG, one.oid, 0, one.owner, &one.grants));
+    catalog.schemas().for_each(|one| add(NAMESPACE_CATALOG, one.oid, 0, one.owner, &one.grants));
+    catalog.user_types().for_each(|one| add(TYPE_CATALOG, one.oid, 0, one.owner, &one.grants));
+    catalog.routines().for_each(|one| add(PROC_CATALOG, one.oid, 0, one.owner, &one.grants));
+    for table in scope.user_relations() {
+        add(CLASS_CATALOG, table.oid, 0, table.owner, &table.grants);
+        table
+            .live_columns()
+            .for_each(|one| add(CLASS_CATALOG, table.oid, one.number, table.owner, &one.grants));
+    }
+    for policy in catalog.all_row_security().flat_map(|security| &security.policies) {
+        found.extend(policy.roles.iter().map(|role| (POLICY_CATALOG, policy.oid, 0, *role, 'r')));
+    }
+    found.retain(|dependency| dependency.3 >= oid::FIRST_USER_OID);
+    let rows = found.into_iter().map(|(class, object, column, role, kind)| {
+        vec![
+            Datum::Oid(if class == DATABASE_CATALOG { 0 } else { catalog.database }),
+            Datum::Oid(class),
+            Datum::Oid(object),
+            Datum::Int4(column.into()),
+            Datum::Oid(AUTHID_CATALOG),
+            Datum::Oid(role),
+            letter(kind),
+        ]
+    });
+    rows.collect()
+}

@@ -1,0 +1,89 @@
+//! The `#` directives at the start of a body, and the `plpgsql.*` settings.
+
+use types::{Severity, SqlError, SqlResult, sqlstate};
+
+use crate::interpreter::Interpreter;
+use crate::parser::{Parse, Parser};
+use crate::tree::Block;
+
+/// What a name means that is both a variable and a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VariableConflict {
+    Error,
+    UseVariable,
+    UseColumn,
+}
+
+impl VariableConflict {
+    pub fn named(name: &str) -> Option<VariableConflict> {
+        match name.to_ascii_lowercase().as_str() {
+            "error" => Some(VariableConflict::Error),
+            "use_variable" => Some(VariableConflict::UseVariable),
+            "use_column" => Some(VariableConflict::UseColumn),
+            _ => None,
+        }
+    }
+}
+
+impl Parser<'_> {
+    /// The other directives only ask for debugging output.
+    pub(crate) fn directives(&mut self) -> Parse<Option<VariableConflict>> {
+        let mut conflict = None;
+        while self.accept("#") {
+            match (self.name()?.as_str(), self.peek(0)) {
+                ("variable_conflict", mode) => {
+                    conflict =
+                        Some(VariableConflict::named(mode).ok_or_else(|| self.unexpected())?);
+                }
+                ("print_strict_params", "on" | "off") | ("option", "dump") => {}
+                _ => return Err(self.unexpected()),
+            }
+            self.at += 1;
+        }
+        Ok(conflict)
+    }
+}
+
+type Settings<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Fails with `problem`, returns it as a warning or drops it, as the settings ask for this optional check.
+fn extra_check(
+    settings: Settings<'_>,
+    check: &str,
+    problem: SqlError,
+) -> SqlResult<Option<SqlError>> {
+    let lists = |setting| {
+        let list = settings(setting).unwrap_or_default().to_ascii_lowercase();
+        list.split(',').any(|item| [check, "all"].contains(&item.trim()))
+    };
+    if lists("plpgsql.extra_errors") {
+        return Err(problem);
+    }
+    Ok(lists("plpgsql.extra_warnings").then(|| problem.severity(Severity::Warning)))
+}
+
+impl Block {
+    /// Runs the optional checks of CREATE FUNCTION, and returns their warnings.
+    pub fn extra_checks(&self, settings: Settings<'_>) -> SqlResult<Vec<SqlError>> {
+        let warnings = self.shadowing.iter().filter_map(|name| {
+            let message = format!("variable \"{name}\" shadows a previously defined variable");
+            let problem = SqlError::new(sqlstate::DUPLICATE_ALIAS, message);
+            extra_check(settings, "shadowed_variables", problem).transpose()
+        });
+        warnings.collect()
+    }
+}
+
+impl Interpreter<'_> {
+    pub(crate) fn extra_check(&self, check: &str, problem: SqlError) -> SqlResult<()> {
+        if let Some(warning) = extra_check(&|name| self.host.setting(name), check, problem)? {
+            self.host.notice(warning);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn checks_asserts(&self) -> bool {
+        let value = self.host.setting("plpgsql.check_asserts").unwrap_or_default();
+        !matches!(value.to_ascii_lowercase().as_str(), "off" | "false" | "f" | "no" | "n" | "0")
+    }
+}
