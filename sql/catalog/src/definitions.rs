@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use syntax::ast::{Expr, Statement};
 use types::Oid;
 
-use crate::deparse::Deparser;
+use crate::bound::{self, Owner, Printer, Reference, Stored, Style, Tree, Usage};
 use crate::descriptor::{
     AttributeNumber, Constraint, ConstraintKind, Exclusion, ForeignKey, Index, IndexColumn,
     IndexKey, ReferentialAction, Relation,
@@ -15,65 +14,6 @@ use crate::objects;
 use crate::pg_catalog::classes::{default_operator_class, index_attributes};
 use crate::scope::Scope;
 
-/// Where the names in constants such as `'public.t_id_seq'::regclass` are.
-fn named_relations(sql: &str) -> Vec<std::ops::Range<usize>> {
-    let ends = sql.match_indices("'::regclass").map(|(end, _)| end);
-    ends.filter_map(|end| Some(sql[..end].rfind('\'')? + 1..end)).collect()
-}
-
-/// The relations that an expression names in constants of type `regclass`, or as the untyped argument of `nextval`.
-pub fn relations_of(scope: &Scope<'_>, sql: &str) -> Vec<Oid> {
-    const CALL: &str = "nextval('";
-    let argument = |start: usize| Some(start..start + sql[start..].find('\'')?);
-    let called = sql.match_indices(CALL).filter_map(|(start, _)| argument(start + CALL.len()));
-    let mut relations: Vec<Oid> = called
-        .chain(named_relations(sql))
-        .filter_map(|name| objects::relation_oid(scope.catalog, scope.context, &sql[name]))
-        .collect();
-    relations.sort_unstable();
-    relations.dedup();
-    relations
-}
-
-/// The functions of users that a stored text calls: all of a name, because what it is called with is not looked at.
-pub fn routines_of(scope: &Scope<'_>, sql: &str) -> Vec<Oid> {
-    let part_of_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | '$' | '.');
-    let mut routines = Vec::new();
-    for (open, _) in sql.match_indices('(') {
-        let mut is_quoted = false;
-        let start = sql[..open].char_indices().rev().take_while(|(_, c)| {
-            is_quoted ^= *c == '"';
-            is_quoted || *c == '"' || part_of_name(*c)
-        });
-        let Some((start, _)) = start.last() else { continue };
-        if let Some([schema, name]) = objects::parse_name(&sql[start..open]).as_deref()
-            && let Some(schema) = scope.catalog.schema_by_name(schema)
-        {
-            let named = scope.catalog.routines_named(schema.oid, name);
-            routines.extend(named.into_iter().map(|routine| routine.oid));
-        }
-    }
-    routines.sort_unstable();
-    routines.dedup();
-    routines
-}
-
-/// Constants of type `regclass` as the search path shows them.
-pub fn localize(scope: &Scope<'_>, sql: &str) -> String {
-    let mut out = String::with_capacity(sql.len());
-    let mut done = 0;
-    for place in named_relations(sql) {
-        let name = &sql[place.clone()];
-        out.push_str(&sql[done..place.start]);
-        let shown = objects::relation_oid(scope.catalog, scope.context, name)
-            .and_then(|oid| objects::relation_name(scope.catalog, scope.context, oid));
-        out.push_str(shown.as_deref().unwrap_or(name));
-        done = place.end;
-    }
-    out.push_str(&sql[done..]);
-    out
-}
-
 /// An expression of a relation's columns as `pg_get_expr` shows it; outside of the pretty form each operator's whole
 /// expression is in parentheses.
 pub fn expression(
@@ -82,7 +22,7 @@ pub fn expression(
     sql: &str,
     pretty: bool,
 ) -> String {
-    shown(Deparser::of_relation(scope, relation, pretty), sql)
+    shown(scope, relation.map_or(Owner::None, Owner::Relation), Usage::Expression, sql, pretty)
 }
 
 /// The condition of a trigger, over the row's old and new form.
@@ -92,37 +32,60 @@ pub fn trigger_condition(
     sql: &str,
     pretty: bool,
 ) -> String {
-    shown(Deparser::of_trigger(scope, relation, pretty), sql)
+    shown(scope, Owner::Relation(relation), Usage::Trigger, sql, pretty)
 }
 
-fn shown(mut deparser: Deparser<'_>, sql: &str) -> String {
-    let sql = localize(deparser.scope, sql);
-    let Ok(parsed) = syntax::parse_expression(&sql) else { return sql };
-    match deparser.text(&parsed) {
-        Some(text) => text,
-        None if deparser.pretty => sql,
-        None => parenthesized(&parsed),
-    }
+/// A column, domain or argument default of this type.
+pub fn default(scope: &Scope<'_>, ty: Oid, text: &str) -> String {
+    shown(scope, Owner::None, Usage::Default(types::SqlType::new(ty)), text, false)
 }
 
-fn parenthesized(expr: &Expr) -> String {
-    limits::check();
-    let joined = |terms: &[Expr], word: &str| {
-        let terms: Vec<String> = terms.iter().map(parenthesized).collect();
-        format!("({})", terms.join(word))
-    };
-    match expr {
-        Expr::And(terms) => joined(terms, " AND "),
-        Expr::Or(terms) => joined(terms, " OR "),
-        Expr::Not(operand) => format!("(NOT {})", parenthesized(operand)),
-        Expr::Operator(_)
-        | Expr::Is(_)
-        | Expr::InList(_)
-        | Expr::Like(_)
-        | Expr::Quantified(_)
-        | Expr::Between(_) => format!("({expr})"),
-        closed => closed.to_string(),
+/// `pg_get_expr`, whose argument may be a list.
+pub fn expressions(
+    scope: &Scope<'_>,
+    relation: Option<&Relation>,
+    list: &str,
+    pretty: bool,
+) -> String {
+    if bound::is_bound(list) {
+        return expression(scope, relation, list, pretty);
     }
+    // Unbound text does not say what it is for.
+    let stored = relation.map(bound::stored_in_relation).unwrap_or_default();
+    if let Some(stored) = stored.iter().find(|stored| stored.text == list) {
+        return shown(scope, stored.owner, stored.usage, list, pretty);
+    }
+    let members = bound::split_list(list).into_iter();
+    members
+        .map(|member| expression(scope, relation, &member, pretty))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// The body of a function in SQL's standard form; `None` if it has no tree.
+pub fn routine_body(scope: &Scope<'_>, routine: &crate::Routine) -> Option<String> {
+    let owner = Owner::Routine(routine);
+    printer(scope, &tree(scope, owner, Usage::Query, &routine.body)?, owner, false).print()
+}
+
+pub fn dependencies(scope: &Scope<'_>, stored: &Stored<'_>) -> BTreeSet<Reference> {
+    let tree = tree(scope, stored.owner, stored.usage, stored.text);
+    tree.map(|tree| tree.dependencies(scope.catalog, stored.owner.relation())).unwrap_or_default()
+}
+
+fn tree(scope: &Scope<'_>, owner: Owner<'_>, usage: Usage, text: &str) -> Option<Tree> {
+    Tree::decode(text).or_else(|| scope.context.bind_stored(owner, usage, text))
+}
+
+fn printer<'a>(scope: &Scope<'a>, tree: &'a Tree, owner: Owner<'a>, pretty: bool) -> Printer<'a> {
+    Printer::new(tree, scope.catalog, owner, Style::Display { session: scope.context, pretty })
+}
+
+/// A definition that does not bind is shown as it is stored.
+fn shown(scope: &Scope<'_>, owner: Owner<'_>, usage: Usage, text: &str, pretty: bool) -> String {
+    let printed = tree(scope, owner, usage, text)
+        .and_then(|tree| printer(scope, &tree, owner, pretty).print());
+    printed.unwrap_or_else(|| bound::sql(text).to_owned())
 }
 
 fn column_name(relation: &Relation, number: AttributeNumber) -> String {
@@ -140,10 +103,11 @@ pub fn key(scope: &Scope<'_>, relation: &Relation, column: &IndexColumn, pretty:
     match &column.key {
         IndexKey::Column(number) => column_name(relation, *number),
         IndexKey::Expression { sql, .. } => {
-            let shown = expression(scope, Some(relation), sql, pretty);
-            let is_call = syntax::parse_expression(sql)
-                .is_ok_and(|parsed| matches!(parsed, Expr::Function(_)) && sql.ends_with(')'));
-            if is_call { shown } else { format!("({shown})") }
+            let owner = Owner::Relation(relation);
+            let tree = tree(scope, owner, Usage::IndexKey, sql);
+            let printed =
+                tree.and_then(|tree| printer(scope, &tree, owner, pretty).key_expression());
+            printed.unwrap_or_else(|| bound::key_label(sql))
         }
     }
 }
@@ -184,10 +148,10 @@ fn column_options(
             }
             // An expression has the collation of the column it is made of.
             IndexKey::Expression { sql, .. } => {
-                let mut words = sql.split(|c: char| !c.is_alphanumeric() && c != '_');
-                words.find_map(|word| {
-                    relation.column(word).and_then(|column| column.collation.clone())
-                })
+                let tree = tree(scope, Owner::Relation(relation), Usage::IndexKey, sql);
+                tree.iter()
+                    .flat_map(Tree::own_columns)
+                    .find_map(|name| relation.column(name)?.collation.clone())
             }
         };
         if own.as_ref() != Some(collation) {
@@ -357,142 +321,12 @@ pub fn constraint(
 
 /// A domain's condition, of `VALUE`.
 pub fn domain_check(scope: &Scope<'_>, base: Oid, sql: &str, pretty: bool) -> String {
-    let mut deparser = Deparser::new(scope, pretty);
-    deparser.value = Some(base);
-    shown(deparser, sql)
-}
-
-/// Clauses of a query in the layout that PostgreSQL gives a view.
-const CLAUSES: &[(&str, &str)] = &[
-    (" FROM ", "\n   FROM "),
-    (" WHERE ", "\n  WHERE "),
-    (" GROUP BY ", "\n  GROUP BY "),
-    (" HAVING ", "\n HAVING "),
-    (" WINDOW ", "\n  WINDOW "),
-    (" ORDER BY ", "\n  ORDER BY "),
-    (" OFFSET ", "\n OFFSET "),
-    (" LIMIT ", "\n LIMIT "),
-    (" LEFT JOIN ", "\n     LEFT JOIN "),
-    (" RIGHT JOIN ", "\n     RIGHT JOIN "),
-    (" FULL JOIN ", "\n     FULL JOIN "),
-    (" CROSS JOIN ", "\n     CROSS JOIN "),
-    (" JOIN ", "\n     JOIN "),
-    (" UNION ALL ", "\nUNION ALL\n "),
-    (" UNION ", "\nUNION\n "),
-    (" INTERSECT ", "\nINTERSECT\n "),
-    (" EXCEPT ", "\nEXCEPT\n "),
-];
-
-/// A query with one selected column per line and each clause on its own, as PostgreSQL lays a view out.
-fn lay_out(query: &str) -> String {
-    let mut out = String::with_capacity(query.len() + 64);
-    let (mut depth, mut quote, mut position) = (0_usize, None, 0);
-    let mut selecting = true;
-    while let Some(character) = query[position..].chars().next() {
-        let rest = &query[position..];
-        if quote.is_none()
-            && depth == 0
-            && let Some((word, layout)) = CLAUSES.iter().find(|(word, _)| rest.starts_with(word))
-        {
-            out.push_str(layout);
-            // The blank that ends a word may begin the next.
-            position += word.len();
-            selecting = layout.ends_with("\n ") && layout.len() > 6;
-            continue;
-        }
-        match (quote, character) {
-            (Some(open), close) if open == close => quote = None,
-            (Some(_), _) => {}
-            (None, '\'' | '"') => quote = Some(character),
-            (None, '(') => depth += 1,
-            (None, ')') => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        if quote.is_none() && depth == 0 && selecting && rest.starts_with(", ") {
-            out.push_str(",\n    ");
-            position += 2;
-            continue;
-        }
-        out.push(character);
-        position += character.len_utf8();
-    }
-    out
-}
-
-/// Replaces a word where it stands outside of string constants and is no part of another name.
-pub fn replace_word(sql: &str, word: &str, with: &str) -> String {
-    let mut out = String::with_capacity(sql.len());
-    let (mut in_string, mut position) = (false, 0);
-    let mut previous = ' ';
-    while let Some(character) = sql[position..].chars().next() {
-        let part_of_name = previous.is_alphanumeric() || matches!(previous, '_' | '.' | '"' | '$');
-        if !in_string && !part_of_name && sql[position..].starts_with(word) {
-            out.push_str(with);
-            position += word.len();
-            previous = word.chars().next_back().unwrap_or(' ');
-            continue;
-        }
-        in_string ^= character == '\'';
-        out.push(character);
-        position += character.len_utf8();
-        previous = character;
-    }
-    out
-}
-
-/// A stored query as the search path shows it: relations without the schemas that need not be said, and columns without
-/// their table if there is only one.
-fn shorten(scope: &Scope<'_>, relation: &Relation, query: &str) -> String {
-    let Some(view) = &relation.view else { return query.to_owned() };
-    let mut shown = localize(scope, query);
-    for used in &view.depends_on {
-        let Some((schema, name)) = objects::relation_parts(scope.catalog, *used) else { continue };
-        if objects::relation_is_visible(scope.catalog, scope.context, *used) == Some(true) {
-            let name = quote_identifier(name);
-            let full = format!("{}.{name}", quote_identifier(&scope.schema_name(schema)));
-            shown = replace_word(&shown, &full, &name);
-        }
-    }
-    let count = |word: &str| shown.matches(word).count();
-    if let [only] = view.depends_on.as_slice()
-        && count("SELECT ") == 1
-        && count(" FROM ") == 1
-        && count(" JOIN ") == 0
-        && let Some((_, name)) = objects::relation_parts(scope.catalog, *only)
-    {
-        let name = quote_identifier(name);
-        let after = shown.split(" FROM ").nth(1).unwrap_or("");
-        let rest = after.strip_prefix(&name);
-        if rest.is_some_and(|rest| {
-            rest.is_empty()
-                || rest.starts_with(" WHERE ")
-                || rest.starts_with(" GROUP BY ")
-                || rest.starts_with(" ORDER BY ")
-                || rest.starts_with(" LIMIT ")
-        }) {
-            return replace_word(&shown, &format!("{name}."), "");
-        }
-    }
-    shown
+    shown(scope, Owner::None, Usage::DomainCheck(types::SqlType::new(base)), sql, pretty)
 }
 
 /// `pg_get_viewdef`; `None` if the relation is no view.
 pub fn view(scope: &Scope<'_>, relation: &Relation, pretty: bool) -> Option<String> {
     view_within(scope, relation, pretty, 0)
-}
-
-/// The columns of tables and views that a view's query names; none if the view is one of those that cannot be printed.
-pub fn columns_of_view(scope: &Scope<'_>, relation: &Relation) -> BTreeSet<(Oid, String)> {
-    let mut deparser = Deparser::new(scope, false);
-    let text = relation.view.as_ref().map(|view| localize(scope, &view.query));
-    let parsed = text.and_then(|text| syntax::parse(&text).ok());
-    if let Some([only]) = parsed.as_deref()
-        && let Statement::Query(query) = &only.statement
-        && deparser.view(query, &[]).is_some()
-    {
-        return deparser.used.take();
-    }
-    BTreeSet::new()
 }
 
 /// As [`view`], with several selected columns in a line if they have room in `width`.
@@ -503,30 +337,9 @@ pub fn view_within(
     width: usize,
 ) -> Option<String> {
     let view = relation.view.as_ref()?;
-    let mut deparser = Deparser::new(scope, pretty);
-    deparser.wrap = width;
-    let names: Vec<String> = relation.live_columns().map(|column| column.name.clone()).collect();
-    let parsed = syntax::parse(&localize(scope, &view.query)).ok();
-    if let Some([only]) = parsed.as_deref()
-        && let Statement::Query(query) = &only.statement
-        && let Some(text) = deparser.view(query, &names)
-    {
-        return Some(text);
-    }
-    Some(format!(" {};", lay_out(&shorten(scope, relation, &view.query))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn queries_are_laid_out_as_views_are() {
-        assert_eq!(
-            lay_out(
-                "SELECT a, max(b, 'x, y') AS m FROM t JOIN u ON (t.a = u.a) WHERE (a > 1) ORDER BY a, m"
-            ),
-            "SELECT a,\n    max(b, 'x, y') AS m\n   FROM t\n     JOIN u ON (t.a = u.a)\n  WHERE (a > 1)\n  ORDER BY a, m"
-        );
-    }
+    let owner = Owner::Relation(relation);
+    let tree = tree(scope, owner, Usage::Query, &view.query);
+    let printed =
+        tree.and_then(|tree| printer(scope, &tree, owner, pretty).with_width(width).print());
+    Some(printed.unwrap_or_else(|| format!(" {};", bound::sql(&view.query))))
 }

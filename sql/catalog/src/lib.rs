@@ -8,7 +8,6 @@ pub mod bound;
 mod calls;
 pub mod databases;
 pub mod definitions;
-mod deparse;
 pub mod descriptor;
 mod facts;
 mod information_schema;

@@ -1,7 +1,7 @@
 //! Row-level security: the policies of tables, for whom they hold, and how the system's tables show them.
 //!
-//! A table's policies are a descriptor of their own, so that tables without any are as they were. Conditions are kept as
-//! SQL text in which the table's own row is called [`ROW`]: no table of a subquery can hide it, and it stays right when the
+//! A table's policies are a descriptor of their own, so that tables without any are as they were. In the SQL of a
+//! condition, the table's own row is called [`ROW`]: no table of a subquery can hide it, and it stays right when the
 //! table gets another name.
 
 use std::sync::Arc;
@@ -12,9 +12,8 @@ use types::{Datum, Oid, Row, SqlError, oid, sqlstate};
 use crate::definitions;
 use crate::descriptor::{Relation, RelationKind};
 use crate::facts::text;
-use crate::names::quote_identifier;
 use crate::privileges::has_privileges_of;
-use crate::scope::{Scope, array, letter, text_array};
+use crate::scope::{Scope, array, letter, opt_text, text_array};
 use crate::snapshot::Catalog;
 
 /// What stored conditions call the row that they are about.
@@ -127,11 +126,6 @@ pub fn would_hide_rows(catalog: &Catalog, relation: &Relation, role: Oid) -> Sql
     }
 }
 
-/// A condition in which the table's row goes by the table's name.
-fn shown(relation: &Relation, sql: &str) -> String {
-    definitions::replace_word(sql, &quote_identifier(ROW), &quote_identifier(&relation.name))
-}
-
 fn policies<'s>(scope: &'s Scope<'_>) -> impl Iterator<Item = (&'s Arc<Relation>, &'s Policy)> {
     scope.catalog.all_row_security().flat_map(|security| {
         let relation = scope.catalog.relation(security.table);
@@ -142,9 +136,6 @@ fn policies<'s>(scope: &'s Scope<'_>) -> impl Iterator<Item = (&'s Arc<Relation>
 }
 
 pub fn pg_policy(scope: &Scope<'_>) -> Vec<Row> {
-    let condition = |relation: &Relation, sql: &Option<String>| {
-        sql.as_ref().map_or(Datum::Null, |sql| text(&shown(relation, sql)))
-    };
     let wanted = scope.equal_oid("polrelid");
     // Clients that do not sort show them in the order in which they were made, as PostgreSQL has them.
     let mut policies: Vec<_> = policies(scope).collect();
@@ -160,8 +151,8 @@ pub fn pg_policy(scope: &Scope<'_>) -> Vec<Row> {
                 letter(policy.command.letter()),
                 Datum::Bool(policy.permissive),
                 array(oid::OID, policy.roles.iter().map(|role| Datum::Oid(*role)).collect()),
-                condition(relation, &policy.using),
-                condition(relation, &policy.check),
+                opt_text(policy.using.as_deref()),
+                opt_text(policy.check.as_deref()),
             ]
         })
         .collect()
@@ -170,8 +161,7 @@ pub fn pg_policy(scope: &Scope<'_>) -> Vec<Row> {
 pub fn pg_policies(scope: &Scope<'_>) -> Vec<Row> {
     let condition = |relation: &Relation, sql: &Option<String>| {
         sql.as_ref().map_or(Datum::Null, |sql| {
-            let sql = shown(relation, sql);
-            text(&definitions::expression(scope, Some(relation), &sql, false))
+            text(&definitions::expression(scope, Some(relation), sql, false))
         })
     };
     policies(scope)

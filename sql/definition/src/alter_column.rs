@@ -2,11 +2,10 @@
 
 use catalog::{Column, ConstraintKind, Generated, IndexKey, Relation, RelationKind};
 use functions::CastContext;
-use syntax::ast::{AlterColumnAction, ColumnDefinition, Expr, Literal, LiteralValue, TypeName};
-use types::{Datum, SqlResult, SqlType, oid, sqlstate};
+use syntax::ast::{AlterColumnAction, ColumnDefinition, Expr, TypeName};
+use types::{SqlResult, SqlType, oid, sqlstate};
 
 use crate::Work;
-use crate::analysis::{Analysis, Clause};
 use crate::column_options;
 use crate::dependents::Object;
 use crate::run::{Run, error, unsupported};
@@ -66,9 +65,10 @@ impl Run<'_> {
                     self.work(Work::ValidateNotNull { table: table.oid, column: number });
                 }
             }
-            Some(text) => match self.constant(&text, ty)? {
+            Some(text) => match self.constant_default(&table, &text, ty)? {
+                Some(value) if value.is_null() && !not_null => {}
                 // A counter needs its place in every row.
-                Some(value) if !new.column.merges_deltas() => {
+                Some(value) if !value.is_null() && !new.column.merges_deltas() => {
                     let mut bytes = Vec::new();
                     encoding::spill::write_datum(&value, &mut bytes);
                     table.columns[place].missing = Some(bytes);
@@ -96,45 +96,6 @@ impl Run<'_> {
             catalog::UserTypeKind::Domain { default, .. } => default.clone(),
             _ => None,
         })
-    }
-
-    /// The value of a default that is a plain constant; `None` if it must be computed or checked for each row.
-    fn constant(&self, text: &str, ty: SqlType) -> SqlResult<Option<Datum>> {
-        let is_domain = functions::type_catalog::base_type(&self.catalog, ty.oid) != ty.oid;
-        if is_domain || ty.oid >= oid::FIRST_USER_OID {
-            return Ok(None);
-        }
-        let mut expr = self.stored_expression(text)?;
-        let mut sign = "";
-        if let Expr::TypeCast(cast) = &mut expr {
-            let target = self.resolve_type(&mut cast.type_name)?;
-            if target.oid != ty.oid {
-                return Ok(None);
-            }
-            expr = cast.expr.clone();
-        }
-        if let Expr::Operator(operator) = &expr
-            && operator.left.is_none()
-            && operator.name == "-"
-        {
-            sign = "-";
-            expr = operator.right.clone();
-        }
-        let Expr::Literal(Literal { value, .. }) = &expr else {
-            return Ok(None);
-        };
-        let is_integer = matches!(ty.oid, oid::INT2 | oid::INT4 | oid::INT8);
-        let written = match value {
-            LiteralValue::Integer(number) => number.to_string(),
-            // A fraction is rounded by the cast, not by the input function.
-            LiteralValue::Numeric(_) if is_integer => return Ok(None),
-            LiteralValue::Numeric(text) | LiteralValue::String(text) => text.clone(),
-            LiteralValue::Boolean(value) => value.to_string(),
-            _ => return Ok(None),
-        };
-        let context = self.context.evaluation();
-        let written = format!("{sign}{written}");
-        functions::input_output::input(context, ty.oid, &written, ty.modifier).map(Some)
     }
 
     pub fn alter_column(
@@ -334,32 +295,29 @@ impl Run<'_> {
 
     /// Fails if something was made for the column's type as it is.
     pub fn require_retypable(&self, table: &Relation, column: &Column) -> SqlResult<()> {
-        if let Some(number) = self.generated_from(table, column)?.first().copied() {
-            let generated = table.column_by_number(number).map_or("", |column| &column.name);
-            return Err(unsupported("cannot alter type of a column used by a generated column")
-                .detail(format!(
-                    "Column \"{}\" is used by generated column \"{generated}\".",
-                    column.name
-                )));
-        }
-        if let Some(view) = self.views_of_column(table.oid, column.number)?.first() {
-            return Err(unsupported("cannot alter type of a column used by a view or rule")
-                .detail(format!(
-                    "rule _RETURN on {} depends on column \"{}\"",
-                    self.described(Object::Relation(*view)),
-                    column.name
-                )));
-        }
-        let used = (table.oid, column.number);
-        if let Some((policy, _)) =
-            self.policies_using(|policy| policy.columns.contains(&used)).first()
-        {
-            return Err(unsupported("cannot alter type of a column used in a policy definition")
-                .detail(format!(
-                    "{} depends on column \"{}\"",
-                    self.described(*policy),
-                    column.name
-                )));
+        let name = &column.name;
+        for (user, _) in self.definitions_using(Object::Column(table.oid, column.number)) {
+            let depends = format!("{} depends on column \"{name}\"", self.described(user));
+            let (usage, detail) = match user {
+                Object::Column(_, number) => {
+                    let generated =
+                        table.column_by_number(number).map_or("", |column| &column.name);
+                    (
+                        "by a generated column",
+                        format!("Column \"{name}\" is used by generated column \"{generated}\"."),
+                    )
+                }
+                Object::Relation(_) => ("by a view or rule", format!("rule _RETURN on {depends}")),
+                Object::Policy(..) => ("in a policy definition", depends),
+                Object::Trigger(..) => ("in a trigger definition", depends),
+                Object::Routine(_) => ("by a function or procedure", depends),
+                // The table's own checks and indexes are bound again.
+                _ if user.table() == Some(table.oid) => continue,
+                _ => ("by another object", depends),
+            };
+            return Err(
+                unsupported(format!("cannot alter type of a column used {usage}")).detail(detail)
+            );
         }
         Ok(())
     }
@@ -382,25 +340,8 @@ impl Run<'_> {
         let types = &self.catalog;
         let transform = match using {
             Some(expr) => {
-                let mut expr = expr.clone();
                 let old_row = self.before_rewrite(table.oid).unwrap_or(&table);
-                let mut analysis = Analysis::over(self, Clause::Transform, old_row);
-                let given = analysis.expression(&mut expr)?;
-                analysis
-                    .require_assignable(&expr, given, new, |target, _| {
-                        format!(
-                            "result of USING clause for column \"{}\" cannot be cast automatically \
-                             to type {target}",
-                            column.name
-                        )
-                    })
-                    .map_err(|failure| match failure.sqlstate() {
-                        sqlstate::DATATYPE_MISMATCH => {
-                            failure.hint("You might need to add an explicit cast.")
-                        }
-                        _ => failure,
-                    })?;
-                Some(expr.to_string())
+                Some(self.transform_text(old_row, &column, new, expr)?)
             }
             None => {
                 let castable =
@@ -429,23 +370,7 @@ impl Run<'_> {
         if is_identity(&column) {
             require_identity_type(new.oid)?;
         }
-        if let Some(default) = column.default.as_ref().filter(|_| column.generated == Generated::No)
-        {
-            let mut expr = self.stored_expression(default)?;
-            let mut analysis = Analysis::new(self, Clause::Default);
-            let given = self.stored_text(|| analysis.expression(&mut expr))?;
-            let refused = analysis.require_assignable(&expr, given, new, |_, _| String::new());
-            if refused.is_err() {
-                return Err(error(
-                    sqlstate::DATATYPE_MISMATCH,
-                    format!(
-                        "default for column \"{}\" cannot be cast automatically to type {}",
-                        column.name,
-                        self.type_name(new.oid)
-                    ),
-                ));
-            }
-        }
+        self.require_default_fits(&table, &column, new)?;
         let stays = using.is_none() && self.is_same_on_disk(before, new);
         let changed = &mut table.columns[place];
         changed.type_oid = new.oid;
@@ -455,7 +380,7 @@ impl Run<'_> {
         }
         let collation = self.collation(collation, new.oid)?;
         table.columns[place].collation = collation;
-        self.retype_expressions(&mut table)?;
+        self.rebind_expressions(&mut table, &column.name)?;
         self.reclassify_indexes(&mut table)?;
         if stays {
             self.changes_definition(table.oid, false);
@@ -490,31 +415,6 @@ impl Run<'_> {
             self.set_sequence_options(sequence, &[syntax::ast::SequenceOption::As(name)])?;
         }
         self.put_relation(table);
-        Ok(())
-    }
-
-    /// Expressions over a retyped column must still have a meaning; index keys may get another type.
-    fn retype_expressions(&self, table: &mut Relation) -> SqlResult<()> {
-        let copy = table.clone();
-        for index in &mut table.indexes {
-            for column in &mut index.columns {
-                let IndexKey::Expression { sql, type_oid, modifier } = &mut column.key else {
-                    continue;
-                };
-                let mut expr = self.stored_expression(sql)?;
-                let mut analysis = Analysis::over(self, Clause::IndexExpression, &copy);
-                let ty = self.stored_text(|| analysis.expression(&mut expr))?;
-                *type_oid = ty.oid;
-                *modifier = ty.modifier;
-            }
-        }
-        for constraint in &copy.constraints {
-            if let ConstraintKind::Check { sql, .. } = &constraint.kind {
-                let mut expr = self.stored_expression(sql)?;
-                let mut analysis = Analysis::over(self, Clause::Check, &copy);
-                self.stored_text(|| analysis.expression(&mut expr))?;
-            }
-        }
         Ok(())
     }
 }

@@ -1,15 +1,12 @@
 //! What depends on what: the objects that a DROP takes with it.
 
-use catalog::{Column, ConstraintKind, IndexKey, Relation, RelationKind, UserTypeKind};
-use syntax::ast::Expr;
+use catalog::{ConstraintKind, IndexKey, Relation, RelationKind, UserTypeKind};
 use types::{Oid, SqlResult};
 
-use crate::analysis::{Analysis, Clause};
 use crate::names::kind_word;
 use crate::run::Run;
 use crate::sequence::is_identity;
 use crate::table::constraints::constraint_index;
-use crate::walk::columns_of;
 
 /// Anything that a DROP may concern. Parts of a table come with the table's oid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +17,8 @@ pub(crate) enum Object {
     Index(Oid, Oid),
     Constraint(Oid, Oid),
     Type(Oid),
+    /// By its position among the checks of the domain.
+    DomainCheck(Oid, usize),
     Schema(Oid),
     Extension(Oid),
     Routine(Oid),
@@ -62,6 +61,7 @@ impl Object {
         let (oid, part) = match self {
             Object::Relation(oid)
             | Object::Type(oid)
+            | Object::DomainCheck(oid, _)
             | Object::Schema(oid)
             | Object::Extension(oid)
             | Object::Routine(oid)
@@ -202,6 +202,14 @@ impl Run<'_> {
             ),
             Object::TextSearch(oid) => self.text_search_described(oid),
             Object::Type(oid) => format!("type {}", self.type_name(oid)),
+            Object::DomainCheck(oid, position) => {
+                match self.catalog.user_type(oid).map(|domain| &domain.kind) {
+                    Some(UserTypeKind::Domain { checks, .. }) => {
+                        format!("constraint {}", checks[position].0)
+                    }
+                    _ => format!("constraint of type {oid}"),
+                }
+            }
             Object::Schema(oid) => format!("schema {}", self.schema_name(oid)),
             Object::Extension(oid) => {
                 let found = self.catalog.extensions().find(|extension| extension.oid == oid);
@@ -213,6 +221,7 @@ impl Run<'_> {
     pub fn dependents(&self, object: Object) -> SqlResult<Vec<Dependent>> {
         let mut found = self.hierarchy_dependents(object)?;
         found.extend(self.own_dependents(object)?);
+        found.extend(self.definitions_using(object));
         Ok(found)
     }
 
@@ -240,8 +249,9 @@ impl Run<'_> {
             }
             Object::Routine(oid) => self.on_routine(oid),
             Object::Operator(oid) => self.on_operator(oid),
-            Object::Cast(oid) => self.on_cast(oid),
-            Object::Default(..)
+            Object::Cast(_)
+            | Object::DomainCheck(..)
+            | Object::Default(..)
             | Object::Trigger(..)
             | Object::Policy(..)
             | Object::Statistics(_) => Ok(Vec::new()),
@@ -312,11 +322,6 @@ impl Run<'_> {
         for statistics in self.catalog.extended_statistics().filter(|known| known.table == oid) {
             found.push((Object::Statistics(statistics.oid), true));
         }
-        if relation.kind == RelationKind::Sequence {
-            for (table, column) in self.defaults_using(&relation)? {
-                found.push((Object::Default(table, column), false));
-            }
-        }
         for view in self.views_of(oid) {
             found.push((Object::Relation(view), false));
         }
@@ -335,29 +340,6 @@ impl Run<'_> {
         }
         for routine in self.catalog.routines().filter(|known| known.depends_on.contains(&oid)) {
             found.push((Object::Routine(routine.oid), false));
-        }
-        found.extend(self.policies_using(|policy| policy.columns.iter().any(|used| used.0 == oid)));
-        Ok(found)
-    }
-
-    /// Columns whose default takes values from the sequence.
-    pub fn defaults_using(&self, sequence: &Relation) -> SqlResult<Vec<(Oid, i16)>> {
-        let mut found = Vec::new();
-        for table in self.catalog.relations() {
-            for column in table.live_columns() {
-                let Some(text) = &column.default else {
-                    continue;
-                };
-                if !text.contains(sequence.name.as_str()) && !text.contains('"') {
-                    continue;
-                }
-                let mut expr = self.stored_expression(text)?;
-                let mut analysis = Analysis::over(self, Clause::Default, table);
-                self.stored_text(|| analysis.expression(&mut expr))?;
-                if analysis.sequences.contains(&sequence.oid) {
-                    found.push((table.oid, column.number));
-                }
-            }
         }
         Ok(found)
     }
@@ -403,54 +385,12 @@ impl Run<'_> {
                 found.push((Object::Type(other.oid), true));
             }
         }
-        let Some(user_type) = self.catalog.user_type(oid) else { return Ok(found) };
-        for view in self.catalog.relations() {
-            let Some(definition) = &view.view else {
-                continue;
-            };
-            if definition.query.contains(user_type.name.as_str()) {
-                let mut query = self.stored_query(&definition.query)?;
-                let mut analysis = Analysis::new(self, Clause::Query);
-                self.stored_text(|| analysis.query(&mut query))?;
-                if analysis.types_used.contains(&oid) {
-                    found.push((Object::Relation(view.oid), false));
-                }
-            }
-        }
-        Ok(found)
-    }
-
-    /// Views that read the column.
-    pub fn views_of_column(&self, table: Oid, number: i16) -> SqlResult<Vec<Oid>> {
-        let mut found = Vec::new();
-        for view in self.views_of(table) {
-            let relation = self.known_relation(view)?;
-            let Some(definition) = &relation.view else {
-                continue;
-            };
-            let mut query = self.stored_query(&definition.query)?;
-            let mut analysis = Analysis::new(self, Clause::Query);
-            self.stored_text(|| analysis.query(&mut query))?;
-            if analysis.uses.contains(&(table, number)) {
-                found.push(view);
-            }
-        }
-        Ok(found)
-    }
-
-    /// Generated columns computed from the column.
-    pub fn generated_from(&self, table: &Relation, column: &Column) -> SqlResult<Vec<i16>> {
-        let mut found = Vec::new();
-        for other in table.live_columns() {
-            if other.is_generated()
-                && let Some(text) = &other.default
-                && other.number != column.number
-            {
-                let expr: Expr = self.stored_expression(text)?;
-                if columns_of(&expr).contains(&column.name) {
-                    found.push(other.number);
-                }
-            }
+        if let Some(UserTypeKind::Domain { checks, .. }) =
+            self.catalog.user_type(oid).map(|domain| &domain.kind)
+        {
+            found.extend(
+                (0..checks.len()).map(|position| (Object::DomainCheck(oid, position), true)),
+            );
         }
         Ok(found)
     }
@@ -463,18 +403,8 @@ impl Run<'_> {
         let mut found: Vec<Dependent> = Vec::new();
         let constrained: Vec<Oid> = table.constraints.iter().filter_map(constraint_index).collect();
         for index in &table.indexes {
-            let mut uses = index.include.contains(&number);
-            for key in &index.columns {
-                uses |= match &key.key {
-                    IndexKey::Column(key) => *key == number,
-                    IndexKey::Expression { sql, .. } => {
-                        columns_of(&self.stored_expression(sql)?).contains(&column.name)
-                    }
-                };
-            }
-            if let Some(predicate) = &index.predicate {
-                uses |= columns_of(&self.stored_expression(predicate)?).contains(&column.name);
-            }
+            let uses = index.include.contains(&number)
+                || index.columns.iter().any(|key| key.key == IndexKey::Column(number));
             if uses && !constrained.contains(&index.oid) {
                 found.push((Object::Index(oid, index.oid), true));
             }
@@ -512,21 +442,11 @@ impl Run<'_> {
             }
         }
         for trigger in &table.triggers {
-            let in_condition = match &trigger.when {
-                Some(when) => columns_of(&self.stored_expression(when)?).contains(&column.name),
-                None => false,
-            };
-            if in_condition || trigger.columns.contains(&number) {
+            if trigger.columns.contains(&number) {
                 found.push((Object::Trigger(oid, trigger.oid), false));
             }
         }
-        for generated in self.generated_from(&table, column)? {
-            found.push((Object::Column(oid, generated), false));
-        }
-        for view in self.views_of_column(oid, number)? {
-            found.push((Object::Relation(view), false));
-        }
-        found.extend(self.policies_using(|policy| policy.columns.contains(&(oid, number))));
+        found.extend(column.default.iter().map(|_| (Object::Default(oid, number), true)));
         for sequence in self.catalog.relations() {
             let owner = sequence.sequence.as_ref().and_then(|sequence| sequence.owned_by);
             if owner == Some((oid, number)) {

@@ -381,7 +381,7 @@ impl Run<'_> {
         let mut changes = Vec::new();
         let mut tables: BTreeMap<Oid, Vec<Object>> = BTreeMap::new();
         let mut policies: BTreeMap<Oid, Vec<Oid>> = BTreeMap::new();
-        let mut dropped_columns = Vec::new();
+        let mut domain_checks = std::collections::BTreeSet::new();
         let mut operators = Vec::new();
         for object in all {
             match *object {
@@ -426,6 +426,9 @@ impl Run<'_> {
                     changes.push(DescriptorChange::Remove(oid));
                     operators.push(oid);
                 }
+                Object::DomainCheck(domain, position) => {
+                    domain_checks.insert((domain, position));
+                }
                 Object::Policy(table, policy) => {
                     if !is_gone(table) {
                         policies.entry(table).or_default().push(policy);
@@ -437,25 +440,20 @@ impl Run<'_> {
                     {
                         tables.entry(table).or_default().push(part);
                     }
-                    if let Object::Column(table, number) = part
-                        && !is_gone(table)
-                    {
-                        let relation = self.known_relation(table)?;
-                        let place =
-                            relation.live_columns().position(|known| known.number == number);
-                        dropped_columns.extend(place.map(|place| (table, number, place)));
-                    }
                 }
             }
         }
-        let views_first: Vec<(Oid, usize)> = {
-            dropped_columns.sort_by_key(|(table, number, _)| (*table, std::cmp::Reverse(*number)));
-            dropped_columns.iter().map(|(table, _, place)| (*table, *place)).collect()
-        };
         self.apply(changes);
         operators.into_iter().for_each(|operator| self.unlink_operator(operator));
-        for (table, place) in views_first {
-            self.drop_column_in_views(table, place)?;
+        for (domain, position) in domain_checks.into_iter().rev() {
+            let Some(mut domain) = self.catalog.user_type(domain).map(|domain| (**domain).clone())
+            else {
+                continue;
+            };
+            if let catalog::UserTypeKind::Domain { checks, .. } = &mut domain.kind {
+                checks.remove(position);
+            }
+            self.put_type(domain);
         }
         for (table, gone) in policies {
             self.remove_policies(table, &gone)?;

@@ -2,10 +2,8 @@
 
 use catalog::{Index, IndexColumn, IndexKey, IndexState, Relation, RelationKind};
 use syntax::ast::{CreateIndex, Expr, IndexBuild, IndexElement, NullsOrder, SortDirection};
-use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use crate::analysis::queries::name_of;
-use crate::analysis::{Analysis, Clause};
 use crate::index_method::{
     check_class_options, choose_structure, has_listed_classes, require_method,
 };
@@ -138,33 +136,14 @@ impl Run<'_> {
                 (IndexKey::Column(column.number), column.type_oid, name.clone())
             }
             expr => {
-                let mut expr = expr.clone();
-                let mut analysis = Analysis::over(self, Clause::IndexExpression, table);
-                let mut ty = analysis.expression(&mut expr)?;
-                if ty.oid == oid::UNKNOWN {
-                    ty = SqlType::new(oid::TEXT);
-                }
-                if !analysis.is_immutable() {
-                    return Err(error(
-                        sqlstate::INVALID_OBJECT_DEFINITION,
-                        "functions in index expression must be marked IMMUTABLE",
-                    ));
-                }
-                if ty.oid == 0 {
-                    return Err(unsupported(
-                        "could not determine the type of the index expression",
-                    ));
-                }
-                let name = match &expr {
-                    Expr::Function(_) | Expr::Coalesce { .. } | Expr::NullIf(_) => name_of(&expr),
-                    _ => None,
-                };
-                let key = IndexKey::Expression {
-                    sql: expr.to_string(),
-                    type_oid: ty.oid,
-                    modifier: ty.modifier,
-                };
-                (key, ty.oid, name.unwrap_or_else(|| "expr".to_owned()))
+                let (key, bound) =
+                    self.key_expression(table, catalog::bound::Usage::IndexKey, expr)?;
+                let name = bound
+                    .outputs
+                    .first()
+                    .map(|output| output.0.as_str())
+                    .filter(|name| *name != "?column?");
+                (key, bound.ty().oid, name.unwrap_or("expr").to_owned())
             }
         };
         self.require_storable(ty, &name)?;
@@ -216,20 +195,6 @@ impl Run<'_> {
         })?;
         require_stored(column, "indexes")?;
         Ok((column.number, name))
-    }
-
-    pub fn index_predicate(&self, table: &Relation, predicate: &Expr) -> SqlResult<String> {
-        let mut predicate = predicate.clone();
-        let mut analysis = Analysis::over(self, Clause::IndexPredicate, table);
-        let ty = analysis.expression(&mut predicate)?;
-        analysis.require_boolean(&predicate, ty, "WHERE")?;
-        if !analysis.is_immutable() {
-            return Err(error(
-                sqlstate::INVALID_OBJECT_DEFINITION,
-                "functions in index predicate must be marked IMMUTABLE",
-            ));
-        }
-        Ok(predicate.to_string())
     }
 }
 

@@ -17,6 +17,9 @@ use types::{Oid, SqlError, SqlResult};
 pub trait DefinitionContext: CatalogView {
     fn catalog(&self) -> &Catalog;
 
+    /// The same session over another catalog, for binding against a statement's own changes.
+    fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DefinitionContext>;
+
     /// A number for a new object, never used before and never again.
     fn allocate_oid(&self) -> SqlResult<Oid>;
 
@@ -146,7 +149,6 @@ mod aggregate;
 mod alter;
 mod alter_column;
 mod alter_index;
-mod analysis;
 mod attribute;
 mod attributes;
 mod cast;
@@ -172,7 +174,6 @@ mod privileges;
 mod range_type;
 mod reindex;
 mod rename;
-mod rewrite;
 mod role;
 mod routine;
 mod routine_body;
@@ -182,6 +183,7 @@ mod sequence;
 mod settings;
 mod statistics;
 mod storage_parameters;
+mod stored;
 mod table;
 mod text_search;
 mod trigger;

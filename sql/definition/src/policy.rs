@@ -1,14 +1,15 @@
 //! Row-level security: CREATE, ALTER and DROP POLICY, and what ALTER TABLE says about it.
 
+use catalog::bound::{Owner, Reference, Usage};
 use catalog::row_security::{Policy, PolicyCommand, RowSecurity};
 use catalog::{Descriptor, DescriptorChange, Relation, RelationKind};
+use planner::bind::stored::BoundDefinition;
 use syntax::ast::{
     AlterPolicy, CreatePolicy, DropObjects, Expr, ObjectName, ObjectReference, RenameObject,
     RoleName, RowSecurityMode,
 };
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use crate::analysis::Analysis;
 use crate::dependents::Object;
 use crate::names::written;
 use crate::privileges::must_be_owner;
@@ -116,17 +117,30 @@ impl Run<'_> {
 
     fn policy_condition(&self, relation: &Relation, expr: Option<&Expr>) -> SqlResult<Condition> {
         let Some(expr) = expr else { return Ok(Condition::default()) };
-        let mut expr = expr.clone();
-        let mut analysis = Analysis::of_policy(self, relation);
-        let given = analysis.expression(&mut expr);
-        let given = given.and_then(|given| analysis.require_boolean(&expr, given, "POLICY"));
-        given.map_err(without_place)?;
-        Ok(Condition {
-            text: Some(expr.to_string()),
-            has_subqueries: analysis.meets_subquery,
-            columns: analysis.uses.iter().copied().collect(),
-            routines: analysis.routines.iter().copied().collect(),
-        })
+        let (text, bound) =
+            self.bind(Owner::Relation(relation), Usage::Policy, expr).map_err(without_place)?;
+        Ok(self.condition_of(relation, text, &bound))
+    }
+
+    /// Nodes of cluster version 1 find a policy's dependencies in these lists.
+    fn condition_of(
+        &self,
+        relation: &Relation,
+        text: String,
+        bound: &BoundDefinition,
+    ) -> Condition {
+        let has_subqueries = bound.properties.has_subqueries;
+        let mut condition = Condition { text: Some(text), has_subqueries, ..Condition::default() };
+        for reference in bound.tree.dependencies(&self.catalog, Some(relation)) {
+            match reference {
+                Reference::Relation(table) => condition.columns.push((table, 0)),
+                Reference::Column(table, number) => condition.columns.push((table, number)),
+                Reference::Routine(routine) => condition.routines.push(routine),
+                _ => {}
+            }
+        }
+        condition.columns.retain(|(table, _)| self.catalog.relation(*table).is_some());
+        condition
     }
 
     pub fn create_policy(&mut self, create: &CreatePolicy) -> SqlResult<()> {
@@ -203,8 +217,8 @@ impl Run<'_> {
     }
 
     fn condition_again(&self, relation: &Relation, stored: &str) -> SqlResult<Condition> {
-        let expr = self.stored_expression(stored)?;
-        self.stored_text(|| self.policy_condition(relation, Some(&expr)))
+        let bound = self.analyze(Owner::Relation(relation), Usage::Policy, stored)?;
+        Ok(self.condition_of(relation, stored.to_owned(), &bound))
     }
 
     /// ALTER TABLE … ENABLE, DISABLE, FORCE and NO FORCE ROW LEVEL SECURITY.
@@ -340,16 +354,6 @@ impl Run<'_> {
             self.put_row_security(security);
         }
         Ok(())
-    }
-
-    /// Policies whose conditions fit, as dependents of what they use.
-    pub fn policies_using(&self, uses: impl Fn(&Policy) -> bool) -> Vec<(Object, bool)> {
-        let mut found = Vec::new();
-        for security in self.catalog.all_row_security() {
-            let using = security.policies.iter().filter(|policy| uses(policy));
-            found.extend(using.map(|policy| (Object::Policy(security.table, policy.oid), false)));
-        }
-        found
     }
 }
 

@@ -143,10 +143,9 @@ impl Run<'_> {
                         format!("type \"{new}\" already exists"),
                     ));
                 }
-                let old = std::mem::replace(&mut user_type.name, new.clone());
-                let schema = self.schema_name(user_type.schema);
+                user_type.name.clone_from(new);
                 self.put_type(user_type);
-                self.rename_in_texts([&schema, &old], [&schema, new])
+                Ok(())
             }
             ObjectType::Attribute => {
                 let name = name_in(&rename.object)?;
@@ -210,8 +209,7 @@ impl Run<'_> {
                 self.require_free(relation.schema, new)?;
                 self.alter(relation.oid, |relation| relation.name.clone_from(new))?;
                 self.changes_definition(relation.oid, false);
-                let schema = self.schema_name(relation.schema);
-                self.rename_in_texts([&schema, &relation.name], [&schema, new])
+                Ok(())
             }
             Some(Found::Index(table, index)) => {
                 self.require_relation_owner(&table)?;
@@ -301,7 +299,11 @@ impl Run<'_> {
             ));
         }
         self.changes_definition(relation.oid, false);
-        self.rename_column_in_texts(relation.oid, old, new)
+        self.alter(relation.oid, |table| {
+            let renamed =
+                table.columns.iter_mut().filter(|column| !column.dropped && column.name == old);
+            renamed.for_each(|column| new.clone_into(&mut column.name));
+        })
     }
 
     fn rename_constraint(&mut self, relation: &Relation, old: &str, new: &str) -> SqlResult<()> {
@@ -338,27 +340,6 @@ impl Run<'_> {
         crate::role::require_schema_name(new)?;
         let changed = catalog::Schema { name: new.to_owned(), ..(*schema).clone() };
         self.put(Descriptor::Schema(changed));
-        let names: Vec<String> = self
-            .catalog
-            .relations()
-            .filter(|relation| relation.schema == schema.oid)
-            .map(|relation| relation.name.clone())
-            .chain(
-                self.catalog
-                    .user_types()
-                    .filter(|known| known.schema == schema.oid)
-                    .map(|known| known.name.clone()),
-            )
-            .collect();
-        let routines = self.catalog.routines().filter(|known| known.schema == schema.oid);
-        let mut routines: Vec<String> = routines.map(|known| known.name.clone()).collect();
-        routines.dedup();
-        for name in routines {
-            self.rename_calls_in_texts([old, &name], [new, &name])?;
-        }
-        for name in names {
-            self.rename_in_texts([old, &name], [new, &name])?;
-        }
         Ok(())
     }
 
@@ -485,11 +466,9 @@ impl Run<'_> {
             self.require_type_owner(&user_type)?;
             self.require_create(&schema)?;
             require_same_life(user_type.schema, schema.oid)?;
-            let old = self.schema_name(user_type.schema);
             user_type.schema = schema.oid;
-            let type_name = user_type.name.clone();
             self.put_type(user_type);
-            return self.rename_in_texts([&old, &type_name], [&schema.name, &type_name]);
+            return Ok(());
         }
         if alter.object_type == ObjectType::Extension {
             return self.set_extension_schema(name.name(), &alter.schema);
@@ -534,10 +513,8 @@ impl Run<'_> {
                     format!("relation \"{name}\" already exists in schema \"{}\"", schema.name),
                 ));
             }
-            let old = self.schema_name(relation.schema);
             self.alter(relation.oid, |relation| relation.schema = schema.oid)?;
             self.changes_definition(relation.oid, false);
-            self.rename_in_texts([&old, &relation.name], [&schema.name, &relation.name])?;
         }
         Ok(())
     }

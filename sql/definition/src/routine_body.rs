@@ -4,10 +4,9 @@ use catalog::Routine;
 use planner::PlanOptions;
 use planner::bind::Variable;
 use procedures::{Returns, Surroundings, Text};
-use syntax::ast::{Expr, Literal, LiteralValue, Statement};
+use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::analysis::{Analysis, Clause};
 use crate::routine::invalid;
 use crate::run::{Run, error};
 
@@ -33,25 +32,6 @@ const TRIGGER_VARIABLES: [&str; 12] = [
 type Answer = Option<Vec<SqlType>>;
 
 impl Run<'_> {
-    /// The default of an argument as stored text.
-    pub fn argument_default(&self, expr: &Expr, ty: SqlType) -> SqlResult<String> {
-        let mut expr = expr.clone();
-        let mut analysis = Analysis::new(self, Clause::Default);
-        let given = analysis.expression(&mut expr)?;
-        analysis.require_assignable(&expr, given, ty, |target, given| {
-            format!("argument of DEFAULT must be type {target}, not type {given}")
-        })?;
-        let is_plain = matches!(
-            &expr,
-            Expr::Literal(Literal { value: LiteralValue::String(_) | LiteralValue::Null, .. })
-        );
-        let polymorphic = functions::type_catalog::is_polymorphic(ty.oid);
-        Ok(match is_plain && !polymorphic {
-            true => format!("{expr}::{}", self.type_text(SqlType::new(ty.oid))),
-            false => expr.to_string(),
-        })
-    }
-
     fn checks_bodies(&self) -> bool {
         let setting = self.context.evaluation().setting("check_function_bodies");
         !matches!(setting.ok().flatten().as_deref(), Some("off"))

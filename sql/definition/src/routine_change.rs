@@ -242,7 +242,7 @@ impl Run<'_> {
         let schema = self.routine_schema(&routine)?;
         self.require_create(&schema)?;
         self.require_free_signature(&schema, &rename.new_name, &routine)?;
-        self.rename_calls(&routine, &schema, &rename.new_name)
+        self.move_routine(&routine, &schema, &rename.new_name)
     }
 
     pub fn set_routine_schema(
@@ -259,7 +259,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.require_free_signature(schema, &routine.name, &routine)?;
-        self.rename_calls(&routine, schema, &routine.name)
+        self.move_routine(&routine, schema, &routine.name)
     }
 
     fn routine_schema(&self, routine: &Routine) -> SqlResult<Arc<Schema>> {
@@ -268,20 +268,7 @@ impl Run<'_> {
         })
     }
 
-    /// The routine is found elsewhere from now on, also by what uses it.
-    fn rename_calls(&mut self, routine: &Routine, schema: &Schema, name: &str) -> SqlResult<()> {
-        let used = !self.on_routine(routine.oid)?.is_empty();
-        let overloads = self.catalog.routines_named(routine.schema, &routine.name).len();
-        if used && overloads > 1 {
-            return Err(unsupported(format!(
-                "an overloaded function that other objects use cannot be renamed: {}",
-                self.routine_text(routine)
-            )));
-        }
-        let old = self.schema_name(routine.schema);
-        if used {
-            self.rename_calls_in_texts([&old, &routine.name], [&schema.name, name])?;
-        }
+    fn move_routine(&mut self, routine: &Routine, schema: &Schema, name: &str) -> SqlResult<()> {
         self.put_changed(Routine { name: name.to_owned(), schema: schema.oid, ..routine.clone() });
         Ok(())
     }

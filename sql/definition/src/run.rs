@@ -1,7 +1,6 @@
 //! One definition while it runs: the catalog with what it has changed so far.
 
-use std::cell::Cell;
-use std::cell::RefCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -23,6 +22,8 @@ pub(crate) struct Run<'a> {
     in_stored_text: Cell<bool>,
     /// The objects that analyzed expressions and queries name.
     pub resolved: RefCell<BTreeSet<Oid>>,
+    /// Computed from `catalog` on first use.
+    pub uses: OnceCell<crate::uses::Uses>,
 }
 
 pub(crate) fn error(state: &'static str, message: impl Into<String>) -> SqlError {
@@ -58,6 +59,7 @@ impl<'a> Run<'a> {
             new_schema: None,
             in_stored_text: Cell::new(false),
             resolved: RefCell::default(),
+            uses: OnceCell::new(),
         }
     }
 
@@ -67,6 +69,10 @@ impl<'a> Run<'a> {
         let result = analyze();
         self.in_stored_text.set(before);
         result
+    }
+
+    pub fn is_in_stored_text(&self) -> bool {
+        self.in_stored_text.get()
     }
 
     /// Requires USAGE on a schema that the statement itself names.
@@ -156,6 +162,7 @@ impl<'a> Run<'a> {
             }
         }
         self.catalog = self.catalog.with_changes(&changes);
+        self.uses.take();
         for change in changes {
             let oid = match &change {
                 DescriptorChange::Put(descriptor) => descriptor.oid(),

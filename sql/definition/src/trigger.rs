@@ -250,7 +250,11 @@ impl Run<'_> {
             function,
             kind,
             columns,
-            when: create.when.as_ref().map(ToString::to_string),
+            when: create
+                .when
+                .as_ref()
+                .map(|when| self.trigger_condition(&relation, when, kind & BEFORE != 0))
+                .transpose()?,
             arguments: create.arguments.clone(),
             enabled: 'O',
             constraint: create.constraint,

@@ -8,7 +8,6 @@ use syntax::ast::{
 use types::{Oid, SqlResult, SqlType, sqlstate};
 
 use crate::Work;
-use crate::analysis::{Analysis, Clause, Scope, Source, VisibleColumn};
 use crate::names::{NAME_BYTES, written};
 use crate::run::{Run, error, unsupported, without_place};
 use crate::type_names::undefined_type;
@@ -162,18 +161,8 @@ impl Run<'_> {
         expr: &Expr,
         checks: &[(String, String)],
     ) -> SqlResult<(String, String)> {
-        let mut expr = expr.clone();
-        let mut analysis = Analysis::new(self, Clause::Check);
-        let value = VisibleColumn {
-            name: "value".to_owned(),
-            ty: base,
-            qualifier: None,
-            origins: Vec::new(),
-        };
-        let source = Source { columns: vec![value.clone()], complete: true, ..Source::default() };
-        analysis.scopes.push(Scope { sources: vec![source], visible: vec![value] });
-        let ty = analysis.expression(&mut expr)?;
-        analysis.require_boolean(&expr, ty, "CHECK")?;
+        let (text, _) =
+            self.bind(catalog::bound::Owner::None, catalog::bound::Usage::DomainCheck(base), expr)?;
         let is_taken = |name: &str| checks.iter().any(|(known, _)| known == name);
         let name = match &constraint.name {
             Some(name) if is_taken(name) => {
@@ -193,7 +182,7 @@ impl Run<'_> {
                 name
             }
         };
-        Ok((name, expr.to_string()))
+        Ok((name, text))
     }
 
     pub fn create_domain(&mut self, create: &CreateDomain) -> SqlResult<()> {

@@ -1,128 +1,114 @@
-//! What uses a function, an operator or a cast that a user made.
+//! Which stored definitions use an object, and what else uses a function, an operator or a cast.
 
-use catalog::{Column, ConstraintKind, Generated, IndexKey, Relation};
+use std::collections::BTreeMap;
+
+use catalog::bound::{self, Owner, Reference, Site, Stored, Tree, Usage};
+use planner::bind::stored::{Context, Input};
 use types::{Oid, SqlResult};
 
-use crate::analysis::{Analysis, Clause};
 use crate::dependents::Object;
 use crate::run::Run;
+use crate::table::constraints::constraint_index;
 
-/// What is looked for in stored texts: those without its name need not be read.
-struct Wanted<'a> {
-    oid: Oid,
-    name: &'a str,
-}
-
-impl Wanted<'_> {
-    fn is_in(&self, analysis: &Analysis<'_, '_>) -> bool {
-        analysis.routines.contains(&self.oid) || analysis.parts.contains(&self.oid)
-    }
-}
+/// For each referenced object, its users and whether each is dropped with it automatically.
+pub(crate) type Uses = BTreeMap<Reference, Vec<(Object, bool)>>;
 
 fn unasked(objects: Vec<Object>) -> Vec<(Object, bool)> {
     objects.into_iter().map(|object| (object, false)).collect()
 }
 
+/// What has to go if the definition cannot stay.
+fn holder(stored: &Stored<'_>) -> Object {
+    let table = stored.owner.relation();
+    let oid = table.map_or(stored.descriptor, |table| table.oid);
+    match stored.site {
+        Site::Default(column) => Object::Default(oid, column),
+        Site::Generated(column) => Object::Column(oid, column),
+        Site::Check(constraint) => Object::Constraint(oid, constraint),
+        Site::Index(index) => {
+            let mut constraints = table.iter().flat_map(|table| &table.constraints);
+            let owning = constraints.find(|one| constraint_index(one) == Some(index));
+            owning.map_or(Object::Index(oid, index), |one| Object::Constraint(oid, one.oid))
+        }
+        Site::PartitionKey | Site::View => Object::Relation(oid),
+        Site::Trigger(trigger) => Object::Trigger(oid, trigger),
+        Site::Policy(policy) => Object::Policy(oid, policy),
+        Site::DomainDefault => Object::Type(oid),
+        Site::DomainCheck(position) => Object::DomainCheck(oid, position),
+        Site::Routine => Object::Routine(oid),
+    }
+}
+
+fn all_uses(context: Context<'_>) -> Uses {
+    let mut uses = Uses::new();
+    for stored in bound::all_stored(context.catalog) {
+        let unbound =
+            Context { owner: stored.owner, usage: stored.usage, input: Input::Stored, ..context };
+        let tree = Tree::decode(stored.text).or_else(|| Some(unbound.text(stored.text).ok()?.tree));
+        let table = stored.owner.relation();
+        let own = table.map_or(stored.descriptor, |table| table.oid);
+        for reference in tree.iter().flat_map(|tree| tree.dependencies(context.catalog, table)) {
+            let is_own_column = matches!(reference, Reference::Column(table, _) if table == own);
+            // Dropping a partition key column is refused elsewhere.
+            if reference != Reference::Relation(own)
+                && !(is_own_column && stored.site == Site::PartitionKey)
+            {
+                let is_automatic =
+                    is_own_column && matches!(stored.site, Site::Check(_) | Site::Index(_));
+                uses.entry(reference).or_default().push((holder(&stored), is_automatic));
+            }
+        }
+    }
+    uses
+}
+
 impl Run<'_> {
-    fn mentions(
-        &self,
-        table: Option<&Relation>,
-        text: &str,
-        wanted: &Wanted<'_>,
-    ) -> SqlResult<bool> {
-        if !text.contains(wanted.name) {
-            return Ok(false);
-        }
-        let mut expr = self.stored_expression(text)?;
-        let mut analysis = match table {
-            Some(table) => Analysis::over(self, Clause::Query, table),
-            None => Analysis::new(self, Clause::Query),
-        };
-        self.stored_text(|| analysis.expression(&mut expr))?;
-        Ok(wanted.is_in(&analysis))
+    /// The objects whose stored definitions have this reference.
+    pub fn users_of(&self, reference: Reference) -> Vec<(Object, bool)> {
+        let uses = self.uses.get_or_init(|| {
+            self.with_binder(Owner::None, Usage::Query, |context| Ok(all_uses(context)))
+                .unwrap_or_default()
+        });
+        uses.get(&reference).cloned().unwrap_or_default()
     }
 
-    /// Relations and their parts whose texts mention it.
-    fn mentioned_in_relations(
-        &self,
-        wanted: &Wanted<'_>,
-        found: &mut Vec<Object>,
-    ) -> SqlResult<()> {
-        for relation in self.catalog.relations().filter(|relation| !relation.is_virtual()) {
-            self.mentioned_in_table(relation, wanted, found)?;
-            let triggers = relation.triggers.iter().filter(|known| known.function == wanted.oid);
-            found.extend(triggers.map(|trigger| Object::Trigger(relation.oid, trigger.oid)));
-            if let Some(view) = &relation.view
-                && view.query.contains(wanted.name)
-            {
-                let mut query = self.stored_query(&view.query)?;
-                let mut analysis = Analysis::new(self, Clause::Query);
-                self.stored_text(|| analysis.query(&mut query))?;
-                if wanted.is_in(&analysis) {
-                    found.push(Object::Relation(relation.oid));
-                }
+    /// The objects whose stored definitions use this one.
+    pub fn definitions_using(&self, object: Object) -> Vec<(Object, bool)> {
+        self.users_of(match object {
+            Object::Relation(oid) | Object::Index(_, oid) => Reference::Relation(oid),
+            Object::Column(table, number) => Reference::Column(table, number),
+            Object::Constraint(_, oid) => Reference::Constraint(oid),
+            Object::Type(oid) => Reference::Type(oid),
+            Object::Routine(oid) => Reference::Routine(oid),
+            Object::Operator(oid) => Reference::Operator(oid),
+            Object::Cast(oid) => Reference::Cast(oid),
+            Object::Schema(oid) | Object::Extension(oid) | Object::TextSearch(oid) => {
+                Reference::Object(oid)
             }
-        }
-        Ok(())
+            Object::Default(..)
+            | Object::DomainCheck(..)
+            | Object::Trigger(..)
+            | Object::Policy(..)
+            | Object::Statistics(_) => return Vec::new(),
+        })
     }
 
-    fn mentioned_in_table(
-        &self,
-        table: &Relation,
-        wanted: &Wanted<'_>,
-        found: &mut Vec<Object>,
-    ) -> SqlResult<()> {
-        let of_column = |column: &Column| match column.generated {
-            Generated::No => Object::Default(table.oid, column.number),
-            _ => Object::Column(table.oid, column.number),
-        };
-        for column in table.live_columns() {
-            if let Some(text) = &column.default
-                && self.mentions(Some(table), text, wanted)?
-            {
-                found.push(of_column(column));
-            }
-        }
-        for constraint in &table.constraints {
-            if let ConstraintKind::Check { sql, .. } = &constraint.kind
-                && self.mentions(Some(table), sql, wanted)?
-            {
-                found.push(Object::Constraint(table.oid, constraint.oid));
-            }
-        }
-        for index in &table.indexes {
-            let keys = index.columns.iter().filter_map(|column| match &column.key {
-                IndexKey::Expression { sql, .. } => Some(sql),
-                IndexKey::Column(_) => None,
-            });
-            for text in keys.chain(&index.predicate) {
-                if self.mentions(Some(table), text, wanted)? {
-                    found.push(Object::Index(table.oid, index.oid));
-                    break;
-                }
-            }
-        }
-        Ok(())
+    /// Views that read the relation, even if their query no longer binds.
+    pub fn views_of(&self, relation: Oid) -> Vec<Oid> {
+        let reads = |view: &catalog::View| view.depends_on.contains(&relation);
+        self.catalog
+            .relations()
+            .filter(|one| one.view.as_ref().is_some_and(reads))
+            .map(|view| view.oid)
+            .collect()
     }
 
-    /// What uses the routine.
+    /// What uses the routine outside of expressions.
     pub fn on_routine(&self, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
-        let Some(routine) = self.catalog.routine(oid).cloned() else {
-            return Ok(Vec::new());
-        };
         let mut found = Vec::new();
-        self.mentioned_in_relations(&Wanted { oid, name: &routine.name }, &mut found)?;
-        for user_type in self.catalog.user_types() {
-            if let catalog::UserTypeKind::Domain { default, checks, .. } = &user_type.kind {
-                for text in checks.iter().map(|(_, text)| text).chain(default) {
-                    // VALUE has no meaning here, so that the text alone must do.
-                    let call = self.qualified(routine.schema, &routine.name);
-                    if text.contains(&format!("{call}(")) {
-                        found.push(Object::Type(user_type.oid));
-                        break;
-                    }
-                }
-            }
+        for relation in self.catalog.relations() {
+            let triggers = relation.triggers.iter().filter(|known| known.function == oid);
+            found.extend(triggers.map(|trigger| Object::Trigger(relation.oid, trigger.oid)));
         }
         for other in self.catalog.routines() {
             let in_aggregate =
@@ -135,30 +121,15 @@ impl Run<'_> {
         found.extend(operators.map(|operator| Object::Operator(operator.oid)));
         let casts = self.catalog.casts().filter(|known| known.function == oid);
         found.extend(casts.map(|cast| Object::Cast(cast.oid)));
-        let mut found = unasked(found);
-        found.extend(self.policies_using(|policy| policy.routines.contains(&oid)));
-        Ok(found)
+        Ok(unasked(found))
     }
 
-    /// What uses the operator.
+    /// Aggregates that sort by the operator.
     pub fn on_operator(&self, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
-        let Some(operator) = self.catalog.operator(oid).cloned() else {
-            return Ok(Vec::new());
-        };
-        let mut found = Vec::new();
-        self.mentioned_in_relations(&Wanted { oid, name: &operator.name }, &mut found)?;
         let sorted = |parts: &catalog::AggregateParts| parts.sort_operator == oid;
         let aggregates =
             self.catalog.routines().filter(|known| known.aggregate.as_deref().is_some_and(sorted));
-        found.extend(aggregates.map(|aggregate| Object::Routine(aggregate.oid)));
-        Ok(unasked(found))
-    }
-
-    /// What uses the cast.
-    pub fn on_cast(&self, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
-        let mut found = Vec::new();
-        self.mentioned_in_relations(&Wanted { oid, name: "::" }, &mut found)?;
-        Ok(unasked(found))
+        Ok(unasked(aggregates.map(|aggregate| Object::Routine(aggregate.oid)).collect()))
     }
 
     /// Operators and casts of the types.

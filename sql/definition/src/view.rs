@@ -1,21 +1,25 @@
 //! CREATE VIEW, CREATE MATERIALIZED VIEW, CREATE TABLE AS, SELECT INTO, REFRESH.
 
+use catalog::bound::tree::{Body, Node, Root, Tree};
+use catalog::bound::{Owner, Reference, Usage};
 use catalog::{Column, Relation, RelationKind, View};
+use functions::collations;
 use syntax::ast::{
-    CheckOption, CreateTableAs, CreateView, Expr, Persistence, Query, QueryBody,
-    RefreshMaterializedView, SelectItem, Statement,
+    CheckOption, CreateTableAs, CreateView, Persistence, Query, QueryBody, RefreshMaterializedView,
+    Statement,
 };
-use types::{Oid, SqlResult, sqlstate};
+use types::{Collation, Oid, SqlResult, SqlType, sqlstate};
 
 use crate::Work;
-use crate::analysis::collations::stored_name;
-use crate::analysis::{Analysis, Clause, Output};
 use crate::run::{Run, error, unsupported};
 use crate::sequence::{new_column, new_relation};
 use crate::storage_parameters;
 use crate::table::{marks, on_commit};
 
-/// A query made fit to be stored.
+/// The name and type of an output column.
+type Output = (String, SqlType);
+
+/// A bound query.
 pub(crate) struct StoredQuery {
     pub text: String,
     pub outputs: Vec<Output>,
@@ -23,38 +27,53 @@ pub(crate) struct StoredQuery {
     pub depends_on: Vec<Oid>,
     /// Columns that are columns of the one relation read, if rows can be written through the query.
     pub updatable: Vec<i16>,
-    /// A collation that does not order by bytes occurs.
-    pub meets_collation: bool,
 }
 
 impl Run<'_> {
-    pub fn stored_form(&self, query: &Query) -> SqlResult<StoredQuery> {
-        let mut query = query.clone();
-        let mut analysis = Analysis::new(self, Clause::Query);
-        let outputs = analysis.query(&mut query)?;
-        let mut depends_on: Vec<Oid> =
-            analysis.uses.iter().map(|(relation, _)| *relation).collect();
-        depends_on.dedup();
-        let updatable = self.updatable_columns(&query, &depends_on);
-        let meets_collation = analysis.meets_collation;
-        Ok(StoredQuery { text: query.to_string(), outputs, depends_on, updatable, meets_collation })
+    fn stored_form(&self, query: &Query) -> SqlResult<StoredQuery> {
+        self.with_binder(Owner::None, Usage::Query, |context| {
+            let bound = context.queries(&[query])?;
+            let relations = bound.tree.references.iter().filter_map(|reference| match reference {
+                Reference::Relation(oid) => Some(self.catalog.relation(*oid)?.oid),
+                _ => None,
+            });
+            Ok(StoredQuery {
+                text: self.store(context, &bound)?,
+                depends_on: relations.collect(),
+                updatable: self.updatable_columns(query, &bound.tree).unwrap_or_default(),
+                outputs: bound.outputs,
+            })
+        })
     }
 
-    fn updatable_columns(&self, query: &Query, reads: &[Oid]) -> Vec<i16> {
-        let below = reads.first().and_then(|relation| self.catalog.relation(*relation));
-        let writable = below.is_some_and(|below| match below.kind {
-            RelationKind::Table => true,
-            RelationKind::View => {
-                below.view.as_ref().is_some_and(|view| !view.updatable.is_empty())
+    /// The query of CREATE TABLE AS. It runs once, in this session, so it may contain what cannot be stored.
+    fn filling_form(&self, query: &Query) -> SqlResult<StoredQuery> {
+        match self.stored_form(query) {
+            Err(failure) if failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => {
+                Ok(StoredQuery {
+                    text: query.to_string(),
+                    outputs: self
+                        .with_binder(Owner::None, Usage::Query, |context| context.columns(query))?,
+                    depends_on: Vec::new(),
+                    updatable: Vec::new(),
+                })
             }
-            _ => false,
-        });
-        let QueryBody::Select(select) = &query.body else { return Vec::new() };
-        if !writable || planner::bind::view_writes::not_updatable(query).is_some() {
-            return Vec::new();
+            stored => stored,
         }
-        let is_column = |item: &SelectItem| matches!(item.expr, Expr::ColumnRef(_));
-        (1..).zip(&select.items).filter(|(_, item)| is_column(item)).map(|(n, _)| n).collect()
+    }
+
+    fn updatable_columns(&self, query: &Query, tree: &Tree) -> Option<Vec<i16>> {
+        let Root::Queries(queries) = &tree.root else { return None };
+        let Body::Select(select) = &queries.first()?.body else { return None };
+        let base = self.catalog.relation(tree.ranges[select.from.first()?.range].relation)?;
+        let is_writable = |node: &Node| {
+            matches!(node, Node::Column { number, .. }
+    if base.kind == RelationKind::Table || base.view.as_ref().is_some_and(|view| view.updatable.contains(number)))
+        };
+        let columns = (1..).zip(&select.targets).filter(|(_, target)| is_writable(&target.1));
+        planner::bind::view_writes::not_updatable(query)
+            .is_none()
+            .then(|| columns.map(|column| column.0).collect())
     }
 
     /// Columns for the outputs, with other names if given.
@@ -63,25 +82,27 @@ impl Run<'_> {
             return Err(crate::table::too_many_columns());
         }
         let mut columns: Vec<Column> = Vec::new();
-        for (number, output) in (1_i16..).zip(outputs) {
-            let name = names.get(columns.len()).unwrap_or(&output.name);
+        for (number, (name, ty)) in (1_i16..).zip(outputs) {
+            let name = names.get(columns.len()).unwrap_or(name);
             if columns.iter().any(|column| column.name == *name) {
                 return Err(error(
                     sqlstate::DUPLICATE_COLUMN,
                     format!("column \"{name}\" specified more than once"),
                 ));
             }
-            if output.ty.oid == 0 {
-                return Err(error(
-                    sqlstate::INDETERMINATE_DATATYPE,
-                    format!("could not determine data type of column \"{name}\""),
-                )
-                .hint("Use an explicit cast."));
+            if ty.collation == Collation::Conflict {
+                let message =
+                    format!("could not determine which collation to use for column \"{name}\"");
+                return Err(error(sqlstate::INDETERMINATE_COLLATION, message)
+                    .hint("Use the COLLATE clause to set the collation explicitly."));
             }
-            self.require_storable(output.ty.oid, name)?;
+            self.require_storable(ty.oid, name)?;
+            let collation =
+                ty.collation.applied().filter(|known| ![0, collations::DEFAULT].contains(known));
+            let stored = catalog::bound::tree::Type::from(*ty);
             columns.push(Column {
-                collation: stored_name(output.ty),
-                ..new_column(number, name, output.ty)
+                collation: collation.map(|known| collations::name_of(known).to_owned()),
+                ..new_column(number, name, SqlType::with_modifier(stored.oid, stored.modifier))
             });
         }
         Ok(columns)
@@ -90,7 +111,7 @@ impl Run<'_> {
     pub fn create_view(&mut self, create: &CreateView) -> SqlResult<()> {
         self.tag("CREATE VIEW");
         if has_into(&create.query) {
-            return Err(error(sqlstate::SYNTAX_ERROR, "views must not contain SELECT INTO"));
+            return Err(unsupported("views must not contain SELECT INTO"));
         }
         let name = create.name.name();
         let stored = match create.recursive {
@@ -208,6 +229,14 @@ impl Run<'_> {
                     self.type_name(new.type_oid)
                 ));
             }
+            if new.collation != known.collation {
+                let [old, new] =
+                    [known, new].map(|column| column.collation.as_deref().unwrap_or("default"));
+                return invalid(format!(
+                    "cannot change collation of view column \"{}\" from \"{old}\" to \"{new}\"",
+                    known.name
+                ));
+            }
             *new = known.clone();
         }
         if view.depends_on.contains(&old.oid) {
@@ -245,12 +274,12 @@ impl Run<'_> {
             return Ok(());
         }
         self.require_free(schema, name)?;
-        let stored = self.stored_form(query)?;
+        let stored = match create.materialized_view {
+            true => self.stored_form(query)?,
+            false => self.filling_form(query)?,
+        };
         if create.columns.len() > stored.outputs.len() {
             return Err(error(sqlstate::SYNTAX_ERROR, "too many column names were specified"));
-        }
-        if stored.meets_collation {
-            crate::analysis::collations::require_known(self, &stored.outputs)?;
         }
         if create.materialized_view && self.reads_temporary(&stored) {
             return Err(unsupported("materialized views must not use temporary tables or views"));
@@ -335,12 +364,35 @@ impl Run<'_> {
                 "REFRESH options CONCURRENTLY and WITH NO DATA cannot be used together",
             ));
         }
+        if refresh.concurrently {
+            self.require_concurrent_refresh(&relation)?;
+        }
         self.replace_rows(relation.oid)?;
         self.alter(relation.oid, |relation| relation.marks.unpopulated = !refresh.with_data)?;
         if refresh.with_data {
             self.work(Work::Populate { table: relation.oid, query });
         }
         Ok(())
+    }
+
+    fn require_concurrent_refresh(&self, view: &Relation) -> SqlResult<()> {
+        if view.marks.unpopulated {
+            return Err(unsupported(
+                "CONCURRENTLY cannot be used when the materialized view is not populated",
+            ));
+        }
+        let identifies_rows = |index: &catalog::Index| {
+            index.unique
+                && index.predicate.is_none()
+                && index.columns.iter().all(|part| matches!(part.key, catalog::IndexKey::Column(_)))
+        };
+        if view.indexes.iter().any(identifies_rows) {
+            return Ok(());
+        }
+        let name = self.qualified(view.schema, &view.name);
+        let message = format!("cannot refresh materialized view \"{name}\" concurrently");
+        let hint = "Create a unique index with no WHERE clause on one or more columns of the materialized view.";
+        Err(error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
     }
 
     /// The relation's rows are garbage; it gets an empty table.

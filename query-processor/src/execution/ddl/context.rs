@@ -43,6 +43,13 @@ impl DefinitionContext for StatementEnvironment {
         expressions::value(expr, &[], self).map(Some)
     }
 
+    fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DefinitionContext> {
+        let mut other = self.again();
+        other.catalog = Arc::new(catalog);
+        other.search_path = search_path.into();
+        Box::new(other)
+    }
+
     fn allocate_oid(&self) -> SqlResult<Oid> {
         crate::services::identifiers::allocate(&self.services)
     }

@@ -66,8 +66,11 @@ pub fn fill(environment: &StatementEnvironment, database: Oid, template: Oid) ->
     if descriptors.is_empty() {
         return first_rows(database).into_iter().try_for_each(|(key, value)| write(key, value));
     }
-    for descriptor in descriptors {
-        for (key, value) in rows_of(&renumbered(&descriptor, &new), database) {
+    let descriptors: Vec<_> = descriptors.iter().map(|one| renumbered(one, &new)).collect();
+    let copy = Catalog::new(source.version, descriptors.iter().cloned());
+    for mut descriptor in descriptors {
+        catalog::bound::renumber(&mut descriptor, &new, &copy)?;
+        for (key, value) in rows_of(&descriptor, database) {
             write(key, value)?;
         }
     }

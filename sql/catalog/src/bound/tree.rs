@@ -47,7 +47,7 @@ pub enum Reference {
     /// A primary key that a GROUP BY relies on.
     Constraint(Oid),
     Collation(Oid),
-    /// Any other object named by a `reg*` constant.
+    /// An extension, or any other object named by a `reg*` constant.
     Object(Oid),
 }
 

@@ -1,11 +1,9 @@
 //! `pg_get_functiondef` and its like for functions that users made.
 
-use syntax::ast::Statement;
 use types::{Datum, Oid};
 
 use super::Arguments;
 use crate::definitions;
-use crate::deparse::Deparser;
 use crate::descriptor::{Routine, RoutineArgument};
 use crate::facts::text;
 use crate::names::{qualified, quote_identifier, quote_literal};
@@ -85,7 +83,7 @@ pub fn argument_list(scope: &Scope<'_>, routine: &Routine, with_defaults: bool) 
         let mut part = argument(scope, routine, each);
         if let Some(default) = each.default.as_deref().filter(|_| with_defaults) {
             part.push_str(" DEFAULT ");
-            part.push_str(&definitions::expression(scope, None, default, false));
+            part.push_str(&definitions::default(scope, each.type_oid, default));
         }
         parts.push(part);
     }
@@ -182,29 +180,11 @@ fn definition(scope: &Scope<'_>, routine: &Routine) -> String {
 
 /// A body that was not written as a string.
 fn standard_body(scope: &Scope<'_>, routine: &Routine) -> String {
-    match routine.body.strip_prefix("SELECT ") {
-        Some(value) if routine.standard_body == Some('r') => {
-            format!("RETURN {}", definitions::expression(scope, None, value, false))
+    definitions::routine_body(scope, routine).unwrap_or_else(|| {
+        let body = crate::bound::sql(&routine.body);
+        match body.strip_prefix("SELECT ").filter(|_| routine.standard_body == Some('r')) {
+            Some(value) => format!("RETURN {value}"),
+            None => format!("BEGIN ATOMIC\n {};\nEND", body.replace('\n', "\n ")),
         }
-        _ => {
-            if let Some(body) = statements(scope, routine) {
-                return format!("BEGIN ATOMIC\n{body}END");
-            }
-            let body = routine.body.replace('\n', "\n ");
-            let end = if body.is_empty() { "" } else { ";\n" };
-            format!("BEGIN ATOMIC\n {body}{end}END")
-        }
-    }
-}
-
-/// The statements of a body in standard form, if all are queries that have rules.
-fn statements(scope: &Scope<'_>, routine: &Routine) -> Option<String> {
-    let mut out = String::new();
-    for parsed in syntax::parse(&routine.body).ok()? {
-        let Statement::Query(query) = &parsed.statement else { return None };
-        let inputs = routine.inputs().map(|input| (input.name.clone(), input.type_oid));
-        out.push_str(&Deparser::of_routine(scope, inputs.collect()).statement(query)?);
-        out.push('\n');
-    }
-    Some(out)
+    })
 }

@@ -5,6 +5,7 @@ mod constraints;
 mod grants;
 mod routines;
 mod triggers;
+mod usage;
 
 use types::{Datum, Oid, Row, oid};
 
@@ -112,7 +113,14 @@ pub fn rows(scope: &Scope<'_>) -> Vec<Row> {
         "routines" => routines::routines(&mut builder),
         "parameters" => routines::parameters(&mut builder),
         "view_table_usage" => view_table_usage(&mut builder),
-        "view_column_usage" => view_column_usage(&mut builder),
+        "view_column_usage"
+        | "view_routine_usage"
+        | "column_column_usage"
+        | "check_constraint_routine_usage"
+        | "routine_column_usage"
+        | "routine_routine_usage"
+        | "routine_sequence_usage"
+        | "routine_table_usage" => usage::rows(&mut builder),
         "character_sets" => {
             let database = builder.database();
             builder.row(&[
@@ -251,32 +259,6 @@ fn user_defined_types(builder: &mut Builder<'_>) {
                 ("user_defined_type_name", text(&user_type.name)),
                 ("user_defined_type_category", text("STRUCTURED")),
                 ("is_instantiable", yes_or_no(true)),
-            ]);
-        }
-    }
-}
-
-/// Of tables and views that the current role owns.
-fn view_column_usage(builder: &mut Builder<'_>) {
-    let scope = builder.scope;
-    let role = scope.context.current_role();
-    for view in scope.user_relations().filter(|relation| relation.view.is_some()) {
-        for (table, column) in crate::definitions::columns_of_view(scope, view) {
-            let Some(table) = scope.catalog.relation(table).filter(|table| !table.is_virtual())
-            else {
-                continue;
-            };
-            if !privileges::has_privileges_of(scope.catalog, role, table.owner) {
-                continue;
-            }
-            builder.row(&[
-                ("view_catalog", builder.database()),
-                ("view_schema", builder.schema(view.schema)),
-                ("view_name", text(&view.name)),
-                ("table_catalog", builder.database()),
-                ("table_schema", builder.schema(table.schema)),
-                ("table_name", text(&table.name)),
-                ("column_name", text(&column)),
             ]);
         }
     }

@@ -4,11 +4,11 @@ use types::{Datum, Oid, Row, oid};
 
 use super::constraints::{
     ATTRDEF_CATALOG, CLASS_CATALOG, CONSTRAINT_CATALOG, EXTENSION_CATALOG, NAMESPACE_CATALOG,
-    POLICY_CATALOG, PROC_CATALOG, REWRITE_CATALOG, STATISTICS_CATALOG, TRIGGER_CATALOG,
-    TYPE_CATALOG,
+    OPERATOR_CATALOG, POLICY_CATALOG, PROC_CATALOG, REWRITE_CATALOG, STATISTICS_CATALOG,
+    TRIGGER_CATALOG, TYPE_CATALOG,
 };
 use super::routines::PLPGSQL_EXTENSION;
-use crate::definitions::{relations_of, routines_of};
+use crate::bound::{self, Reference, Site, Stored};
 use crate::descriptor::{
     Constraint, ConstraintKind, Exclusion, Generated, IndexKey, Relation, Routine, UserType,
     UserTypeKind,
@@ -39,16 +39,66 @@ fn on_type(object: Object, type_oid: Oid, rows: &mut Vec<Row>) {
     }
 }
 
-fn on_routines_of(scope: &Scope<'_>, object: Object, sql: &str, rows: &mut Vec<Row>) {
-    for routine in routines_of(scope, sql) {
-        rows.push(dependency(object, (PROC_CATALOG, routine, 0), 'n'));
-    }
+/// What a stored expression or query refers to.
+fn of_definition(scope: &Scope<'_>, stored: &Stored<'_>) -> Vec<(Object, Object, char)> {
+    let owner = stored.descriptor;
+    let object = match stored.site {
+        Site::Default(column) | Site::Generated(column) => {
+            (ATTRDEF_CATALOG, part_oid(owner, column as u32), 0)
+        }
+        Site::Check(oid) => (CONSTRAINT_CATALOG, oid, 0),
+        Site::Index(oid) => (CLASS_CATALOG, oid, 0),
+        Site::PartitionKey => (CLASS_CATALOG, owner, 0),
+        Site::Trigger(oid) => (TRIGGER_CATALOG, oid, 0),
+        Site::View => (REWRITE_CATALOG, part_oid(owner, 0), 0),
+        Site::Policy(oid) => (POLICY_CATALOG, oid, 0),
+        Site::DomainDefault => (TYPE_CATALOG, owner, 0),
+        Site::DomainCheck(position) => (CONSTRAINT_CATALOG, part_oid(owner, position as u32), 0),
+        Site::Routine => (PROC_CATALOG, owner, 0),
+    };
+    let references = crate::definitions::dependencies(scope, stored);
+    let reads_columns = |table| {
+        references
+            .range(Reference::Column(table, 0)..=Reference::Column(table, i16::MAX))
+            .next()
+            .is_some()
+    };
+    let dependencies = references.iter().filter_map(|reference| {
+        let on = match *reference {
+            Reference::Relation(oid) if !reads_columns(oid) => (CLASS_CATALOG, oid, 0),
+            Reference::Column(oid, number) if scope.catalog.user_type(oid).is_some() => {
+                (CLASS_CATALOG, part_oid(oid, 0), number.into())
+            }
+            Reference::Column(oid, number) => (CLASS_CATALOG, oid, number.into()),
+            Reference::Type(oid) => (TYPE_CATALOG, oid, 0),
+            Reference::Routine(oid) => (PROC_CATALOG, oid, 0),
+            Reference::Operator(oid) => (OPERATOR_CATALOG, oid, 0),
+            Reference::Cast(oid) => (PROC_CATALOG, scope.catalog.cast(oid)?.function, 0),
+            Reference::Constraint(oid) => (CONSTRAINT_CATALOG, oid, 0),
+            Reference::Object(oid) => match scope.catalog.descriptor(oid)? {
+                crate::Descriptor::Schema(_) => (NAMESPACE_CATALOG, oid, 0),
+                crate::Descriptor::Extension(_) => (EXTENSION_CATALOG, oid, 0),
+                crate::Descriptor::TextSearch(object) => (object.class() as Oid, oid, 0),
+                _ => return None,
+            },
+            Reference::Relation(_)
+            | Reference::Field(_)
+            | Reference::WholeRow
+            | Reference::Collation(_) => return None,
+        };
+        (on.1 >= oid::FIRST_USER_OID).then_some(match stored.site {
+            Site::Index(_) if on.1 == owner => (object, on, 'a'),
+            Site::PartitionKey if on.1 == owner => (on, object, 'i'),
+            _ => (object, on, 'n'),
+        })
+    });
+    dependencies.collect()
 }
 
 pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for user_type in scope.catalog.user_types() {
-        of_type(scope, user_type, &mut rows);
+        of_type(user_type, &mut rows);
     }
     for routine in scope.catalog.routines() {
         of_routine(scope, routine, &mut rows);
@@ -68,35 +118,30 @@ pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
         for policy in &security.policies {
             let object = (POLICY_CATALOG, policy.oid, 0);
             rows.push(dependency(object, (CLASS_CATALOG, security.table, 0), 'a'));
-            for (relation, column) in &policy.columns {
-                let on = (CLASS_CATALOG, *relation, i32::from(*column));
-                rows.push(dependency(object, on, 'n'));
-            }
-            for routine in &policy.routines {
-                rows.push(dependency(object, (PROC_CATALOG, *routine, 0), 'n'));
-            }
         }
     }
+    let definitions =
+        bound::all_stored(scope.catalog).flat_map(|stored| of_definition(scope, &stored));
+    let definitions: std::collections::BTreeSet<_> = definitions.collect();
+    rows.extend(definitions.into_iter().map(|(object, on, kind)| dependency(object, on, kind)));
     super::operators::dependencies(scope, &mut rows);
     own_dependencies(scope, &mut rows);
     of_text_search(scope.catalog, &mut rows);
     rows
 }
 
-fn of_type(scope: &Scope<'_>, user_type: &UserType, rows: &mut Vec<Row>) {
+fn of_type(user_type: &UserType, rows: &mut Vec<Row>) {
     let own = (TYPE_CATALOG, user_type.oid, 0);
     rows.push(dependency(own, (NAMESPACE_CATALOG, user_type.schema, 0), 'n'));
     if user_type.array_oid != 0 {
         rows.push(dependency((TYPE_CATALOG, user_type.array_oid, 0), own, 'i'));
     }
     match &user_type.kind {
-        UserTypeKind::Domain { base, default, checks, .. } => {
+        UserTypeKind::Domain { base, checks, .. } => {
             on_type(own, *base, rows);
-            on_routines_of(scope, own, default.as_deref().unwrap_or_default(), rows);
-            for ((_, sql), part) in checks.iter().zip(0..) {
+            for (_, part) in checks.iter().zip(0..) {
                 let check = (CONSTRAINT_CATALOG, part_oid(user_type.oid, part), 0);
                 rows.push(dependency(check, own, 'a'));
-                on_routines_of(scope, check, sql, rows);
             }
         }
         UserTypeKind::Composite(fields) => {
@@ -120,9 +165,8 @@ fn of_routine(scope: &Scope<'_>, routine: &Routine, rows: &mut Vec<Row>) {
     on_type(own, routine.result, rows);
     for argument in &routine.arguments {
         on_type(own, argument.type_oid, rows);
-        on_routines_of(scope, own, argument.default.as_deref().unwrap_or_default(), rows);
     }
-    for used in &routine.depends_on {
+    for used in routine.depends_on.iter().filter(|_| !bound::is_bound(&routine.body)) {
         let class =
             if scope.catalog.routine(*used).is_some() { PROC_CATALOG } else { CLASS_CATALOG };
         rows.push(dependency(own, (class, *used, 0), 'n'));
@@ -159,21 +203,17 @@ fn of_relation(scope: &Scope<'_>, relation: &Relation, rows: &mut Vec<Row>) {
     for column in relation.live_columns() {
         let own = (CLASS_CATALOG, relation.oid, i32::from(column.number));
         on_type(own, column.type_oid, rows);
-        let Some(expression) = &column.default else { continue };
+        if column.default.is_none() {
+            continue;
+        }
         let default = (ATTRDEF_CATALOG, part_oid(relation.oid, column.number as u32), 0);
         let is_generated = column.is_generated();
         rows.push(dependency(default, own, if is_generated { 'i' } else { 'a' }));
-        let mut named = relations_of(scope, expression);
-        named.extend(column.owned_sequence.filter(|owned| !named.contains(owned)));
-        for sequence in named {
-            rows.push(dependency(default, (CLASS_CATALOG, sequence, 0), 'n'));
-        }
-        on_routines_of(scope, default, expression, rows);
     }
     for constraint in &relation.constraints {
-        of_constraint(scope, relation, constraint, rows);
+        of_constraint(relation, constraint, rows);
     }
-    of_indexes(scope, relation, rows);
+    of_indexes(relation, rows);
     for trigger in &relation.triggers {
         let trigger_object = (TRIGGER_CATALOG, trigger.oid, 0);
         rows.push(dependency(trigger_object, own, 'a'));
@@ -181,13 +221,9 @@ fn of_relation(scope: &Scope<'_>, relation: &Relation, rows: &mut Vec<Row>) {
             rows.push(dependency(trigger_object, (PROC_CATALOG, trigger.function, 0), 'n'));
         }
     }
-    if let Some(view) = &relation.view {
+    if relation.view.is_some() {
         let rule = (REWRITE_CATALOG, part_oid(relation.oid, 0), 0);
         rows.push(dependency(rule, own, 'i'));
-        for used in &view.depends_on {
-            rows.push(dependency(rule, (CLASS_CATALOG, *used, 0), 'n'));
-        }
-        on_routines_of(scope, rule, &view.query, rows);
     }
 }
 
@@ -228,19 +264,15 @@ fn index_of(constraint: &Constraint) -> Option<Oid> {
 }
 
 /// Indexes that belong to no constraint.
-fn of_indexes(scope: &Scope<'_>, relation: &Relation, rows: &mut Vec<Row>) {
+fn of_indexes(relation: &Relation, rows: &mut Vec<Row>) {
     for index in &relation.indexes {
         if relation.constraints.iter().any(|known| index_of(known) == Some(index.oid)) {
             continue;
         }
         let own = (CLASS_CATALOG, index.oid, 0);
         for column in &index.columns {
-            match &column.key {
-                IndexKey::Column(number) => {
-                    let on = (CLASS_CATALOG, relation.oid, i32::from(*number));
-                    rows.push(dependency(own, on, 'a'));
-                }
-                IndexKey::Expression { sql, .. } => on_routines_of(scope, own, sql, rows),
+            if let IndexKey::Column(number) = column.key {
+                rows.push(dependency(own, (CLASS_CATALOG, relation.oid, i32::from(number)), 'a'));
             }
         }
     }
@@ -258,12 +290,7 @@ fn own_dependencies(scope: &Scope<'_>, rows: &mut Vec<Row>) {
     rows.extend(objects.map(|own| dependency(own, (EXTENSION_CATALOG, PLPGSQL_EXTENSION, 0), 'e')));
 }
 
-fn of_constraint(
-    scope: &Scope<'_>,
-    relation: &Relation,
-    constraint: &Constraint,
-    rows: &mut Vec<Row>,
-) {
+fn of_constraint(relation: &Relation, constraint: &Constraint, rows: &mut Vec<Row>) {
     let table = relation.oid;
     let own = (CONSTRAINT_CATALOG, constraint.oid, 0);
     let on_columns = |numbers: &[i16], table: Oid, kind: char, rows: &mut Vec<Row>| {
@@ -272,10 +299,8 @@ fn of_constraint(
         }
     };
     match &constraint.kind {
-        ConstraintKind::Check { columns, sql, .. } => {
+        ConstraintKind::Check { columns, .. } => {
             on_columns(columns, table, 'a', rows);
-            on_columns(columns, table, 'n', rows);
-            on_routines_of(scope, own, sql, rows);
         }
         ConstraintKind::PrimaryKey { index }
         | ConstraintKind::Unique { index }

@@ -74,7 +74,9 @@ fn type_row(scope: &Scope<'_>, parts: &Parts<'_>) -> Row {
         Datum::Int4(0),
         Datum::Oid(collation),
         opt_text(parts.default),
-        opt_text(parts.default),
+        parts.default.map_or(Datum::Null, |stored| {
+            text(&crate::definitions::default(scope, parts.base, stored))
+        }),
         Datum::Null,
     ]
 }

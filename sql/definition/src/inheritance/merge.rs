@@ -57,9 +57,13 @@ pub(crate) fn require_resolved_defaults(
     Ok(())
 }
 
-fn condition(constraint: &Constraint) -> Option<&String> {
-    let ConstraintKind::Check { sql, .. } = &constraint.kind else { return None };
-    Some(sql)
+fn same_condition(run: &Run<'_>, table: &Relation, left: &Constraint, right: &Constraint) -> bool {
+    match (&left.kind, &right.kind) {
+        (ConstraintKind::Check { sql: left, .. }, ConstraintKind::Check { sql: right, .. }) => {
+            run.is_same_expression(table, left, right)
+        }
+        _ => false,
+    }
 }
 
 /// Fails unless `own` guarantees all that the parent's check of the same name does.
@@ -93,7 +97,7 @@ fn generation(column: &Column) -> Option<Generated> {
 }
 
 /// Fails unless an existing table has the columns and checks of `parent`.
-pub(super) fn require_members(parent: &Relation, table: &Relation) -> SqlResult<()> {
+pub(super) fn require_members(run: &Run<'_>, parent: &Relation, table: &Relation) -> SqlResult<()> {
     for column in parent.live_columns() {
         let name = &column.name;
         let Some(own) = table.column(name) else {
@@ -116,7 +120,7 @@ pub(super) fn require_members(parent: &Relation, table: &Relation) -> SqlResult<
         let Some(own) = table.constraint(name) else {
             return Err(mismatch(format!("child table is missing constraint \"{name}\"")));
         };
-        if condition(own) != condition(check) {
+        if !same_condition(run, table, own, check) {
             let message =
                 format!("{child} has different definition for check constraint \"{name}\"");
             return Err(mismatch(message));
@@ -168,7 +172,7 @@ impl Run<'_> {
         }
         for check in parent.constraints.iter().filter(|one| one.is_inheritable_check()) {
             match table.constraint(&check.name) {
-                Some(known) if condition(known) == condition(check) => {}
+                Some(known) if same_condition(self, table, known, check) => {}
                 Some(_) => {
                     let message = format!(
                         "check constraint name \"{}\" appears multiple times but with different \
@@ -282,7 +286,7 @@ impl Run<'_> {
         new: &Constraint,
     ) -> SqlResult<()> {
         let (name, relation) = (&new.name, format!("relation \"{}\"", table.name));
-        if condition(own) != condition(new) {
+        if !same_condition(self, table, own, new) {
             let message = format!("constraint \"{name}\" for {relation} already exists");
             return Err(error(sqlstate::DUPLICATE_OBJECT, message));
         }

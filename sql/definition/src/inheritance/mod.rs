@@ -102,7 +102,7 @@ impl Run<'_> {
         }
         let parent = self.link_parent(&mut table, name)?;
         require_no_transition_rows(&table, "an inheritance child", "in inheritance hierarchies")?;
-        merge::require_members(&parent, &table)?;
+        merge::require_members(self, &parent, &table)?;
         self.put_relation(table);
         Ok(())
     }
@@ -135,7 +135,11 @@ impl Run<'_> {
 }
 
 /// Fails unless an existing table fits under `parent` as a partition.
-pub(crate) fn require_attachable(parent: &Relation, table: &Relation) -> SqlResult<()> {
+pub(crate) fn require_attachable(
+    run: &Run<'_>,
+    parent: &Relation,
+    table: &Relation,
+) -> SqlResult<()> {
     if let Some(extra) = table.live_columns().find(|own| parent.column(&own.name).is_none()) {
         return Err(mismatch(format!(
             "table \"{}\" contains column \"{}\" not found in parent \"{}\"",
@@ -144,7 +148,7 @@ pub(crate) fn require_attachable(parent: &Relation, table: &Relation) -> SqlResu
         .detail("The new partition may contain only the columns present in parent."));
     }
     require_no_transition_rows(table, "a partition", "on partitions")?;
-    merge::require_members(parent, table)
+    merge::require_members(run, parent, table)
 }
 
 fn require_no_transition_rows(table: &Relation, role: &str, place: &str) -> SqlResult<()> {

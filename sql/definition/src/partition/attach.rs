@@ -60,7 +60,7 @@ impl Run<'_> {
             );
             return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
         }
-        require_attachable(parent, &table)?;
+        require_attachable(self, parent, &table)?;
         let before = table.clone();
         self.changes_definition(table.oid, true);
         self.become_partition(parent, &mut table, bound, false)?;

@@ -11,7 +11,6 @@ use planner::expression::Expr as BoundExpr;
 use syntax::ast::{self, Expr, PartitionBound, PartitionBy, PartitionValues};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, sqlstate};
 
-use crate::analysis::{Analysis, Clause};
 use crate::run::{Run, error, unsupported};
 use crate::table::constraints::MAXIMUM_INDEX_COLUMNS;
 
@@ -65,20 +64,13 @@ impl Run<'_> {
                 (IndexKey::Column(column.number), column.type_oid, column.collation.clone())
             }
             expr => {
-                let mut expr = expr.clone();
-                let mut analysis = Analysis::over(self, Clause::IndexExpression, table);
-                let ty = analysis.expression(&mut expr)?;
-                if !analysis.is_immutable() {
-                    let message = "functions in partition key expression must be marked IMMUTABLE";
-                    return Err(error(INVALID, message));
-                }
-                if crate::walk::columns_of(&expr).is_empty() {
+                let (key, bound) =
+                    self.key_expression(table, catalog::bound::Usage::PartitionKey, expr)?;
+                if crate::walk::columns_of(expr).is_empty() {
                     let message = "cannot use constant expression as partition key";
                     return Err(error(INVALID, message));
                 }
-                let sql = expr.to_string();
-                let key = IndexKey::Expression { sql, type_oid: ty.oid, modifier: ty.modifier };
-                (key, ty.oid, None)
+                (key, bound.ty().oid, None)
             }
         };
         if let Some(generated) = crate::walk::columns_of(&element.expr)

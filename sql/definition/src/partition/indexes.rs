@@ -27,8 +27,25 @@ fn for_partition(parent: &Relation, index: &Index, partition: &Relation) -> Inde
 }
 
 /// Whether the partition's index `own` has the entries and the uniqueness that the parent's `index` needs.
-fn matches((parent, index): (&Relation, &Index), (table, own): (&Relation, &Index)) -> bool {
-    let wanted = for_partition(parent, index, table);
+fn matches(
+    run: &Run<'_>,
+    (parent, index): (&Relation, &Index),
+    (table, own): (&Relation, &Index),
+) -> bool {
+    let mut wanted = for_partition(parent, index, table);
+    let keys = wanted.columns.iter_mut().zip(&own.columns).filter_map(|pair| {
+        match (&mut pair.0.key, &pair.1.key) {
+            (IndexKey::Expression { sql: wanted, .. }, IndexKey::Expression { sql: own, .. }) => {
+                Some((wanted, own))
+            }
+            _ => None,
+        }
+    });
+    for (wanted, own) in keys.chain(wanted.predicate.iter_mut().zip(&own.predicate)) {
+        if run.is_same_expression(table, wanted, own) {
+            wanted.clone_from(own);
+        }
+    }
     (&own.columns, &own.include, &own.predicate, &own.method)
         == (&wanted.columns, &wanted.include, &wanted.predicate, &wanted.method)
         && (own.unique, own.nulls_not_distinct) == (index.unique, index.nulls_not_distinct)
@@ -60,7 +77,7 @@ impl Run<'_> {
         let existing = table.indexes.iter().find(|own| {
             (own.state == IndexState::Valid || may_wait)
                 && table.parent_object(own.oid).is_none()
-                && matches((parent, index), (table, own))
+                && matches(self, (parent, index), (table, own))
                 && (constraint.is_none() || constraint_of(table, own.oid).is_some())
         });
         let own = match existing {
@@ -139,7 +156,7 @@ impl Run<'_> {
         }
         if !partition
             .index_by_oid(own)
-            .is_some_and(|own| matches((table, index), (&partition, own)))
+            .is_some_and(|own| matches(self, (table, index), (&partition, own)))
         {
             return cannot(INVALID, "The index definitions do not match.".to_owned());
         }

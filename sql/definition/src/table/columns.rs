@@ -5,7 +5,6 @@ use functions::TypeCatalog;
 use syntax::ast::{ColumnDefinition, Constraint, ConstraintKind, Expr, ObjectName, SequenceOption};
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
-use crate::analysis::{Analysis, Clause};
 use crate::run::{Run, error, unsupported};
 use crate::sequence::new_column;
 use crate::table::constraints::require_stored;
@@ -236,80 +235,6 @@ impl Run<'_> {
             column.default = text;
         }
         Ok(())
-    }
-
-    /// The default as stored text (`None` for a plain NULL), and whether each row needs its own value.
-    pub fn default_text(&self, column: &Column, expr: &Expr) -> SqlResult<(Option<String>, bool)> {
-        let mut expr = expr.clone();
-        let mut analysis = Analysis::new(self, Clause::Default);
-        analysis.no_columns = true;
-        let given = analysis.expression(&mut expr)?;
-        let target = SqlType::with_modifier(column.type_oid, column.modifier);
-        analysis.require_assignable(&expr, given, target, |target, given| {
-            format!(
-                "column \"{}\" is of type {target} but default expression is of type {given}",
-                column.name
-            )
-        })?;
-        let volatile = analysis.is_volatile();
-        let text = match (&expr, given.oid) {
-            (Expr::Literal(literal), _) if literal.value == syntax::ast::LiteralValue::Null => None,
-            (Expr::Literal(literal), oid::UNKNOWN) => match &literal.value {
-                syntax::ast::LiteralValue::String(_) => {
-                    // A value of the type below; what a domain demands is seen when a row gets it.
-                    let base = functions::type_catalog::base_type(&self.catalog, target.oid);
-                    let ty = SqlType::new(base);
-                    Some(format!("{expr}::{}", self.type_text(ty)))
-                }
-                _ => Some(expr.to_string()),
-            },
-            _ => Some(expr.to_string()),
-        };
-        Ok((text, volatile))
-    }
-
-    pub fn generation_text(
-        &self,
-        table: &Relation,
-        column: &Column,
-        expr: &Expr,
-    ) -> SqlResult<String> {
-        let mut expr = expr.clone();
-        let mut analysis = Analysis::over(self, Clause::Generated, table);
-        let given = analysis.expression(&mut expr)?;
-        for (_, number) in &analysis.uses {
-            let Some(used) = table.column_by_number(*number) else {
-                continue;
-            };
-            if used.is_generated() || used.number == column.number {
-                return Err(error(
-                    sqlstate::INVALID_OBJECT_DEFINITION,
-                    format!(
-                        "cannot use generated column \"{}\" in column generation expression",
-                        used.name
-                    ),
-                )
-                .detail(if used.number == column.number {
-                    "This would cause the generated column to depend on its own value."
-                } else {
-                    "A generated column cannot reference another generated column."
-                }));
-            }
-        }
-        let target = SqlType::with_modifier(column.type_oid, column.modifier);
-        analysis.require_assignable(&expr, given, target, |target, given| {
-            format!(
-                "column \"{}\" is of type {target} but generation expression is of type {given}",
-                column.name
-            )
-        })?;
-        if !analysis.is_immutable() {
-            return Err(error(
-                sqlstate::INVALID_OBJECT_DEFINITION,
-                "generation expression is not immutable",
-            ));
-        }
-        Ok(expr.to_string())
     }
 
     /// The stored name of a collation; `None` is the default.

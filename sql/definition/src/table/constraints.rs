@@ -8,7 +8,6 @@ use syntax::ast::{self, KeyConstraint};
 use types::{Oid, SqlResult, oid, sqlstate};
 
 use crate::Work;
-use crate::analysis::{Analysis, Clause};
 use crate::names::joined;
 use crate::run::{Run, error, unsupported};
 use crate::sequence::option_text;
@@ -69,16 +68,7 @@ impl Run<'_> {
         expr: &ast::Expr,
         is_new: bool,
     ) -> SqlResult<()> {
-        let mut expr = expr.clone();
-        let mut analysis = Analysis::over(self, Clause::Check, table);
-        let ty = analysis.expression(&mut expr)?;
-        analysis.require_boolean(&expr, ty, "CHECK")?;
-        let columns: Vec<i16> = analysis
-            .uses
-            .iter()
-            .filter(|(relation, number)| *relation == table.oid && *number != 0)
-            .map(|(_, number)| *number)
-            .collect();
+        let (sql, columns) = self.check_text(table, expr)?;
         let name = match &constraint.name {
             Some(name) => name.clone(),
             None => {
@@ -100,11 +90,7 @@ impl Run<'_> {
         let check = Constraint {
             oid,
             name,
-            kind: ConstraintKind::Check {
-                sql: expr.to_string(),
-                columns,
-                no_inherit: constraint.no_inherit,
-            },
+            kind: ConstraintKind::Check { sql, columns, no_inherit: constraint.no_inherit },
             validated,
             deferrable: false,
             initially_deferred: false,

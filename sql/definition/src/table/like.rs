@@ -20,8 +20,8 @@ pub(crate) struct Copied {
     pub constraints: Vec<ast::Constraint>,
     pub indexes: Vec<CopiedIndex>,
     pub statistics: Vec<CopiedStatistics>,
-    /// Of check constraints, by name.
-    pub comments: BTreeMap<String, String>,
+    /// The stored condition and the comment of each check constraint, by name.
+    pub checks: BTreeMap<String, (String, Option<String>)>,
 }
 
 /// Statistics to copy, with the new numbers of the columns.
@@ -83,7 +83,7 @@ impl Run<'_> {
                     continue;
                 };
                 let comment = constraint.comment.clone().filter(|_| includes(like, "comments"));
-                copied.comments.extend(comment.map(|text| (constraint.name.clone(), text)));
+                copied.checks.insert(constraint.name.clone(), (sql.clone(), comment));
                 copied.constraints.push(ast::Constraint {
                     name: Some(constraint.name.clone()),
                     kind: ast::ConstraintKind::Check(self.stored_expression(sql)?),

@@ -80,7 +80,7 @@ impl Run<'_> {
         if let (Some(parent), Some((_, bound))) = (&parent, &create.partition_of) {
             self.become_partition(parent, &mut table, bound, true)?;
         }
-        let like::Copied { mut constraints, indexes, statistics, comments } = copied;
+        let like::Copied { mut constraints, indexes, statistics, mut checks } = copied;
         for index in indexes {
             self.add_copied_index(&mut table, index)?;
         }
@@ -96,8 +96,12 @@ impl Run<'_> {
             self.add_constraint(&mut table, constraint, true)?;
         }
         for constraint in &mut table.constraints {
-            constraint.comment =
-                comments.get(&constraint.name).cloned().or(constraint.comment.take());
+            if let Some((condition, comment)) = checks.remove(&constraint.name)
+                && let catalog::ConstraintKind::Check { sql, .. } = &mut constraint.kind
+            {
+                *sql = condition;
+                constraint.comment = comment.or(constraint.comment.take());
+            }
         }
         for one in statistics {
             self.copy_statistics(&table, &one.statistics, &one.numbers, one.with_comment)?;

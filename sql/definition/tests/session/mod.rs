@@ -1,12 +1,12 @@
 //! A session over a catalog in memory, and its answers as text.
 
-use std::cell::Cell;
 use std::fmt::Write;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use catalog::{
-    BOOTSTRAP_ROLE, Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexKey, PG_CATALOG,
-    PUBLIC, Relation, UserType, UserTypeKind, bootstrap_descriptors,
+    BOOTSTRAP_ROLE, Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexKey, PUBLIC,
+    Relation, UserType, UserTypeKind, bootstrap_descriptors,
 };
 use definition::{Definition, DefinitionContext};
 use functions::context::Formats;
@@ -15,32 +15,30 @@ use planner::CatalogView;
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult};
 
-#[derive(Default)]
-struct Evaluation {
-    formats: Formats,
-    user: String,
-}
-
-impl EvalContext for Evaluation {
+impl EvalContext for Session {
     fn formats(&self) -> &Formats {
         &self.formats
     }
 
-    fn session_user(&self) -> String {
-        self.user.clone()
+    fn user_type_input(&self, ty: Oid, text: &str) -> SqlResult<types::Datum> {
+        catalog::user_values::read_value(&self.catalog, self, ty, text)
     }
 
-    fn user_type_input(&self, _: Oid, text: &str) -> SqlResult<types::Datum> {
-        Ok(types::Datum::text(text))
+    fn object_by_name(&self, _: Oid, text: &str) -> SqlResult<Oid> {
+        let parts = catalog::objects::parse_name(text).unwrap_or_default();
+        let (name, schema) = parts.split_last().expect("a relation's name");
+        let found = self.relation(schema.last().map(String::as_str), name)?;
+        let missing = || SqlError::new("42P01", format!("relation \"{text}\" does not exist"));
+        found.map(|relation| relation.oid).ok_or_else(missing)
     }
 }
 
 pub struct Session {
     catalog: Catalog,
-    next: Cell<Oid>,
+    next: Arc<AtomicU32>,
     role: Oid,
     path: Vec<Oid>,
-    evaluation: Evaluation,
+    formats: Formats,
 }
 
 impl CatalogView for Session {
@@ -49,17 +47,15 @@ impl CatalogView for Session {
     }
 
     fn evaluation(&self) -> &dyn EvalContext {
-        &self.evaluation
+        self
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>> {
-        let schemas = match schema {
-            Some(schema) => {
-                self.catalog.schema_by_name(schema).map(|schema| schema.oid).into_iter().collect()
-            }
-            None => [vec![PG_CATALOG], self.path.clone()].concat(),
-        };
-        Ok(schemas.iter().find_map(|schema| self.catalog.relation_by_name(*schema, name)).cloned())
+        Ok(self
+            .schemas(schema)
+            .iter()
+            .find_map(|schema| self.catalog.relation_by_name(*schema, name))
+            .cloned())
     }
 
     fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>> {
@@ -74,8 +70,15 @@ impl CatalogView for Session {
         self.catalog.schema(schema).map(|schema| schema.name.clone())
     }
 
-    fn user_type(&self, _: Option<&str>, name: &str) -> Option<Arc<UserType>> {
-        self.path.iter().find_map(|schema| self.catalog.user_type_by_name(*schema, name)).cloned()
+    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::FunctionDef> {
+        catalog::routines::candidates(&self.catalog, &self.schemas(schema), name)
+    }
+
+    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>> {
+        self.schemas(schema)
+            .iter()
+            .find_map(|schema| self.catalog.user_type_by_name(*schema, name))
+            .cloned()
     }
 
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>> {
@@ -88,9 +91,18 @@ impl DefinitionContext for Session {
         &self.catalog
     }
 
+    fn with_catalog(&self, catalog: Catalog, path: Vec<Oid>) -> Box<dyn DefinitionContext> {
+        Box::new(Session {
+            catalog,
+            path,
+            next: Arc::clone(&self.next),
+            role: self.role,
+            formats: Formats::default(),
+        })
+    }
+
     fn allocate_oid(&self) -> SqlResult<Oid> {
-        self.next.set(self.next.get() + 1);
-        Ok(self.next.get())
+        Ok(self.next.fetch_add(1, Ordering::Relaxed))
     }
 
     fn allocate_temporary_table(&self) -> SqlResult<TableId> {
@@ -126,10 +138,10 @@ impl Session {
     pub fn new() -> Session {
         Session {
             catalog: Catalog::new(Timestamp::default(), bootstrap_descriptors()),
-            next: Cell::new(20_000),
+            next: Arc::new(AtomicU32::new(20_001)),
             role: BOOTSTRAP_ROLE,
             path: vec![PUBLIC],
-            evaluation: Evaluation::default(),
+            formats: Formats::default(),
         }
     }
 
@@ -147,7 +159,7 @@ impl Session {
             return "SET\n".to_owned();
         }
         if let Some(name) = sql.strip_prefix("SHOW ") {
-            return self.shown(name);
+            return readable(&self.shown(name));
         }
         let statements = match syntax::parse(sql) {
             Ok(statements) => statements,
@@ -159,9 +171,16 @@ impl Session {
             Ok(done) => {
                 let before = self.catalog.clone();
                 self.catalog = self.catalog.with_changes(&done.changes);
-                self.summary(&before, &done)
+                readable(&self.summary(&before, &done))
             }
             Err(failure) => message("ERROR", &failure),
+        }
+    }
+
+    fn schemas(&self, named: Option<&str>) -> Vec<Oid> {
+        match named {
+            Some(name) => self.schema_by_name(name).into_iter().collect(),
+            None => self.catalog.complete_path(&self.path),
         }
     }
 
@@ -416,6 +435,18 @@ impl Session {
         }
         text
     }
+}
+
+/// Leaves out encoded trees and the schema of built-in operators.
+fn readable(text: &str) -> String {
+    let mut text = text.to_owned();
+    while let Some((before, rest)) = text.split_once("/*bound:") {
+        text = format!("{before}{}", rest.split_once("*/").expect("a whole comment").1);
+    }
+    while let Some((before, rest)) = text.split_once("OPERATOR(pg_catalog.") {
+        text = format!("{before}{}", rest.replacen(')', "", 1));
+    }
+    text
 }
 
 fn kind_of(descriptor: &Descriptor) -> &'static str {

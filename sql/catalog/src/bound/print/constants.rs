@@ -79,7 +79,10 @@ impl Printer<'_> {
             (Value::Object(object), Style::Portable | Style::Message) if ty == oid::REGCLASS => {
                 Some(self.relation_name(*object).unwrap_or_else(|| object.to_string()))
             }
-            (Value::Object(object), _) => Some(object.to_string()),
+            (Value::Object(object), Style::Portable | Style::Message) => {
+                assemble(ty, Datum::Oid(*object))
+            }
+            (Value::Object(object), Style::Executable) => Some(object.to_string()),
             (Value::Array { dimensions, elements }, _) => {
                 let element = element_type(self.catalog, ty);
                 let dimension = |&(lower, length)| ArrayDimension { lower, length };

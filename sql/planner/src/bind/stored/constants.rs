@@ -129,11 +129,6 @@ impl Builder<'_> {
                 oid::REGCOLLATION => Reference::Collation(object),
                 _ => Reference::Object(object),
             });
-        } else if matches!(ty, oid::REGCONFIG | oid::REGDICTIONARY) {
-            // Unlike those of relations and types, these OIDs are not fixed by PostgreSQL.
-            let name = output(&NoSession::default(), ty, &Datum::Oid(object))?;
-            let is_name = name.starts_with(char::is_alphabetic);
-            return Ok(Value::Text(if is_name { format!("pg_catalog.{name}") } else { name }));
         }
         Ok(Value::Object(object))
     }

@@ -328,7 +328,14 @@ impl<'a> Builder<'a> {
         field
     }
 
+    fn depends_on_extension(&mut self, name: Option<&str>) {
+        let extension =
+            self.context.catalog.extensions().find(|one| Some(one.name.as_str()) == name);
+        self.references.extend(extension.map(|extension| Reference::Object(extension.oid)));
+    }
+
     fn depends_on_type(&mut self, ty: Oid) {
+        self.depends_on_extension(functions::extensions::of_type(ty));
         if ty >= oid::FIRST_USER_OID {
             self.references.insert(Reference::Type(ty));
         }

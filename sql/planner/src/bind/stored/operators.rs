@@ -64,6 +64,7 @@ impl Builder<'_> {
             self.properties.functions.push(function);
         }
         let operator = found.definition.oid;
+        self.depends_on_extension(functions::extensions::of_operator(operator));
         let callee = if catalog.operator(operator).is_some() {
             self.references.insert(Reference::Operator(operator));
             Callee::Operator(operator)
