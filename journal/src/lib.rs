@@ -27,6 +27,7 @@ pub mod membership;
 pub mod node;
 #[cfg(test)]
 mod node_tests;
+mod reader;
 pub mod timing;
 #[cfg(test)]
 mod wire_tests;

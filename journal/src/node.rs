@@ -84,7 +84,7 @@ impl JournalConfig {
 pub(crate) struct Running {
     pub raft: Group,
     pub loss: Loss,
-    machine: Arc<MachineShared>,
+    pub machine: Arc<MachineShared>,
     front: Arc<Front>,
 }
 

@@ -93,6 +93,32 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
     tokio::time::timeout(LIMIT, wait).await.unwrap_or_else(|_| panic!("in vain: {what}"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_are_read_by_position_across_terms_and_kept_for_the_reader() {
+    let files = SimulatedFiles::new();
+    for term in 0..3 {
+        let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
+        within(journal(&node, FIRST).lead()).await.expect("leads");
+        for number in term * 5 + 1..=term * 5 + 5 {
+            within(journal(&node, FIRST).append(ceiling(number))).await.expect("appended");
+        }
+        node.shutdown().await;
+    }
+    let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
+    within(journal(&node, FIRST).lead()).await.expect("leads");
+    let read = |after| node.read_after(FIRST, Position(after)).expect("readable");
+    let rest = |after| Some((after + 1..=15).map(|at| (Position(at), ceiling(at))).collect());
+    (0..=16).for_each(|after| assert_eq!(read(after), rest(after)));
+    node.retain_after(Some(&[(FIRST, Position(7))].into()));
+    node.trim(FIRST, Position(12));
+    until("trimmed to the limit", || read(6).is_none()).await;
+    assert_eq!(read(7), rest(7));
+    node.retain_after(None);
+    until("trimmed as requested", || read(11).is_none()).await;
+    assert_eq!(read(12), rest(12));
+    node.shutdown().await;
+}
+
 /// Checks: D1, D2
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_alone_appends_restarts_and_delivers_from_where_the_sink_is() {

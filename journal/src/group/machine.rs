@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use super::feed::{Committed, Feed};
 use super::storage::GroupLog;
 use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMembership};
+use crate::reader::PositionIndex;
 
 /// So many marks are kept; when there are more, every other one goes.
 const MARKS_MAX: usize = 4096;
@@ -85,6 +86,11 @@ struct Marks {
     segment: Option<u64>,
     /// What storage has persisted.
     trim: Position,
+    /// The highest position that trimming was asked for.
+    requested: Position,
+    /// A reader still needs the entries after this position.
+    limit: Option<Position>,
+    positions: PositionIndex,
 }
 
 impl MachineShared {
@@ -103,9 +109,23 @@ impl MachineShared {
     /// snapshot than before is possible.
     pub fn trim(&self, position: Position) -> Option<u64> {
         let marks = &mut *self.marks.lock();
-        marks.trim = marks.trim.max(position);
-        let state = marks.trimmable()?;
-        state.applied.map(|id| id.index)
+        marks.requested = marks.requested.max(position);
+        let allowed = marks.limit.map_or(marks.requested, |limit| limit.min(marks.requested));
+        marks.trim = marks.trim.max(allowed);
+        let &MachineState { applied, position, .. } = marks.trimmable()?;
+        marks.positions.forget_before(position);
+        applied.map(|id| id.index)
+    }
+
+    /// Returns whether the limit has changed while it held trimming back.
+    pub fn limit_trimming(&self, limit: Option<Position>) -> bool {
+        let marks = &mut *self.marks.lock();
+        std::mem::replace(&mut marks.limit, limit) != limit && marks.requested > marks.trim
+    }
+
+    /// See [`PositionIndex::after`].
+    pub fn indexes_after(&self, position: Position) -> Option<std::ops::Range<u64>> {
+        self.marks.lock().positions.after(position)
     }
 
     /// The newest position at or before a log index that the journal can be trimmed to.
@@ -127,6 +147,9 @@ impl Marks {
 
     /// `segment` holds the state's last entry, if that is known.
     fn add(&mut self, state: &MachineState, segment: Option<u64>) {
+        if let Some(id) = state.applied {
+            self.positions.applied(state.position, id.index);
+        }
         let is_new_segment = segment > self.segment;
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
@@ -320,7 +343,8 @@ impl RaftStateMachine<JournalTypes> for Machine {
         {
             let marks = &mut *self.shared.marks.lock();
             marks.states.clear();
-            marks.states.push_back(state.clone());
+            marks.positions = PositionIndex::default();
+            marks.add(&state, None);
             marks.trim = marks.trim.max(state.position);
         }
         let term = state.applied.map_or(0, |id| id.leader_id.term);

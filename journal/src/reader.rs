@@ -1,0 +1,86 @@
+//! Reads committed entries by position, for consumers that pull at their own pace, such as the archiver.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+
+use openraft::EntryPayload;
+use protocol::JournalId;
+use protocol::journal::{JournalEntry, Position};
+
+use crate::group::types::from_log_entry;
+use crate::node::Node;
+
+/// One read returns at most this many bytes, but at least one entry.
+const READ_BYTES: u64 = 256 << 10;
+
+/// Maps positions to Raft log indexes. They differ by the number of Raft's own entries so far.
+#[derive(Default)]
+pub(crate) struct PositionIndex {
+    /// From each position on, index minus position. Ascending.
+    offsets: VecDeque<(Position, u64)>,
+    last_index: u64,
+}
+
+impl PositionIndex {
+    pub fn applied(&mut self, position: Position, index: u64) {
+        let offset = index.wrapping_sub(position.0);
+        if self.offsets.back().is_none_or(|last| last.1 != offset) {
+            self.offsets.push_back((position, offset));
+        }
+        self.last_index = index;
+    }
+
+    pub fn forget_before(&mut self, position: Position) {
+        while self.offsets.get(1).is_some_and(|next| next.0 <= position) {
+            self.offsets.pop_front();
+        }
+    }
+
+    /// The applied indexes that follow `position`; `None` if the position is forgotten.
+    pub fn after(&self, position: Position) -> Option<std::ops::Range<u64>> {
+        let (_, offset) = self.offsets.iter().rfind(|(from, _)| *from <= position)?;
+        Some(position.0.wrapping_add(*offset) + 1..self.last_index + 1)
+    }
+}
+
+impl Node {
+    /// The next committed entries after `position`: empty if there are none yet, `None` if they were trimmed. It sees every
+    /// entry that was delivered to the sink. Blocks on the disk.
+    pub fn read_after(
+        &self,
+        journal: JournalId,
+        mut position: Position,
+    ) -> io::Result<Option<Vec<(Position, Arc<JournalEntry>)>>> {
+        let running = self.running.get(&journal).ok_or(io::ErrorKind::NotFound)?;
+        let Some(indexes) = running.machine.indexes_after(position) else { return Ok(None) };
+        let read = self.log.read(journal.0, indexes.start, indexes.end, READ_BYTES)?;
+        if !indexes.is_empty() && read.first().map(|entry| entry.id.index) != Some(indexes.start) {
+            return Ok(None);
+        }
+        let mut entries = Vec::with_capacity(read.len());
+        for entry in read {
+            let entry = from_log_entry(entry).map_err(io::Error::other)?;
+            if let EntryPayload::Normal(proposal) = entry.payload {
+                position.0 += 1;
+                entries.push((position, proposal.entry));
+            }
+        }
+        Ok(Some(entries))
+    }
+
+    pub fn journal_ids(&self) -> impl Iterator<Item = JournalId> + '_ {
+        self.running.keys().copied()
+    }
+
+    /// Keeps the entries after these positions whatever [`Node::trim`] allows; a journal that is not listed keeps all.
+    /// `None` lifts the limit. Trimming that an earlier limit held back happens now.
+    pub fn retain_after(&self, positions: Option<&BTreeMap<JournalId, Position>>) {
+        for (journal, running) in &self.running {
+            let limit = positions.map(|all| all.get(journal).copied().unwrap_or_default());
+            if running.machine.limit_trimming(limit) {
+                self.trim(*journal, Position::default());
+            }
+        }
+    }
+}
