@@ -1,7 +1,7 @@
-//! The ordered key-value engine under the versions: a small trait with two implementations.
+//! The ordered key-value engine under the versions: a small trait with three implementations.
 //!
 //! [`disk::DiskEngine`] keeps everything in an LSM tree on disk, [`memory::MemoryEngine`] in a map; both pass the suite in
-//! [`conformance`]. The engine knows nothing of timestamps.
+//! [`conformance`]. Neither knows of timestamps. [`overlay::OverlayEngine`] lays one of them over the base of a clone.
 
 #[cfg(test)]
 pub mod conformance;
@@ -9,6 +9,7 @@ pub mod corruption;
 pub mod disk;
 pub mod long_keys;
 pub mod memory;
+pub mod overlay;
 
 use std::fmt;
 use std::ops::Bound;
@@ -52,6 +53,8 @@ pub enum EngineError {
     Full { free_bytes: u64, needed_bytes: u64 },
     /// Somebody else has the files open.
     Locked,
+    /// The base of a clone cannot be read now: nothing was written, try again later.
+    Unavailable(String),
     /// What is stored makes no sense. The process must not go on.
     Corrupt(String),
     /// The engine has failed and takes no more writes. The process must end and start again; journals hold what is lost.
@@ -65,6 +68,7 @@ impl fmt::Display for EngineError {
                 write!(formatter, "disk full: {free_bytes} bytes free, {needed_bytes} needed")
             }
             EngineError::Locked => formatter.write_str("storage is in use by another process"),
+            EngineError::Unavailable(why) => formatter.write_str(why),
             EngineError::Corrupt(what) => write!(formatter, "storage is corrupt: {what}"),
             EngineError::Fatal(what) => write!(formatter, "storage engine failed: {what}"),
         }

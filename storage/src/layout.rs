@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | `Meta` | `applied` | format, watermark, last change of the catalog, position of each journal |
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
+//! | `Meta` | `base` | in a clone, the name of its base |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
 //! | `Garbage` | timestamp (8), number (4) | what nobody needs once the horizon has reached that timestamp |
@@ -49,6 +50,14 @@ pub fn latest_header(tau: Timestamp, value: Option<&Bytes>) -> [u8; LATEST_HEADE
     header[..TAU_BYTES].copy_from_slice(&tau.0.to_be_bytes());
     header[TAU_BYTES] = kind_of(value);
     header
+}
+
+/// Replaces `version` with `value` as `Latest` stores it.
+pub fn encode_latest(tau: Timestamp, value: &[u8], version: &mut Vec<u8>) {
+    version.clear();
+    version.extend_from_slice(&tau.0.to_be_bytes());
+    version.push(KIND_VALUE);
+    version.extend_from_slice(value);
 }
 
 /// A version from `Latest`: its timestamp and its value, `None` for a deletion.

@@ -59,6 +59,7 @@ pub mod engine;
 mod horizon;
 mod instant;
 mod layout;
+pub mod load;
 mod maintenance;
 mod measure;
 mod row_cache;

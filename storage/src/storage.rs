@@ -263,7 +263,7 @@ impl Storage {
             EngineError::Full { .. } if !matches!(*condition, Condition::Failed { .. }) => {
                 *condition = Condition::Full { reason };
             }
-            EngineError::Full { .. } => {}
+            EngineError::Full { .. } | EngineError::Unavailable(_) => {}
             _ => {
                 tracing::error!(%reason, "storage has failed");
                 *condition = Condition::Failed { reason };
@@ -346,7 +346,7 @@ impl DeliverySink for Storage {
                 self.note(&error);
                 let reason = error.to_string();
                 Err(match error {
-                    EngineError::Full { .. } => {
+                    EngineError::Full { .. } | EngineError::Unavailable(_) => {
                         self.measure.refused_writes.increment(1);
                         ApplyError::Retry { reason }
                     }

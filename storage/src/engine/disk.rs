@@ -50,6 +50,9 @@ const SHORT_KEY_BYTES: usize = 256;
 /// How much is verified to explain a failed write. The process cannot exit before that is done.
 const DIAGNOSIS_BYTES: u64 = 2 << 30;
 
+/// Bytes that one ingestion makes durable together.
+const INGEST_BYTES: usize = 60 << 20;
+
 /// How the disk engine uses the machine.
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
@@ -133,6 +136,36 @@ impl DiskEngine {
             };
             engine.take_room_for_journals();
             Ok(engine)
+        })
+    }
+
+    /// Durably writes the next pairs, which must ascend, straight to an SSTable. Returns whether more may follow.
+    pub(crate) fn ingest(
+        &self,
+        space: Space,
+        pairs: &mut dyn PairStream,
+    ) -> Result<bool, EngineError> {
+        self.check_space(INGEST_BYTES as u64)?;
+        guarded(|| {
+            let mut ingestion = self.tree.start_ingestion().map_err(translate)?;
+            let (mut bytes, mut long) = (0, WriteBatch::new());
+            while bytes < INGEST_BYTES
+                && let Some((key, value)) = pairs.next()?
+            {
+                if long_keys::is_long(key) {
+                    long.put(space, key, &[value]);
+                    break;
+                }
+                bytes += key.len() + value.len();
+                with_spaced_key(space, key, |key| ingestion.write(key, value))
+                    .map_err(translate)?;
+            }
+            ingestion.finish().map_err(translate)?;
+            if !long.is_empty() {
+                self.write(&long)?;
+                self.persist()?;
+            }
+            Ok(bytes >= INGEST_BYTES || !long.is_empty())
         })
     }
 

@@ -1,0 +1,256 @@
+//! The copy-on-write engine of a clone: a local engine over a read-only base of user rows.
+//!
+//! Reads of `Latest` fall through to the base when the local engine lacks the key. When MVCC garbage collection removes
+//! the tombstone of a base row, that row would reappear. So the removal is stored as a *whiteout*: an empty value, which
+//! no version has.
+//!
+//! The base's name is stored in the local engine but hidden from scans. A snapshot for another node therefore contains
+//! all rows and no reference to the base.
+
+use std::cmp::Ordering;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::FIRST_USER_TABLE;
+use protocol::storage::Direction;
+
+use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch};
+use crate::layout::encode_latest;
+
+const BASE_KEY: &[u8] = b"base";
+/// The first key that is looked up in the base. System tables are always local.
+pub const BASE_START: &[u8] = &FIRST_USER_TABLE.to_be_bytes();
+
+/// Immutable rows as of one timestamp. Reads may block, and fail with [`EngineError::Unavailable`].
+pub trait Base: Send + Sync {
+    fn timestamp(&self) -> Timestamp;
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+
+    /// The rows from `start` to before `end`.
+    fn range(&self, start: Vec<u8>, end: Option<Vec<u8>>, direction: Direction) -> Pairs;
+}
+
+/// The name of the base without which `local` is incomplete.
+pub fn base_name(local: &dyn KvEngine) -> Result<Option<String>, EngineError> {
+    Ok(local.get(Space::Meta, BASE_KEY)?.map(|name| String::from_utf8_lossy(&name).into_owned()))
+}
+
+pub fn set_base_name(local: &dyn KvEngine, name: &str) -> Result<(), EngineError> {
+    let mut batch = WriteBatch::new();
+    batch.put(Space::Meta, BASE_KEY, &[name.as_bytes()]);
+    local.write(&batch)
+}
+
+/// See the module.
+pub struct OverlayEngine {
+    local: Arc<dyn KvEngine>,
+    base: Arc<dyn Base>,
+}
+
+impl OverlayEngine {
+    pub fn new(local: Arc<dyn KvEngine>, base: Arc<dyn Base>) -> OverlayEngine {
+        OverlayEngine { local, base }
+    }
+}
+
+fn is_overlaid(space: Space, key: &[u8]) -> bool {
+    space == Space::Latest && key >= BASE_START
+}
+
+fn fall_through(
+    base: &dyn Base,
+    space: Space,
+    key: &[u8],
+    local: Option<Bytes>,
+) -> Result<Option<Bytes>, EngineError> {
+    match local {
+        _ if !is_overlaid(space, key) => Ok(local),
+        Some(version) => Ok((!version.is_empty()).then_some(version)),
+        None => Ok(base.get(key)?.map(|value| {
+            let mut version = Vec::new();
+            encode_latest(base.timestamp(), &value, &mut version);
+            version.into()
+        })),
+    }
+}
+
+impl KvEngine for OverlayEngine {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        fall_through(&*self.base, space, key, self.local.get(space, key)?)
+    }
+
+    fn view(&self) -> Box<dyn KvView> {
+        Box::new(OverlayView { local: self.local.view(), base: self.base.clone() })
+    }
+
+    fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
+        if batch.writes().all(|write| write.value.is_some()) {
+            return self.local.write(batch);
+        }
+        // A needless whiteout is harmless, so a base that fails is not asked again.
+        let mut has_failed = false;
+        let mut may_be_in_base =
+            |key| has_failed || self.base.get(key).inspect_err(|_| has_failed = true) != Ok(None);
+        let mut rewritten = WriteBatch::new();
+        for write in batch.writes() {
+            match write.value {
+                Some(value) => rewritten.put(write.space, write.key, &[value]),
+                None if is_overlaid(write.space, write.key) && may_be_in_base(write.key) => {
+                    rewritten.put(write.space, write.key, &[]);
+                }
+                None => rewritten.remove(write.space, write.key),
+            }
+        }
+        self.local.write(&rewritten)
+    }
+
+    fn persist(&self) -> Result<(), EngineError> {
+        self.local.persist()
+    }
+
+    fn approximate_bytes(&self) -> u64 {
+        self.local.approximate_bytes()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.local.free_bytes()
+    }
+
+    fn corruption(&self) -> Option<String> {
+        self.local.corruption()
+    }
+
+    fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
+        self.local.verify(proceed)
+    }
+
+    fn name(&self) -> &'static str {
+        "overlay"
+    }
+}
+
+struct OverlayView {
+    local: Box<dyn KvView>,
+    base: Arc<dyn Base>,
+}
+
+impl OverlayView {
+    fn base_range(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Option<Pairs> {
+        let start = match start {
+            Bound::Included(key) => key.to_vec(),
+            Bound::Excluded(key) => [key, &[0]].concat(),
+            Bound::Unbounded => Vec::new(),
+        };
+        let end = match end {
+            Bound::Included(key) => Some([key, &[0]].concat()),
+            Bound::Excluded(key) => Some(key.to_vec()),
+            Bound::Unbounded => None,
+        };
+        let start = start.max(BASE_START.to_vec());
+        end.as_ref().is_none_or(|end| start < *end).then(|| self.base.range(start, end, direction))
+    }
+}
+
+impl KvView for OverlayView {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        fall_through(&*self.base, space, key, self.local.get(space, key)?)
+    }
+
+    fn range(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Pairs {
+        let local = self.local.range(space, start, end, direction);
+        let (base, is_hidden): (_, fn(Pair<'_>) -> bool) = match space {
+            Space::Latest => (self.base_range(start, end, direction), |pair| pair.1.is_empty()),
+            Space::Meta => (None, |pair| pair.0 == BASE_KEY),
+            Space::History | Space::Garbage | Space::Outcomes | Space::OutcomeTimes => {
+                return local;
+            }
+        };
+        Box::new(OverlayPairs {
+            local: Head { pairs: Some(local), ..Head::default() },
+            base: Head { pairs: base, tau: Some(self.base.timestamp()), ..Head::default() },
+            direction,
+            is_hidden,
+        })
+    }
+}
+
+/// A stream with a copy of its next pair.
+#[derive(Default)]
+struct Head {
+    /// `None` once exhausted.
+    pairs: Option<Pairs>,
+    /// Set if the stream has plain values that must become versions.
+    tau: Option<Timestamp>,
+    key: Vec<u8>,
+    value: Vec<u8>,
+    is_filled: bool,
+}
+
+impl Head {
+    fn fill(&mut self) -> Result<bool, EngineError> {
+        if !self.is_filled
+            && let Some(mut pairs) = self.pairs.take()
+            && let Some((key, value)) = pairs.next()?
+        {
+            key.clone_into(&mut self.key);
+            match self.tau {
+                Some(tau) => encode_latest(tau, value, &mut self.value),
+                None => value.clone_into(&mut self.value),
+            }
+            (self.is_filled, self.pairs) = (true, Some(pairs));
+        }
+        Ok(self.is_filled)
+    }
+
+    fn take(&mut self) -> Pair<'_> {
+        self.is_filled = false;
+        (&self.key, &self.value)
+    }
+}
+
+struct OverlayPairs {
+    local: Head,
+    base: Head,
+    direction: Direction,
+    is_hidden: fn(Pair<'_>) -> bool,
+}
+
+impl PairStream for OverlayPairs {
+    fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
+        loop {
+            let order = match (self.local.fill(), self.base.fill(), self.direction) {
+                (Err(error), ..) | (_, Err(error), _) => {
+                    (self.local, self.base) = Default::default();
+                    return Err(error);
+                }
+                (Ok(false), Ok(false), _) => return Ok(None),
+                (_, Ok(false), _) => Ordering::Less,
+                (Ok(false), ..) => Ordering::Greater,
+                (.., Direction::Ascending) => self.local.key.cmp(&self.base.key),
+                (.., Direction::Descending) => self.base.key.cmp(&self.local.key),
+            };
+            match order {
+                Ordering::Greater => return Ok(Some(self.base.take())),
+                Ordering::Equal => self.base.is_filled = false,
+                Ordering::Less => {}
+            }
+            if !(self.is_hidden)(self.local.take()) {
+                return Ok(Some((&self.local.key, &self.local.value)));
+            }
+        }
+    }
+}
