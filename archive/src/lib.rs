@@ -1,1 +1,61 @@
 //! Continuous backup, point-in-time restore and clones on an object store.
+//!
+//! ```text
+//!  journals ──commit stream──▶ archiver ──▶ layers + manifest ──image at T──▶ restore: bulk load
+//!  storage ───first snapshot──────┘          (object store)                └▶ clone: read on demand
+//! ```
+//!
+//! An archive is an LSM tree that keeps its history. A *snapshot layer* holds every row at one timestamp, a *log layer*
+//! every change in a time range, and both are sorted by key. The database at time T is the merge of the last snapshot
+//! before T with the log layers up to T, so nothing is ever replayed.
+//!
+//! # Rules
+//!
+//! 1. Objects are created once and never changed. A layer counts only when the manifest names it.
+//! 2. The manifest changes by numbered, create-only edits. That orders all writers without a lock.
+//! 3. An archiver first claims a new epoch, which fences its predecessor.
+//! 4. A log layer and the journal positions it ends at are one edit, so each commit is archived exactly once.
+//! 5. A layer is deleted only after an edit has dropped its last reference. Readers pin first.
+//!
+//! # A worked example, with a crash
+//!
+//! Node 1 archives in epoch 4, up to time 100. It uploads a layer for (100, 101] and stalls before the edit. Node 2 hears
+//! no reports, claims epoch 5, reads its own journals from the manifest's positions and appends (100, 104]. It also deletes
+//! node 1's layer, which is of an old epoch and not referenced. Node 1 wakes up, finds its edit's number taken, reads the
+//! claim and stops.
+//!
+//! `manifest`, `compaction` and `service::election` decide without I/O. [`Archiver`] performs one blocking step at a time
+//! and reads no clock, so the simulation in `tests/` runs it unchanged. Only [`service`] has timers.
+
+mod archive;
+mod archiver;
+mod change;
+mod clone;
+mod compaction;
+mod envelope;
+mod error;
+mod image;
+mod layer;
+mod manifest;
+pub mod restore;
+pub mod service;
+mod source;
+pub mod store;
+pub mod stream;
+mod summary;
+mod time;
+pub mod verify;
+
+pub use crate::archive::Archive;
+pub use crate::archiver::{Archiver, OnGap};
+pub use crate::clone::open_clone;
+pub use crate::compaction::Tuning;
+pub use crate::envelope::Key;
+pub use crate::error::{Error, Result};
+pub use crate::image::{Image, Rows};
+pub use crate::layer::KeyRange;
+pub use crate::manifest::{ClusterShape, Manifest, Parent, PinKind};
+pub use crate::source::Source;
+pub use crate::store::Location;
+pub use crate::summary::{Backup, Summary, Window};
+pub use crate::time::{Target, WallTime};

@@ -1,0 +1,177 @@
+//! The archive's single writer: ships the commit stream as log layers, and maintains them.
+//!
+//! [`Archiver::ship`] and [`Archiver::maintain`] are blocking steps for two threads, so a long snapshot does not delay
+//! the log. Each starts from the manifest, and can be retried after any error.
+
+mod maintenance;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use protocol::delivery::DeliveredTransaction;
+use protocol::storage::ReadStorage;
+use protocol::transaction::Delta;
+use uuid::Uuid;
+
+use crate::archive::Archive;
+use crate::change::Change;
+use crate::compaction::Tuning;
+use crate::error::{Error, Result};
+use crate::layer::{LayerKind, LayerWriter, Record};
+use crate::manifest::{ClusterShape, Edit, Update};
+use crate::source::{Source, is_archived};
+use crate::stream::CommitStream;
+
+/// What to do if this node's journals no longer reach back to the archive's tip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnGap {
+    /// Fail with [`Error::Trimmed`]: another node may still have the entries.
+    Refuse,
+    /// Begin a new span, which gets a new snapshot.
+    Skip,
+}
+
+/// See the module.
+pub struct Archiver {
+    archive: Archive,
+    source: Source,
+    tuning: Tuning,
+    writer: Uuid,
+    /// Locked while a log layer is in flight.
+    stream: Mutex<Option<CommitStream>>,
+    /// The tip at the last sweep. Locked while a job runs.
+    swept_at: Mutex<Option<Timestamp>>,
+    is_stopped: AtomicBool,
+}
+
+impl Archiver {
+    /// Takes over the archive, which fences the previous archiver.
+    pub fn claim(
+        archive: Archive,
+        source: Source,
+        tuning: Tuning,
+        on_gap: OnGap,
+    ) -> Result<Archiver> {
+        let manifest = archive.manifest();
+        let begin = match manifest.tip().map(|tip| source.check_continues(tip)) {
+            Some(Ok(())) => None,
+            Some(Err(error)) if error != Error::Trimmed || on_gap == OnGap::Refuse => {
+                return Err(error);
+            }
+            Some(Err(_)) | None => Some(source.position()),
+        };
+        let writer = Uuid::new_v4();
+        archive.commit(&Edit::Claim { writer, epoch: manifest.epoch() + 1 })?;
+        if let Some(position) = begin {
+            archive.commit(&Edit::Update { writer, update: Update::Begin(position) })?;
+            if let Some(tip) = manifest.tip() {
+                let since = manifest.wall_time(tip.watermark);
+                tracing::error!(%since, "the backup has a gap; taking a new snapshot");
+            }
+        }
+        let (stream, swept_at, is_stopped) = Default::default();
+        Ok(Archiver { archive, source, tuning, writer, stream, swept_at, is_stopped })
+    }
+
+    pub fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
+    /// Makes running and later steps fail with [`Error::Fenced`].
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
+    /// This archiver's epoch, unless it knows that it was replaced.
+    pub fn epoch(&self) -> Result<u64> {
+        let manifest = self.archive.manifest();
+        manifest.check_writer(self.writer)?;
+        if self.is_stopped.load(Ordering::Relaxed) {
+            Err(Error::Fenced)
+        } else {
+            Ok(manifest.epoch())
+        }
+    }
+
+    fn update(&self, update: Update) -> Result<()> {
+        self.archive.commit(&Edit::Update { writer: self.writer, update })
+    }
+
+    fn new_layer(&self, kind: LayerKind, range: (Timestamp, Timestamp)) -> Result<LayerWriter<'_>> {
+        Ok(LayerWriter::new(self.archive.objects(), &self.tuning, self.epoch()?, kind, range))
+    }
+
+    /// Records what has changed about the cluster. Must precede the commits that depend on it, and the first snapshot.
+    pub fn describe(&self, shape: ClusterShape, ahead_of_wall: Duration) -> Result<()> {
+        let manifest = self.archive.manifest();
+        if *manifest.shape() != shape && manifest.shape().version <= shape.version {
+            self.update(Update::Describe(shape))?;
+        }
+        let nanos = u64::try_from(ahead_of_wall.as_nanos()).unwrap_or(0);
+        if manifest.clock().is_outdated_by(nanos) {
+            self.update(Update::SetClockOffset { nanos })?;
+        }
+        Ok(())
+    }
+
+    /// Archives the next batch of what local storage has applied. Returns whether more is waiting.
+    pub fn ship(&self) -> Result<bool> {
+        let mut slot = self.stream.lock();
+        let mut stream = match slot.take() {
+            Some(stream) => stream,
+            None => CommitStream::new(self.archive.refresh()?.tip().ok_or(Error::Fenced)?.clone()),
+        };
+        let (from, watermark) = (stream.position().watermark, self.source.storage.watermark());
+        let commits = stream.pull(&*self.source.journals, watermark, self.tuning.batch_bytes)?;
+        let tip = stream.position().clone();
+        let has_more = tip.watermark < watermark;
+        if tip.watermark > from {
+            let mut writer = self.new_layer(LayerKind::Log { level: 0 }, (from, tip.watermark))?;
+            write_commits(&commits, &mut writer)?;
+            drop(commits);
+            let layer = Some(Arc::new(writer.finish()?)).filter(|layer| !layer.files.is_empty());
+            self.update(Update::Append { from, tip, layer })?;
+        }
+        *slot = Some(stream);
+        Ok(has_more)
+    }
+}
+
+enum Operation<'a> {
+    Write(Option<&'a [u8]>),
+    Add(&'a [Delta]),
+}
+
+fn write_commits(commits: &[DeliveredTransaction], writer: &mut LayerWriter<'_>) -> Result<()> {
+    let mut operations = Vec::with_capacity(commits.iter().map(|commit| commit.keys()).sum());
+    for commit in commits {
+        let writes =
+            commit.writes.iter().map(|one| (&one.key[..], Operation::Write(one.value.as_deref())));
+        let deltas = commit.additions.iter().map(|one| (&one.key[..], Operation::Add(&one.deltas)));
+        let archived = writes.chain(deltas).filter(|(key, _)| is_archived(key));
+        operations.extend(archived.map(|(key, operation)| (key, commit.tau_commit, operation)));
+    }
+    // The sort is stable, so each key's operations stay in commit order.
+    operations.sort_by_key(|(key, ..)| *key);
+    let mut change = Change::default();
+    for of_key in operations.chunk_by(|left, right| left.0 == right.0) {
+        change.clear();
+        for at_once in of_key.chunk_by(|left, right| left.1 == right.1) {
+            for (.., operation) in at_once {
+                match operation {
+                    Operation::Write(value) => change.write(*value),
+                    Operation::Add(deltas) => change.add_deltas(deltas)?,
+                }
+            }
+            writer.push(Record {
+                key: at_once[0].0,
+                tau: at_once[0].1,
+                change: change.encoded(),
+            })?;
+        }
+    }
+    Ok(())
+}

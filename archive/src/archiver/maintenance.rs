@@ -1,0 +1,146 @@
+//! Runs the jobs that [`crate::compaction`] chooses, and deletes the files that crashes have left.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::Timestamp;
+use protocol::storage::Direction;
+
+use super::Archiver;
+use crate::change::Change;
+use crate::compaction::{Job, level, next_job, next_merge};
+use crate::error::{Error, Result};
+use crate::layer::{self, Cursor, KeyRange, Layer, LayerId, LayerKind, LayerReader, Merge, Record};
+use crate::manifest::{Edit, Update};
+use crate::source;
+
+const SWEEP_INTERVAL_NANOS: u64 = 3_600 * 1_000_000_000;
+
+type RowSink<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<()>;
+
+impl Archiver {
+    /// Runs one job. Returns `false` if there is nothing to do now.
+    pub fn maintain(&self, retention: Duration) -> Result<bool> {
+        let mut swept_at = self.swept_at.lock();
+        let manifest = self.archive.manifest();
+        let tip = manifest.tip().ok_or(Error::Fenced)?.watermark;
+        if swept_at.is_none_or(|last| tip.nanos_since(last) >= SWEEP_INTERVAL_NANOS) {
+            self.sweep()?;
+            *swept_at = Some(tip);
+            return Ok(true);
+        }
+        let done = match next_job(&manifest, &self.tuning, retention) {
+            None => return Ok(false),
+            Some(Job::Capture(at)) if self.source.rows.watermark() < at => return Ok(false),
+            Some(Job::Capture(at)) => {
+                self.snapshot(at, |sink| source::scan(&*self.source.rows, at, sink))
+            }
+            Some(Job::Consolidate(at)) => {
+                self.consolidate(at).or_else(|error| self.route_around(error, at))
+            }
+            Some(Job::Merge(layers)) => self.merge_or_route_around(&layers),
+            Some(Job::Expire(cutoff)) => self.update(Update::Expire { cutoff }),
+        };
+        // The sweep's edit also settles whether the failed job's edit took effect.
+        done.map(|()| true).inspect_err(|_| *swept_at = None)
+    }
+
+    /// Begins a new epoch while no layer is in flight. Unreferenced files of earlier epochs can then never be referenced.
+    fn sweep(&self) -> Result<()> {
+        let shipping = self.stream.lock();
+        self.archive.commit(&Edit::Claim { writer: self.writer, epoch: self.epoch()? + 1 })?;
+        let manifest = self.archive.manifest();
+        drop(shipping);
+        let is_orphan =
+            |id: LayerId| id.epoch < manifest.epoch() && !manifest.layers().contains_key(&id);
+        let store = self.archive.objects().store();
+        let names = store.list(layer::FOLDER)?.into_iter().map(|(name, _)| name);
+        store.delete(names.filter(|name| LayerId::of_file(name).is_some_and(is_orphan)).collect())
+    }
+
+    /// If a job has met damage, asks for a snapshot that does not depend on its input.
+    fn route_around(&self, error: Error, until: Timestamp) -> Result<()> {
+        if !error.is_damage() {
+            return Err(error);
+        }
+        // A successor may have deleted the input.
+        self.archive.refresh()?.check_writer(self.writer)?;
+        tracing::error!(%error, "some times cannot be restored; run quorate backup verify");
+        self.archive.commit(&Edit::ReportDamage { until })
+    }
+
+    fn consolidate(&self, at: Timestamp) -> Result<()> {
+        let mut rows = self.archive.image(at)?.rows(&KeyRange::default(), Direction::Ascending)?;
+        self.snapshot(at, |sink| {
+            while let Some((key, value)) = rows.next_row()? {
+                sink(key, value)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn snapshot(
+        &self,
+        at: Timestamp,
+        produce: impl FnOnce(RowSink<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let mut writer = self.new_layer(LayerKind::Snapshot, (at, at))?;
+        let mut change = Change::default();
+        produce(&mut |key, value| {
+            change.write(Some(value));
+            if writer.push(Record { key, tau: Timestamp::ZERO, change: change.encoded() })? {
+                self.between_files(at)?;
+            }
+            Ok(())
+        })?;
+        metrics::counter!("quorate_backup_snapshots_total").increment(1);
+        self.update(Update::AddLayer(Arc::new(writer.finish()?)))
+    }
+
+    /// Keeps the log after `busy_until` compact while a long job runs. Only small merges cut in, so the job still ends.
+    fn between_files(&self, busy_until: Timestamp) -> Result<()> {
+        self.epoch()?;
+        let manifest = self.archive.manifest();
+        let is_large = |layer: &&Arc<Layer>| {
+            layer.raw_bytes >= (self.tuning.file_bytes / self.tuning.fan_in) as u64
+        };
+        let barriers = manifest.log_from(busy_until).filter(is_large).chain(manifest.snapshots());
+        let after = barriers.map(|layer| layer.to).fold(busy_until, Timestamp::max);
+        next_merge(&manifest, &self.tuning, after)
+            .map_or(Ok(()), |layers| self.merge_or_route_around(&layers))
+    }
+
+    fn merge_or_route_around(&self, layers: &[Arc<Layer>]) -> Result<()> {
+        let range = (layers[0].from, layers[layers.len() - 1].to);
+        self.merge(layers, range).or_else(|error| self.route_around(error, range.1))
+    }
+
+    fn merge(&self, layers: &[Arc<Layer>], range: (Timestamp, Timestamp)) -> Result<()> {
+        let cursors = layers.iter().map(|layer| {
+            let reader = LayerReader::history(self.archive.objects().clone(), layer.clone());
+            Cursor::open(&reader, &KeyRange::default(), Direction::Ascending, layers.len())
+        });
+        let mut input = Merge::new(cursors.collect::<Result<_>>()?, Direction::Ascending);
+        let mut writer =
+            self.new_layer(LayerKind::Log { level: level(&layers[0]).saturating_add(1) }, range)?;
+        // Records are cumulative within their layer. `base` is the key's change in all earlier input layers.
+        let (mut base, mut change) = (Change::default(), Change::default());
+        let (mut key, mut previous_layer) = (Vec::new(), 0);
+        while let Some((layer, record)) = input.peek() {
+            if record.key != key {
+                record.key.clone_into(&mut key);
+                base.clear();
+            } else if layer != previous_layer {
+                base.copy_from(&change);
+            }
+            previous_layer = layer;
+            change.copy_from(&base);
+            change.then(record.change)?;
+            if writer.push(Record { change: change.encoded(), ..record })? {
+                self.between_files(range.1)?;
+            }
+            input.advance()?;
+        }
+        self.update(Update::AddLayer(Arc::new(writer.finish()?)))
+    }
+}

@@ -1,0 +1,83 @@
+//! A pinned [`Image`] as the base of a clone's storage engine.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::storage::Direction;
+use storage::engine::overlay::{Base, OverlayEngine};
+use storage::engine::{Pair, PairStream, Pairs};
+use storage::{EngineError, KvEngine};
+
+use crate::archive::Archive;
+use crate::error::{Error, Result};
+use crate::image::{Image, Rows};
+use crate::layer::KeyRange;
+
+/// Lays `local` over the rows that the archive keeps for the pin `name`.
+pub fn open_clone(
+    archive: &Archive,
+    name: &str,
+    local: Arc<dyn KvEngine>,
+) -> Result<Arc<dyn KvEngine>> {
+    let manifest = archive.manifest();
+    let pin = manifest.pins().get(name).ok_or_else(|| {
+        Error::Incompatible(format!(
+            "this clone's base \"{name}\" was deleted from the archive at {archive}"
+        ))
+    })?;
+    let layers = manifest.layers_at(pin.at)?;
+    let image = Image::new(archive.objects().clone(), layers, pin.at, Some(Arc::default()));
+    image.check(0)?;
+    Ok(Arc::new(OverlayEngine::new(local, Arc::new(image))))
+}
+
+/// Runs a read whose cached blocks are not charged to the calling statement.
+fn read<T>(work: impl FnOnce() -> Result<T>) -> std::result::Result<T, EngineError> {
+    limits::uncharged(work).map_err(|error| {
+        let message = format!("could not read the base of this clone: {error}");
+        if error.is_damage() {
+            EngineError::Corrupt(message)
+        } else {
+            EngineError::Unavailable(message)
+        }
+    })
+}
+
+impl Base for Image {
+    fn timestamp(&self) -> Timestamp {
+        self.at()
+    }
+
+    fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, EngineError> {
+        // The caller frees the row, so its copy must be charged.
+        let row = read(|| self.row(key))?;
+        let charged = row.as_deref().map(Bytes::copy_from_slice);
+        limits::uncharged(|| drop(row));
+        Ok(charged)
+    }
+
+    fn range(&self, start: Vec<u8>, end: Option<Vec<u8>>, direction: Direction) -> Pairs {
+        let range = KeyRange { start, end };
+        Box::new(BaseRows(Some(read(|| self.rows(&range, direction)))))
+    }
+}
+
+/// `None` only while it is dropped.
+struct BaseRows(Option<std::result::Result<Rows, EngineError>>);
+
+impl PairStream for BaseRows {
+    fn next(&mut self) -> std::result::Result<Option<Pair<'_>>, EngineError> {
+        match &mut self.0 {
+            Some(Ok(rows)) => read(move || rows.next_row()),
+            Some(Err(error)) => Err(error.clone()),
+            None => Ok(None),
+        }
+    }
+}
+
+impl Drop for BaseRows {
+    fn drop(&mut self) {
+        limits::uncharged(|| self.0 = None);
+    }
+}

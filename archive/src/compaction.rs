@@ -1,0 +1,119 @@
+//! Chooses the archive's next maintenance job from its manifest. No I/O.
+//!
+//! - Log layers are merged in tiers, so an instant needs a number of layers that is logarithmic in the log's length.
+//! - A snapshot is due when the log since the last one is as large as that one. This bounds a restore to about twice the
+//!   database, and keeps the space for snapshots proportional to the log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::Timestamp;
+
+use crate::layer::{Layer, LayerKind};
+use crate::manifest::Manifest;
+
+/// The window may exceed the retention by this much, which saves an edit per second.
+const EXPIRY_STEP_NANOS: u64 = 600 * 1_000_000_000;
+/// Storage can still read a timestamp this far behind the tip.
+const RECENT_NANOS: u64 = 60 * 1_000_000_000;
+const MAX_MERGE_INPUTS: usize = 64;
+
+/// Sizes, before compression. Simulations shrink them.
+#[derive(Clone, Debug)]
+pub struct Tuning {
+    pub block_bytes: usize,
+    pub file_bytes: usize,
+    /// Memory for the commits of one new log layer.
+    pub batch_bytes: usize,
+    /// Log layers of one level that are merged into one of the next.
+    pub fan_in: usize,
+    /// A smaller log does not trigger a snapshot.
+    pub min_log_bytes: u64,
+}
+
+impl Default for Tuning {
+    fn default() -> Tuning {
+        Tuning {
+            block_bytes: 32 << 10,
+            file_bytes: 16 << 20,
+            batch_bytes: 24 << 20,
+            fan_in: 8,
+            min_log_bytes: 64 << 20,
+        }
+    }
+}
+
+pub enum Job {
+    /// Take a snapshot from the cluster's storage.
+    Capture(Timestamp),
+    /// Compute a snapshot from the archive.
+    Consolidate(Timestamp),
+    /// Merge consecutive log layers.
+    Merge(Vec<Arc<Layer>>),
+    Expire(Timestamp),
+}
+
+pub fn level(layer: &Layer) -> u8 {
+    match layer.kind {
+        LayerKind::Log { level } => level,
+        LayerKind::Snapshot => u8::MAX,
+    }
+}
+
+pub fn next_job(manifest: &Manifest, tuning: &Tuning, retention: Duration) -> Option<Job> {
+    let (start, tip) = manifest.last_span()?;
+    let is_sound = |tau| manifest.damaged_until() < Some(tau);
+    let retention = u64::try_from(retention.as_nanos()).unwrap_or(u64::MAX);
+    let cutoff = tip.minus_nanos(retention);
+    // Expiry comes first: it may free the space that the other jobs need.
+    let windows = manifest.windows();
+    if let (Some(first), Some(last)) = (windows.first(), windows.last())
+        && cutoff.min(last.1).nanos_since(first.0) >= EXPIRY_STEP_NANOS
+    {
+        return Some(Job::Expire(cutoff.min(last.1)));
+    }
+    let Some(snapshot) =
+        manifest.snapshots().next_back().filter(|last| last.to >= start && is_sound(last.to))
+    else {
+        let is_usable = |at: &Timestamp| tip.nanos_since(*at) < RECENT_NANOS && is_sound(*at);
+        return [start, tip].into_iter().find(is_usable).map(Job::Capture);
+    };
+    let log_bytes: u64 = manifest.log_from(snapshot.to).map(|layer| layer.raw_bytes).sum();
+    // The second condition lets deleted rows leave the archive of a quiet database.
+    if log_bytes >= snapshot.raw_bytes.max(tuning.min_log_bytes)
+        || log_bytes > 0 && snapshot.to < cutoff
+    {
+        return Some(Job::Consolidate(tip));
+    }
+    next_merge(manifest, tuning, snapshot.to)
+        .or_else(|| leftovers(manifest, tuning))
+        .map(Job::Merge)
+}
+
+/// A full tier among the log layers after `after`, which no snapshot may follow.
+pub fn next_merge(
+    manifest: &Manifest,
+    tuning: &Tuning,
+    after: Timestamp,
+) -> Option<Vec<Arc<Layer>>> {
+    let after =
+        after.max(manifest.last_span()?.0).max(manifest.damaged_until().unwrap_or_default());
+    let log: Vec<Arc<Layer>> = manifest.log_from(after).cloned().collect();
+    let mut tiers = log.chunk_by(|left, right| level(left) == level(right));
+    let tier = tiers.find(|tier| tier.len() >= tuning.fan_in)?;
+    Some(tier[..tier.len().min(MAX_MERGE_INPUTS)].to_vec())
+}
+
+/// Small layers before the last snapshot, whose tiers will never fill.
+fn leftovers(manifest: &Manifest, tuning: &Tuning) -> Option<Vec<Arc<Layer>>> {
+    let mut snapshots = manifest.snapshots().rev();
+    let (end, start) = (snapshots.next()?.to, snapshots.next()?.to);
+    let start =
+        start.max(manifest.last_span()?.0).max(manifest.damaged_until().unwrap_or_default());
+    let log: Vec<Arc<Layer>> =
+        manifest.log_from(start).take_while(|layer| layer.to <= end).cloned().collect();
+    let is_small = |layer: &Layer| layer.raw_bytes < tuning.file_bytes as u64 / 2;
+    let run =
+        log.chunk_by(|left, right| is_small(left) && is_small(right)).find(|run| run.len() > 1)?;
+    Some(run[..run.len().min(MAX_MERGE_INPUTS)].to_vec())
+}

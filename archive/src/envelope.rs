@@ -1,0 +1,248 @@
+//! The archive's header, and the frames that all other objects consist of.
+//!
+//! ```text
+//! frame   XXH3-64 of the rest (8) │ format (1) │ body
+//! body    length (4) │ LZ4 block             or that in AES-256-GCM: nonce (12) │ ciphertext │ tag (16)
+//! ```
+//!
+//! Checksum and encryption key depend on the archive's id, the object's name and the frame's offset, so a frame is
+//! valid in one place only.
+
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
+use ring::hkdf::{HKDF_SHA256, Prk, Salt};
+use ring::rand::{SecureRandom, SystemRandom};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::error::{Error, Result};
+use crate::store::Store;
+
+/// The only object that is plain text.
+pub const HEADER: &str = "archive.json";
+const FORMAT: u8 = 1;
+const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
+
+/// The secret that an archive's encryption keys are derived from.
+#[derive(Clone)]
+pub struct Key(Prk);
+
+impl Key {
+    /// Trailing white space is ignored, unless the secret needs it to be long enough.
+    pub fn new(secret: &[u8]) -> Option<Key> {
+        let length = secret.trim_ascii_end().len().max(*KEY_BYTES.start());
+        let salt = Salt::new(HKDF_SHA256, b"quorate archive");
+        KEY_BYTES.contains(&secret.len()).then(|| Key(salt.extract(&secret[..length])))
+    }
+
+    pub fn read(path: &Path) -> Result<Key> {
+        let invalid =
+            |reason: &str| Error::Invalid(format!("key file {}: {reason}", path.display()));
+        let mut secret = Vec::new();
+        std::fs::File::open(path)
+            .and_then(|file| file.take(*KEY_BYTES.end() as u64 + 1).read_to_end(&mut secret))
+            .map_err(|error| invalid(&error.to_string()))?;
+        Key::new(&secret).ok_or_else(|| {
+            invalid("expected 32 to 4096 random bytes, as from \"openssl rand -hex 32\"")
+        })
+    }
+
+    fn cipher(&self, context: &[u8]) -> LessSafeKey {
+        LessSafeKey::new(self.0.expand(&[context], &AES_256_GCM).expect("a short key").into())
+    }
+
+    /// Tells a wrong key from damage.
+    fn fingerprint(&self, archive: Uuid) -> String {
+        let mut derived = [0; 32];
+        self.0
+            .expand(&[archive.as_bytes()], HKDF_SHA256)
+            .and_then(|output| output.fill(&mut derived))
+            .expect("one hash long");
+        format!("{:016x}", xxh3_64(&derived))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Header {
+    format: u8,
+    archive_id: Uuid,
+    cluster_id: Uuid,
+    key_fingerprint: Option<String>,
+    checksum: String,
+}
+
+impl Header {
+    fn expected_checksum(&self) -> String {
+        let Header { format, archive_id, cluster_id, key_fingerprint, .. } = self;
+        let key = key_fingerprint.as_deref().unwrap_or_default();
+        format!("{:016x}", xxh3_64(format!("{format} {archive_id} {cluster_id} {key}").as_bytes()))
+    }
+
+    fn read(store: &dyn Store) -> Result<Header> {
+        let header: Header = serde_json::from_slice(&store.read(HEADER, None)?)
+            .map_err(|error| Error::damaged(HEADER, error))?;
+        check_format(header.format)?;
+        if header.checksum != header.expected_checksum() {
+            return Err(Error::damaged(HEADER, "checksum mismatch"));
+        }
+        Ok(header)
+    }
+}
+
+fn check_format(format: u8) -> Result<()> {
+    if format > FORMAT {
+        return Err(Error::Incompatible(format!(
+            "the archive has format {format}, but this binary reads up to {FORMAT}; use a newer Quorate"
+        )));
+    }
+    Ok(())
+}
+
+/// A store, with what is needed to seal and open its frames.
+pub struct Objects {
+    store: Arc<dyn Store>,
+    header: Header,
+    key: Option<Key>,
+}
+
+impl Objects {
+    /// Writes a header unless there is one.
+    pub fn initialize(store: &dyn Store, key: Option<&Key>, cluster_id: Uuid) -> Result<()> {
+        let archive_id = Uuid::new_v4();
+        let key_fingerprint = key.map(|key| key.fingerprint(archive_id));
+        let mut header = Header {
+            format: FORMAT,
+            archive_id,
+            cluster_id,
+            key_fingerprint,
+            checksum: String::new(),
+        };
+        header.checksum = header.expected_checksum();
+        let create =
+            || store.create(HEADER, serde_json::to_vec_pretty(&header).expect("plain data").into());
+        create()?;
+        if create()? {
+            store.delete(vec![HEADER.to_owned()])?;
+            return Err(Error::Invalid(format!(
+                "{store} does not support conditional writes (If-None-Match)"
+            )));
+        }
+        Ok(())
+    }
+
+    /// `owner` is the cluster that the archive must belong to.
+    pub fn open(store: Arc<dyn Store>, key: Option<Key>, owner: Option<Uuid>) -> Result<Objects> {
+        let header = Header::read(&*store)?;
+        if owner.is_some_and(|owner| owner != header.cluster_id) {
+            return Err(Error::Incompatible(format!(
+                "the archive at {store} belongs to another cluster ({}); every cluster, also a restored one or a clone, \
+                 needs its own --archive",
+                header.cluster_id
+            )));
+        }
+        let given = key.as_ref().map(|key| key.fingerprint(header.archive_id));
+        let problem = match (&header.key_fingerprint, &given) {
+            (expected, given) if expected == given => return Ok(Objects { store, header, key }),
+            (None, _) => "is not encrypted, but a key was given",
+            (_, None) => "is encrypted; give its key with --archive-key-file",
+            _ => "cannot be decrypted: wrong key",
+        };
+        Err(Error::Invalid(format!("the archive at {store} {problem}")))
+    }
+
+    /// Fails if the archive was removed or replaced since it was opened.
+    pub fn check_identity(&self) -> Result<()> {
+        match Header::read(self.store()) {
+            Ok(header) if header.archive_id == self.header.archive_id => Ok(()),
+            Ok(_) | Err(Error::Missing(_)) => Err(Error::NoArchive(self.store.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn store(&self) -> &dyn Store {
+        &*self.store
+    }
+
+    pub fn cluster_id(&self) -> Uuid {
+        self.header.cluster_id
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.key.is_some()
+    }
+
+    fn context(&self, name: &str, offset: u64) -> Vec<u8> {
+        [&self.header.archive_id.as_bytes()[..], &offset.to_le_bytes(), name.as_bytes()].concat()
+    }
+
+    /// Appends a frame to `object`.
+    pub fn seal(&self, name: &str, plain: &[u8], object: &mut Vec<u8>) {
+        let context = self.context(name, object.len() as u64);
+        let mut body = lz4_flex::compress_prepend_size(plain);
+        let mut rest = vec![FORMAT];
+        if let Some(key) = &self.key {
+            let mut nonce = [0; NONCE_LEN];
+            SystemRandom::new().fill(&mut nonce).expect("the system has random numbers");
+            rest.extend_from_slice(&nonce);
+            key.cipher(&context)
+                .seal_in_place_append_tag(
+                    Nonce::assume_unique_for_key(nonce),
+                    Aad::from([FORMAT]),
+                    &mut body,
+                )
+                .expect("a frame is far below the cipher's limit");
+        }
+        rest.extend_from_slice(&body);
+        object.extend_from_slice(&xxh3_64_with_seed(&rest, xxh3_64(&context)).to_le_bytes());
+        object.extend_from_slice(&rest);
+    }
+
+    /// Verifies a frame's checksum and returns its body.
+    pub fn check<'a>(&self, name: &str, offset: u64, frame: &'a [u8]) -> Result<&'a [u8]> {
+        let Some((checksum, rest @ [format, body @ ..])) = frame.split_first_chunk() else {
+            return Err(Error::damaged(name, "truncated"));
+        };
+        if u64::from_le_bytes(*checksum)
+            != xxh3_64_with_seed(rest, xxh3_64(&self.context(name, offset)))
+        {
+            return Err(Error::damaged(name, format!("checksum mismatch at byte {offset}")));
+        }
+        check_format(*format).map(|()| body)
+    }
+
+    pub fn unseal(&self, name: &str, offset: u64, frame: &[u8]) -> Result<Vec<u8>> {
+        let mut body = self.check(name, offset, frame)?;
+        let mut buffer;
+        if let Some(key) = &self.key {
+            let forged = || Error::damaged(name, "authentication failed");
+            let (nonce, sealed) = body.split_first_chunk().ok_or_else(forged)?;
+            buffer = sealed.to_vec();
+            body = key
+                .cipher(&self.context(name, offset))
+                .open_in_place(
+                    Nonce::assume_unique_for_key(*nonce),
+                    Aad::from([FORMAT]),
+                    &mut buffer,
+                )
+                .map_err(|_| forged())?;
+        }
+        lz4_flex::decompress_size_prepended(body).map_err(|error| Error::damaged(name, error))
+    }
+
+    /// Creates an object of one frame; `false` if the name is taken.
+    pub fn create(&self, name: &str, value: &impl Serialize) -> Result<bool> {
+        let mut object = Vec::new();
+        self.seal(name, &postcard::to_stdvec(value).expect("plain data"), &mut object);
+        self.store.create(name, object.into())
+    }
+
+    pub fn read<T: DeserializeOwned>(&self, name: &str) -> Result<T> {
+        let plain = self.unseal(name, 0, &self.store.read(name, None)?)?;
+        postcard::from_bytes(&plain).map_err(|error| Error::damaged(name, error))
+    }
+}

@@ -1,0 +1,55 @@
+//! Errors of the archive.
+
+use protocol::storage::ReadError;
+use storage::EngineError;
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Messages never contain credentials or keys.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The operator must correct a URL, key, name or time.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("there is no archive at {0}")]
+    NoArchive(String),
+    /// The store failed. A write may or may not have happened.
+    #[error("the archive is unavailable: {0}")]
+    Unavailable(String),
+    #[error("archive object {0} is missing")]
+    Missing(String),
+    #[error("archive object {name} is damaged: {reason}")]
+    Damaged { name: String, reason: String },
+    /// Intact objects do not add up to the expected rows.
+    #[error("the archive is inconsistent: {0}")]
+    Inconsistent(String),
+    /// The archive is another cluster's, or needs a newer binary.
+    #[error("{0}")]
+    Incompatible(String),
+    #[error("another node has taken over archiving")]
+    Fenced,
+    #[error("this node's journals were trimmed past the end of the archive")]
+    Trimmed,
+    /// The cluster cannot serve the archiver now.
+    #[error("{0}")]
+    NotReady(String),
+    #[error(transparent)]
+    Storage(#[from] EngineError),
+}
+
+impl Error {
+    pub(crate) fn damaged(name: &str, reason: impl ToString) -> Error {
+        Error::Damaged { name: name.to_owned(), reason: reason.to_string() }
+    }
+
+    /// Whether data in the archive is lost.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Error::Missing(_) | Error::Damaged { .. } | Error::Inconsistent(_))
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Error {
+        Error::NotReady(format!("could not read the cluster's rows: {error}"))
+    }
+}

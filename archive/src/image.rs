@@ -1,0 +1,133 @@
+//! The database at one timestamp, read from a snapshot and the log layers after it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::storage::Direction;
+use storage::engine::Pair;
+
+use crate::change::{Change, is_delta};
+use crate::envelope::Objects;
+use crate::error::{Error, Result};
+use crate::layer::{self, Cache, Cursor, KeyRange, Layer, LayerReader, Merge};
+use crate::store::map_concurrently;
+
+/// Unless the timestamp is pinned, reads can fail with [`Error::Missing`] once its layers are compacted or expire.
+#[derive(Clone)]
+pub struct Image {
+    objects: Arc<Objects>,
+    /// Oldest first.
+    readers: Arc<[LayerReader]>,
+    at: Timestamp,
+    is_cached: bool,
+}
+
+impl Image {
+    pub(crate) fn new(
+        objects: Arc<Objects>,
+        layers: Vec<Arc<Layer>>,
+        at: Timestamp,
+        cache: Option<Arc<Cache>>,
+    ) -> Image {
+        let reader = |layer| LayerReader::history(objects.clone(), layer).at(at, cache.clone());
+        Image {
+            readers: layers.into_iter().map(reader).collect(),
+            objects,
+            at,
+            is_cached: cache.is_some(),
+        }
+    }
+
+    pub fn at(&self) -> Timestamp {
+        self.at
+    }
+
+    pub fn layer_count(&self) -> usize {
+        self.readers.len()
+    }
+
+    pub fn stored_bytes(&self) -> u64 {
+        self.readers.iter().map(|reader| reader.layer().stored_bytes()).sum()
+    }
+
+    pub fn row(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let mut newest_first = Vec::new();
+        for reader in self.readers.iter().rev() {
+            newest_first.extend(reader.get(key)?);
+            if newest_first.last().is_some_and(|change| !is_delta(change)) {
+                break;
+            }
+        }
+        let mut change = Change::default();
+        newest_first.iter().rev().try_for_each(|later| change.then(later))?;
+        Ok(change.row()?.map(Bytes::copy_from_slice))
+    }
+
+    pub fn rows(&self, range: &KeyRange, direction: Direction) -> Result<Rows> {
+        let open =
+            |reader: &LayerReader| Cursor::open(reader, range, direction, self.readers.len());
+        // Threads would cost a clone's short scans more than the cache misses they overlap.
+        let cursors = match self.is_cached {
+            true => self.readers.iter().map(open).collect(),
+            false => map_concurrently(self.objects.store(), &self.readers, open),
+        };
+        Ok(Rows {
+            merge: Merge::new(cursors?, direction),
+            key: Vec::new(),
+            change: Change::default(),
+        })
+    }
+
+    /// Checks that every file exists with its size, and verifies the checksums of up to `budget_bytes` of them.
+    pub(crate) fn check(&self, mut budget_bytes: u64) -> Result<()> {
+        let store = self.objects.store();
+        let sizes: HashMap<String, u64> = store.list(layer::FOLDER)?.into_iter().collect();
+        let mut sample = Vec::new();
+        for reader in self.readers.iter().rev() {
+            for (file, name) in reader.layer().file_names().enumerate() {
+                let expected = reader.layer().files[file].end;
+                let size = *sizes.get(&name).ok_or_else(|| Error::Missing(name.clone()))?;
+                if size != expected {
+                    return Err(Error::damaged(
+                        &name,
+                        format!("{size} bytes instead of {expected}"),
+                    ));
+                }
+                if let Some(left) = budget_bytes.checked_sub(size) {
+                    budget_bytes = left;
+                    sample.push((reader, file));
+                }
+            }
+        }
+        map_concurrently(store, &sample, |(reader, file)| reader.check_file(*file)).map(drop)
+    }
+}
+
+/// A scan of an [`Image`].
+pub struct Rows {
+    merge: Merge,
+    key: Vec<u8>,
+    change: Change,
+}
+
+impl Rows {
+    pub fn next_row(&mut self) -> Result<Option<Pair<'_>>> {
+        self.change.clear();
+        while self.change.row()?.is_none() {
+            let Some((_, first)) = self.merge.peek() else { return Ok(None) };
+            first.key.clone_into(&mut self.key);
+            while let Some((_, record)) = self.merge.peek().filter(|(_, next)| next.key == self.key)
+            {
+                self.change.then(record.change)?;
+                self.merge.advance()?;
+            }
+        }
+        Ok(self.change.row()?.map(|row| (&self.key[..], row)))
+    }
+
+    pub(crate) fn bytes_left(&self) -> u64 {
+        self.merge.bytes_left()
+    }
+}

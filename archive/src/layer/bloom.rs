@@ -1,0 +1,35 @@
+//! The Bloom filter of a log file, which spares a clone most fetches for a point read.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+pub use xxhash_rust::xxh3::xxh3_64 as hash;
+
+const BITS_PER_KEY: usize = 10;
+const PROBES: u64 = 4;
+
+/// An empty filter matches every key.
+#[derive(Serialize, Deserialize)]
+pub struct Bloom(Bytes);
+
+/// Byte offsets and bit masks.
+fn probes(hash: u64, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
+    (0..PROBES).map(move |probe| {
+        let mixed = hash.wrapping_add(probe.wrapping_mul(hash.rotate_left(32)));
+        (((u128::from(mixed) * bytes as u128) >> 64) as usize, 1 << (mixed % 8))
+    })
+}
+
+impl Bloom {
+    pub fn new(hashes: &[u64]) -> Bloom {
+        let mut bits = vec![0; (hashes.len() * BITS_PER_KEY).div_ceil(8)];
+        for hash in hashes {
+            probes(*hash, bits.len()).for_each(|(byte, mask)| bits[byte] |= mask);
+        }
+        Bloom(bits.into())
+    }
+
+    pub fn may_contain(&self, key: &[u8]) -> bool {
+        self.0.is_empty()
+            || probes(hash(key), self.0.len()).all(|(byte, mask)| self.0[byte] & mask != 0)
+    }
+}

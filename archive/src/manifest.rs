@@ -1,0 +1,191 @@
+//! The manifest: which layers exist, which times they restore, and who may add more. A state machine without I/O.
+//!
+//! ```text
+//!  snapshots    S             S                   S
+//!  log          ├───┬───┬─────┼───┬─┬─┤       ├─┬─┼─┬┬┤
+//!  spans        [─────────────────────]  gap  [───────]  tip
+//!  windows           [────────────────]           [───]
+//!                  cutoff
+//! ```
+//!
+//! Within a *span* no commit is missing; time without commits needs no layer. A span can be restored from its first
+//! snapshot on. No log layer straddles a snapshot. A *pin* keeps the layers of one timestamp, whatever happens to the rest.
+
+mod edit;
+mod log;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use protocol::{ClusterVersion, Timestamp};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub use self::edit::{Edit, Update};
+pub use self::log::ManifestLog;
+use crate::error::{Error, Result};
+use crate::layer::{Layer, LayerId};
+use crate::stream::StreamPosition;
+use crate::time::{ClockHistory, Target, WallTime};
+
+/// What a restored cluster inherits besides rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterShape {
+    pub adjudicators: u32,
+    /// In order: table ids contain an index into this list.
+    pub home_regions: Vec<String>,
+    /// Rows may use the formats of this version.
+    pub version: ClusterVersion,
+    pub parent: Option<Parent>,
+}
+
+/// Where a restored cluster or clone forked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parent {
+    pub cluster_id: Uuid,
+    pub time: WallTime,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PinKind {
+    Snapshot,
+    Clone,
+    /// A running restore. It expires if the restore is abandoned.
+    Restore,
+}
+
+impl PinKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            PinKind::Snapshot => "snapshot",
+            PinKind::Clone => "clone",
+            PinKind::Restore => "restore",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Pin {
+    pub kind: PinKind,
+    pub at: Timestamp,
+    /// The archive's tip when the pin was made.
+    created: Timestamp,
+    layers: Vec<LayerId>,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Manifest {
+    epoch: u64,
+    writer: Uuid,
+    shape: ClusterShape,
+    clock: ClockHistory,
+    tip: Option<StreamPosition>,
+    /// First and last timestamps, ascending like `snapshots` and `log`.
+    spans: Vec<(Timestamp, Timestamp)>,
+    snapshots: Vec<LayerId>,
+    log: Vec<LayerId>,
+    pins: BTreeMap<String, Pin>,
+    layers: BTreeMap<LayerId, Arc<Layer>>,
+    cutoff: Timestamp,
+    /// The end of the newest layer that was found damaged.
+    damaged_until: Option<Timestamp>,
+}
+
+impl Manifest {
+    pub fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    pub fn shape(&self) -> &ClusterShape {
+        &self.shape
+    }
+
+    /// Where archiving continues.
+    pub fn tip(&self) -> Option<&StreamPosition> {
+        self.tip.as_ref()
+    }
+
+    pub fn wall_time(&self, tau: Timestamp) -> WallTime {
+        self.clock.wall_time(tau)
+    }
+
+    pub(crate) fn clock(&self) -> &ClockHistory {
+        &self.clock
+    }
+
+    pub(crate) fn last_span(&self) -> Option<(Timestamp, Timestamp)> {
+        self.spans.last().copied()
+    }
+
+    pub(crate) fn damaged_until(&self) -> Option<Timestamp> {
+        self.damaged_until
+    }
+
+    pub(crate) fn pins(&self) -> &BTreeMap<String, Pin> {
+        &self.pins
+    }
+
+    /// Includes those that only pins keep.
+    pub(crate) fn layers(&self) -> &BTreeMap<LayerId, Arc<Layer>> {
+        &self.layers
+    }
+
+    pub(crate) fn snapshots(&self) -> impl DoubleEndedIterator<Item = &Arc<Layer>> {
+        self.snapshots.iter().map(|id| &self.layers[id])
+    }
+
+    /// The log layers that begin at or after `tau`.
+    pub(crate) fn log_from(&self, tau: Timestamp) -> impl Iterator<Item = &Arc<Layer>> {
+        let first = self.log.partition_point(|id| self.layers[id].from < tau);
+        self.log[first..].iter().map(|id| &self.layers[id])
+    }
+
+    /// First and last timestamps of the ranges that can be restored, ascending.
+    pub fn windows(&self) -> Vec<(Timestamp, Timestamp)> {
+        let window = |&(start, end): &(Timestamp, Timestamp)| {
+            let first = self.snapshots().find(|snapshot| snapshot.to >= start)?.to.max(self.cutoff);
+            (first <= end).then_some((first, end))
+        };
+        self.spans.iter().filter_map(window).collect()
+    }
+
+    /// The layers that make up the database at `at`, oldest first.
+    pub(crate) fn layers_at(&self, at: Timestamp) -> Result<Vec<Arc<Layer>>> {
+        if let Some(pin) = self.pins.values().find(|pin| pin.at == at) {
+            return Ok(pin.layers.iter().map(|id| self.layers[id].clone()).collect());
+        }
+        let is_inside = self.windows().iter().any(|(first, last)| (first..=last).contains(&&at));
+        let snapshot = self.snapshots().rfind(|snapshot| snapshot.to <= at).filter(|_| is_inside);
+        let snapshot = snapshot.ok_or_else(|| self.outside(self.wall_time(at)))?;
+        let log = self.log_from(snapshot.to).take_while(|layer| layer.from < at);
+        Ok([snapshot].into_iter().chain(log).cloned().collect())
+    }
+
+    fn outside(&self, time: impl std::fmt::Display) -> Error {
+        let windows: Vec<String> =
+            crate::summary::windows(self).iter().map(ToString::to_string).collect();
+        Error::Invalid(match windows.is_empty() {
+            true => "nothing can be restored yet: the archive's first snapshot is not complete"
+                .to_owned(),
+            false => format!("{time} is outside the restorable window: {}", windows.join(", ")),
+        })
+    }
+
+    /// The timestamp that a target stands for, if it can be restored.
+    pub fn resolve(&self, target: &Target) -> Result<Timestamp> {
+        match target {
+            Target::Latest => {
+                self.windows().last().map(|window| window.1).ok_or_else(|| self.outside("latest"))
+            }
+            Target::Time(time) => {
+                let at = self.clock.timestamp(*time);
+                self.layers_at(at).map(|_| at).map_err(|_| self.outside(time))
+            }
+            Target::Name(name) => self.pins.get(name).map(|pin| pin.at).ok_or_else(|| {
+                Error::Invalid(format!("backup \"{name}\" does not exist; see quorate backup list"))
+            }),
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The edits of the manifest. They are stored, and each is idempotent, because a writer may not learn that it succeeded.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{ClusterShape, Manifest, Pin, PinKind};
+use crate::error::{Error, Result};
+use crate::layer::{Layer, LayerId, LayerKind};
+use crate::stream::StreamPosition;
+
+/// How long the pin of an abandoned restore lasts: 7 days.
+const RESTORE_PIN_NANOS: u64 = 7 * 86_400 * 1_000_000_000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Edit {
+    /// Makes `writer` the archiver, unless another has claimed this epoch.
+    Claim {
+        writer: Uuid,
+        epoch: u64,
+    },
+    /// Accepted from the archiver only.
+    Update {
+        writer: Uuid,
+        update: Update,
+    },
+    Pin {
+        name: String,
+        kind: PinKind,
+        at: Timestamp,
+    },
+    Unpin {
+        name: String,
+    },
+    /// Asks for a snapshot that does not depend on the layers up to `until`.
+    ReportDamage {
+        until: Timestamp,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Update {
+    Describe(ClusterShape),
+    /// From the tip on, timestamps are this far ahead of the time of day.
+    SetClockOffset {
+        nanos: u64,
+    },
+    /// Begins a span.
+    Begin(StreamPosition),
+    /// Extends the last span, with a layer if there were commits.
+    Append {
+        from: Timestamp,
+        tip: StreamPosition,
+        layer: Option<Arc<Layer>>,
+    },
+    /// Adds a snapshot, or replaces the log layers that a merged one covers.
+    AddLayer(Arc<Layer>),
+    /// Gives up the times before `cutoff`.
+    Expire {
+        cutoff: Timestamp,
+    },
+}
+
+fn require(condition: bool) -> Result<()> {
+    condition
+        .then_some(())
+        .ok_or_else(|| Error::NotReady("the manifest has changed meanwhile".to_owned()))
+}
+
+impl Manifest {
+    /// Returns the layers that lost their last reference. After an error nothing has changed.
+    pub(crate) fn apply(&mut self, edit: &Edit) -> Result<Vec<Arc<Layer>>> {
+        match edit {
+            Edit::Claim { writer, epoch } => {
+                if *epoch != self.epoch + 1 && (*writer, *epoch) != (self.writer, self.epoch) {
+                    return Err(Error::Fenced);
+                }
+                (self.writer, self.epoch) = (*writer, *epoch);
+            }
+            Edit::Update { writer, update } => {
+                self.check_writer(*writer)?;
+                self.update(update)?;
+            }
+            Edit::Pin { name, kind, at } => {
+                if self.pins.get(name).is_some_and(|pin| (pin.kind, pin.at) != (*kind, *at)) {
+                    return Err(Error::Invalid(format!("backup \"{name}\" already exists")));
+                }
+                let layers = self.layers_at(*at)?.iter().map(|layer| layer.id).collect();
+                self.pins.insert(
+                    name.clone(),
+                    Pin { kind: *kind, at: *at, created: self.end(), layers },
+                );
+            }
+            Edit::Unpin { name } => drop(self.pins.remove(name)),
+            Edit::ReportDamage { until } => {
+                self.damaged_until = self.damaged_until.max(Some(*until))
+            }
+        }
+        Ok(match edit {
+            Edit::Update { update: Update::Append { .. }, .. } => Vec::new(),
+            _ => self.drop_unreferenced(),
+        })
+    }
+
+    pub(crate) fn check_writer(&self, writer: Uuid) -> Result<()> {
+        if writer == self.writer { Ok(()) } else { Err(Error::Fenced) }
+    }
+
+    fn end(&self) -> Timestamp {
+        self.last_span().map_or(Timestamp::ZERO, |span| span.1)
+    }
+
+    fn update(&mut self, update: &Update) -> Result<()> {
+        match update {
+            Update::Describe(shape) => self.shape = shape.clone(),
+            Update::SetClockOffset { nanos } => self.clock.set_offset(self.end(), *nanos),
+            Update::Begin(tip) | Update::Append { tip, .. } if self.tip.as_ref() == Some(tip) => {}
+            Update::Begin(tip) => {
+                require(tip.watermark > self.end())?;
+                self.spans.push((tip.watermark, tip.watermark));
+                self.tip = Some(tip.clone());
+            }
+            Update::Append { from, tip, layer } => {
+                require(self.tip.is_some() && *from == self.end() && tip.watermark > *from)?;
+                if let Some(layer) = layer {
+                    self.register(layer)?;
+                    self.log.push(layer.id);
+                }
+                self.spans.last_mut().expect("a tip ends a span").1 = tip.watermark;
+                self.tip = Some(tip.clone());
+            }
+            Update::AddLayer(layer) if self.layers.contains_key(&layer.id) => {}
+            Update::AddLayer(layer) => self.add_layer(layer)?,
+            Update::Expire { cutoff } => self.expire(*cutoff)?,
+        }
+        Ok(())
+    }
+
+    fn register(&mut self, layer: &Arc<Layer>) -> Result<()> {
+        // A sweep may have deleted the files of an earlier epoch.
+        require(layer.id.epoch == self.epoch)?;
+        self.layers.insert(layer.id, layer.clone());
+        Ok(())
+    }
+
+    fn add_layer(&mut self, layer: &Arc<Layer>) -> Result<()> {
+        let straddles = |layer: &Layer, tau| layer.from < tau && tau < layer.to;
+        let is_cut =
+            |other: &Arc<Layer>| straddles(other, layer.from) || straddles(other, layer.to);
+        require(!self.log_from(Timestamp::ZERO).any(is_cut))?;
+        require(!self.snapshots().any(|snapshot| straddles(layer, snapshot.to)))?;
+        require(self.spans.iter().any(|span| span.0 <= layer.from && layer.to <= span.1))?;
+        self.register(layer)?;
+        let count_until =
+            |ids: &[LayerId], tau| ids.partition_point(|id| self.layers[id].to <= tau);
+        match layer.kind {
+            LayerKind::Snapshot => {
+                self.snapshots.insert(count_until(&self.snapshots, layer.to), layer.id)
+            }
+            LayerKind::Log { .. } => {
+                let covered = count_until(&self.log, layer.from)..count_until(&self.log, layer.to);
+                self.log.splice(covered, [layer.id]);
+            }
+        }
+        Ok(())
+    }
+
+    fn expire(&mut self, cutoff: Timestamp) -> Result<()> {
+        require(self.windows().last().is_some_and(|window| cutoff <= window.1))?;
+        self.cutoff = self.cutoff.max(cutoff);
+        let first = self.windows()[0].0;
+        // The window's first instant needs the last snapshot before it.
+        let base =
+            self.snapshots().rfind(|snapshot| snapshot.to <= first).expect("a window has one").to;
+        self.spans.retain(|span| span.1 >= base);
+        self.snapshots.retain(|id| self.layers[id].to >= base);
+        self.log.retain(|id| self.layers[id].from >= base);
+        self.damaged_until = self.damaged_until.filter(|until| *until >= base);
+        let abandoned = self.end().minus_nanos(RESTORE_PIN_NANOS);
+        self.pins.retain(|_, pin| pin.kind != PinKind::Restore || pin.created >= abandoned);
+        self.clock.forget_before(self.pins.values().map(|pin| pin.at).fold(base, Timestamp::min));
+        Ok(())
+    }
+
+    fn drop_unreferenced(&mut self) -> Vec<Arc<Layer>> {
+        let pinned = self.pins.values().flat_map(|pin| &pin.layers);
+        let used: BTreeSet<&LayerId> =
+            self.snapshots.iter().chain(&self.log).chain(pinned).collect();
+        self.layers.extract_if(.., |id, _| !used.contains(id)).map(|(_, layer)| layer).collect()
+    }
+}

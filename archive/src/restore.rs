@@ -1,0 +1,183 @@
+//! Builds the storage of a new cluster from an archive: all rows for a restore, the system tables for a clone.
+//!
+//! Both can be repeated with the same arguments after any failure, and continue after the last durable key.
+
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use protocol::storage::Direction;
+use protocol::{ClusterVersion, Timestamp};
+use serde::Serialize;
+use storage::engine::overlay::{BASE_START, set_base_name};
+use storage::engine::{Pair, PairStream};
+use storage::load::BulkLoad;
+use storage::{DiskEngine, EngineError};
+
+use crate::archive::Archive;
+use crate::error::{Error, Result};
+use crate::image::Image;
+use crate::layer::KeyRange;
+use crate::manifest::PinKind;
+
+/// Rows pass from the thread that merges to the one that writes in batches of this size.
+const BATCH_BYTES: usize = 1 << 20;
+const QUEUED_BATCHES: usize = 16;
+/// How much of its base a new clone verifies. The rest is verified when it is read.
+const CLONE_CHECK_BYTES: u64 = 64 << 20;
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Progress {
+    /// Rows and index entries loaded by this run.
+    pub rows: u64,
+    /// Of the archive's objects.
+    pub done_bytes: u64,
+    pub total_bytes: u64,
+}
+
+pub type OnProgress<'a> = &'a mut (dyn FnMut(Progress) + Send);
+
+fn check_version(archive: &Archive) -> Result<()> {
+    let version = archive.manifest().shape().version;
+    if version > ClusterVersion::LATEST {
+        return Err(Error::Incompatible(format!(
+            "the archive was written at cluster version {version}; use a newer Quorate"
+        )));
+    }
+    Ok(())
+}
+
+/// Runs `work` on the image at `at`, pinned as `name`. Without write access it reruns `work` when layers are compacted away.
+pub(crate) fn with_pin<T>(
+    archive: &Archive,
+    name: &str,
+    at: Timestamp,
+    mut work: impl FnMut(&Image) -> Result<T>,
+) -> Result<T> {
+    check_version(archive)?;
+    let is_pinned = match archive.pin(name, PinKind::Restore, at) {
+        Err(error @ Error::Unavailable(_)) => {
+            tracing::warn!(%error, "could not pin the restore point; continuing without a pin");
+            false
+        }
+        pinned => pinned.map(|()| true)?,
+    };
+    let result = loop {
+        let result = work(&archive.image(at)?);
+        let Err(Error::Missing(file)) = &result else { break result };
+        if archive
+            .refresh()?
+            .layers_at(at)?
+            .iter()
+            .any(|layer| layer.file_names().any(|name| name == *file))
+        {
+            break result;
+        }
+    };
+    let may_resume = matches!(result, Err(Error::Unavailable(_) | Error::Storage(_)));
+    if is_pinned
+        && !may_resume
+        && let Err(error) = archive.unpin(name)
+    {
+        tracing::warn!(%error, name, "could not release the restore's pin; it expires in 7 days");
+    }
+    result
+}
+
+/// Loads the database as of `at` into `engine`. `name` is a unique name for the pin that protects it meanwhile.
+pub fn restore(
+    archive: &Archive,
+    name: &str,
+    at: Timestamp,
+    engine: &DiskEngine,
+    on_progress: OnProgress<'_>,
+) -> Result<()> {
+    with_pin(archive, name, at, |image| {
+        image.check(0)?;
+        load(image, None, engine, on_progress)
+    })
+}
+
+/// Pins `at` as `name` for good, and prepares `engine` for [`crate::open_clone`].
+pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) -> Result<()> {
+    check_version(archive)?;
+    archive.pin(name, PinKind::Clone, at)?;
+    let prepare = || {
+        let image = archive.image(at)?;
+        image.check(CLONE_CHECK_BYTES)?;
+        set_base_name(engine, name)?;
+        load(&image, Some(BASE_START.to_vec()), engine, &mut |_| {})
+    };
+    // If this fails too, the pin is listed and can be deleted.
+    prepare().inspect_err(|_| drop(archive.unpin(name)))
+}
+
+pub(crate) fn load(
+    image: &Image,
+    end: Option<Vec<u8>>,
+    engine: &DiskEngine,
+    on_progress: OnProgress<'_>,
+) -> Result<()> {
+    let load = BulkLoad::new(engine, image.at());
+    let start = load.last_key()?.map(|key| [&key[..], &[0]].concat()).unwrap_or_default();
+    let (sender, batches) = sync_channel(QUEUED_BATCHES);
+    std::thread::scope(|scope| {
+        let merging =
+            scope.spawn(move || produce(image, &KeyRange { start, end }, &sender, on_progress));
+        // If merging fails, the rows before the failure are kept for the next attempt.
+        load.append(&mut Received { batches, batch: Batch::default(), next: 0 })?;
+        merging.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })?;
+    Ok(load.finish()?)
+}
+
+fn produce(
+    image: &Image,
+    range: &KeyRange,
+    sender: &SyncSender<Batch>,
+    on_progress: OnProgress<'_>,
+) -> Result<()> {
+    let mut rows = image.rows(range, Direction::Ascending)?;
+    let mut progress = Progress { total_bytes: image.stored_bytes(), ..Progress::default() };
+    loop {
+        let mut batch = Batch::default();
+        while batch.bytes.len() < BATCH_BYTES
+            && let Some((key, value)) = rows.next_row()?
+        {
+            let start = batch.bytes.len();
+            batch.bytes.extend_from_slice(key);
+            batch.bytes.extend_from_slice(value);
+            batch.offsets.push([start, start + key.len(), batch.bytes.len()]);
+        }
+        progress.rows += batch.offsets.len() as u64;
+        progress.done_bytes = progress.total_bytes - rows.bytes_left();
+        on_progress(progress);
+        // A writer that has stopped reports its own error.
+        if batch.offsets.is_empty() || sender.send(batch).is_err() {
+            return Ok(());
+        }
+    }
+}
+
+#[derive(Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    /// Of each row's key, value and end.
+    offsets: Vec<[usize; 3]>,
+}
+
+struct Received {
+    batches: Receiver<Batch>,
+    batch: Batch,
+    next: usize,
+}
+
+impl PairStream for Received {
+    fn next(&mut self) -> std::result::Result<Option<Pair<'_>>, EngineError> {
+        if self.next == self.batch.offsets.len() {
+            let Ok(batch) = self.batches.recv() else { return Ok(None) };
+            (self.batch, self.next) = (batch, 0);
+        }
+        let [key, value, end] = self.batch.offsets[self.next];
+        self.next += 1;
+        Ok(Some((&self.batch.bytes[key..value], &self.batch.bytes[value..end])))
+    }
+}

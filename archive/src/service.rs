@@ -1,0 +1,408 @@
+//! Backup on a running node: follows the cluster's settings, keeps unarchived journal entries, and archives when elected.
+//!
+//! The archiver broadcasts a report twice a second. From it the other nodes learn how far they may trim, what to show
+//! in status, and that they need not take over. Nothing in this file's periodic work waits for the store.
+
+mod election;
+mod settings;
+mod status;
+mod worker;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use protocol::journal::BoxFuture;
+use protocol::storage::ReadStorage;
+use protocol::transaction::Write;
+use runtime::Clock;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use self::election::Election;
+use self::settings::{Destination, Settings};
+pub use self::settings::{SettingsChange, check_retention};
+pub use self::status::{Health, Status};
+use crate::stream::StreamPosition;
+use crate::verify::Digest;
+use crate::{
+    Archive, Archiver, ClusterShape, Error, Key, Location, Result, Source, Summary, WallTime,
+};
+
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// For a quorum, and for the store when an operator waits.
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a node's start and stop wait for the archive.
+const GRACE: Duration = Duration::from_secs(3);
+
+/// What the service needs of the node's cluster.
+pub trait Cluster: Send + Sync {
+    /// The nodes that can read all rows, and so may archive. Ascending.
+    fn candidates(&self) -> Vec<u32>;
+
+    /// Sends a report to [`BackupService::receive`] of all other nodes. It may be lost.
+    fn broadcast(&self, report: Bytes);
+
+    /// Resolves when the writes are visible on this node.
+    fn commit(&self, writes: Vec<Write>) -> BoxFuture<std::result::Result<(), String>>;
+
+    fn shape(&self) -> ClusterShape;
+
+    /// How much journal this node can afford to keep for the archive now.
+    fn journal_budget_bytes(&self) -> u64;
+}
+
+pub struct Config {
+    pub node: u32,
+    pub cluster_id: Uuid,
+    pub cluster: Arc<dyn Cluster>,
+    pub source: Source,
+    pub journals: Arc<journal::Node>,
+    pub clock: Arc<dyn Clock>,
+    /// Used if the path in the cluster's settings does not exist on this node.
+    pub key_file: Option<PathBuf>,
+    /// A witness stores no settings, and knows only what is reported.
+    pub is_witness: bool,
+}
+
+/// What to do with new settings while their store does not answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum IfUnavailable {
+    Fail,
+    Accept,
+}
+
+/// Sent as JSON, so that it can grow. `null` says that backup was turned off.
+#[derive(Clone, Serialize, Deserialize)]
+struct Report {
+    settings: Settings,
+    node: u32,
+    epoch: u64,
+    tip: StreamPosition,
+    summary: Summary,
+    is_shipping: bool,
+    error: Option<String>,
+}
+
+/// Reset when the destination changes.
+#[derive(Default)]
+struct State {
+    settings: Settings,
+    election: Election,
+    archiver: Option<Arc<Archiver>>,
+    /// The newest one, perhaps this node's own.
+    report: Option<Report>,
+    /// Why this node could not open, claim or append to the archive.
+    error: Option<String>,
+    maintenance_error: Option<String>,
+    /// Unarchived entries were given up to protect the disk.
+    is_over_budget: bool,
+    /// Somebody waits for this timestamp to be archived.
+    wanted: Timestamp,
+}
+
+impl State {
+    fn resign(&mut self) {
+        if let Some(archiver) = self.archiver.take() {
+            archiver.stop();
+        }
+        self.maintenance_error = None;
+    }
+}
+
+/// See the module.
+pub struct BackupService {
+    config: Config,
+    state: Mutex<State>,
+    wake_worker: Notify,
+    wake_maintenance: Notify,
+}
+
+fn monotonic() -> Duration {
+    Duration::from_nanos(runtime::clock::counter_nanos().unsigned_abs())
+}
+
+/// Runs an operation on an archive from async code.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Error::NotReady(error.to_string()))?
+}
+
+impl BackupService {
+    /// Begins to protect the journals. Must be called before they are first trimmed.
+    pub fn start(config: Config) -> Arc<BackupService> {
+        let (state, wake_worker, wake_maintenance) = Default::default();
+        let service = Arc::new(BackupService { config, state, wake_worker, wake_maintenance });
+        service.tick();
+        let ticking = service.clone();
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(REPORT_INTERVAL).await;
+                ticking.tick();
+            }
+        });
+        service
+    }
+
+    /// Lets this node archive, once it can commit. Waits briefly, so that its first commits are inside the window.
+    pub async fn activate(self: &Arc<Self>) {
+        self.tick();
+        let is_first = self.config.cluster.candidates() == [self.config.node];
+        tokio::spawn(worker::run(self.clone()));
+        if is_first {
+            self.wait_started().await;
+        }
+    }
+
+    /// Waits briefly for the first snapshot, or for an error.
+    pub async fn wait_started(&self) {
+        self.wait_until(GRACE, || {
+            !matches!(self.status().state, Health::Starting | Health::Lagging)
+        })
+        .await;
+    }
+
+    async fn wait_until(&self, limit: Duration, condition: impl Fn() -> bool) -> bool {
+        let wait = async {
+            while !condition() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(limit, wait).await.is_ok()
+    }
+
+    fn tick(&self) {
+        let mut state = self.state.lock();
+        if !self.config.is_witness {
+            self.follow_settings(&mut state);
+            self.report(&mut state);
+            self.retain_journals(&mut state);
+        }
+        drop(state);
+        self.status().record_metrics();
+    }
+
+    fn follow_settings(&self, state: &mut State) {
+        let settings = match Settings::read(&self.config.source.storage) {
+            Ok(settings) => settings,
+            Err(error) => {
+                state.error = Some(error.to_string());
+                return;
+            }
+        };
+        if settings.destination != state.settings.destination {
+            state.resign();
+            *state = State { election: Election::new(monotonic()), ..State::default() };
+            if settings.destination.is_none() {
+                self.config.cluster.broadcast(Bytes::from_static(b"null"));
+            }
+        }
+        state.settings = settings;
+    }
+
+    fn report(&self, state: &mut State) {
+        let Some(archiver) = &state.archiver else { return };
+        let (Ok(epoch), Some(tip)) =
+            (archiver.epoch(), archiver.archive().manifest().tip().cloned())
+        else {
+            return state.resign();
+        };
+        let report = Report {
+            settings: state.settings.clone(),
+            node: self.config.node,
+            epoch,
+            tip,
+            summary: Summary::of(archiver.archive()),
+            is_shipping: state.error.is_none() && !state.election.is_stalled(monotonic()),
+            error: state.error.clone().or(state.maintenance_error.clone()),
+        };
+        self.config.cluster.broadcast(serde_json::to_vec(&report).expect("plain data").into());
+        state.report = Some(report);
+    }
+
+    fn retain_journals(&self, state: &mut State) {
+        let Config { journals, cluster, node, .. } = &self.config;
+        if state.settings.destination.is_none() || !cluster.candidates().contains(node) {
+            return journals.retain_after(None);
+        }
+        let mut keep_after =
+            state.report.as_ref().map(|report| report.tip.positions.clone()).unwrap_or_default();
+        let mut is_over_budget = false;
+        for (journal, affordable) in journals.positions_to_keep(cluster.journal_budget_bytes()) {
+            let archived = keep_after.entry(journal).or_default();
+            is_over_budget |= affordable > *archived && state.report.is_some();
+            *archived = affordable.max(*archived);
+        }
+        if is_over_budget && !std::mem::replace(&mut state.is_over_budget, true) {
+            tracing::error!("{}", status::OVER_BUDGET);
+        }
+        journals.retain_after(Some(&keep_after));
+    }
+
+    /// Takes another node's broadcast.
+    pub fn receive(&self, body: &[u8]) {
+        let Ok(report) = serde_json::from_slice::<Option<Report>>(body) else {
+            return tracing::warn!("could not decode a backup report");
+        };
+        let mut state = self.state.lock();
+        if self.config.is_witness {
+            state.settings =
+                report.as_ref().map(|report| report.settings.clone()).unwrap_or_default();
+            state.report = None;
+        }
+        let Some(report) = report else { return };
+        let known_epoch = state.report.as_ref().map_or(0, |known| known.epoch);
+        if report.settings.destination != state.settings.destination || report.epoch < known_epoch {
+            return;
+        }
+        if state
+            .archiver
+            .as_ref()
+            .is_some_and(|own| own.epoch().is_ok_and(|epoch| epoch > report.epoch))
+        {
+            return;
+        }
+        state.resign();
+        if report.is_shipping {
+            state.election.saw_progress(monotonic());
+        }
+        state.report = Some(report);
+    }
+
+    pub fn status(&self) -> Status {
+        let clock = &self.config.clock;
+        let ahead = u64::try_from(clock.ahead_of_wall().as_nanos()).unwrap_or(0);
+        let now = WallTime::from_nanos(clock.now().latest.minus_nanos(ahead).0);
+        Status::of_node(&mut self.state.lock(), self.config.node, now)
+    }
+
+    /// A timestamp after every acknowledged commit, which local storage has reached.
+    async fn reach_now(&self) -> Result<Timestamp> {
+        let storage = &self.config.source.storage;
+        let reached = timeout(TIMEOUT, storage.wait_for(self.config.clock.now().latest)).await;
+        reached
+            .map_err(|_| Error::NotReady("could not obtain a snapshot: no quorum".to_owned()))??;
+        Ok(storage.watermark())
+    }
+
+    async fn commit(&self, writes: Vec<Write>) -> Result<()> {
+        self.config.cluster.commit(writes).await.map_err(Error::NotReady)
+    }
+
+    fn key_file(&self, destination: &Destination) -> Option<PathBuf> {
+        let shared = destination.key_file.as_ref()?;
+        Some(self.config.key_file.as_ref().filter(|_| !shared.exists()).unwrap_or(shared).clone())
+    }
+
+    /// The archive's URL and this node's key file.
+    pub fn access(&self) -> Result<(Location, Option<PathBuf>)> {
+        let destination =
+            self.state.lock().settings.destination.clone().ok_or_else(settings::backup_is_off)?;
+        Ok((destination.location.clone(), self.key_file(&destination)))
+    }
+
+    /// Opens the cluster's archive.
+    pub async fn archive(&self) -> Result<Archive> {
+        let settings = self.state.lock().settings.clone();
+        self.open(&settings).await
+    }
+
+    async fn open(&self, settings: &Settings) -> Result<Archive> {
+        let destination = settings.destination.clone().ok_or_else(settings::backup_is_off)?;
+        let (key_file, owner) = (self.key_file(&destination), self.config.cluster_id);
+        let may_create = settings.may_create(self.config.node);
+        let opened = blocking(move || {
+            let (store, key) =
+                (destination.location.connect()?, key_file.as_deref().map(Key::read).transpose()?);
+            match may_create {
+                true => Archive::open_or_create(store, key, owner),
+                false => Archive::open(store, key, Some(owner)),
+            }
+        });
+        opened.await.map_err(|error| match error {
+            Error::NoArchive(url) => Error::Unavailable(format!(
+                "node {} finds nothing at {url}; a directory must be mounted on every node that is to archive. If the \
+                 archive is lost, start a new one with quorate cluster set --archive",
+                self.config.node
+            )),
+            other => other,
+        })
+    }
+
+    /// Changes the settings of the whole cluster, after trying them.
+    pub async fn configure(
+        &self,
+        change: &SettingsChange,
+        if_unavailable: IfUnavailable,
+    ) -> Result<()> {
+        if !self.config.cluster.candidates().contains(&self.config.node) {
+            return Err(Error::Invalid(
+                "backup is configured through a node that serves SQL".to_owned(),
+            ));
+        }
+        self.reach_now().await?;
+        let before = Settings::read(&self.config.source.storage)?;
+        let after = before.changed(change, self.config.node)?;
+        let is_new = after.destination.is_some() && after.destination != before.destination;
+        if is_new {
+            let silent = Err(Error::Unavailable("the store does not answer".to_owned()));
+            match timeout(TIMEOUT, self.open(&after)).await.unwrap_or(silent) {
+                Err(Error::Unavailable(_)) if if_unavailable == IfUnavailable::Accept => {}
+                opened => drop(opened?),
+            }
+        }
+        self.commit(after.writes_since(&before)).await?;
+        self.tick();
+        if is_new {
+            self.state.lock().election.volunteer();
+            self.wake_worker.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Waits until everything acknowledged so far is archived, and returns that timestamp.
+    pub async fn flush(&self) -> Result<Timestamp> {
+        self.access()?;
+        let now = self.reach_now().await?;
+        self.state.lock().wanted = now;
+        self.wake_worker.notify_one();
+        let is_archived =
+            || self.state.lock().report.as_ref().is_some_and(|report| report.tip.watermark >= now);
+        if self.wait_until(TIMEOUT, is_archived).await {
+            return Ok(now);
+        }
+        Err(Error::NotReady(format!("the archive has not caught up; backup is {}", self.status())))
+    }
+
+    /// An archived timestamp, and the digest of the cluster's own rows at it.
+    pub async fn digest(&self) -> Result<(Timestamp, Digest)> {
+        if !self.config.cluster.candidates().contains(&self.config.node) {
+            return Err(Error::Invalid(
+                "a backup is compared through a node that serves SQL".to_owned(),
+            ));
+        }
+        let (at, rows) = (self.flush().await?, self.config.source.rows.clone());
+        Ok((at, blocking(move || Digest::of_storage(&*rows, at)).await?))
+    }
+
+    /// Before a clean stop: archives the last commits, if this node archives and the store answers in time.
+    pub async fn finish(&self) {
+        let Some(archiver) = self.state.lock().archiver.clone() else { return };
+        // Without a quorum, what was applied can still be archived.
+        let _ = timeout(REPORT_INTERVAL, self.reach_now()).await;
+        let ship_all = async {
+            while worker::ship(self, &archiver).await? {}
+            Ok::<(), Error>(())
+        };
+        if timeout(GRACE, ship_all).await != Ok(Ok(())) {
+            tracing::warn!("the last commits are not archived yet; they remain in the journals");
+        }
+    }
+}

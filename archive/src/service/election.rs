@@ -1,0 +1,91 @@
+//! Decides when a node tries to become the archiver. A state machine without I/O.
+//!
+//! The archiver stays as long as it makes progress. After a silence the other candidates try in the order of their ids.
+//! Timing affects only the lag: the manifest's epoch admits one writer whatever the nodes believe.
+
+use std::time::Duration;
+
+use crate::archiver::OnGap;
+
+const SILENCE: Duration = Duration::from_secs(2);
+const STAGGER: Duration = Duration::from_secs(1);
+/// Later candidates try together.
+const MAX_RANK: usize = 4;
+/// How long a node whose journals are too short leaves to the others.
+const GAP_DELAY: Duration = Duration::from_secs(15);
+/// An archiver whose request hangs for this long lets another try.
+const STALL: Duration = Duration::from_secs(60);
+
+/// Times are readings of a monotonic clock.
+#[derive(Debug, Default)]
+pub struct Election {
+    progress_at: Duration,
+    trimmed_since: Option<Duration>,
+    has_volunteered: bool,
+}
+
+impl Election {
+    pub fn new(now: Duration) -> Election {
+        Election { progress_at: now, ..Election::default() }
+    }
+
+    /// The archiver, this node or another, is working.
+    pub fn saw_progress(&mut self, now: Duration) {
+        *self = Election::new(now);
+    }
+
+    /// This node has set a new destination, which has no archiver yet.
+    pub fn volunteer(&mut self) {
+        self.has_volunteered = true;
+    }
+
+    /// This node's journals do not reach back to the archive's tip.
+    pub fn found_trimmed(&mut self, now: Duration) {
+        self.trimmed_since.get_or_insert(now);
+    }
+
+    pub fn is_stalled(&self, now: Duration) -> bool {
+        now >= self.progress_at + STALL
+    }
+
+    /// `Some` if `node` should try to claim the archive now. `previous` is the last known archiver.
+    pub fn should_claim(
+        &self,
+        now: Duration,
+        node: u32,
+        candidates: &[u32],
+        previous: Option<u32>,
+    ) -> Option<OnGap> {
+        if candidates == [node] {
+            return Some(OnGap::Skip);
+        }
+        let before = candidates.iter().filter(|other| **other < node && Some(**other) != previous);
+        let due = self.progress_at + SILENCE + STAGGER * before.count().min(MAX_RANK) as u32;
+        let is_last_resort = self.trimmed_since.is_some_and(|since| now >= since + GAP_DELAY);
+        (candidates.contains(&node) && (self.has_volunteered || now >= due))
+            .then_some(if is_last_resort { OnGap::Skip } else { OnGap::Refuse })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn candidates_take_turns_and_a_gap_is_the_last_resort() {
+        let mut election = Election::new(Duration::ZERO);
+        let claims = |election: &Election, now| {
+            [2, 3, 4].map(|node| election.should_claim(now, node, &[1, 2, 3], Some(1)))
+        };
+        assert_eq!(claims(&election, SILENCE / 2), [None; 3]);
+        assert_eq!(claims(&election, SILENCE), [Some(OnGap::Refuse), None, None]);
+        assert_eq!(claims(&election, STALL), [Some(OnGap::Refuse), Some(OnGap::Refuse), None]);
+        election.found_trimmed(STALL);
+        assert_eq!(claims(&election, STALL + GAP_DELAY / 2)[0], Some(OnGap::Refuse));
+        assert_eq!(claims(&election, STALL + GAP_DELAY)[0], Some(OnGap::Skip));
+        election.saw_progress(STALL * 2);
+        assert_eq!(claims(&election, STALL * 2), [None; 3]);
+        assert_eq!(claims(&election, STALL * 3)[0], Some(OnGap::Refuse));
+        assert_eq!(election.should_claim(STALL * 2, 1, &[1], None), Some(OnGap::Skip));
+    }
+}

@@ -1,0 +1,145 @@
+//! The cluster's backup settings: JSON rows of a system table that older binaries never read.
+//!
+//! Each setting has its own row, so concurrent changes of different ones do not undo each other.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::{PRIMARY_INDEX, prefix};
+use protocol::storage::ReadStorage;
+use protocol::transaction::{ConflictClass, Write};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use storage::Storage;
+use uuid::Uuid;
+
+use crate::source::BACKUP_TABLE;
+use crate::{Error, Location, Result};
+
+const DAY: Duration = Duration::from_secs(86_400);
+const DEFAULT_RETENTION_DAYS: u32 = 7;
+
+const DESTINATION: &str = "destination";
+const RETENTION: &str = "retention";
+const CREATED: &str = "created";
+const HEARTBEAT: &str = "heartbeat";
+
+pub fn check_retention(retention: Duration) -> Result<Duration> {
+    let is_valid = (DAY..=DAY * 35).contains(&retention);
+    is_valid
+        .then_some(retention)
+        .ok_or_else(|| Error::Invalid("the retention must be between 1d and 35d".to_owned()))
+}
+
+pub fn backup_is_off() -> Error {
+    Error::Invalid("backup is off; turn it on with quorate cluster set --archive URL".to_owned())
+}
+
+/// What an operator asks for. Settings that are not given stay.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsChange {
+    pub turn_off: bool,
+    pub location: Option<Location>,
+    pub key_file: Option<PathBuf>,
+    pub retention: Option<Duration>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Destination {
+    /// New whenever the destination is set.
+    id: Uuid,
+    set_by: u32,
+    pub location: Location,
+    pub key_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Settings {
+    pub destination: Option<Destination>,
+    retention: Option<Duration>,
+    /// The last destination whose archive is known to have existed.
+    created: Option<Uuid>,
+}
+
+fn key(name: &str) -> Bytes {
+    [&prefix(BACKUP_TABLE, PRIMARY_INDEX), name.as_bytes()].concat().into()
+}
+
+fn read_row<T: DeserializeOwned>(
+    storage: &Storage,
+    name: &str,
+    tau: Timestamp,
+) -> Result<Option<T>> {
+    let row = storage.get(&key(name), tau)?.map(|row| serde_json::from_slice(&row));
+    row.transpose().map_err(|error| {
+        Error::Incompatible(format!("could not decode the backup settings: {error}"))
+    })
+}
+
+fn write_row(name: &str, value: Option<impl Serialize>) -> Write {
+    let value = value.map(|value| serde_json::to_vec(&value).expect("plain data").into());
+    Write { key: key(name), value, class: Some(ConflictClass::Exclusive) }
+}
+
+/// A commit without meaning.
+pub fn heartbeat() -> Write {
+    write_row(HEARTBEAT, Some(()))
+}
+
+impl Settings {
+    pub fn read(storage: &Storage) -> Result<Settings> {
+        let tau = storage.watermark();
+        Ok(Settings {
+            destination: read_row(storage, DESTINATION, tau)?,
+            retention: read_row(storage, RETENTION, tau)?,
+            created: read_row(storage, CREATED, tau)?,
+        })
+    }
+
+    pub fn retention(&self) -> Duration {
+        self.retention.unwrap_or(DAY * DEFAULT_RETENTION_DAYS)
+    }
+
+    fn pending(&self) -> Option<&Destination> {
+        self.destination.as_ref().filter(|destination| self.created != Some(destination.id))
+    }
+
+    /// An archive is created once. Otherwise a node that does not share a directory would start a second one in it.
+    pub fn may_create(&self, node: u32) -> bool {
+        self.pending()
+            .is_some_and(|new| new.set_by == node || matches!(new.location, Location::S3(_)))
+    }
+
+    /// The write that records that the archive exists, unless that is known.
+    pub fn mark_created(&self) -> Option<Write> {
+        self.pending().map(|new| write_row(CREATED, Some(new.id)))
+    }
+
+    pub fn changed(&self, change: &SettingsChange, node: u32) -> Result<Settings> {
+        let mut next = self.clone();
+        next.retention = change.retention.map(check_retention).transpose()?.or(self.retention);
+        if change.turn_off {
+            next.destination = None;
+        } else if change.location.is_some() || change.key_file.is_some() {
+            let (location, key_file) =
+                next.destination.map(|old| (old.location, old.key_file)).unzip();
+            next.destination = Some(Destination {
+                id: Uuid::new_v4(),
+                set_by: node,
+                location: change.location.clone().or(location).ok_or_else(backup_is_off)?,
+                key_file: change.key_file.clone().or(key_file.flatten()),
+            });
+        }
+        Ok(next)
+    }
+
+    pub fn writes_since(&self, before: &Settings) -> Vec<Write> {
+        let destination = (self.destination != before.destination)
+            .then(|| write_row(DESTINATION, self.destination.as_ref()));
+        let retention =
+            (self.retention != before.retention).then(|| write_row(RETENTION, self.retention));
+        destination.into_iter().chain(retention).collect()
+    }
+}

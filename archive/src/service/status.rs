@@ -1,0 +1,121 @@
+//! The state of backup as one node knows it, for status and metrics.
+
+use std::fmt;
+
+use metrics::gauge;
+use serde::{Deserialize, Serialize};
+
+use super::State;
+use crate::{Location, Summary, WallTime};
+
+/// An older latest restorable time counts as lagging.
+const LAG_LIMIT_SECONDS: f64 = 10.0;
+
+pub const OVER_BUDGET: &str = "unarchived commits exceed --max-journal-retention or the free disk space; the backup will have a gap";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Health {
+    #[default]
+    Off,
+    /// There is no archiver or no snapshot yet.
+    Starting,
+    Ok,
+    Lagging,
+    Failing,
+}
+
+impl Health {
+    pub fn name(self) -> &'static str {
+        match self {
+            Health::Off => "off",
+            Health::Starting => "starting",
+            Health::Ok => "ok",
+            Health::Lagging => "lagging",
+            Health::Failing => "failing",
+        }
+    }
+}
+
+/// Displays as one line.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    pub enabled: bool,
+    pub state: Health,
+    pub archive: Option<Location>,
+    pub retention_seconds: u64,
+    /// The node that archives, or did last.
+    pub archiver: Option<u32>,
+    /// The age of the latest restorable time.
+    pub lag_seconds: Option<f64>,
+    pub error: Option<String>,
+    pub warnings: Vec<String>,
+    #[serde(flatten)]
+    pub summary: Summary,
+}
+
+impl Status {
+    pub(super) fn of_node(state: &mut State, node: u32, now: WallTime) -> Status {
+        let retention_seconds = state.settings.retention().as_secs();
+        let Some(destination) = &state.settings.destination else {
+            return Status { retention_seconds, ..Status::default() };
+        };
+        let report = state.report.as_ref();
+        let mut summary = report.map(|report| report.summary.clone()).unwrap_or_default();
+        summary.encrypted = destination.key_file.is_some();
+        let lag_seconds =
+            summary.latest_restorable.map(|latest| now.seconds_since(latest).max(0.0));
+        let is_current = lag_seconds.is_some_and(|lag| lag <= LAG_LIMIT_SECONDS);
+        let (mut error, mut warnings) =
+            (report.and_then(|report| report.error.clone()), Vec::new());
+        match &state.error {
+            Some(own) if is_current && report.is_some_and(|report| report.node != node) => {
+                warnings.push(format!("node {node} cannot take over archiving: {own}"));
+            }
+            own => error = own.clone().or(error),
+        }
+        let health = match lag_seconds {
+            _ if error.is_some() => Health::Failing,
+            None => Health::Starting,
+            Some(_) if is_current => Health::Ok,
+            Some(_) => Health::Lagging,
+        };
+        state.is_over_budget &= health != Health::Ok;
+        warnings.extend(state.is_over_budget.then(|| OVER_BUDGET.to_owned()));
+        warnings.extend(summary.warnings());
+        Status {
+            enabled: true,
+            state: health,
+            archive: Some(destination.location.clone()),
+            retention_seconds,
+            archiver: report.map(|report| report.node),
+            lag_seconds,
+            error,
+            warnings,
+            summary,
+        }
+    }
+
+    pub(super) fn record_metrics(&self) {
+        let seconds = |time: Option<WallTime>| time.map_or(0.0, |time| time.nanos() as f64 / 1e9);
+        gauge!("quorate_backup_enabled").set(u8::from(self.enabled));
+        gauge!("quorate_backup_healthy").set(u8::from(self.state == Health::Ok));
+        gauge!("quorate_backup_lag_seconds").set(self.lag_seconds.unwrap_or(0.0));
+        gauge!("quorate_backup_earliest_restorable_timestamp_seconds")
+            .set(seconds(self.summary.earliest_restorable));
+        gauge!("quorate_backup_latest_restorable_timestamp_seconds")
+            .set(seconds(self.summary.latest_restorable));
+        gauge!("quorate_backup_size_bytes").set(self.summary.size_bytes as f64);
+        gauge!("quorate_backup_gaps").set(self.summary.windows.len().saturating_sub(1) as f64);
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(archive) = &self.archive else { return formatter.write_str("off") };
+        let days = (self.retention_seconds as f64 / 864.0).round() / 100.0;
+        write!(formatter, "on ({}), to {archive}, retention {days}d", self.state.name())?;
+        self.error.iter().try_for_each(|error| write!(formatter, ": {error}"))
+    }
+}

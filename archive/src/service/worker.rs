@@ -1,0 +1,171 @@
+//! The tasks of a node that wait for the store: claiming the archive, shipping the log, and maintenance.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::storage::ReadStorage;
+use tokio::time::timeout;
+
+use super::settings::{self, Settings};
+use super::{BackupService, blocking, monotonic};
+use crate::{Archiver, Error, OnGap, Result, Tuning};
+
+const SHIP_INTERVAL: Duration = Duration::from_secs(1);
+/// Without commits, the window is extended when its end is this old.
+const IDLE_NANOS: u64 = 2_500_000_000;
+/// Without commits, one is made this often. It lets the journals be trimmed, and keeps the tip's last commit recent.
+const HEARTBEAT_COMMIT_NANOS: u64 = 600 * 1_000_000_000;
+/// How often a candidate checks that it could take over, and how often after a failure.
+const PROBE_INTERVAL: Duration = Duration::from_secs(600);
+const PROBE_RETRY: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+
+/// Stores the result of a step, and logs when a series of failures begins.
+fn note(slot: &mut Option<String>, error: Option<&Error>) {
+    if let Some(error) = error {
+        metrics::counter!("quorate_backup_errors_total").increment(1);
+        if slot.is_none() {
+            tracing::warn!(%error, "backup failed on this node; retrying");
+        }
+    }
+    *slot = error.map(ToString::to_string);
+}
+
+pub(super) async fn run(service: Arc<BackupService>) {
+    let node = service.config.node;
+    let (mut probed, mut probed_at) = (None, Duration::ZERO);
+    loop {
+        let (begun, candidates) = (monotonic(), service.config.cluster.candidates());
+        let (settings, archiver, claim_with, probe_interval) = {
+            let state = service.state.lock();
+            let previous = state.report.as_ref().map(|report| report.node);
+            let claim_with = state.election.should_claim(begun, node, &candidates, previous);
+            let probe_interval = if state.error.is_some() { PROBE_RETRY } else { PROBE_INTERVAL };
+            (state.settings.clone(), state.archiver.clone(), claim_with, probe_interval)
+        };
+        let result = match (archiver, claim_with) {
+            _ if settings.destination.is_none() || !candidates.contains(&node) => None,
+            (Some(archiver), _) => Some(advance(&service, &archiver).await),
+            (None, Some(on_gap)) => Some(claim(&service, &settings, on_gap).await),
+            (None, None)
+                if probed != settings.destination || begun >= probed_at + probe_interval =>
+            {
+                (probed, probed_at) = (settings.destination.clone(), begun);
+                Some(service.open(&settings).await.map(|_| false))
+            }
+            (None, None) => None,
+        };
+        if let Some(result) = &result {
+            conclude(&service, &settings, result.as_ref().err());
+        }
+        if result != Some(Ok(true)) {
+            let pause = (begun + SHIP_INTERVAL).saturating_sub(monotonic());
+            let _ = timeout(pause, service.wake_worker.notified()).await;
+        }
+    }
+}
+
+fn conclude(service: &BackupService, settings: &Settings, error: Option<&Error>) {
+    let mut state = service.state.lock();
+    if state.settings.destination != settings.destination {
+        return;
+    }
+    match error {
+        None if state.archiver.is_some() => state.election.saw_progress(monotonic()),
+        None | Some(Error::Unavailable(_) | Error::NotReady(_)) => {}
+        Some(Error::Fenced) => {
+            state.election.saw_progress(monotonic());
+            state.resign();
+        }
+        Some(Error::Trimmed) => {
+            state.election.found_trimmed(monotonic());
+            state.resign();
+        }
+        Some(_) => state.resign(),
+    }
+    note(&mut state.error, error.filter(|error| **error != Error::Fenced));
+    service.report(&mut state);
+    service.wake_maintenance.notify_waiters();
+}
+
+/// Like [`ship`], returns whether more is waiting.
+async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap) -> Result<bool> {
+    let archive = service.open(settings).await?;
+    // Only a node with a quorum may fence another.
+    service.reach_now().await?;
+    let source = service.config.source.clone();
+    let (shape, offset) = (service.config.cluster.shape(), service.config.clock.ahead_of_wall());
+    let archiver = Arc::new(
+        blocking(move || Archiver::claim(archive, source, Tuning::default(), on_gap)).await?,
+    );
+    let describing = archiver.clone();
+    blocking(move || describing.describe(shape, offset)).await?;
+    // The commit also gives the tip a last commit that a copy of this cluster lacks.
+    service
+        .commit(settings.mark_created().into_iter().chain([settings::heartbeat()]).collect())
+        .await?;
+    let has_more = ship(service, &archiver).await?;
+    let mut state = service.state.lock();
+    if state.settings.destination == settings.destination {
+        tracing::info!(archive = %archiver.archive(), "this node archives");
+        state.archiver = Some(archiver.clone());
+        tokio::spawn(maintain(service.clone(), archiver));
+    }
+    Ok(has_more)
+}
+
+async fn advance(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bool> {
+    let tip = archiver.archive().manifest().tip().ok_or(Error::Fenced)?.watermark;
+    let (now, changed_at) =
+        (service.config.clock.now().latest, service.config.source.storage.changed_at());
+    let wanted = service.state.lock().wanted;
+    if changed_at.max(wanted) <= tip && now.nanos_since(tip) < IDLE_NANOS {
+        return Ok(false);
+    }
+    if now.nanos_since(changed_at) >= HEARTBEAT_COMMIT_NANOS {
+        // A full disk refuses it, which must not stop the window from advancing.
+        let _ = service.commit(vec![settings::heartbeat()]).await;
+    }
+    let reached = service.reach_now().await;
+    let has_more = ship(service, archiver).await?;
+    reached.map(|_| has_more)
+}
+
+pub(super) async fn ship(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bool> {
+    let (shape, offset) = (service.config.cluster.shape(), service.config.clock.ahead_of_wall());
+    let archiver = archiver.clone();
+    blocking(move || archiver.describe(shape, offset).and_then(|()| archiver.ship())).await
+}
+
+/// Runs until the archiver is replaced.
+async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
+    let mut backoff = SHIP_INTERVAL;
+    loop {
+        let (retention, working) = (service.state.lock().settings.retention(), archiver.clone());
+        let result = blocking(move || working.maintain(retention)).await;
+        if archiver.epoch().is_err() {
+            return;
+        }
+        {
+            let mut state = service.state.lock();
+            note(&mut state.maintenance_error, result.as_ref().err());
+            if result != Ok(false) {
+                service.report(&mut state);
+            }
+        }
+        match result {
+            Ok(true) => {}
+            Ok(false) => {
+                backoff = SHIP_INTERVAL;
+                let _ = timeout(SHIP_INTERVAL, service.wake_maintenance.notified()).await;
+            }
+            Err(_) => {
+                tokio::time::sleep(backoff).await;
+                // During an outage attempts fail at once. Otherwise they may upload a lot first.
+                if service.state.lock().error.is_none() {
+                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                }
+            }
+        }
+    }
+}

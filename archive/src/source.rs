@@ -1,0 +1,107 @@
+//! The cluster that is archived, as one of its nodes sees it, and which of its rows belong in a backup.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::key::{
+    FIRST_TEMPORARY_TABLE, LOCK_TABLE, NODE_TABLE, NOTIFICATION_TABLE, PREFIX_BYTES, PRIMARY_INDEX,
+    SEQUENCE_TABLE, is_temporary, prefix, table_of,
+};
+use protocol::paging::Page;
+use protocol::storage::{Direction, ReadStorage, ScanRequest};
+use protocol::{TableId, Timestamp};
+use storage::Storage;
+
+use crate::error::{Error, Result};
+use crate::stream::{JournalReader, StreamPosition};
+
+/// The cluster's backup settings.
+pub const BACKUP_TABLE: TableId = TableId(10);
+/// In the sequence table, the rows that assign ranges of temporary table ids to nodes.
+const TEMPORARY_RANGE_TAG: u8 = 2;
+
+/// Leaves out what belongs to the source's nodes and sessions. A restored cluster must not contact those nodes, wait for
+/// their locks, or write to their archive.
+pub fn is_archived(key: &[u8]) -> bool {
+    match table_of(key) {
+        Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE) => false,
+        Some(SEQUENCE_TABLE) if key.starts_with(&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)) => {
+            key.get(PREFIX_BYTES) != Some(&TEMPORARY_RANGE_TAG)
+        }
+        _ => !is_temporary(key),
+    }
+}
+
+#[derive(Clone)]
+pub struct Source {
+    pub journals: Arc<dyn JournalReader>,
+    /// This node's replica.
+    pub storage: Arc<Storage>,
+    /// All storage shards, wherever they are.
+    pub rows: Arc<dyn ReadStorage>,
+}
+
+impl Source {
+    /// Where local storage is in the commit stream.
+    pub(crate) fn position(&self) -> StreamPosition {
+        let mut applied = self.storage.applied();
+        for journal in self.journals.journals() {
+            applied.positions.entry(journal).or_default();
+        }
+        StreamPosition {
+            watermark: applied.watermark,
+            positions: applied.positions,
+            last_commit: None,
+        }
+    }
+
+    /// Fails unless this node's journals continue the history that ends at `tip`.
+    pub(crate) fn check_continues(&self, tip: &StreamPosition) -> Result<()> {
+        let watermark = self.storage.watermark();
+        if watermark < tip.watermark {
+            return Err(Error::NotReady("this node is behind the archive".to_owned()));
+        }
+        if let Some((id, tau)) = tip.last_commit
+            && self.storage.outcome(id)? != Some(tau)
+        {
+            if watermark.nanos_since(tau) >= self.storage.options().outcome_retention_nanos {
+                return Err(Error::Trimmed);
+            }
+            return Err(Error::Incompatible(
+                "the archive has commits that this cluster lacks, so its data directory is a copy or was rolled back; \
+                 give it a new --archive"
+                    .to_owned(),
+            ));
+        }
+        tip.positions
+            .iter()
+            .try_for_each(|(journal, at)| self.journals.read(*journal, *at).map(drop))
+    }
+}
+
+/// Visits the archived rows as of `at` in key order. Each page is a new scan, so a slow visitor pins no engine files.
+pub fn scan(
+    rows: &dyn ReadStorage,
+    at: Timestamp,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>,
+) -> Result<()> {
+    let _pin = rows.hold(at);
+    let mut request = ScanRequest {
+        start: Bytes::new(),
+        end: Bytes::copy_from_slice(&FIRST_TEMPORARY_TABLE.to_be_bytes()),
+        tau: at,
+        direction: Direction::Ascending,
+        filter: None,
+        // A scan with a limit does not fill the row cache.
+        limit: Some(u64::MAX),
+    };
+    loop {
+        let page = Page::read(rows, request.clone(), usize::MAX)?.unpack()?;
+        page.rows
+            .iter()
+            .filter(|row| is_archived(&row.key))
+            .try_for_each(|row| visit(&row.key, &row.value))?;
+        let Some(last) = page.rows.back().filter(|_| page.more) else { return Ok(()) };
+        request.start = [&last.key[..], &[0]].concat().into();
+    }
+}

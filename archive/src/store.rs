@@ -1,0 +1,52 @@
+//! The object store, behind a blocking interface: every caller works on a thread of its own.
+
+mod bucket;
+mod location;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+pub use self::location::Location;
+use crate::error::Result;
+
+/// Immutable objects by name, with read-after-write consistency. It displays as its URL.
+pub trait Store: std::fmt::Display + Send + Sync {
+    /// Atomically and durably creates an object; `false` if the name is taken. After an error it may exist, or appear later.
+    fn create(&self, name: &str, bytes: Bytes) -> Result<bool>;
+
+    /// Reads an object or a part of it; the result is shorter if the object is. Fails with [`crate::Error::Missing`].
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes>;
+
+    /// Full names and sizes of the objects in a folder, in any order.
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
+
+    /// Deletes those objects that exist.
+    fn delete(&self, names: Vec<String>) -> Result<()>;
+
+    /// How many reads are worth running at once.
+    fn concurrency(&self) -> usize {
+        1
+    }
+}
+
+/// Maps `items` in order, overlapping the store's round trips.
+pub(crate) fn map_concurrently<T: Sync, U: Send>(
+    store: &dyn Store,
+    items: &[T],
+    map: impl Fn(&T) -> Result<U> + Sync,
+) -> Result<Vec<U>> {
+    let map_all = |items: &[T]| items.iter().map(&map).collect::<Result<Vec<U>>>();
+    if store.concurrency().min(items.len()) < 2 {
+        return map_all(items);
+    }
+    std::thread::scope(|scope| {
+        let chunks = items.chunks(items.len().div_ceil(store.concurrency()));
+        let threads: Vec<_> = chunks.map(|chunk| scope.spawn(move || map_all(chunk))).collect();
+        let mut all = Vec::with_capacity(items.len());
+        for thread in threads {
+            all.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+        }
+        Ok(all)
+    })
+}

@@ -1,0 +1,199 @@
+//! [`Store`] on `object_store`, for a directory or an S3 bucket.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use object_store::aws::AmazonS3Builder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use tokio::runtime::{Builder, Runtime};
+use url::Url;
+
+use super::{Location, Store};
+use crate::envelope::HEADER;
+use crate::error::{Error, Result};
+
+const S3_CONCURRENCY: usize = 16;
+
+/// Requests have their own runtime, so a caller may block a thread of any other.
+static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread().worker_threads(1).thread_name("archive-io").enable_all().build()
+});
+
+pub struct Bucket {
+    client: Arc<dyn ObjectStore>,
+    prefix: Path,
+    location: Location,
+}
+
+impl Bucket {
+    pub fn directory(path: &std::path::Path) -> object_store::Result<Bucket> {
+        Ok(Bucket {
+            client: Arc::new(LocalFileSystem::new().with_fsync(true)),
+            prefix: Path::from_absolute_path(path)?,
+            location: Location::Directory(path.to_owned()),
+        })
+    }
+
+    pub fn s3(builder: AmazonS3Builder, url: &Url) -> object_store::Result<Bucket> {
+        // Fails if it is installed already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        Ok(Bucket {
+            client: Arc::new(builder.build()?),
+            prefix: Path::from_url_path(url.path())?,
+            location: Location::S3(url.clone()),
+        })
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.prefix.parts().chain(name.split('/').map(Into::into)).collect()
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T> {
+        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+        let runtime = RUNTIME.as_ref().map_err(|error| self.failure(error))?;
+        runtime.spawn(async move { sender.send(request.await).is_ok() });
+        receiver.recv().map_err(|error| self.failure(&error))
+    }
+
+    fn failure(&self, error: &(dyn std::error::Error + 'static)) -> Error {
+        let mut text = error.to_string();
+        let cause = std::iter::successors(error.source(), |error| error.source()).last();
+        if let Some(cause) = cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
+            text = format!("{text}: {cause}");
+        }
+        Error::Unavailable(format!("{self}: {}", without_body(&text)))
+    }
+
+    /// An unmounted or moved directory is an outage. It must not read as damage, nor be recreated by a write.
+    fn check_mounted(&self, name: &str) -> Result<()> {
+        match &self.location {
+            Location::Directory(root) if name != HEADER => {
+                root.join(HEADER).metadata().map(drop).map_err(|error| self.failure(&error))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// S3 error documents echo the access key and the session token, so only their code is kept.
+fn without_body(message: &str) -> String {
+    let Some((before, body)) = message.split_once('<') else { return message.to_owned() };
+    let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
+    format!("{before}{}", code.unwrap_or_default())
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Unlike `object_store`, includes the temporary files of interrupted uploads, so that they get deleted.
+fn list_directory(root: &std::path::Path, folder: &str) -> io::Result<Vec<(String, u64)>> {
+    let mut found = Vec::new();
+    for entry in if_found(root.join(folder).read_dir())?.into_iter().flatten() {
+        let entry = entry?;
+        let name = format!("{folder}/{}", entry.file_name().display());
+        found.extend(if_found(entry.metadata())?.map(|metadata| (name, metadata.len())));
+    }
+    Ok(found)
+}
+
+impl fmt::Display for Bucket {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.location.fmt(formatter)
+    }
+}
+
+impl Store for Bucket {
+    fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
+        self.check_mounted(name)?;
+        if let (Location::Directory(root), HEADER) = (&self.location, name) {
+            let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(root);
+            created.map_err(|error| self.failure(&error))?;
+        }
+        metrics::counter!("quorate_backup_uploaded_bytes_total").increment(bytes.len() as u64);
+        let (client, path) = (self.client.clone(), self.path(name));
+        match self.run(async move {
+            client.put_opts(&path, bytes.into(), PutMode::Create.into()).await
+        })? {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+            Err(error) => Err(self.failure(&error)),
+        }
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let (client, path) = (self.client.clone(), self.path(name));
+        let read = self.run(async move {
+            let Some(range) = range else { return client.get(&path).await?.bytes().await };
+            let read = client.get_range(&path, range.clone()).await;
+            if read.is_err() && client.head(&path).await?.size <= range.start {
+                return Ok(Bytes::new());
+            }
+            read
+        })?;
+        match read {
+            Ok(bytes) => {
+                metrics::counter!("quorate_backup_downloaded_bytes_total")
+                    .increment(bytes.len() as u64);
+                Ok(bytes)
+            }
+            Err(object_store::Error::NotFound { .. }) => {
+                self.check_mounted(name).and(Err(Error::Missing(name.to_owned())))
+            }
+            Err(error) => Err(self.failure(&error)),
+        }
+    }
+
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
+        if let Location::Directory(root) = &self.location {
+            return list_directory(root, folder).map_err(|error| self.failure(&error));
+        }
+        let listed =
+            self.run(self.client.list(Some(&self.path(folder))).try_collect::<Vec<_>>())?;
+        let named =
+            listed.map_err(|error| self.failure(&error))?.into_iter().filter_map(|object| {
+                let name = format!("{folder}/{}", object.location.filename()?);
+                (self.path(&name) == object.location).then_some((name, object.size))
+            });
+        Ok(named.collect())
+    }
+
+    fn delete(&self, names: Vec<String>) -> Result<()> {
+        if let Location::Directory(root) = &self.location {
+            let remove = |name| if_found(std::fs::remove_file(root.join(name))).map(drop);
+            return names.iter().try_for_each(remove).map_err(|error| self.failure(&error));
+        }
+        let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
+        let deleted = self.client.delete_stream(futures::stream::iter(paths).boxed());
+        self.run(deleted.try_collect::<Vec<_>>())?.map(drop).map_err(|error| self.failure(&error))
+    }
+
+    fn concurrency(&self) -> usize {
+        match self.location {
+            Location::Directory(_) => 1,
+            Location::S3(_) => S3_CONCURRENCY,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_error_document_is_reduced_to_its_code() {
+        let message = "403: <Error><Code>ExpiredToken</Code><Token-0>hush</Token-0></Error>";
+        assert_eq!(super::without_body(message), "403: ExpiredToken");
+    }
+}

@@ -1,0 +1,198 @@
+//! Archive URLs. They are stored and displayed, so they must not contain credentials.
+
+use std::fmt;
+use std::path::{Component, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
+use object_store::{ClientConfigKey, RetryConfig};
+use serde::{Deserialize, Serialize};
+use url::Url;
+
+use super::Store;
+use super::bucket::Bucket;
+use crate::error::{Error, Result};
+
+/// A directory, or `s3://BUCKET/PREFIX` with the optional parameters `endpoint`, `region` and `credentials=instance`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum Location {
+    /// An absolute path.
+    Directory(PathBuf),
+    S3(Url),
+}
+
+/// Does not quote the URL, which may have been refused for containing a secret.
+fn invalid(reason: impl fmt::Display) -> Error {
+    Error::Invalid(format!("invalid archive URL: {reason}"))
+}
+
+fn parse_url(text: &str) -> Result<Url> {
+    let url = Url::parse(text).map_err(invalid)?;
+    if text.contains('@') && url.scheme() != "file" {
+        return Err(invalid("put credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
+    }
+    Ok(url)
+}
+
+fn check_endpoint(text: &str) -> Result<()> {
+    match parse_url(text)?.scheme() {
+        "http" | "https" => Ok(()),
+        _ => Err(invalid("the endpoint must begin with http:// or https://")),
+    }
+}
+
+/// Resolves `..` now, because the working directory may not outlive the archive.
+fn directory(path: PathBuf) -> Result<Location> {
+    let mut resolved = PathBuf::new();
+    for component in std::path::absolute(path).map_err(invalid)?.components() {
+        if component == Component::ParentDir {
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+            resolved.pop();
+        } else {
+            resolved.push(component);
+        }
+    }
+    Ok(Location::Directory(resolved))
+}
+
+impl FromStr for Location {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Location> {
+        if !text.contains("://") && !text.starts_with("s3:") {
+            return directory(text.into());
+        }
+        let mut url = parse_url(text)?;
+        if url.scheme() == "file" {
+            return directory(url.to_file_path().map_err(|()| invalid("expected file:///PATH"))?);
+        }
+        if url.scheme() != "s3" || !url.has_host() || url.port().is_some() {
+            return Err(invalid("expected a directory or s3://BUCKET/PREFIX"));
+        }
+        for (name, value) in url.query_pairs() {
+            match (&*name, &*value) {
+                ("endpoint", endpoint) => check_endpoint(endpoint)?,
+                ("region", _) | ("credentials", "instance") => {}
+                _ => {
+                    return Err(invalid(
+                        "the parameters are endpoint, region and credentials=instance",
+                    ));
+                }
+            }
+        }
+        let path = url.path().trim_end_matches('/').to_owned();
+        url.set_path(&path);
+        Ok(Location::S3(url))
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Location::Directory(path) => path.display().fmt(formatter),
+            Location::S3(url) => url.fmt(formatter),
+        }
+    }
+}
+
+impl TryFrom<String> for Location {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Location> {
+        text.parse()
+    }
+}
+
+impl From<Location> for String {
+    fn from(location: Location) -> String {
+        location.to_string()
+    }
+}
+
+impl Location {
+    /// Builds a client without contacting the store. S3 credentials come from the environment.
+    pub fn connect(&self) -> Result<Arc<dyn Store>> {
+        Ok(Arc::new(match self {
+            Location::Directory(path) => Bucket::directory(path).map_err(invalid)?,
+            Location::S3(url) => {
+                let builder = configure(AmazonS3Builder::from_env(), url)?;
+                Bucket::s3(builder, url).map_err(invalid)?
+            }
+        }))
+    }
+}
+
+fn configure(mut builder: AmazonS3Builder, url: &Url) -> Result<AmazonS3Builder> {
+    let parameter = |name| url.query_pairs().find(|pair| pair.0 == name).map(|pair| pair.1);
+    let has = |setting| builder.get_config_value(&setting).is_some_and(|value| !value.is_empty());
+    // With none of these, object_store would call the instance metadata service.
+    let has_credentials = has(Setting::AccessKeyId) && has(Setting::SecretAccessKey)
+        || has(Setting::WebIdentityTokenFile) && has(Setting::RoleArn)
+        || has(Setting::ContainerCredentialsRelativeUri)
+        || has(Setting::ContainerCredentialsFullUri)
+            && has(Setting::ContainerAuthorizationTokenFile);
+    if !has_credentials && parameter("credentials").is_none() {
+        return Err(Error::Invalid(format!(
+            "no S3 credentials for {url}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or add the parameter \
+             credentials=instance to use the instance's role"
+        )));
+    }
+    for (name, setting) in [("endpoint", Setting::S3Endpoint), ("region", Setting::Region)] {
+        if let Some(value) = parameter(name) {
+            builder = builder.with_config(setting, value);
+        }
+    }
+    let endpoints = [Setting::S3Endpoint, Setting::Endpoint];
+    if let Some(endpoint) = endpoints.iter().find_map(|setting| builder.get_config_value(setting)) {
+        check_endpoint(&endpoint)?;
+        let is_plain = endpoint.starts_with("http://");
+        builder = builder.with_allow_http(is_plain).with_config(
+            Setting::Client(ClientConfigKey::NoSystemCertificates),
+            is_plain.to_string(),
+        );
+    }
+    let retry = RetryConfig {
+        max_retries: 4,
+        retry_timeout: Duration::from_secs(10),
+        ..Default::default()
+    };
+    Ok(builder.with_bucket_name(url.host_str().unwrap_or_default()).with_retry(retry))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_normalized_and_secrets_are_refused_without_being_quoted() {
+        for (text, expected) in [
+            ("/nowhere/a/../b/", "/nowhere/b"),
+            ("file:///nowhere/a%20b", "/nowhere/a b"),
+            ("s3://b/p/?endpoint=http://127.0.0.1:1", "s3://b/p?endpoint=http://127.0.0.1:1"),
+        ] {
+            assert_eq!(text.parse::<Location>().expect(text).to_string(), expected);
+        }
+        for text in [
+            "",
+            "gs://b",
+            "s3:/b",
+            "s3://k:hush@b",
+            "s3://b?key=hush",
+            "s3://b?endpoint=http://k:hush@h",
+        ] {
+            assert!(!text.parse::<Location>().expect_err(text).to_string().contains("hush"));
+        }
+    }
+
+    #[test]
+    fn instance_credentials_must_be_asked_for() {
+        let accepts = |builder, url: &str| configure(builder, &url.parse().expect("a URL")).is_ok();
+        let key = AmazonS3Builder::new().with_access_key_id("key");
+        assert!(!accepts(AmazonS3Builder::new(), "s3://b") && !accepts(key.clone(), "s3://b"));
+        assert!(accepts(key.with_secret_access_key("secret"), "s3://b"));
+        assert!(accepts(AmazonS3Builder::new(), "s3://b?credentials=instance"));
+    }
+}

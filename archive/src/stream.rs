@@ -1,0 +1,113 @@
+//! The commit stream: a cursor that pulls the merged history of all journals at its consumer's pace.
+//!
+//! It runs the crossbar's merge on its own, so it sees the same order as storage and can never stall it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crossbar::{Merge, MergeError};
+use protocol::adjudication::Promise;
+use protocol::delivery::DeliveredTransaction;
+use protocol::journal::{JournalEntry, Position};
+use protocol::{JournalId, Timestamp, TransactionId};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+
+/// A node's committed journal entries.
+pub trait JournalReader: Send + Sync {
+    fn journals(&self) -> Vec<JournalId>;
+
+    /// A bounded number of the entries that follow `after`, without holes. Empty only if storage has been given no
+    /// later entry. Fails with [`Error::Trimmed`].
+    fn read(
+        &self,
+        journal: JournalId,
+        after: Position,
+    ) -> Result<Vec<(Position, Arc<JournalEntry>)>>;
+}
+
+impl JournalReader for journal::Node {
+    fn journals(&self) -> Vec<JournalId> {
+        self.journal_ids().collect()
+    }
+
+    fn read(
+        &self,
+        journal: JournalId,
+        after: Position,
+    ) -> Result<Vec<(Position, Arc<JournalEntry>)>> {
+        let read = self.read_after(journal, after);
+        read.map_err(|error| Error::NotReady(format!("could not read journal {journal}: {error}")))?
+            .ok_or(Error::Trimmed)
+    }
+}
+
+/// A consistent cut of the stream. It means the same on every node of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamPosition {
+    pub watermark: Timestamp,
+    /// For each journal, an entry up to which no commit is after the watermark.
+    pub positions: BTreeMap<JournalId, Position>,
+    /// Tells this history from that of a copied data directory.
+    pub last_commit: Option<(TransactionId, Timestamp)>,
+}
+
+/// See the module. After an error it must be replaced.
+pub struct CommitStream {
+    merge: Merge,
+    read_up_to: BTreeMap<JournalId, Position>,
+    position: StreamPosition,
+}
+
+fn broken(error: MergeError) -> Error {
+    Error::Incompatible(format!("the journals do not continue the archive: {error}"))
+}
+
+impl CommitStream {
+    pub fn new(position: StreamPosition) -> CommitStream {
+        let merge = Merge::new(&position.positions, position.watermark);
+        CommitStream { merge, read_up_to: position.positions.clone(), position }
+    }
+
+    pub fn position(&self) -> &StreamPosition {
+        &self.position
+    }
+
+    /// The next commits in order, until the stream has passed `watermark` or they take about `max_bytes` of memory.
+    /// Local storage must have reached `watermark`. Commits with equal timestamps are never separated.
+    pub fn pull(
+        &mut self,
+        journals: &dyn JournalReader,
+        watermark: Timestamp,
+        max_bytes: usize,
+    ) -> Result<Vec<DeliveredTransaction>> {
+        let (mut commits, mut bytes) = (Vec::new(), 0);
+        while self.merge.watermark() < watermark && bytes < max_bytes {
+            // Reading only the journals that hold the merge back buffers one read of each.
+            for journal in self.merge.behind(self.merge.watermark().next()).collect::<Vec<_>>() {
+                let after = self.read_up_to[&journal];
+                let entries = journals.read(journal, after)?;
+                if entries.is_empty() {
+                    self.merge
+                        .promise(Promise { journal, up_to: watermark, after })
+                        .map_err(broken)?;
+                }
+                for (position, entry) in entries {
+                    self.merge.deliver(journal, position, entry).map_err(broken)?;
+                    self.read_up_to.insert(journal, position);
+                }
+            }
+            if let Some(delivery) = self.merge.release() {
+                self.position.watermark = delivery.watermark;
+                self.position.positions.extend(delivery.positions);
+                bytes += self.merge.take_freed_bytes().map(|(_, bytes)| bytes).sum::<usize>();
+                commits.extend(delivery.transactions);
+            }
+        }
+        if let Some(last) = commits.last() {
+            self.position.last_commit = Some((last.id, last.tau_commit));
+        }
+        Ok(commits)
+    }
+}

@@ -1,0 +1,99 @@
+//! What an archive holds, as status, `quorate backup list` and `sys.backups` show it.
+
+use std::fmt;
+
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::archive::Archive;
+use crate::manifest::{Manifest, Parent, PinKind};
+use crate::time::WallTime;
+
+/// Every instant from `from` to `to` can be restored.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Window {
+    pub from: WallTime,
+    pub to: WallTime,
+}
+
+impl fmt::Display for Window {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} to {}", self.from, self.to)
+    }
+}
+
+/// A pinned instant.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Backup {
+    pub name: String,
+    pub kind: PinKind,
+    pub time: WallTime,
+    /// What a restore reads. Backups share most of it.
+    pub size_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    pub encrypted: bool,
+    pub earliest_restorable: Option<WallTime>,
+    pub latest_restorable: Option<WallTime>,
+    /// More than one if there are gaps.
+    pub windows: Vec<Window>,
+    /// Oldest first.
+    pub backups: Vec<Backup>,
+    pub size_bytes: u64,
+    /// An object with data up to this time was found damaged.
+    pub damaged_until: Option<WallTime>,
+    pub parent: Option<Parent>,
+}
+
+/// Rounded inwards, so that the displayed ends can be restored.
+pub fn windows(manifest: &Manifest) -> Vec<Window> {
+    let window = |(first, last): (Timestamp, Timestamp)| Window {
+        from: manifest.wall_time(first.plus_nanos(999).min(last)),
+        to: manifest.wall_time(last),
+    };
+    manifest.windows().into_iter().map(window).collect()
+}
+
+impl Summary {
+    /// From the manifest as last read. Does not block.
+    pub fn of(archive: &Archive) -> Summary {
+        let manifest = archive.manifest();
+        let backups = manifest.pins().iter().map(|(name, pin)| Backup {
+            name: name.clone(),
+            kind: pin.kind,
+            time: manifest.wall_time(pin.at),
+            size_bytes: manifest
+                .layers_at(pin.at)
+                .iter()
+                .flatten()
+                .map(|layer| layer.stored_bytes())
+                .sum(),
+        });
+        let mut backups: Vec<Backup> = backups.collect();
+        backups.sort_by_key(|backup| backup.time);
+        let windows = windows(&manifest);
+        Summary {
+            encrypted: archive.objects().is_encrypted(),
+            earliest_restorable: windows.first().map(|window| window.from),
+            latest_restorable: windows.last().map(|window| window.to),
+            windows,
+            backups,
+            size_bytes: manifest.layers().values().map(|layer| layer.stored_bytes()).sum(),
+            damaged_until: manifest.damaged_until().map(|tau| manifest.wall_time(tau)),
+            parent: manifest.shape().parent,
+        }
+    }
+
+    /// Gaps and damage.
+    pub fn warnings(&self) -> Vec<String> {
+        let gaps = self.windows.windows(2);
+        let gaps = gaps
+            .map(|pair| format!("the backup has a gap from {} to {}", pair[0].to, pair[1].from));
+        let damage =
+            self.damaged_until.map(|time| format!("archived data up to {time} was found damaged"));
+        gaps.chain(damage).collect()
+    }
+}

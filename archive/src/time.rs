@@ -1,0 +1,182 @@
+//! Times as users write them, and how they map to commit timestamps.
+
+use std::fmt;
+
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+
+const MAX_NAME_BYTES: usize = 63;
+/// Smaller changes of the clock offset are not recorded.
+const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
+
+/// A time of day with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct WallTime(jiff::Timestamp);
+
+impl WallTime {
+    /// Rounds down.
+    pub fn from_nanos(nanos: u64) -> WallTime {
+        WallTime(
+            jiff::Timestamp::from_microsecond((nanos / 1_000).cast_signed())
+                .expect("before the year 2555"),
+        )
+    }
+
+    pub fn now() -> WallTime {
+        WallTime::from_nanos(runtime::clock::machine_time().0)
+    }
+
+    /// Since the Unix epoch, saturating.
+    pub fn nanos(self) -> u64 {
+        u64::try_from(self.0.as_nanosecond().max(0)).unwrap_or(u64::MAX)
+    }
+
+    pub fn seconds_since(self, earlier: WallTime) -> f64 {
+        self.0.duration_since(earlier.0).as_secs_f64()
+    }
+}
+
+impl fmt::Display for WallTime {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:.6}", self.0)
+    }
+}
+
+impl TryFrom<String> for WallTime {
+    type Error = jiff::Error;
+
+    fn try_from(text: String) -> std::result::Result<WallTime, jiff::Error> {
+        text.parse().map(WallTime)
+    }
+}
+
+impl From<WallTime> for String {
+    fn from(time: WallTime) -> String {
+        time.to_string()
+    }
+}
+
+/// What to restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Target {
+    Latest,
+    Time(WallTime),
+    Name(String),
+}
+
+impl Target {
+    /// Parses `latest`, a name, a time with a UTC offset, or a negative duration from `now`.
+    pub fn parse(text: &str, now: WallTime) -> Result<Target> {
+        let text = text.trim();
+        let time = match text.strip_prefix('-') {
+            _ if text == "latest" => return Ok(Target::Latest),
+            _ if check_name(text).is_ok() => return Ok(Target::Name(text.to_owned())),
+            Some(ago) => {
+                humantime::parse_duration(ago).ok().and_then(|ago| now.0.checked_sub(ago).ok())
+            }
+            None => text.parse().ok(),
+        };
+        time.map(|time| Target::Time(WallTime(time))).ok_or_else(|| {
+            Error::Invalid(format!(
+                "invalid time \"{text}\": expected latest, a backup's name, a duration such as -10m, or a time with a \
+                 UTC offset such as 2027-01-31T12:00:00Z or \"2027-01-31 13:00:00.5+01\""
+            ))
+        })
+    }
+}
+
+/// A name must not read as another kind of [`Target`].
+pub fn check_name(name: &str) -> Result<()> {
+    let is_valid = name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        && name.len() <= MAX_NAME_BYTES
+        && name != "latest";
+    is_valid.then_some(()).ok_or_else(|| {
+        Error::Invalid(format!(
+            "invalid backup name \"{name}\": use up to {MAX_NAME_BYTES} letters, digits, - _ and ., beginning with a \
+             letter; \"latest\" is reserved"
+        ))
+    })
+}
+
+/// From which timestamps on cluster time was how many nanoseconds ahead of `now()`, because a clock was set back.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ClockHistory(Vec<(Timestamp, u64)>);
+
+impl ClockHistory {
+    fn offset_at(&self, tau: Timestamp) -> u64 {
+        self.0.iter().rfind(|(after, _)| *after < tau).map_or(0, |(_, offset)| *offset)
+    }
+
+    pub fn is_outdated_by(&self, offset: u64) -> bool {
+        let last = self.offset_at(Timestamp::MAX);
+        last.abs_diff(offset) > OFFSET_TOLERANCE_NANOS || offset == 0 && last != 0
+    }
+
+    pub fn set_offset(&mut self, after: Timestamp, offset: u64) {
+        self.0.pop_if(|last| last.0 == after);
+        self.0.push((after, offset));
+    }
+
+    pub fn forget_before(&mut self, tau: Timestamp) {
+        self.0.drain(..self.0.partition_point(|(after, _)| *after < tau).saturating_sub(1));
+    }
+
+    pub fn wall_time(&self, tau: Timestamp) -> WallTime {
+        WallTime::from_nanos(tau.minus_nanos(self.offset_at(tau)).0)
+    }
+
+    /// A time of day that occurred twice means the later occurrence. One that was skipped means the moment of the jump.
+    pub fn timestamp(&self, time: WallTime) -> Timestamp {
+        let (wall, mut end) = (Timestamp(time.nanos()), Timestamp::MAX);
+        for &(after, offset) in self.0.iter().rev() {
+            if wall.plus_nanos(offset) > after {
+                return wall.plus_nanos(offset).min(end);
+            }
+            end = after;
+        }
+        wall.min(end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+
+    #[test]
+    fn targets_are_unambiguous() {
+        let parse = |text| Target::parse(text, WallTime::from_nanos(4_200 * SECOND + SECOND / 2));
+        let expected = Target::Time(WallTime::from_nanos(3_600 * SECOND + SECOND / 2));
+        for text in [
+            "-10m",
+            "-9min 60s",
+            "1970-01-01T01:00:00.5Z",
+            " 1970-01-01 01:00:00.5+00",
+            "1970-01-01 06:30:00.5+05:30",
+        ] {
+            assert_eq!(parse(text).as_ref(), Ok(&expected), "{text}");
+        }
+        assert_eq!(parse("v1.2"), Ok(Target::Name("v1.2".to_owned())));
+        for text in ["", "10m", "-", "1970-01-01", "1970-01-01 01:00:00", "../x", "-99999years"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn times_of_day_follow_a_clock_that_was_set_back_and_forward() {
+        let mut history = ClockHistory::default();
+        history.set_offset(Timestamp(100 * SECOND), 30 * SECOND);
+        history.set_offset(Timestamp(200 * SECOND), 0);
+        for (wall, tau) in [(50, 50), (80, 110), (170, 200), (210, 210)] {
+            let (wall, tau) = (WallTime::from_nanos(wall * SECOND), Timestamp(tau * SECOND));
+            assert_eq!((history.timestamp(wall), history.wall_time(tau)), (tau, wall));
+        }
+        assert_eq!(history.timestamp(WallTime::from_nanos(180 * SECOND)), Timestamp(200 * SECOND));
+    }
+}

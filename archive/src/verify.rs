@@ -1,0 +1,99 @@
+//! Verifies an archive: the checksums of all its objects, and a real restore whose rows are compared.
+
+use std::sync::Arc;
+
+use protocol::Timestamp;
+use protocol::storage::{Direction, ReadStorage};
+use serde::{Deserialize, Serialize};
+use storage::{DiskEngine, Storage, StorageOptions};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::archive::Archive;
+use crate::error::{Error, Result};
+use crate::image::Image;
+use crate::layer::{KeyRange, LayerReader};
+use crate::manifest::{Edit, ManifestLog};
+use crate::restore::{OnProgress, load, with_pin};
+use crate::source;
+
+/// Count and hash of all archived rows and index entries at one timestamp.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest {
+    pub rows: u64,
+    pub hash: u64,
+}
+
+impl Digest {
+    fn include(&mut self, key: &[u8], value: &[u8]) {
+        self.rows += 1;
+        self.hash = self.hash.wrapping_add(xxh3_64_with_seed(value, xxh3_64(key)));
+    }
+
+    pub fn of_storage(storage: &dyn ReadStorage, at: Timestamp) -> Result<Digest> {
+        let mut digest = Digest::default();
+        source::scan(storage, at, |key, value| {
+            digest.include(key, value);
+            Ok(())
+        })?;
+        Ok(digest)
+    }
+
+    pub fn of_image(image: &Image) -> Result<Digest> {
+        let (mut digest, mut rows) =
+            (Digest::default(), image.rows(&KeyRange::default(), Direction::Ascending)?);
+        while let Some((key, value)) = rows.next_row()? {
+            digest.include(key, value);
+        }
+        Ok(digest)
+    }
+}
+
+/// Has the archiver take a new snapshot, if this process may write to the archive.
+fn report_damage(archive: &Archive, until: Timestamp) {
+    if let Err(error) = archive.commit(&Edit::ReportDamage { until }) {
+        tracing::warn!(%error, "could not record the damage in the archive");
+    }
+}
+
+/// Reads every object and returns the number of layer files. Fails with the newest damage.
+pub fn check_objects(archive: &Archive) -> Result<usize> {
+    let mut layers: Vec<_> = archive.manifest().layers().values().cloned().collect();
+    layers.sort_by_key(|layer| std::cmp::Reverse(layer.to));
+    for layer in &layers {
+        let reader = LayerReader::history(archive.objects().clone(), layer.clone());
+        match (0..layer.files.len()).try_for_each(|file| reader.check_file(file)) {
+            Err(Error::Missing(_)) if !archive.refresh()?.layers().contains_key(&layer.id) => {}
+            Err(error) if error.is_damage() => {
+                report_damage(archive, layer.to);
+                return Err(error);
+            }
+            checked => checked?,
+        }
+    }
+    ManifestLog::check_objects(archive.objects())?;
+    Ok(layers.iter().map(|layer| layer.files.len()).sum())
+}
+
+/// Restores `at` into an empty engine and reads it back. The rows must match `cluster`, or else a second read of the archive.
+pub fn check_restore(
+    archive: &Archive,
+    at: Timestamp,
+    cluster: Option<Digest>,
+    scratch: DiskEngine,
+    on_progress: OnProgress<'_>,
+) -> Result<Digest> {
+    let expected = with_pin(archive, &format!("verify-{}", uuid::Uuid::new_v4()), at, |image| {
+        load(image, None, &scratch, on_progress)?;
+        cluster.map_or_else(|| Digest::of_image(image), Ok)
+    })?;
+    let restored =
+        Digest::of_storage(&*Storage::open(Arc::new(scratch), StorageOptions::default())?, at)?;
+    if restored != expected {
+        report_damage(archive, archive.manifest().tip().map_or(at, |tip| tip.watermark));
+        return Err(Error::Inconsistent(format!(
+            "the restore has {} rows with checksum {:016x}, but {} rows with checksum {:016x} were expected",
+            restored.rows, restored.hash, expected.rows, expected.hash
+        )));
+    }
+    Ok(restored)
+}

@@ -1,0 +1,77 @@
+//! Archives of format 1 stay readable. `UPDATE_GOLDEN=1` writes one that is missing; existing ones never change.
+
+use std::path::Path;
+use std::time::Duration;
+
+use archive::{Archive, ClusterShape, Key, Location, OnGap, Parent, Target, WallTime};
+use protocol::ClusterVersion;
+
+use crate::database::{DAY, Database, SECOND, START, pairs, settle};
+
+fn shape() -> ClusterShape {
+    let parent =
+        Some(Parent { cluster_id: uuid::Uuid::from_u128(7), time: WallTime::from_nanos(SECOND) });
+    ClusterShape {
+        adjudicators: 1,
+        home_regions: vec!["us".into(), "eu".into()],
+        version: ClusterVersion::V2,
+        parent,
+    }
+}
+
+fn run_round(database: &mut Database, round: u8) {
+    for number in round * 3..round * 3 + 4 {
+        database.now = database.now.plus_nanos(SECOND);
+        database.write(0, number, Some([number.into(), round.into()]));
+    }
+    database.now = database.now.plus_nanos(SECOND);
+    database.write(0, round + 1, None);
+    database.increment(1, 0, 0, 5);
+    database.increment(2, 0, 1, -7);
+    database.deliver();
+}
+
+fn write(location: &Location, key: Option<Key>) -> archive::Result<()> {
+    let mut database = Database::empty();
+    database.key = key;
+    run_round(&mut database, 0);
+    let archiver = database.claim(location.connect()?, OnGap::Refuse)?;
+    archiver.describe(shape(), Duration::from_secs(1))?;
+    (1..4).try_for_each(|round| {
+        run_round(&mut database, round);
+        settle(&archiver, DAY)
+    })?;
+    archiver.archive().create_snapshot("golden", START.plus_nanos(12 * SECOND))?;
+    // One archive is read from a checkpoint, the other from edits.
+    if database.key.is_none() {
+        (0..22).try_for_each(|_| archiver.archive().unpin("padding"))?;
+    }
+    run_round(&mut database, 4);
+    settle(&archiver, DAY)
+}
+
+#[test]
+fn format_1_is_read() {
+    let mut model = Database::empty();
+    (0..5).for_each(|round| run_round(&mut model, round));
+    for (name, key) in [("format-1", None), ("format-1-encrypted", Key::new(&[b'k'; 32]))] {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(name);
+        let location = Location::Directory(path.clone());
+        if std::env::var_os("UPDATE_GOLDEN").is_some() && !path.exists() {
+            write(&location, key.clone()).expect("written");
+        }
+        let archive =
+            Archive::open(location.connect().expect("a directory"), key, None).expect("opens");
+        assert_eq!(archive.manifest().windows(), [(START.plus_nanos(5 * SECOND), model.now)]);
+        assert_eq!(*archive.manifest().shape(), shape());
+        assert_eq!(
+            archive.manifest().resolve(&Target::Name("golden".into())),
+            Ok(START.plus_nanos(12 * SECOND))
+        );
+        model.assert_windows_restore(&archive);
+        let image = archive.image(model.now).expect("restorable");
+        for (key, row) in pairs(model.state_at(model.now)) {
+            assert_eq!(image.row(&key), Ok(Some(row)));
+        }
+    }
+}

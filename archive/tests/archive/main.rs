@@ -1,0 +1,7 @@
+//! The archive's real code against a model of the database, on a store that fails.
+
+mod database;
+mod golden;
+mod scenarios;
+mod simulation;
+mod store;
