@@ -3,6 +3,7 @@
 //! Continuous integration runs `ci` and nothing else, so what passes here passes there.
 #![expect(clippy::print_stdout, reason = "a program whose output is its purpose")]
 
+mod backup;
 mod blackbox;
 mod chores;
 mod ci;
@@ -55,6 +56,8 @@ enum Chore {
 enum Bench {
     /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
     VsPostgres(versus_postgres::Options),
+    /// Backup lag, overhead and memory, and the time to restore and to clone.
+    Backup(backup::Options),
     /// Clusters on this machine: latency, failover, shards, peers.
     #[command(subcommand)]
     Cluster(speed::Measurement),
@@ -75,6 +78,7 @@ fn main() -> ExitCode {
         Chore::Blackbox(options) => blackbox::run(&options),
         Chore::Soak(options) => blackbox::soak(&options),
         Chore::Bench { bench: Bench::VsPostgres(options) } => versus_postgres::run(&options),
+        Chore::Bench { bench: Bench::Backup(options) } => backup::run(&options),
         Chore::Bench { bench: Bench::Cluster(measurement) } => speed::run(&measurement),
         Chore::Bench { bench: Bench::Exchange(options) } => {
             versus_postgres::exchange::serve(&options)
