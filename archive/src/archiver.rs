@@ -105,8 +105,10 @@ impl Archiver {
     }
 
     /// Records what has changed about the cluster. Must precede the commits that depend on it, and the first snapshot.
-    pub fn describe(&self, shape: ClusterShape, ahead_of_wall: Duration) -> Result<()> {
+    pub fn describe(&self, mut shape: ClusterShape, ahead_of_wall: Duration) -> Result<()> {
         let manifest = self.archive.manifest();
+        // Only the node that was restored knows the parent.
+        shape.parent = shape.parent.or(manifest.shape().parent);
         if *manifest.shape() != shape && manifest.shape().version <= shape.version {
             self.update(Update::Describe(shape))?;
         }

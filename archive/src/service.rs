@@ -296,6 +296,12 @@ impl BackupService {
         self.config.cluster.commit(writes).await.map_err(Error::NotReady)
     }
 
+    /// A full disk refuses the commit, which must not hold up archiving.
+    async fn commit_heartbeat(&self) {
+        let committing = tokio::spawn(self.config.cluster.commit(vec![settings::heartbeat()]));
+        let _ = timeout(REPORT_INTERVAL, committing).await;
+    }
+
     fn key_file(&self, destination: &Destination) -> Option<PathBuf> {
         let shared = destination.key_file.as_ref()?;
         Some(self.config.key_file.as_ref().filter(|_| !shared.exists()).unwrap_or(shared).clone())
@@ -349,19 +355,33 @@ impl BackupService {
         }
         self.reach_now().await?;
         let before = Settings::read(&self.config.source.storage)?;
-        let after = before.changed(change, self.config.node)?;
+        let mut change = change.clone();
+        if before.destination.is_none() {
+            // The key that this node was started with waits for an archive.
+            let own = self.config.key_file.clone();
+            change.key_file = match change.location {
+                Some(_) => change.key_file.or(own),
+                None => change.key_file.filter(|given| Some(given) != own.as_ref()),
+            };
+        }
+        let after = before.changed(&change, self.config.node)?;
         let is_new = after.destination.is_some() && after.destination != before.destination;
+        let mut outage = None;
         if is_new {
             let silent = Err(Error::Unavailable("the store does not answer".to_owned()));
             match timeout(TIMEOUT, self.open(&after)).await.unwrap_or(silent) {
-                Err(Error::Unavailable(_)) if if_unavailable == IfUnavailable::Accept => {}
+                Err(error @ Error::Unavailable(_)) if if_unavailable == IfUnavailable::Accept => {
+                    outage = Some(error.to_string())
+                }
                 opened => drop(opened?),
             }
         }
         self.commit(after.writes_since(&before)).await?;
         self.tick();
         if is_new {
-            self.state.lock().election.volunteer();
+            let mut state = self.state.lock();
+            state.error = outage;
+            state.election.volunteer();
             self.wake_worker.notify_one();
         }
         Ok(())
@@ -373,6 +393,10 @@ impl BackupService {
         let now = self.reach_now().await?;
         self.state.lock().wanted = now;
         self.wake_worker.notify_one();
+        if self.state.lock().archiver.is_none() {
+            // Without a commit, another node's archiver would only move at its next idle heartbeat.
+            self.commit_heartbeat().await;
+        }
         let is_archived =
             || self.state.lock().report.as_ref().is_some_and(|report| report.tip.watermark >= now);
         if self.wait_until(TIMEOUT, is_archived).await {

@@ -209,7 +209,8 @@ impl Member {
                     tokio::time::sleep(LEADER_POLL).await;
                 }
             }
-            let floor = self.adjudicators.floor().await;
+            // The journals of a restored cluster are younger than its rows.
+            let floor = self.adjudicators.floor().await.max(self.storage().loaded_at());
             if let Some(sync) = &self.clock_sync {
                 sync.resume_from(floor).await;
             }

@@ -1,6 +1,7 @@
 //! The command line: subcommands, their options, and dispatch.
 
 mod admin;
+mod backup;
 mod cert;
 mod check;
 #[cfg(test)]
@@ -8,6 +9,7 @@ mod compatibility_tests;
 mod demo;
 mod http_client;
 mod local_node;
+mod restore;
 mod start_options;
 mod status;
 
@@ -24,6 +26,7 @@ use self::local_node::LocalNode;
 use self::start_options::region;
 pub use self::start_options::{StartOptions, validate_home_regions};
 use crate::exit::{Code, Exit};
+use crate::origin::Method;
 use crate::sql::processors;
 use crate::{data_directory, logging, server};
 
@@ -65,6 +68,13 @@ enum Command {
     /// Change cluster settings, hold or finalize an upgrade, or recover from the loss of half of the voters.
     #[command(subcommand)]
     Cluster(ClusterChange),
+    /// Show the restorable window, manage named snapshots, and verify the archive.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Prepare a new cluster from an archive, as of any time in its window.
+    Restore(restore::RestoreOptions),
+    /// Prepare a writable copy-on-write clone, which reads unchanged rows from the archive.
+    Clone(restore::RestoreOptions),
     /// Switch a running node's query processors to another binary without disconnecting clients.
     Upgrade(UpgradeOptions),
     /// Run a query processor for the parent node.
@@ -207,6 +217,13 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Sql(options) => run_shell(*options).await,
         Command::Bench(options) => run_bench(*options).await,
         Command::Check(options) => check::run(options).await.map(|()| ExitCode::SUCCESS),
+        Command::Backup(command) => command.run().await.map(|()| ExitCode::SUCCESS),
+        Command::Restore(options) => {
+            restore::run(Method::Restore, options).await.map(|()| ExitCode::SUCCESS)
+        }
+        Command::Clone(options) => {
+            restore::run(Method::Clone, options).await.map(|()| ExitCode::SUCCESS)
+        }
         Command::Demo(options) => demo::run(options).await,
         Command::Status(options) => show(options, status::Part::Node).await,
         Command::Upgrade(options) => {

@@ -10,9 +10,11 @@ use membership::record::Role;
 use parking_lot::Mutex;
 use protocol::share::Share;
 use rustix::fs::{FlockOperation, flock};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::exit::{Code, Exit, from_io};
+use crate::origin;
 
 const MARKER: &str = "quorate.json";
 const LOCK: &str = "lock";
@@ -52,19 +54,30 @@ pub struct DirectoryLock {
 impl DirectoryLock {
     /// Makes the directory if there is none, and locks it.
     pub fn take(path: &Path) -> Result<DirectoryLock, Exit> {
+        if path.exists() && !path.join(MARKER).exists() && !is_empty(path)? {
+            let problem = match is_unfinished_restore(path) {
+                true => {
+                    "holds an unfinished restore or clone; repeat that command, or delete the directory"
+                }
+                false => "is not empty and not a Quorate data directory; choose another --data-dir",
+            };
+            return Err(Exit::new(Code::DataDirectory, format!("{} {problem}", path.display())));
+        }
+        DirectoryLock::create_and_lock(path)
+    }
+
+    /// The same for a directory that has passed [`check_restorable`].
+    pub fn take_for_restore(path: &Path) -> Result<DirectoryLock, Exit> {
+        let lock = DirectoryLock::create_and_lock(path)?;
+        check_restorable(path).map(|()| lock)
+    }
+
+    fn create_and_lock(path: &Path) -> Result<DirectoryLock, Exit> {
         let marker = path.join(MARKER);
         if !path.exists() {
             std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
             let private = std::fs::Permissions::from_mode(0o700);
             std::fs::set_permissions(path, private).map_err(|e| from_io(path, "protect", &e))?;
-        } else if !marker.exists() && !is_empty(path)? {
-            return Err(Exit::new(
-                Code::DataDirectory,
-                format!(
-                    "{} is not empty and not a Quorate data directory; choose another --data-dir",
-                    path.display()
-                ),
-            ));
         }
         let lock = take_lock(&path.join(LOCK))?;
         // After a crash it names ports that may belong to another node by now. Usually there is none to remove.
@@ -95,6 +108,13 @@ impl DirectoryLock {
     ) -> Result<DataDirectory, Exit> {
         let path = &self.path;
         let (identity, is_new) = match self.identity()? {
+            // As for a new cluster, the first start of a restored one decides about TLS.
+            Some(_)
+                if origin::Origin::read(path)?
+                    .is_some_and(|origin| origin.first_start.is_some()) =>
+            {
+                (update(path, |identity| identity.secure = config.secure)?, false)
+            }
             Some(identity) => (identity, false),
             None => {
                 let identity = new();
@@ -132,6 +152,40 @@ impl DirectoryLock {
         }
         Ok(DataDirectory { path: self.path, identity, is_new, _lock: self.lock })
     }
+}
+
+/// Decodes the file, because a restore replaces the storage of such a directory.
+fn is_unfinished_restore(path: &Path) -> bool {
+    !path.join(MARKER).exists()
+        && matches!(origin::Origin::read(path), Ok(Some(origin)) if origin.first_start.is_some())
+}
+
+/// Fails unless a restore may write to the directory.
+pub fn check_restorable(path: &Path) -> Result<(), Exit> {
+    if !path.exists() || is_empty(path)? || is_unfinished_restore(path) {
+        return Ok(());
+    }
+    let message =
+        format!("{} is not empty; a restore or clone needs a new --data-dir", path.display());
+    Err(Exit::new(Code::DataDirectory, message))
+}
+
+/// `None` if the file does not exist.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Exit> {
+    match std::fs::read(path) {
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
+            Exit::new(Code::Corrupt, format!("{} is damaged: {error}", path.display()))
+        }),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(from_io(path, "read", &error)),
+    }
+}
+
+pub fn write_json(path: &Path, value: &impl Serialize) -> Result<(), Exit> {
+    write_private(
+        path,
+        &serde_json::to_vec_pretty(value).map_err(|error| from_io(path, "write", &error.into()))?,
+    )
 }
 
 /// Initializes a new cluster, even while a node with `--join` is waiting on the directory.

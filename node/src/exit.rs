@@ -3,9 +3,11 @@
 use std::process::ExitCode;
 
 use membership::NodeError;
+use serde::{Deserialize, Serialize};
+use storage::EngineError;
 
 /// Exit codes, as `quorate --help` and the manual list them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Code {
     Failure = 1,
     Usage = 2,
@@ -20,7 +22,7 @@ pub enum Code {
 }
 
 /// One clear line, and a code.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Exit {
     pub code: Code,
@@ -57,6 +59,26 @@ impl From<NodeError> for Exit {
             NodeError::Corrupt(_) => Code::Corrupt,
             NodeError::Clock(_) => Code::Clock,
             NodeError::Restart(_) => Code::Restart,
+        };
+        Exit::new(code, error.to_string())
+    }
+}
+
+impl From<archive::Error> for Exit {
+    fn from(error: archive::Error) -> Exit {
+        use archive::Error;
+        let code = match error {
+            Error::Invalid(_) | Error::NoArchive(_) => Code::Usage,
+            Error::Unavailable(_) | Error::NotReady(_) | Error::Fenced | Error::Trimmed => {
+                Code::NotReady
+            }
+            Error::Incompatible(_) => Code::DataDirectory,
+            Error::Missing(_)
+            | Error::Damaged { .. }
+            | Error::Inconsistent(_)
+            | Error::Storage(EngineError::Corrupt(_)) => Code::Corrupt,
+            Error::Storage(EngineError::Full { .. }) => Code::DiskFull,
+            Error::Storage(_) => Code::Failure,
         };
         Exit::new(code, error.to_string())
     }

@@ -1,6 +1,7 @@
-//! The node's HTTP routes: health, status, metrics, cluster commands and data checks.
+//! The node's HTTP routes: health, status, metrics, cluster commands, backup and data checks.
 
 pub mod admin;
+pub mod backup;
 pub mod check;
 mod status;
 

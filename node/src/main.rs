@@ -17,6 +17,7 @@ mod data_directory;
 mod exit;
 mod http;
 mod logging;
+mod origin;
 mod security;
 mod server;
 mod sql;

@@ -1,6 +1,7 @@
 //! `quorate start`: opens the data directory, runs a cluster [`Member`], serves HTTP and SQL, and shuts down.
 
 mod announcement;
+mod backup;
 pub mod disk_space;
 mod identity;
 mod listeners;
@@ -85,6 +86,7 @@ impl Server {
     ) -> Result<Option<(Server, SqlListeners)>, Exit> {
         let started = Instant::now();
         let (role, share) = identity::role(&options)?;
+        backup::check_options(&options, role)?;
         let listeners = Listeners::bind(&options, role).await?;
         let files = FileBudget::claim(options.max_connections, options.qp_isolation)?;
         let description = listeners.describe(&options, role, share)?;
@@ -141,6 +143,7 @@ impl Server {
             http_addr,
             data_dir: directory.path.display().to_string(),
             member: member.clone(),
+            backup: backup::start(&options, &directory, &member, space.clone(), &rpc)?,
             access,
             space,
             sessions: Arc::default(),
@@ -169,6 +172,7 @@ impl Server {
     fn serve_http(&self, listener: LimitedListener, command_token: String) -> Result<(), Exit> {
         let router = http::router(self.status.clone())
             .merge(self.checks.router())
+            .merge(http::backup::router(self.status.clone(), command_token.clone()))
             .merge(admin::router(self.member.clone(), command_token.clone()));
         tokio::spawn(async move { axum::serve(listener, router).await });
         let ca_file = self.options.certs_dir.as_ref().map(|folder| folder.join("ca.crt"));
@@ -198,6 +202,10 @@ impl Server {
             registered = member.register(&self.description) => registered?,
             () = stops.wait() => return Ok(Ended::Stopped),
         }
+        tokio::select! {
+            activated = backup::activate(self) => activated?,
+            () = stops.wait() => return Ok(Ended::Stopped),
+        }
         let mut is_announced = false;
         let ready = || {
             if !std::mem::replace(&mut is_announced, true) {
@@ -214,7 +222,10 @@ impl Server {
         let has_served = self.status.phase() != Phase::Starting;
         match ended {
             Ok(Ended::AtOnce) => {}
-            Ok(Ended::Stopped) => self.member.shutdown().await,
+            Ok(Ended::Stopped) => {
+                self.status.backup.finish().await;
+                self.member.shutdown().await;
+            }
             Err(exit) if !self.member.is_removed() => return Err(exit),
             Err(_) if !(is_leaving && has_served) => return Err(removed(&mut self.directory)),
             Ok(Ended::Gone) | Err(_) => {

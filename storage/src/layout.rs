@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | `Meta` | `applied` | format, watermark, last change of the catalog, position of each journal |
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
+//! | `Meta` | `loaded` | in a restored cluster or clone, the timestamp it began at |
 //! | `Meta` | `base` | in a clone, the name of its base |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
@@ -25,6 +26,7 @@ use protocol::{JournalId, Timestamp, TransactionId};
 use crate::engine::EngineError;
 
 pub const APPLIED_KEY: &[u8] = b"applied";
+pub const LOADED_KEY: &[u8] = b"loaded";
 pub const HORIZON_KEY: &[u8] = b"horizon";
 
 /// The layout's version; an engine written by another is refused.

@@ -9,7 +9,9 @@ use protocol::storage::Direction;
 
 use crate::engine::disk::DiskEngine;
 use crate::engine::{EngineError, KvEngine, Pair, PairStream, Space, WriteBatch};
-use crate::layout::{APPLIED_KEY, Applied, HORIZON_KEY, encode_latest, encode_timestamp};
+use crate::layout::{
+    APPLIED_KEY, Applied, HORIZON_KEY, LOADED_KEY, encode_latest, encode_timestamp,
+};
 
 /// A load that can be resumed: after a crash the engine holds a prefix of the rows.
 pub struct BulkLoad<'a> {
@@ -42,6 +44,7 @@ impl<'a> BulkLoad<'a> {
             Applied { watermark: self.tau, catalog_changed_at: self.tau, ..Applied::default() };
         let mut batch = WriteBatch::new();
         batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(self.tau)]);
+        batch.put(Space::Meta, LOADED_KEY, &[&encode_timestamp(self.tau)]);
         batch.put(Space::Meta, APPLIED_KEY, &[&applied.encode()]);
         self.engine.write(&batch)?;
         self.engine.persist()

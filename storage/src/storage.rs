@@ -19,7 +19,7 @@ use crate::engine::{EngineError, KvEngine, KvView, Space};
 use crate::horizon::Horizon;
 use crate::instant::Instant;
 use crate::layout::{
-    APPLIED_KEY, Applied, HORIZON_KEY, decode_timestamp, outcome_key, split_latest,
+    APPLIED_KEY, Applied, HORIZON_KEY, LOADED_KEY, decode_timestamp, outcome_key, split_latest,
 };
 use crate::maintenance::Dirt;
 use crate::measure::Measure;
@@ -63,6 +63,7 @@ pub struct Storage {
     watermark: AtomicU64,
     catalog_changed_at: AtomicU64,
     changed_at: AtomicU64,
+    loaded_at: Timestamp,
     horizon: Horizon,
     watches: Watches,
     condition: RwLock<Condition>,
@@ -82,10 +83,11 @@ impl Storage {
             Some(bytes) => Applied::decode(&bytes)?,
             None => Applied::default(),
         };
-        let horizon = match engine.get(Space::Meta, HORIZON_KEY)? {
-            Some(bytes) => decode_timestamp(&bytes)?,
-            None => Timestamp::ZERO,
+        let timestamp = |key| match engine.get(Space::Meta, key)? {
+            Some(bytes) => decode_timestamp(&bytes),
+            None => Ok(Timestamp::ZERO),
         };
+        let (horizon, loaded_at) = (timestamp(HORIZON_KEY)?, timestamp(LOADED_KEY)?);
         tracing::info!(
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
             "storage opened"
@@ -97,6 +99,7 @@ impl Storage {
             watermark: AtomicU64::new(applied.watermark.0),
             catalog_changed_at: AtomicU64::new(applied.catalog_changed_at.0),
             changed_at: AtomicU64::new(applied.watermark.0),
+            loaded_at,
             horizon: Horizon::new(horizon),
             watches: Watches::default(),
             condition: RwLock::new(Condition::Healthy),
@@ -127,6 +130,12 @@ impl Storage {
     pub(crate) fn instant(&self) -> (Box<dyn KvView>, Applied) {
         let writer = self.writer.lock();
         (self.engine.view(), writer.applied.clone())
+    }
+
+    /// The timestamp that the cluster was restored to, or zero. No journal has its commits up to there, and their
+    /// outcomes are not known.
+    pub fn loaded_at(&self) -> Timestamp {
+        self.loaded_at
     }
 
     pub fn condition(&self) -> Condition {

@@ -46,6 +46,22 @@ pub struct SettingsChange {
     pub retention: Option<Duration>,
 }
 
+impl SettingsChange {
+    /// Without what `earlier` asked for too. A new archive keeps the key that is given with it.
+    pub fn since(&self, earlier: &SettingsChange) -> SettingsChange {
+        let location = self.location.clone().filter(|_| self.location != earlier.location);
+        SettingsChange {
+            turn_off: self.turn_off && !earlier.turn_off,
+            key_file: self
+                .key_file
+                .clone()
+                .filter(|_| location.is_some() || self.key_file != earlier.key_file),
+            retention: self.retention.filter(|_| self.retention != earlier.retention),
+            location,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
     /// New whenever the destination is set.

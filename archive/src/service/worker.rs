@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::storage::ReadStorage;
 use tokio::time::timeout;
 
-use super::settings::{self, Settings};
+use super::settings::Settings;
 use super::{BackupService, blocking, monotonic};
 use crate::{Archiver, Error, OnGap, Result, Tuning};
 
@@ -100,10 +100,12 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     );
     let describing = archiver.clone();
     blocking(move || describing.describe(shape, offset)).await?;
-    // The commit also gives the tip a last commit that a copy of this cluster lacks.
-    service
-        .commit(settings.mark_created().into_iter().chain([settings::heartbeat()]).collect())
-        .await?;
+    if let Some(write) = settings.mark_created() {
+        service.commit(vec![write]).await?;
+    } else {
+        // Gives the tip a last commit that a copy of this cluster lacks.
+        service.commit_heartbeat().await;
+    }
     let has_more = ship(service, &archiver).await?;
     let mut state = service.state.lock();
     if state.settings.destination == settings.destination {
@@ -123,8 +125,7 @@ async fn advance(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bo
         return Ok(false);
     }
     if now.nanos_since(changed_at) >= HEARTBEAT_COMMIT_NANOS {
-        // A full disk refuses it, which must not stop the window from advancing.
-        let _ = service.commit(vec![settings::heartbeat()]).await;
+        service.commit_heartbeat().await;
     }
     let reached = service.reach_now().await;
     let has_more = ship(service, archiver).await?;

@@ -23,13 +23,17 @@ use super::{AttemptIds, settle};
 
 /// The time in an id comes from the system clock, which may differ from commit timestamps by this much.
 const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
+/// The same for ids from around a restore point. It is small so that the new cluster can soon resolve its own commits.
+const RESTORE_MARGIN_NANOS: u64 = 1_000_000_000;
 
-/// Whether storage would still list the commit at `now`.
-fn is_retained(id: TransactionId, now: Timestamp) -> bool {
+/// Whether storage would still list the commit at `now`. A restored cluster lists none up to `loaded_at`.
+fn is_retained(id: TransactionId, now: Timestamp, loaded_at: Timestamp) -> bool {
     let Some((seconds, _)) = id.0.get_timestamp().map(|time| time.to_unix()) else { return false };
     let Ok(created) = u64::try_from(Duration::from_secs(seconds).as_nanos()) else { return false };
     let latest = now.plus_nanos(CLOCK_MARGIN_NANOS);
-    (latest.minus_nanos(OUTCOME_RETENTION_NANOS)..latest).contains(&Timestamp(created))
+    let oldest =
+        latest.minus_nanos(OUTCOME_RETENTION_NANOS).max(loaded_at.plus_nanos(RESTORE_MARGIN_NANOS));
+    (oldest..latest).contains(&Timestamp(created))
 }
 
 /// When one of the commit's attempts was applied here; the outer `None` if storage cannot be read.
@@ -56,7 +60,7 @@ pub async fn resolve(
         adjudicators.until_past(tau_commit).await;
         return Some(TransactionStatus::Committed { tau_commit });
     }
-    if !is_retained(id, cutoff) {
+    if !is_retained(id, cutoff, storage.loaded_at()) {
         return Some(TransactionStatus::Forgotten);
     }
     let questions = attempts.into_iter().flat_map(|id| {

@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 use units::parse_duration;
 
+use super::backup::{self, BackupOptions};
 use super::{http_client, status};
 use crate::data_directory::{self, Running};
 use crate::exit::{Code, Exit};
@@ -88,6 +89,15 @@ pub enum ClusterChange {
         /// Preferred regions for journal leaders, best first; "" for no preference.
         #[arg(long, value_name = "NAME,...")]
         leader_region: Option<String>,
+        /// Back up continuously to a directory or s3://BUCKET/PREFIX; "off" stops.
+        #[arg(long, value_name = "URL")]
+        archive: Option<String>,
+        /// How far back the cluster can be restored: 1d to 35d.
+        #[arg(long, value_parser = backup::parse_retention, value_name = "TIME")]
+        archive_retention: Option<Duration>,
+        /// Encrypt a new archive with the secret in this file, which every node needs.
+        #[arg(long, value_name = "FILE")]
+        archive_key_file: Option<PathBuf>,
         #[command(flatten)]
         target: Target,
     },
@@ -119,7 +129,22 @@ impl ClusterChange {
                 return run_upgrade(&target, UpgradeCommand::Finalize).await;
             }
             ClusterChange::Recover { lost, target } => (Command::Recover { lost }, target),
-            ClusterChange::Set { journal_replicas, leader_region, target } => {
+            ClusterChange::Set {
+                journal_replicas,
+                leader_region,
+                archive,
+                archive_retention,
+                archive_key_file,
+                target,
+            } => {
+                let change =
+                    BackupOptions { archive, archive_retention, archive_key_file }.change()?;
+                if change != Default::default() {
+                    backup::configure(&running_node(&target.data_dir)?, change).await?;
+                    if journal_replicas.is_none() && leader_region.is_none() {
+                        return Ok(());
+                    }
+                }
                 let leader_regions = leader_region.map(|regions| {
                     let names = regions.split(',').map(str::trim).filter(|name| !name.is_empty());
                     names.map(str::to_owned).collect()
@@ -129,6 +154,16 @@ impl ClusterChange {
         };
         run(&target.data_dir, &command, target.wait).await
     }
+}
+
+fn running_node(data_dir: &Path) -> Result<Running, Exit> {
+    data_directory::running(data_dir).ok_or_else(|| {
+        let message = format!(
+            "no node is running on {}; pass the --data-dir of a running node",
+            data_dir.display()
+        );
+        Exit::new(Code::NotReady, message)
+    })
 }
 
 async fn send(running: &Running, command: &impl Serialize) -> Result<String, Exit> {
@@ -190,13 +225,7 @@ async fn submit(
     command: &impl Serialize,
     wait: Duration,
 ) -> Result<Running, Exit> {
-    let running = data_directory::running(data_dir).ok_or_else(|| {
-        let message = format!(
-            "no node is running on {}; pass the --data-dir of a running node",
-            data_dir.display()
-        );
-        Exit::new(Code::NotReady, message)
-    })?;
+    let running = running_node(data_dir)?;
     let begun = Instant::now();
     // A command may be repeated: a node that cannot take it now, or whose answer got lost, is asked again.
     let response = loop {

@@ -190,6 +190,10 @@ fn print_endpoints(
             authority.display()
         );
     }
+    println!(
+        "backup is on: quorate clone --archive {} --to -10s --data-dir DIR",
+        nodes.archive().display()
+    );
     println!("logs and data in {}; \\demo lists fault commands, \\q quits", nodes.folder.display());
     let first = nodes.all.first().map(|node| node.sql);
     let first = first.ok_or_else(|| Exit::failure("the demo has no nodes"))?;

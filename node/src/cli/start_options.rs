@@ -166,6 +166,8 @@ pub struct StartOptions {
         help_heading = "Tuning"
     )]
     pub max_connections: usize,
+    #[command(flatten)]
+    pub backup: super::backup::BackupOptions,
     /// Log level: error, warn, info, debug or trace.
     #[arg(long, env = "QUORATE_LOG_LEVEL", default_value = "warn", value_name = "LEVEL")]
     pub log_level: String,

@@ -161,6 +161,7 @@ fn show(document: &StatusDocument, json: bool) {
         "storage        {}, {} bytes",
         document.storage.condition, document.storage.size_bytes
     );
+    println!("backup         {}", document.backup);
     println!("data           {}", document.data_dir);
     println!("cluster        {}", document.cluster_id);
     println!("pid            {}, up {} s", document.pid, document.uptime_seconds);

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use archive::service::{self as backup, BackupService, Health};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -58,6 +59,7 @@ pub struct NodeStatus {
     pub http_addr: String,
     pub data_dir: String,
     pub member: Arc<Member>,
+    pub backup: Arc<BackupService>,
     pub access: Arc<Access>,
     pub space: Arc<SpaceGuard>,
     pub sessions: Arc<CancelRegistry>,
@@ -90,6 +92,8 @@ pub struct StatusDocument {
     #[serde(default)]
     pub processors: Vec<ProcessorEntry>,
     pub storage: StorageStatus,
+    #[serde(default)]
+    pub backup: backup::Status,
     pub fault_tolerance: FaultTolerance,
     pub settings: ClusterSettings,
     /// The cluster's nodes as this one knows them.
@@ -278,11 +282,16 @@ impl NodeStatus {
         messages
             .extend(running.iter().filter_map(|one| self.member.clock_status(one.node)?.warning));
         messages.extend(self.member.storage().corruption().map(|reason| {
-            format!("Storage is corrupt ({reason}): replace this node, or restore it from a copy.")
+            format!("Storage is corrupt ({reason}): replace this node, or restore from a backup.")
         }));
         if condition == "full" {
             messages.push("The disk is full: writes are refused until there is space.".to_owned());
         }
+        let backup = self.backup.status();
+        if matches!(backup.state, Health::Lagging | Health::Failing) {
+            messages.push(format!("Backup is {}: see quorate backup status.", backup.state.name()));
+        }
+        messages.extend(backup.warnings.iter().map(|warning| format!("Backup: {warning}.")));
         StatusDocument {
             state: self.not_ready().unwrap_or_else(|| "ready".to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -304,6 +313,7 @@ impl NodeStatus {
                 size_bytes: self.member.storage().approximate_bytes(),
                 watermark: self.member.storage().watermark().0,
             },
+            backup,
             fault_tolerance: FaultTolerance::of(&running, &voters),
             settings: self.member.membership().settings(),
             nodes,

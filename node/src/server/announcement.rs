@@ -26,6 +26,8 @@ pub fn announce(
         false => "?sslmode=disable".to_owned(),
     };
     let url = format!("postgresql://admin@{host}:{port}/postgres{parameters}");
+    let (backup, has_password_file) =
+        (status.backup.status(), directory.file(bootstrap::PASSWORD_FILE).exists());
     if options.json || !std::io::stdout().is_terminal() {
         let event = serde_json::json!({
             "event": "ready",
@@ -35,8 +37,9 @@ pub fn announce(
             "sql_url": (!sql.is_empty()).then_some(url),
             "secure": status.secure,
             "data_dir": status.data_dir,
-            "password_file": (status.secure && directory.identity.joined.is_none())
+            "password_file": (status.secure && has_password_file)
                 .then(|| directory.file(bootstrap::PASSWORD_FILE)),
+            "backup": { "enabled": backup.enabled, "state": backup.state, "archive": backup.archive },
             "cluster_id": status.cluster_id,
             "node_id": status.node_id,
             "pid": std::process::id(),
@@ -68,12 +71,16 @@ pub fn announce(
         (true, None) if directory.identity.joined.is_some() => {
             println!("password   same as on the first node");
         }
+        (true, None) if !has_password_file && directory.file(crate::origin::FILE).exists() => {
+            println!("password   same as in the source cluster");
+        }
         (true, None) => {
             println!("password   in {}", directory.file(bootstrap::PASSWORD_FILE).display());
         }
         (false, _) => println!("security   none: no TLS, no passwords, loopback only"),
     }
     println!("data       {}", directory.path.display());
+    println!("backup     {backup}{}", if backup.enabled { "" } else { "; --archive turns it on" });
     println!("cluster    {}, node {}", status.cluster_id, status.node_id);
     println!("pid        {}", std::process::id());
     println!();

@@ -50,6 +50,12 @@ impl SpaceGuard {
         admitted
     }
 
+    /// Whether less than twice the reserve is free.
+    pub fn is_low(&self) -> bool {
+        rustix::fs::statvfs(&self.path)
+            .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) / 2 < self.reserve_bytes)
+    }
+
     /// Whether the last transaction was refused.
     pub fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)

@@ -72,7 +72,7 @@ impl Platform for SystemPlatform {
                 _ => NodeError::DataDirectory(message),
             }
         })?;
-        Ok(Arc::new(engine))
+        Ok(crate::origin::attach_base(&self.directory, Arc::new(engine))?)
     }
 
     fn exists(&self, folder: Folder) -> bool {

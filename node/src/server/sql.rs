@@ -54,6 +54,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         home_regions: directory.identity.home_regions.clone(),
         shards: member.shards(),
         ahead: member.ahead().clone(),
+        backup: status.backup.clone(),
         access: status.access.clone(),
         start: uuid::Uuid::new_v4().as_u64_pair().0,
     };

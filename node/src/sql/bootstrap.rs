@@ -1,12 +1,14 @@
-//! Initializes a new cluster's catalog with a generated admin password.
+//! Initializes a new cluster's catalog with a generated admin password, and finishes a restore.
 
 use std::sync::Arc;
 
 use query_processor::Services;
 use query_processor::jobs::bootstrap::{initialize, is_initialized};
+use query_processor::jobs::restored;
 
 use crate::data_directory::{DataDirectory, write_private};
 use crate::exit::Exit;
+use crate::origin::Origin;
 
 /// The file that keeps the generated password of role `admin`.
 pub const PASSWORD_FILE: &str = "admin-password";
@@ -21,13 +23,32 @@ pub async fn ensure(
 ) -> Result<Option<String>, Exit> {
     let initialized = is_initialized(services).await;
     if initialized.map_err(|error| Exit::failure(format!("the catalog cannot be read: {error}")))? {
-        return Ok(None);
+        return finish_restore(services, directory).await;
     }
     let password = directory.identity.secure.then(|| password(directory)).transpose()?;
     initialize(services, password.as_deref())
         .await
         .map_err(|error| Exit::failure(format!("could not initialize the catalog: {error}")))?;
     Ok(password)
+}
+
+/// Applies the options of `quorate restore` or `clone` at the first start. Returns the password if it was made now.
+async fn finish_restore(
+    services: &Services,
+    directory: &DataDirectory,
+) -> Result<Option<String>, Exit> {
+    let Some(mut origin) = Origin::read(&directory.path)? else { return Ok(None) };
+    let Some(wanted) = origin.first_start.take() else { return Ok(None) };
+    let failed = |error| Exit::failure(format!("could not finish the restore: {error}"));
+    restored::skip_sequences(services, wanted.skip_sequences).await.map_err(failed)?;
+    let is_locked_out =
+        directory.identity.secure && !restored::admin_has_password(services).map_err(failed)?;
+    let password =
+        (wanted.reset_admin_password || is_locked_out).then(|| password(directory)).transpose()?;
+    if let Some(password) = &password {
+        restored::set_admin_password(services, password).await.map_err(failed)?;
+    }
+    origin.write(&directory.path).map(|()| password)
 }
 
 /// The password in the data directory, made if there is none: a first start that failed half-way keeps it.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use adjudicator::ahead::Ahead;
+use archive::WallTime;
+use archive::service::BackupService;
 use membership::cluster_version::Versions;
 use membership::view::Membership;
 use protocol::key::ShardMap;
@@ -29,12 +31,43 @@ pub struct View {
     pub home_regions: Vec<String>,
     pub shards: ShardMap,
     pub ahead: Arc<Ahead>,
+    pub backup: Arc<BackupService>,
     pub access: Arc<Access>,
     /// Drawn when the process started.
     pub start: u64,
 }
 
 impl View {
+    /// The rows of `sys.backups`: the restorable windows, then the pinned instants.
+    fn backups(&self) -> Vec<Vec<Datum>> {
+        let status = self.backup.status();
+        let time = |time: WallTime| {
+            Datum::TimestampTz(
+                (time.nanos() / 1_000).cast_signed()
+                    - types::datetime::UNIX_EPOCH_SECONDS * 1_000_000,
+            )
+        };
+        let window = |from, to| vec![Datum::Null, Datum::text("continuous"), from, to];
+        let mut rows: Vec<_> =
+            status.summary.windows.iter().map(|one| window(time(one.from), time(one.to))).collect();
+        if status.enabled {
+            let current = rows.pop().unwrap_or_else(|| window(Datum::Null, Datum::Null));
+            rows.iter_mut().for_each(|row| row.extend([Datum::Null, Datum::Null]));
+            rows.push(
+                [
+                    current,
+                    vec![number(status.summary.size_bytes), Datum::text(status.state.name())],
+                ]
+                .concat(),
+            );
+        }
+        rows.extend(status.summary.backups.into_iter().map(|one| {
+            let (name, kind) = (Datum::text(one.name), Datum::text(one.kind.name()));
+            vec![name, kind, time(one.time), time(one.time), number(one.size_bytes), Datum::Null]
+        }));
+        rows
+    }
+
     /// The rows of `sys.nodes`.
     fn nodes(&self) -> Vec<Vec<Datum>> {
         let leaders = self
@@ -122,6 +155,7 @@ impl NodeView for View {
 
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
         match relation {
+            "backups" => Some(self.backups()),
             "nodes" => Some(self.nodes()),
             "shards" => Some(self.shards.shards().map(|shard| self.shard(shard)).collect()),
             "cluster_version" => {

@@ -29,6 +29,7 @@ pub mod automatic_analyze;
 mod backfill;
 pub mod bootstrap;
 pub mod garbage;
+pub mod restored;
 mod rewrite;
 pub(crate) mod schema_change;
 pub(crate) mod system_session;

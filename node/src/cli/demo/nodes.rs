@@ -126,6 +126,10 @@ impl Nodes {
         self.folder.join(format!("node-{number}"))
     }
 
+    pub fn archive(&self) -> PathBuf {
+        self.folder.join("archive")
+    }
+
     pub fn authority(&self) -> PathBuf {
         self.folder.join("ca.crt")
     }
@@ -148,7 +152,7 @@ impl Nodes {
         })?;
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(|error| from_io(&log, "create", &error))?;
-        let homes = self.homes();
+        let (homes, archive) = (self.homes(), self.archive());
         let node = self.node_mut(number)?;
         let mut command = Command::new(program);
         command.arg("start").arg("--data-dir").arg(data).arg("--certs-dir").arg(certificates);
@@ -158,6 +162,11 @@ impl Nodes {
         command.args(["--node-addr", &node.peer.to_string()]);
         // Caches for a demonstration: several nodes share a machine.
         command.args(["--cache", "32MiB", "--row-cache", "32MiB", "--json", "--end-with-parent"]);
+        // The environment may name the archive of a real cluster.
+        command.env_remove("QUORATE_ARCHIVE").env_remove("QUORATE_ARCHIVE_KEY_FILE");
+        if number == 1 {
+            command.arg("--archive").arg(archive);
+        }
         match number {
             1 if !homes.is_empty() => drop(command.args(["--home-regions", &homes])),
             1 => {}

@@ -1,0 +1,215 @@
+//! `quorate restore` and `quorate clone`: prepare the data directory of a new cluster from an archive.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use archive::restore::{self, Progress};
+use archive::{Archive, Location, Parent, Summary, Target, WallTime};
+use clap::Args;
+use indicatif::{HumanBytes, ProgressBar};
+use membership::Identity;
+use membership::identity::ClusterConfig;
+use protocol::Timestamp;
+use serde_json::json;
+use storage::{DiskEngine, DiskOptions};
+
+use super::backup::{absolute, print_line};
+use crate::data_directory::{self, DirectoryLock};
+use crate::exit::{Exit, from_io};
+use crate::origin::{FirstStart, Method, Origin};
+
+/// A running archiver extends the window more often than this.
+const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Between two progress lines when standard error is not a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Options of `quorate restore` and `quorate clone`.
+#[derive(Debug, Args)]
+pub struct RestoreOptions {
+    /// The source cluster's archive: a directory or s3://BUCKET/PREFIX.
+    #[arg(long, value_name = "URL")]
+    archive: String,
+    /// A time (RFC 3339, the output of SELECT now(), or a duration such as -10m), "latest", or a snapshot's name.
+    #[arg(
+        long,
+        default_value = "latest",
+        allow_hyphen_values = true,
+        value_name = "TIME|latest|NAME"
+    )]
+    to: String,
+    /// A new or empty directory. Repeat the command to resume after an interruption.
+    #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The key of an encrypted archive.
+    #[arg(long, env = "QUORATE_ARCHIVE_KEY_FILE", value_name = "FILE")]
+    archive_key_file: Option<PathBuf>,
+    /// Generate a new password for role admin at the first start, instead of keeping the source's.
+    #[arg(long)]
+    reset_admin_password: bool,
+    /// Advance every sequence by N values at the first start, past those that the source issued later.
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    skip_sequences: u32,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Shows progress on standard error.
+pub struct ProgressDisplay {
+    bar: ProgressBar,
+    logged_at: Option<Instant>,
+}
+
+impl ProgressDisplay {
+    pub fn new() -> ProgressDisplay {
+        ProgressDisplay { bar: ProgressBar::new_spinner(), logged_at: None }
+    }
+
+    pub fn show(&mut self, Progress { rows, done_bytes, total_bytes }: Progress) {
+        let percent = done_bytes * 100 / total_bytes.max(1);
+        let line = format!("restoring: {percent}% of {}, {rows} rows", HumanBytes(total_bytes));
+        if !self.bar.is_hidden() {
+            self.bar.set_message(line);
+        } else if self.logged_at.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
+            self.logged_at = Some(Instant::now());
+            eprintln!("{line}");
+        }
+    }
+}
+
+pub fn open_engine(folder: &Path) -> Result<DiskEngine, Exit> {
+    let options = DiskOptions { cache_bytes: 16 << 20, open_files: 64, ..DiskOptions::default() };
+    Ok(DiskEngine::open(folder, &options).map_err(archive::Error::from)?)
+}
+
+/// Resolves `--to`. Waits for a time that has just passed and is about to be archived.
+pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
+    let target = Target::parse(to, WallTime::now())?;
+    while let (Target::Time(time), Some(latest)) = (&target, Summary::of(archive).latest_restorable)
+        && latest < *time
+        && *time <= WallTime::now()
+        && WallTime::now().seconds_since(latest) < ARCHIVER_ALIVE_SECONDS
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        archive.refresh()?;
+    }
+    Ok(archive.manifest().resolve(&target)?)
+}
+
+/// Blocks its thread: nothing else runs in this process.
+pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
+    crate::logging::start("warn");
+    let (started, path) = (Instant::now(), &options.data_dir);
+    data_directory::check_restorable(path)?;
+    let location: Location = options.archive.parse()?;
+    let key_file = absolute(options.archive_key_file.as_deref())?;
+    let archive = Archive::connect(&location, key_file.as_deref())?;
+    // A repeated command keeps its point in time, also if that was relative.
+    let is_same = |earlier: &Origin| {
+        (earlier.method, &earlier.to, earlier.parent.cluster_id)
+            == (method, &options.to, archive.cluster_id())
+    };
+    let (timestamp, pin) = match Origin::read(path)?.filter(is_same) {
+        Some(earlier) => (earlier.timestamp, earlier.pin),
+        None => (
+            resolve(&archive, &options.to).await?,
+            format!("{}-{:012x}", method.name(), rand::random::<u64>() >> 16),
+        ),
+    };
+    let lock = DirectoryLock::take_for_restore(path)?;
+    let resumed = keep_or_discard_earlier(path, &archive, &pin)?;
+    let RestoreOptions { reset_admin_password, skip_sequences, .. } = options;
+    let origin = Origin {
+        method,
+        archive: location,
+        key_file,
+        to: options.to.clone(),
+        timestamp,
+        parent: Parent {
+            cluster_id: archive.cluster_id(),
+            time: archive.manifest().wall_time(timestamp),
+        },
+        pin,
+        first_start: Some(FirstStart { reset_admin_password, skip_sequences }),
+    };
+    origin.write(path)?;
+    load(&archive, &origin, path)?;
+    let shape = archive.manifest().shape().clone();
+    // The first start decides about TLS.
+    let config = ClusterConfig {
+        adjudicators: Some(shape.adjudicators),
+        home_regions: shape.home_regions,
+        secure: true,
+    };
+    let directory = lock.open(&config, || Identity::new_cluster(&config))?;
+    let document = json!({
+        "data_dir": path.display().to_string(),
+        "cluster_id": directory.identity.cluster_id,
+        "source_cluster_id": origin.parent.cluster_id,
+        "time": origin.parent.time,
+        "name": (method == Method::Clone).then_some(&origin.pin),
+        "resumed": resumed,
+        "took_ms": started.elapsed().as_millis() as u64,
+    });
+    print_line(&if options.json {
+        document.to_string()
+    } else {
+        describe(&origin, &options, started.elapsed())
+    });
+    Ok(())
+}
+
+/// Returns whether the directory holds an interrupted run with this pin. The rows of any other are removed.
+fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<bool, Exit> {
+    let Some(earlier) = Origin::read(path)? else { return Ok(false) };
+    let storage = path.join("storage");
+    // An engine whose creation was interrupted may not open.
+    if earlier.pin == pin && open_engine(&storage).is_ok() {
+        return Ok(true);
+    }
+    if storage.exists() {
+        std::fs::remove_dir_all(&storage).map_err(|error| from_io(&storage, "remove", &error))?;
+    }
+    if earlier.pin != pin && archive.pin_kind(&earlier.pin).is_ok() {
+        archive.unpin(&earlier.pin)?;
+    }
+    Ok(false)
+}
+
+fn load(archive: &Archive, origin: &Origin, path: &Path) -> Result<(), Exit> {
+    let (engine, mut display) = (open_engine(&path.join("storage"))?, ProgressDisplay::new());
+    let Origin { pin, timestamp, .. } = origin;
+    Ok(match origin.method {
+        Method::Restore => restore::restore(archive, pin, *timestamp, &engine, &mut |progress| {
+            display.show(progress)
+        }),
+        Method::Clone => restore::clone(archive, pin, *timestamp, &engine),
+    }?)
+}
+
+fn describe(origin: &Origin, options: &RestoreOptions, took: Duration) -> String {
+    let (path, seconds) = (options.data_dir.display(), took.as_secs_f64());
+    let mut lines = vec![
+        format!(
+            "{path} is a {} of the database as of {} ({seconds:.1} s)",
+            origin.method.name(),
+            origin.parent.time
+        ),
+        format!("start     quorate start --data-dir {path}"),
+        "backup    off until the new cluster gets its own --archive".to_owned(),
+    ];
+    if !options.reset_admin_password {
+        lines.push(
+            "password  as in the source cluster; --reset-admin-password generates a new one"
+                .to_owned(),
+        );
+    }
+    if origin.method == Method::Clone {
+        lines.push(format!(
+            "base      {} in {}; delete it when the clone is gone",
+            origin.pin, origin.archive
+        ));
+    }
+    lines.join("\n")
+}

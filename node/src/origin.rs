@@ -1,0 +1,88 @@
+//! `origin.json`: where the data directory of a restored cluster or clone came from.
+//!
+//! A restore writes it first and the directory's identity last. A directory that has only this file is unfinished, and
+//! no node starts on it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use archive::{Archive, Location, Parent};
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+use storage::KvEngine;
+
+use crate::data_directory::{read_json, write_json};
+use crate::exit::{Code, Exit};
+
+pub const FILE: &str = "origin.json";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Method {
+    Restore,
+    Clone,
+}
+
+impl Method {
+    pub fn name(self) -> &'static str {
+        match self {
+            Method::Restore => "restore",
+            Method::Clone => "clone",
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Origin {
+    pub method: Method,
+    pub archive: Location,
+    pub key_file: Option<PathBuf>,
+    /// `--to` as it was given.
+    pub to: String,
+    pub timestamp: Timestamp,
+    pub parent: Parent,
+    pub pin: String,
+    /// `None` once the first start has done it.
+    pub first_start: Option<FirstStart>,
+}
+
+/// Options of a restore that need a running node.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct FirstStart {
+    pub reset_admin_password: bool,
+    pub skip_sequences: u32,
+}
+
+impl Origin {
+    pub fn read(directory: &Path) -> Result<Option<Origin>, Exit> {
+        read_json(&directory.join(FILE))
+    }
+
+    pub fn write(&self, directory: &Path) -> Result<(), Exit> {
+        write_json(&directory.join(FILE), self)
+    }
+}
+
+/// Lays the engine of a clone over its base. Any other engine is complete as it is.
+pub fn attach_base(directory: &Path, local: Arc<dyn KvEngine>) -> Result<Arc<dyn KvEngine>, Exit> {
+    let Some(pin) = storage::engine::overlay::base_name(&*local).map_err(archive::Error::from)?
+    else {
+        return Ok(local);
+    };
+    let attach = || -> Result<_, Exit> {
+        let origin = Origin::read(directory)?
+            .ok_or_else(|| Exit::new(Code::Corrupt, "the file is missing"))?;
+        let archive = Archive::connect(&origin.archive, origin.key_file.as_deref())?;
+        Ok(archive::open_clone(&archive, &pin, local)?)
+    };
+    attach().map_err(|exit| {
+        let code = if exit.code == Code::Corrupt { Code::Corrupt } else { Code::DataDirectory };
+        Exit::new(
+            code,
+            format!(
+                "this clone needs the archive named in {}: {exit}",
+                directory.join(FILE).display()
+            ),
+        )
+    })
+}

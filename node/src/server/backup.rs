@@ -1,0 +1,154 @@
+//! Connects the [`BackupService`] to a node, and applies the `--archive` options of `quorate start`.
+
+use std::sync::Arc;
+
+use archive::service::{BackupService, Cluster, Config, IfUnavailable, SettingsChange};
+use archive::{ClusterShape, Key, Source};
+use bytes::Bytes;
+use membership::trimming::retention;
+use membership::{Member, NodeState, Role};
+use protocol::journal::BoxFuture;
+use protocol::transaction::Write;
+use transport::{Caller, Class, Route, Service, Transport};
+
+use super::Server;
+use super::disk_space::SpaceGuard;
+use crate::cli::StartOptions;
+use crate::data_directory::{DataDirectory, read_json, write_json};
+use crate::exit::Exit;
+use crate::origin::Origin;
+
+const BACKUP_SERVICE: u16 = 22;
+/// The `--archive` options of the last start.
+const LAST_OPTIONS: &str = "archive-options.json";
+
+struct MemberCluster {
+    member: Arc<Member>,
+    shape: ClusterShape,
+    space: Arc<SpaceGuard>,
+    max_journal_retention: Option<u64>,
+}
+
+impl Cluster for MemberCluster {
+    fn candidates(&self) -> Vec<u32> {
+        let membership = self.member.membership();
+        if !membership.is_multi_node() {
+            return vec![membership.node_id()];
+        }
+        let nodes = membership.nodes().into_iter();
+        nodes
+            .filter(|one| one.role.serves_sql() && one.state != NodeState::Joining)
+            .map(|one| one.node)
+            .collect()
+    }
+
+    fn broadcast(&self, report: Bytes) {
+        for node in self.member.membership().peers() {
+            // The next report replaces a lost one. Binaries without the service ignore them.
+            let route = Route { node, class: Class::Control, service: BACKUP_SERVICE };
+            let _ = self.member.network().notify(route, report.clone());
+        }
+    }
+
+    fn commit(&self, writes: Vec<Write>) -> BoxFuture<Result<(), String>> {
+        let changes = self.member.changes().clone();
+        Box::pin(async move {
+            changes.transact(|_| Ok((writes.clone(), ()))).await.map_err(|error| error.to_string())
+        })
+    }
+
+    fn shape(&self) -> ClusterShape {
+        ClusterShape { version: self.member.membership().version().get(), ..self.shape.clone() }
+    }
+
+    fn journal_budget_bytes(&self) -> u64 {
+        match self.space.is_low() {
+            true => 0,
+            false => retention::limit_bytes(
+                self.max_journal_retention,
+                self.member.storage().approximate_bytes(),
+            ),
+        }
+    }
+}
+
+struct Reports(Arc<BackupService>);
+
+impl Service for Reports {
+    fn notice(&self, _caller: Caller, body: Bytes) {
+        self.0.receive(&body);
+    }
+}
+
+/// Finds a bad URL, key file or missing credentials before the data directory is touched.
+pub fn check_options(options: &StartOptions, role: Role) -> Result<(), Exit> {
+    let change = options.backup.change()?;
+    if role.serves_sql() {
+        change.key_file.as_deref().map(Key::read).transpose()?;
+        change.location.map(|location| location.connect()).transpose()?;
+    }
+    Ok(())
+}
+
+pub fn start(
+    options: &StartOptions,
+    directory: &DataDirectory,
+    member: &Arc<Member>,
+    space: Arc<SpaceGuard>,
+    rpc: &transport::Services,
+) -> Result<Arc<BackupService>, Exit> {
+    let identity = &directory.identity;
+    let shape = ClusterShape {
+        adjudicators: identity.adjudicators,
+        home_regions: identity.home_regions.clone(),
+        version: identity.cluster_version,
+        parent: Origin::read(&directory.path)?.map(|origin| origin.parent),
+    };
+    let max_journal_retention = options.max_journal_retention;
+    let service = BackupService::start(Config {
+        node: identity.node_id,
+        cluster_id: identity.cluster_id,
+        cluster: Arc::new(MemberCluster {
+            member: member.clone(),
+            shape,
+            space,
+            max_journal_retention,
+        }),
+        source: Source {
+            journals: member.journals().clone(),
+            storage: member.storage().clone(),
+            rows: member.rows(),
+        },
+        journals: member.journals().clone(),
+        clock: member.clock().clone(),
+        key_file: options.backup.change()?.key_file,
+        is_witness: identity.role == Role::Witness,
+    });
+    rpc.register(BACKUP_SERVICE, Arc::new(Reports(service.clone())));
+    Ok(service)
+}
+
+/// Applies the options that have changed since the last start, so that a restart does not undo `quorate cluster set`.
+pub(super) async fn activate(server: &Server) -> Result<(), Exit> {
+    let Server { options, directory, status, .. } = server;
+    if !directory.identity.role.serves_sql() {
+        return Ok(());
+    }
+    let (given, path) = (options.backup.change()?, directory.file(LAST_OPTIONS));
+    let last: SettingsChange = read_json(&path)?.unwrap_or_default();
+    if given != last {
+        let joined_archive = status.backup.access().ok().filter(|_| directory.is_new);
+        match joined_archive {
+            None => status.backup.configure(&given.since(&last), IfUnavailable::Accept).await?,
+            Some((archive, _))
+                if given.location.as_ref().is_some_and(|given| *given != archive) =>
+            {
+                tracing::warn!(%archive, "ignoring --archive: the cluster that this node joined has an archive");
+            }
+            Some(_) => {}
+        }
+        write_json(&path, &given)?;
+    }
+    status.backup.activate().await;
+    Ok(())
+}
