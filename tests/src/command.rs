@@ -17,8 +17,14 @@ pub struct Finished {
 
 /// `quorate ARGUMENTS --data-dir DIRECTORY`, unaffected by the caller's environment.
 pub fn run(directory: &Path, arguments: &[&str]) -> Finished {
+    run_with(directory, arguments, &[])
+}
+
+/// The same with these environment variables.
+pub fn run_with(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Finished {
     let mut command = Command::new(program());
     command.args(arguments).arg("--data-dir").arg(directory).env_clear().stdin(Stdio::null());
+    command.envs(environment.iter().copied());
     let output = command.output().expect("the program can be started");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Finished {

@@ -75,15 +75,20 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a node and waits until it is ready. Panics with its log if it is not ready in time.
-    pub fn start(options: Options) -> Server {
+    /// A node without a data directory that does not run yet. [`Server::restart`] starts it.
+    pub fn prepare(options: Options) -> Server {
         let directory = match &options.folder {
             Some(folder) => TempDir::new_in(folder),
             None => TempDir::new(),
         };
         let directory = directory.expect("a temporary directory can be made");
         let [sql, http, node] = options.addresses();
-        let mut server = Server { process: None, directory, options, sql, http, node };
+        Server { process: None, directory, options, sql, http, node }
+    }
+
+    /// Starts a node and waits until it is ready. Panics with its log if it is not ready in time.
+    pub fn start(options: Options) -> Server {
+        let mut server = Server::prepare(options);
         match std::env::var("QUORATE_TEST_URL") {
             Ok(address) => server.sql = address.parse().expect("QUORATE_TEST_URL is HOST:PORT"),
             Err(_) => server.launch(),

@@ -1,0 +1,118 @@
+//! What a restored cluster inherits from its source, and what it must not.
+
+use tests::command::assert_intact;
+use tests::connect::{connect, failure, rows};
+use tests::wait::poll_async;
+use tests::{Options, Server, forming, golden};
+
+use crate::store::{Store, options, quorate};
+use crate::{LIMIT, archived, sql, succeeded};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_nodes_and_settings_are_dropped_and_counters_and_outcomes_kept() {
+    let store = Store::directory();
+    let source = Server::start(store.options());
+    let second = forming::join(&source, vec![options()]).remove(0);
+    let client = connect(&second).await;
+    rows(&client, "create table t (id serial primary key); create sequence down increment -2")
+        .await;
+    let xid = rows(&client, "insert into t default values returning pg_current_xact_id()")
+        .await
+        .remove(0);
+    rows(
+        &client,
+        "create temp table scratch as select 1; select pg_advisory_lock(7); notify channel",
+    )
+    .await;
+    rows(&client, "begin; lock table t").await;
+    let time = archived(&source).await;
+    let late = rows(&client, "select pg_current_xact_id(); commit").await.remove(0);
+
+    let mut restored =
+        store.fork(&["restore", "--to", &time, "--skip-sequences", "1000"], options());
+    let status = forming::status(&restored);
+    assert_ne!(status["cluster_id"], forming::status(&source)["cluster_id"]);
+    assert_eq!(
+        (status["nodes"].as_array().map(Vec::len), status["backup"]["state"].as_str()),
+        (Some(1), Some("off"))
+    );
+    assert_eq!(
+        sql(&restored, "begin; lock table t nowait; select pg_try_advisory_lock(7); commit").await,
+        ["t"]
+    );
+    restored.kill();
+    restored.restart();
+    let joined = forming::join(&restored, vec![options()]).remove(0);
+    let client = connect(&joined).await;
+    assert_eq!(
+        rows(&client, "select nextval('down'), nextval('t_id_seq') > 1001").await,
+        ["-2001|t"]
+    );
+    assert_eq!(
+        rows(&client, "create table u (); select 'u'::regclass::oid > 'down'::regclass::oid").await,
+        ["t"]
+    );
+    let outcomes = format!("select pg_xact_status('{xid}'), pg_xact_status('{late}')");
+    assert_eq!(rows(&client, &outcomes).await, ["committed|aborted"]);
+    // Storage's list of commits is not archived, so an id from before the restore must not count as aborted.
+    let millis = format!(
+        "lpad(to_hex((extract(epoch from timestamptz '{time}') * 1000)::bigint - 500), 12, '0')"
+    );
+    let earlier =
+        format!("select sys.transaction_status(({millis} || '70008000000000000000')::uuid)");
+    assert_eq!(rows(&client, &earlier).await, ["forgotten"]);
+    assert_eq!(failure(&client, "select * from t as of system time '-4m'").await, "72000");
+    // The source had no passwords, so a secure start makes one.
+    assert_eq!(sql(&store.fork(&["restore"], Options::secure()), "table t").await, ["1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_jobs_are_finished_and_an_uncommitted_load_stays_invisible() {
+    let store = Store::directory();
+    let source = Server::start(store.options());
+    sql(&source, "create table t as select g as a from generate_series(1, 3000) g").await;
+    sql(&source, "create index t_a on t (a)").await;
+    sql(&source, "alter table t alter column a type bigint").await;
+    let middles = sql(
+        &source,
+        "select created_at + (finished_at - created_at) / 2 from sys.jobs order by created_at",
+    )
+    .await;
+    let loader = connect(&source).await;
+    rows(&loader, "begin; create table loaded as select g, repeat('x', 100000) from generate_series(1, 100) g").await;
+    let loading = archived(&source).await;
+    drop(source);
+    assert_eq!(middles.len(), 2);
+    for (middle, expected) in middles.iter().zip(["integer", "bigint"]) {
+        let restored = store.fork(&["restore", "--to", middle], options());
+        let done = poll_async(LIMIT, || async {
+            (sql(&restored, "select distinct state from sys.jobs").await == ["succeeded"])
+                .then_some(())
+        });
+        done.await.expect("the job is resumed");
+        assert_eq!(sql(&restored, "select pg_typeof(a) from t where a = 2999").await, [expected]);
+        assert_intact(&restored);
+    }
+    let restored = store.fork(&["restore", "--to", &loading], options());
+    assert_eq!(
+        sql(&restored, "create table loaded (g int); select count(*) from loaded").await,
+        ["0"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_data_directory_is_backed_up_before_its_upgrade_is_finalized() {
+    let store = Store::directory();
+    let source = golden::open("format-4-objects", options());
+    succeeded(store.run(&source, &["cluster", "set"]));
+    archived(&source).await;
+    succeeded(quorate(&source, &["backup", "verify"]));
+    assert_eq!(forming::status(&source)["cluster_version"]["active"], 1);
+    drop(source);
+    let restored = store.fork(&["restore"], options());
+    for script in ["homes-use", "objects-use"] {
+        let expected =
+            std::fs::read_to_string(golden::path(&format!("{script}.out"))).expect("recorded");
+        assert_eq!(golden::transcript(&restored, script).await, expected);
+    }
+}
