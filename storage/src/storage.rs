@@ -79,7 +79,7 @@ impl Storage {
         options: StorageOptions,
     ) -> Result<Arc<Storage>, EngineError> {
         let stored = engine.get(Space::Meta, APPLIED_KEY)?;
-        let applied = match stored {
+        let mut applied = match stored {
             Some(bytes) => Applied::decode(&bytes)?,
             None => Applied::default(),
         };
@@ -88,6 +88,9 @@ impl Storage {
             None => Ok(Timestamp::ZERO),
         };
         let (horizon, loaded_at) = (timestamp(HORIZON_KEY)?, timestamp(LOADED_KEY)?);
+        // The horizon follows the in-memory watermark, which is stored only with the next transaction. Everything up to the
+        // horizon was written before it, and reads below it would fail.
+        applied.watermark = applied.watermark.max(horizon);
         tracing::info!(
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
             "storage opened"
