@@ -545,7 +545,9 @@ impl Adjudicator {
                 ShardStatus::Committed { tau_commit: *tau_commit }
             }
             Some(Record::Refused(refusal)) => match **refusal {
-                Refusal::TooOld { .. } | Refusal::Unavailable { .. } if !has_authority => {
+                Refusal::TooOld { .. } | Refusal::Unavailable { .. } | Refusal::DiskFull
+                    if !has_authority =>
+                {
                     ShardStatus::Unknown
                 }
                 _ => ShardStatus::NotCommitted,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use protocol::adjudication::VoteAnswer;
 use protocol::journal::{JournalEntry, JournalError, Leadership, Position};
-use protocol::transaction::Outcome;
+use protocol::transaction::{Outcome, Refusal};
 use protocol::{ClockReading, Timestamp, TransactionId};
 
 use crate::adjudicator::{
@@ -87,7 +87,7 @@ impl Adjudicator {
             }
             Err(JournalError::Full) => {
                 let (_, cargo) = self.in_flight.remove(index).expect("the index was just found");
-                self.not_appended(cargo, "no space is left for the journal (53100)", outputs);
+                self.refuse_cargo(cargo, "the disk is full", &Refusal::DiskFull, outputs);
             }
             Err(JournalError::Overloaded) => {
                 let (_, cargo) = self.in_flight.remove(index).expect("the index was just found");
@@ -125,15 +125,25 @@ impl Adjudicator {
 
     /// The journal took nothing. The keys stay in the memory as if written: nobody is harmed by that.
     fn not_appended(&mut self, cargo: Cargo, reason: &str, outputs: &mut Vec<Output>) {
+        self.refuse_cargo(cargo, reason, &unavailable(reason), outputs);
+    }
+
+    fn refuse_cargo(
+        &mut self,
+        cargo: Cargo,
+        reason: &str,
+        refusal: &Refusal,
+        outputs: &mut Vec<Output>,
+    ) {
         match cargo {
             Cargo::Ceiling(_) => {
                 self.raising = false;
                 self.fail_bumps(reason, outputs);
-                self.fail_waiting(|obstacle| obstacle == Obstacle::Ceiling, reason, outputs);
+                self.fail_waiting(|obstacle| obstacle == Obstacle::Ceiling, refusal, outputs);
             }
             Cargo::Transactions(all) => {
                 for one in all {
-                    let refusal = unavailable(reason);
+                    let refusal = refusal.clone();
                     self.end(
                         one.id,
                         Record::Refused(Box::new(refusal.clone())),
@@ -213,7 +223,7 @@ impl Adjudicator {
             self.orphans.pop_front();
         }
         self.abandon_all(reason, outputs);
-        self.fail_waiting(|_| true, reason, outputs);
+        self.fail_waiting(|_| true, &unavailable(reason), outputs);
         self.fail_bumps(reason, outputs);
         self.early_votes.clear();
         self.memory.clear();
@@ -224,7 +234,7 @@ impl Adjudicator {
     fn fail_waiting(
         &mut self,
         which: impl Fn(Obstacle) -> bool,
-        reason: &str,
+        refusal: &Refusal,
         outputs: &mut Vec<Output>,
     ) {
         let (fail, still): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut self.waiting)
@@ -236,10 +246,10 @@ impl Adjudicator {
             self.outcomes.withdraw(&waiter.id());
             match waiter {
                 Waiter::Commit(request) => {
-                    reply(outputs, request.id, Outcome::Refused(unavailable(reason)));
+                    reply(outputs, request.id, Outcome::Refused(refusal.clone()));
                 }
                 Waiter::Prepare(prepare) => {
-                    self.answer_prepare(&prepare, VoteAnswer::No(unavailable(reason)), outputs);
+                    self.answer_prepare(&prepare, VoteAnswer::No(refusal.clone()), outputs);
                 }
             }
         }

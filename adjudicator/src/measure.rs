@@ -70,7 +70,7 @@ impl Measure {
             Outcome::Refused(Refusal::TooOld { .. }) => &self.too_old,
             Outcome::Refused(Refusal::Fenced { .. }) => &self.fenced,
             Outcome::Refused(Refusal::Expired) => &self.expired,
-            Outcome::Refused(Refusal::Unavailable { .. }) => &self.unavailable,
+            Outcome::Refused(Refusal::Unavailable { .. } | Refusal::DiskFull) => &self.unavailable,
             // Refused before it reaches an adjudicator.
             Outcome::Refused(Refusal::KeyTooLong { .. }) => return,
         };

@@ -115,8 +115,7 @@ impl Commit for CommitService {
             .chain([size_of_additions(&request.additions)]);
         let now_ms = self.context.clock.now().latest.0 / 1_000_000;
         if !self.context.platform.has_space(sizes.sum::<usize>() as u64, now_ms) {
-            let reason = "the disk is full (53100)".to_owned();
-            let refused = Outcome::Refused(Refusal::Unavailable { reason });
+            let refused = Outcome::Refused(Refusal::DiskFull);
             return Box::pin(std::future::ready(refused));
         }
         if !self.context.membership.is_multi_node() {

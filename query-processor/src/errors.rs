@@ -76,7 +76,7 @@ pub fn from_refusal(
                 None => error,
             }
         }
-        Refusal::Unavailable { reason } if reason.contains("53100") => {
+        Refusal::DiskFull => {
             SqlError::new(sqlstate::DISK_FULL, "could not write to the journal: no space left")
                 .detail("The transaction was rolled back.")
                 .hint("Free disk space in the data directory. Writes resume automatically.")
@@ -219,4 +219,11 @@ pub fn unsupported(what: &str) -> SqlError {
 
 pub fn no_cursor(name: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
+}
+
+pub fn failed_portal(name: &str) -> SqlError {
+    SqlError::new(
+        sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("portal \"{name}\" cannot be run"),
+    )
 }

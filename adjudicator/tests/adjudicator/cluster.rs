@@ -284,7 +284,7 @@ async fn full_journal_refuses_and_leaves_the_shard_leading() {
     let setting = setting(1);
     *setting.journals[0].fail.lock() = Some(JournalError::Full);
     let outcome = setting.cluster.commit(setting.request(&[setting.key(0, 0)])).await;
-    assert!(matches!(outcome, Outcome::Refused(Refusal::Unavailable { .. })), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Refused(Refusal::DiskFull)), "{outcome:?}");
     committed(&setting.cluster.commit(setting.request(&[setting.key(0, 0)])).await);
 }
 

@@ -62,7 +62,7 @@ pub struct Coordinator {
 
 /// Whether a refusal settles all copies of a request, not only the one it answers.
 fn is_final(refusal: &Refusal) -> bool {
-    !matches!(refusal, Refusal::Unavailable { .. } | Refusal::TooOld { .. })
+    !matches!(refusal, Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. })
 }
 
 impl Coordinator {

@@ -147,6 +147,7 @@ pub struct DecidedWrite {
 
 /// Why a transaction was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum Refusal {
     /// A key changed since `tau_start`: 40001 (OC000).
     Data { table: TableId, key: Bytes, winner: Option<TransactionId> },
@@ -162,6 +163,32 @@ pub enum Refusal {
     Unavailable { reason: String },
     /// A key is too long for storage: 54000. Raised by the submitting node, and never sent to another.
     KeyTooLong { key_bytes: u64 },
+    /// The disk has no room for the commit: 53100.
+    DiskFull,
+}
+
+/// Cluster version 1 has no [`Refusal::DiskFull`]. It travels as `Unavailable` with this code in the reason.
+const DISK_FULL_CODE: &str = "(53100)";
+
+impl Serialize for Refusal {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Refusal::DiskFull => {
+                let reason = format!("the disk is full {DISK_FULL_CODE}");
+                Refusal::serialize(&Refusal::Unavailable { reason }, serializer)
+            }
+            other => Refusal::serialize(other, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Refusal {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Refusal, D::Error> {
+        Ok(match Refusal::deserialize(deserializer)? {
+            Refusal::Unavailable { reason } if reason.contains(DISK_FULL_CODE) => Refusal::DiskFull,
+            other => other,
+        })
+    }
 }
 
 /// How a commit ended.

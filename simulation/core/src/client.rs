@@ -328,13 +328,15 @@ impl World {
                     Refusal::TooOld { .. } => "refused: too old",
                     Refusal::KeyTooLong { .. } => "refused: key too long",
                     Refusal::Expired => "refused: votes expired",
-                    Refusal::Unavailable { .. } => "refused: unavailable",
+                    Refusal::Unavailable { .. } | Refusal::DiskFull => "refused: unavailable",
                     Refusal::Schema { .. } => "refused: definition",
                 });
                 // These two say nothing about other copies of the request. The coordinator knows of those that it
                 // sent; that a transport makes more is beyond the contract, and beyond what A1 says of such a refusal.
-                let of_this_copy =
-                    matches!(refusal, Refusal::Unavailable { .. } | Refusal::TooOld { .. });
+                let of_this_copy = matches!(
+                    refusal,
+                    Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. }
+                );
                 if of_this_copy && self.transactions[transaction].copied {
                     return self.complete(transaction, Status::Unknown, Told::Unknown);
                 }

@@ -120,7 +120,7 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
                         format!("{id} was acknowledged and is not durable"),
                     );
                 }
-                Outcome::Refused(Refusal::Unavailable { .. }) => {}
+                Outcome::Refused(Refusal::Unavailable { .. } | Refusal::DiskFull) => {}
                 // Of a successor, this says nothing about copies that its predecessor had. The coordinator knows which
                 // copies it has sent, unless the transport makes some of its own.
                 Outcome::Refused(Refusal::TooOld { .. })

@@ -73,7 +73,8 @@ fn conflict(refusal: &Refusal) -> Option<(&'static str, u32, Bytes, Option<Trans
         Refusal::TooOld { .. }
         | Refusal::Expired
         | Refusal::KeyTooLong { .. }
-        | Refusal::Unavailable { .. } => return None,
+        | Refusal::Unavailable { .. }
+        | Refusal::DiskFull => return None,
     })
 }
 

@@ -40,8 +40,7 @@ pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
 fn pause(refusal: &Refusal, took: Duration, tries_made: u32) -> Option<Duration> {
     match refusal {
         Refusal::Expired => Some(Duration::ZERO),
-        // A full disk is no matter of moments.
-        Refusal::Unavailable { reason } if reason.contains("53100") || took > SLOW_REFUSAL => None,
+        Refusal::Unavailable { .. } if took > SLOW_REFUSAL => None,
         Refusal::Unavailable { .. } => Some(PAUSE * (1 << tries_made)),
         _ => None,
     }
@@ -176,7 +175,7 @@ mod tests {
         let committed = Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, asked) = run(TRIES - 1, refusal("no leader"), committed.clone()).await;
         assert!(matches!(result, Ok(Timestamp(7))) && asked.len() == TRIES);
-        let (result, asked) = run(1, refusal("the disk is full (53100)"), committed).await;
+        let (result, asked) = run(1, Refusal::DiskFull, committed).await;
         assert!(result.is_err() && asked.len() == 1);
     }
 }
