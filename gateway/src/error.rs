@@ -5,32 +5,15 @@ use std::{fmt, io};
 use types::{Severity, SqlError, sqlstate};
 
 /// Why a gateway does not start or does not take a new identity: the operator must act.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
+    #[error("the listener cannot be used: {0}")]
     Listener(io::Error),
-    /// The system gives no more threads.
+    #[error("could not start connection threads: {0}")]
     Threads(io::Error),
-    /// Neither TLS nor `insecure`.
+    #[error("a gateway needs a TLS certificate unless it is insecure")]
     NoTls,
 }
-
-impl fmt::Display for GatewayError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            GatewayError::Listener(error) => {
-                write!(formatter, "the listener cannot be used: {error}")
-            }
-            GatewayError::Threads(error) => {
-                write!(formatter, "could not start connection threads: {error}")
-            }
-            GatewayError::NoTls => {
-                formatter.write_str("a gateway needs a TLS certificate unless it is insecure")
-            }
-        }
-    }
-}
-
-impl std::error::Error for GatewayError {}
 
 /// Why a connection ends before it is served.
 #[derive(Debug)]

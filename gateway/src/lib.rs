@@ -26,6 +26,7 @@ mod messages;
 mod negotiation;
 pub mod rules;
 pub mod service;
+mod socket_options;
 mod startup;
 mod threads;
 mod unconfirmed_login;

@@ -12,6 +12,7 @@ use futures::FutureExt;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use rand::TryRngCore;
 use runtime::clock::machine_time;
+use session::state::ServerFacts;
 use session::{
     CancelKey, CancelRegistry, ClientConnection, DatabaseTerms, Directory, Greet, RoleCredentials,
     Route, Served, SessionHandle, SessionState, StopReason,
@@ -24,15 +25,14 @@ use tokio_rustls::TlsAcceptor;
 use types::{Severity, SqlError, sqlstate};
 
 use crate::admission::{Admission, Candidate, Slot};
-use crate::authentication;
 use crate::config::{GatewayConfig, TlsIdentity};
 use crate::error::{Ended, GatewayError, fatal};
-use crate::messages;
 use crate::negotiation::{Peer, TlsOffer, Wanted};
 use crate::rules::{Proof, Rules, Visitor};
 use crate::startup::Startup;
 use crate::threads::ConnectionThreads;
 use crate::unconfirmed_login::{self, Login};
+use crate::{authentication, messages, socket_options};
 
 /// The setting by which drivers know a session that can only read.
 const STANDBY: &str = "in_hot_standby";
@@ -42,10 +42,6 @@ const EPOCH_2000_MICROS: i64 = 946_684_800_000_000;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long terminated sessions may take to say goodbye.
 const TERMINATE_GRACE: Duration = Duration::from_secs(5);
-/// A dead peer is noticed after about a minute of silence.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEPALIVE_PROBES: u32 = 3;
 /// After a fatal error so much, and for so long, is read and thrown away, so that the error is not lost to a reset.
 const LINGER_BYTES: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
@@ -66,6 +62,7 @@ enum Phase {
 struct Access {
     tls: Option<TlsOffer>,
     rules: Rules,
+    loaded_at: i64,
 }
 
 struct Shared {
@@ -79,6 +76,7 @@ struct Shared {
     next_process_id: AtomicI32,
     phase: watch::Sender<Phase>,
     threads: ConnectionThreads,
+    started_at: i64,
 }
 
 /// Where clients come in.
@@ -117,9 +115,11 @@ impl Gateway {
             ConnectionThreads::start(config.connection_threads).map_err(GatewayError::Threads)?;
         let shared = Arc::new(Shared {
             threads,
+            started_at: now_micros(),
             access: ArcSwap::from_pointee(Access {
                 tls: config.tls.as_ref().map(offer),
                 rules: config.rules.clone(),
+                loaded_at: now_micros(),
             }),
             admission: Arc::new(Admission::new(&config)),
             mock_secret: config.mock_secret.unwrap_or_else(rand::random),
@@ -138,7 +138,11 @@ impl Gateway {
 
     /// New connections see this certificate and follow these rules; running ones are not touched.
     pub fn reload(&self, identity: &TlsIdentity, rules: Rules) {
-        self.shared.access.store(Arc::new(Access { tls: Some(offer(identity)), rules }));
+        self.shared.access.store(Arc::new(Access {
+            tls: Some(offer(identity)),
+            rules,
+            loaded_at: now_micros(),
+        }));
     }
 
     /// Authenticated sessions.
@@ -197,9 +201,9 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
             continue;
         };
         metrics::counter!("quorate_connections_total", "outcome" => "accepted").increment(1);
-        set_options(&stream);
+        socket_options::set_defaults(&stream);
         let serving = Arc::clone(&shared);
-        let visit = Visit { address, reads_only };
+        let visit = Visit { address, local_address: stream.local_addr().ok(), reads_only };
         let spawned = shared
             .threads
             .spawn(stream, move |stream| connection(serving, stream, visit, candidate));
@@ -209,20 +213,11 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
     }
 }
 
-fn set_options(stream: &TcpStream) {
-    use rustix::net::sockopt;
-    // An option that the system does not know costs latency or a late notice, nothing more.
-    let _ = stream.set_nodelay(true);
-    let _ = sockopt::set_socket_keepalive(stream, true);
-    let _ = sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE);
-    let _ = sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL);
-    let _ = sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES);
-}
-
 /// Where a connection comes from, and where it came in.
 #[derive(Clone, Copy)]
 struct Visit {
     address: SocketAddr,
+    local_address: Option<SocketAddr>,
     reads_only: bool,
 }
 
@@ -293,6 +288,7 @@ async fn open(shared: &Shared, stream: TcpStream, visit: Visit) -> Option<Admitt
             let mut connection =
                 Box::new(ClientConnection::new(peer.into_stream()?, BytesMut::new()));
             connection.output = output;
+            connection.use_keepalive_setter(socket_options::set_keepalive);
             Some(Admitted { connection, state, session })
         }
         Ok(None) => None,
@@ -432,6 +428,7 @@ async fn log_in(
     state.client = Some(visit.address);
     state.tls = peer.tls.take().map(|encryption| encryption.name);
     state.started_at = now;
+    state.server = visit.local_address.map(|address| server_facts(shared, access, address));
     for (name, value) in &startup.settings {
         let (name, value) = (shared.config.validate)(name, value)?;
         state.settings.insert(name, value);
@@ -443,6 +440,19 @@ async fn log_in(
     state.reset_settings = state.settings.clone();
     shared.registry.logged_in(process_id, terms.oid);
     Ok((Box::new(state), session, role))
+}
+
+fn server_facts(shared: &Shared, access: &Access, address: SocketAddr) -> ServerFacts {
+    let config = &shared.config;
+    ServerFacts {
+        address,
+        started_at: shared.started_at,
+        configured_at: access.loaded_at,
+        offers_tls: access.tls.is_some(),
+        maximum_connections: config.maximum_connections,
+        reserved_connections: config.reserved_connections,
+        authentication_timeout_seconds: config.authentication_deadline.as_secs(),
+    }
 }
 
 fn now_micros() -> i64 {

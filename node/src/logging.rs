@@ -8,6 +8,8 @@ use tracing_subscriber::EnvFilter;
 pub fn start(level: &str) {
     // openraft warns of every heartbeat and vote that a dead node misses; the node says once that it is dead.
     let level = if level == "warn" { "warn,openraft=error" } else { level };
+    // Settings such as `log_statement` decide what the statement log gets.
+    let level = format!("statements=info,{level}");
     let filter = EnvFilter::try_from_env("QUORATE_LOG").unwrap_or_else(|_| EnvFilter::new(level));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let started = match std::io::stderr().is_terminal() {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use dashmap::DashMap;
 use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use protocol::journal::BoxFuture;
+use session::state::ServerFacts;
 use session::{ClientConnection, Greet, Served, SessionHandle, SessionState, StopReason};
 use types::{Severity, SqlError};
 
@@ -91,13 +92,23 @@ impl session::QueryProcessor for Processor {
     }
 }
 
+/// The read-only parameters that describe the gateway.
+fn server_settings(server: ServerFacts) -> [(String, String); 6] {
+    [
+        ("port", server.address.port().to_string()),
+        ("listen_addresses", server.address.ip().to_string()),
+        ("ssl", if server.offers_tls { "on" } else { "off" }.to_owned()),
+        ("max_connections", server.maximum_connections.to_string()),
+        ("superuser_reserved_connections", server.reserved_connections.to_string()),
+        ("authentication_timeout", server.authentication_timeout_seconds.to_string()),
+    ]
+    .map(|(name, value)| (name.to_owned(), value))
+}
+
 /// What `ALTER DATABASE … SET` and `ALTER ROLE … SET` say a session starts with; the role's before the database's, and
 /// what the client asked for before both. What does not hold is a warning.
-fn starting_settings(
-    services: &Services,
-    state: &mut SessionState,
-    superuser: bool,
-) -> Vec<SqlError> {
+fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlError> {
+    state.reset_settings.extend(state.server.into_iter().flat_map(server_settings));
     let Ok(catalog) = services.catalog_at(services.storage.watermark()) else { return Vec::new() };
     let database = catalog.database_by_name(&state.database);
     let role = catalog.role(state.session_user_oid);
@@ -109,7 +120,8 @@ fn starting_settings(
     let mut warnings = Vec::new();
     let mut starting = std::collections::BTreeMap::new();
     for (name, value) in of_database.chain(of_role).chain(of_both) {
-        match Settings::check(name, value, superuser) {
+        // Privileges were checked when the value was stored.
+        match Settings::check(name, value, true) {
             Ok((name, value)) => drop(starting.insert(name, value)),
             Err(error) => warnings.push(error.severity(Severity::Warning)),
         }
@@ -140,7 +152,7 @@ pub async fn serve(
     }
     let mut state = state;
     let refused = match greet {
-        Greet::NewSession => starting_settings(&services, &mut state, superuser),
+        Greet::NewSession => starting_settings(&services, &mut state),
         Greet::Resumed => Vec::new(),
     };
     let mut session =

@@ -1,5 +1,6 @@
 //! The client's socket with what was read from it and what is still to be sent.
 
+use std::any::Any;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -10,9 +11,9 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// A plain or TLS stream.
-pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait ByteStream: Any + AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+impl<T: Any + AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// The largest message a client may send after authentication: 64 MiB.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 64 << 20;
@@ -38,7 +39,21 @@ pub struct ClientConnection {
     pub output: BytesMut,
     /// Bytes of output that are on their way.
     sent: u64,
+    keepalive: Keepalive,
+    keepalive_setter: Option<KeepaliveSetter>,
 }
+
+/// The `tcp_*` settings of a session. Zero selects the gateway's default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Keepalive {
+    pub idle_seconds: u32,
+    pub interval_seconds: u32,
+    pub probes: u32,
+    pub user_timeout_millis: u32,
+}
+
+/// Sets the options on the socket under a stream, whose type only the gateway knows.
+pub type KeepaliveSetter = fn(&dyn Any, Keepalive);
 
 /// One message from the client: its type byte and its body.
 #[derive(Debug, Clone)]
@@ -98,7 +113,28 @@ fn maximum_bytes(kind: u8) -> usize {
 
 impl ClientConnection {
     pub fn new(stream: Box<dyn ByteStream>, input: BytesMut) -> ClientConnection {
-        ClientConnection { stream, input, output: BytesMut::new(), sent: 0, is_unflushed: false }
+        ClientConnection {
+            stream,
+            input,
+            output: BytesMut::new(),
+            sent: 0,
+            is_unflushed: false,
+            keepalive: Keepalive::default(),
+            keepalive_setter: None,
+        }
+    }
+
+    pub fn use_keepalive_setter(&mut self, setter: KeepaliveSetter) {
+        self.keepalive_setter = Some(setter);
+    }
+
+    /// Applies the options if they have changed and the stream is a client's socket.
+    pub fn set_keepalive(&mut self, keepalive: Keepalive) {
+        if std::mem::replace(&mut self.keepalive, keepalive) != keepalive
+            && let Some(setter) = self.keepalive_setter
+        {
+            setter(&*self.stream, keepalive);
+        }
     }
 
     /// Takes one whole message out of the buffer, if there is one.

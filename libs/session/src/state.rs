@@ -47,6 +47,21 @@ pub struct SessionState {
     /// The state of `random()`; `None` in a new session.
     pub random: Option<u64>,
     pub last_statement: Option<LastStatement>,
+    /// `None` in an internal session.
+    pub server: Option<ServerFacts>,
+}
+
+/// The gateway that admitted a session. Times are microseconds since 2000-01-01 UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerFacts {
+    pub address: SocketAddr,
+    pub started_at: i64,
+    /// When certificates and access rules were last loaded.
+    pub configured_at: i64,
+    pub offers_tls: bool,
+    pub maximum_connections: usize,
+    pub reserved_connections: usize,
+    pub authentication_timeout_seconds: u64,
 }
 
 /// What `pg_stat_activity` shows of an idle session. Times are microseconds since 2000-01-01 UTC.
@@ -136,6 +151,7 @@ impl SessionState {
             unnamed_cursors: 0,
             random: None,
             last_statement: None,
+            server: None,
         }
     }
 }

@@ -59,6 +59,8 @@ pub struct ErrorFields {
     pub column: Option<String>,
     pub data_type: Option<String>,
     pub constraint: Option<String>,
+    /// PostgreSQL's name for the reporting function, where drivers recognize an error by it.
+    pub routine: Option<&'static str>,
 }
 
 impl SqlError {
@@ -137,6 +139,11 @@ impl SqlError {
 
     pub fn constraint(mut self, constraint: impl Into<String>) -> SqlError {
         self.0.constraint = Some(constraint.into());
+        self
+    }
+
+    pub fn routine(mut self, routine: &'static str) -> SqlError {
+        self.0.routine = Some(routine);
         self
     }
 }

@@ -48,6 +48,9 @@ pub struct Formats {
     pub extra_float_digits: i32,
     /// The zone as named by `TimeZone`: an IANA name or a POSIX form.
     pub time_zone: String,
+    /// `array_nulls`: an unquoted NULL in an array literal is a null element.
+    pub array_nulls: bool,
+    pub quote_all_identifiers: bool,
 }
 
 impl Default for Formats {
@@ -59,6 +62,8 @@ impl Default for Formats {
             bytea_format: ByteaFormat::default(),
             extra_float_digits: 1,
             time_zone: "UTC".to_owned(),
+            array_nulls: true,
+            quote_all_identifiers: false,
         }
     }
 }

@@ -3,14 +3,10 @@
 //! The cursor's query gets a hidden column with the row key of each table. A query whose rows are not table rows, such as an
 //! aggregate, is left as it is and is not updatable.
 
-use std::collections::VecDeque;
-
 use catalog::RelationKind;
 use planner::CatalogView;
 use planner::plan::OutputColumn;
-use syntax::ast::{
-    ColumnRef, Distinct, Expr, FetchDirection, FromItem, Query, QueryBody, SelectItem, Statement,
-};
+use syntax::ast::{ColumnRef, Distinct, Expr, FromItem, Query, QueryBody, SelectItem, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors::no_cursor;
@@ -106,31 +102,19 @@ impl CursorPosition {
     pub fn outliving(self) -> CursorPosition {
         CursorPosition { held: true, ..self }
     }
-}
 
-/// Takes the keys off rows that a cursor gives, and says where it stands after them.
-pub fn take_keys(
-    rows: &mut VecDeque<Row>,
-    tables: &[Oid],
-    direction: FetchDirection,
-    held: bool,
-) -> CursorPosition {
-    let wanted = match direction {
-        FetchDirection::Forward(0) | FetchDirection::Backward(0) => 1,
-        FetchDirection::Forward(count) | FetchDirection::Backward(count) => count.unsigned_abs(),
-        FetchDirection::Absolute(_) | FetchDirection::Relative(_) => 1,
-    };
-    // Fewer than wanted: it went on to the end.
-    let is_on_row = rows.len() as u64 == wanted;
-    let width = rows.back().map_or(0, |row| row.len().saturating_sub(tables.len()));
-    let key = |datum: &Datum| match datum {
-        Datum::Bytea(key) => Some(key.to_vec()),
-        _ => None,
-    };
-    let keys = rows.back().map(|row| row[width..].iter().map(key).collect::<Vec<_>>());
-    let keys = keys.unwrap_or_else(|| vec![None; tables.len()]);
-    rows.iter_mut().for_each(|row| row.truncate(width));
-    CursorPosition { tables: tables.iter().copied().zip(keys).collect(), is_on_row, held }
+    /// On `row`, whose last columns are the keys of `tables`, or on no row.
+    pub fn at(row: Option<&Row>, tables: &[Oid], held: bool) -> CursorPosition {
+        let Some(row) = row else {
+            return CursorPosition { held, ..CursorPosition::before(tables) };
+        };
+        let key = |datum: &Datum| match datum {
+            Datum::Bytea(key) => Some(key.to_vec()),
+            _ => None,
+        };
+        let keys = row[row.len().saturating_sub(tables.len())..].iter().map(key);
+        CursorPosition { tables: tables.iter().copied().zip(keys).collect(), is_on_row: true, held }
+    }
 }
 
 impl CursorPosition {

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -24,17 +24,21 @@ use protocol::key::is_temporary;
 use protocol::storage::ScanCursor;
 use protocol::transaction::{Addition, Check, SchemaUse, Write};
 use session::SessionHandle;
+use types::charset::Charset;
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
+use crate::execution::identity;
 use crate::execution::lock_visibility::CatalogPin;
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Deadlines;
-use crate::services::Services;
 use crate::services::commit::CommitFailure;
-use crate::settings::{self, search_path};
+use crate::services::{Services, interruptible};
+use crate::settings::{self, Settings, search_path};
 use crate::statistics::usage::RelationUse;
+use crate::transaction::read_view::ReadView;
 use crate::transaction::{self, BULK_BYTES, Transaction};
+use crate::wire::values::ValueCodec;
 
 /// Rows between two looks at the clock.
 const INTERRUPT_PERIOD: u64 = 64;
@@ -75,6 +79,8 @@ pub struct StatementEnvironment {
     /// How often functions had changed the catalog when this was made.
     pub change_epoch: u64,
     pub(crate) catalog_pin: CatalogPin,
+    /// Set for the query of a cursor, which outlives its statement.
+    view: OnceLock<Arc<ReadView>>,
     interrupt_checks: AtomicU64,
     targets: Mutex<HashMap<Oid, Arc<Target>>>,
     /// Centres of indexes on vectors that this statement has made or read.
@@ -147,6 +153,7 @@ impl StatementEnvironment {
             transitions: Vec::new(),
             may_commit: scope.may_commit,
             catalog_pin: CatalogPin::default(),
+            view: OnceLock::new(),
             interrupt_checks: AtomicU64::new(0),
             targets: Mutex::default(),
             vector_lists: Mutex::default(),
@@ -158,8 +165,12 @@ impl StatementEnvironment {
     /// Fails if the statement was cancelled or ran out of time, now.
     pub fn check_interrupts_now(&self) -> SqlResult<()> {
         let now = Instant::now();
-        let deadlines =
-            Deadlines { statement: self.deadline, transaction: self.transaction_timeout };
+        // Each FETCH has its own timeout, which the governor enforces.
+        let statement = match self.view() {
+            Some(_) => interruptible::check_thread().map(|()| None)?,
+            None => self.deadline,
+        };
+        let deadlines = Deadlines { statement, transaction: self.transaction_timeout };
         deadlines.check(&self.handle, now)?;
         if now >= self.transaction_deadline {
             return Err(errors::transaction_too_old(self.services.config.transaction_age));
@@ -196,6 +207,19 @@ impl StatementEnvironment {
     /// What was told of touched relations was taken back.
     pub fn forget_touched(&self) {
         self.touched.lock().clear();
+    }
+
+    /// Hides the writes of later statements, for a query that stays open.
+    pub fn freeze(&self) {
+        self.view.get_or_init(|| self.transaction.open_view());
+    }
+
+    fn view(&self) -> Option<&ReadView> {
+        self.view.get().map(Arc::as_ref)
+    }
+
+    pub fn codec(&self, charset: Charset) -> ValueCodec<'_> {
+        ValueCodec::new(self, &self.catalog, charset)
     }
 }
 
@@ -277,7 +301,10 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn set_setting(&self, name: &str, value: &str, is_local: bool) -> SqlResult<String> {
-        let superuser = self.session.is_superuser();
+        if identity::is_identity(name) {
+            return self.set_identity(name, value, is_local).map(|()| value.to_owned());
+        }
+        let superuser = self.is_superuser();
         let value = self.session.with_settings(|settings| settings.completed(name, value));
         let (name, value) = settings::Settings::check(name, &value, superuser)?;
         let is_mode = self.change_transaction_mode(&name, &value)?;
@@ -550,15 +577,15 @@ impl Environment for StatementEnvironment {
     }
 
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.transaction.get(key)
+        self.transaction.get_in(self.view(), key)
     }
 
     fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
-        self.transaction.multi_get(keys)
+        self.transaction.multi_get(self.view(), keys)
     }
 
     fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
-        self.transaction.scan(request, false)
+        self.transaction.scan_in(self.view(), request, false)
     }
 
     fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
@@ -689,7 +716,20 @@ impl Environment for StatementEnvironment {
     }
 
     fn memory_budget(&self) -> usize {
-        self.services.config.query_memory
+        // Not every operator can spill, so `work_mem` only raises the budget.
+        let work_mem = self.session.with_settings(Settings::work_mem_bytes);
+        self.services
+            .config
+            .query_memory
+            .max(work_mem.min(limits::Budget::installed().statement_bytes / 2))
+    }
+
+    fn spill_quota(&self) -> Option<executor::spill::SpillQuota> {
+        self.session.spill_quota()
+    }
+
+    fn is_replica(&self) -> bool {
+        self.session.with_settings(Settings::is_replica)
     }
 
     fn spill_directory(&self) -> &Path {

@@ -6,6 +6,7 @@ mod domains;
 pub(crate) mod environment;
 pub(crate) mod explain;
 pub(crate) mod expressions;
+pub(crate) mod identity;
 pub(crate) mod lock_visibility;
 mod peers;
 pub(crate) mod prepared;

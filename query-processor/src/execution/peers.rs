@@ -35,6 +35,8 @@ impl StatementEnvironment {
     /// Whether the signal reached the session.
     pub fn signal_session(&self, process_id: i32, signal: Signal) -> SqlResult<bool> {
         let replies = self.ask_and_warn(Request::Signal { process_id, signal })?;
+        // The session may have signalled itself.
+        self.check_interrupts_now()?;
         Ok(replies.responses.iter().any(|response| matches!(response, Response::Signalled(true))))
     }
 

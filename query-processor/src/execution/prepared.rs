@@ -1,16 +1,17 @@
 //! Prepared statements and their cached plans.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
-use catalog::Catalog;
+use catalog::{Catalog, Relation, RelationKind};
 use parking_lot::Mutex;
 use planner::plan::OutputColumn;
 use syntax::ast::Statement;
 use types::oid::TEXT;
-use types::{Oid, SqlResult, SqlType};
+use types::{Oid, SqlError, SqlResult, SqlType, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::settings::Settings;
 use crate::statistics::usage::{Counters, Usage};
 
 /// Rows asked of the executor at a time.
@@ -34,6 +35,7 @@ pub struct Prepared {
     plan: Mutex<Option<CachedPlan>>,
     /// The plan was made for fixed parameter types, which a new Parse might infer differently.
     replanned: AtomicBool,
+    executions: AtomicI64,
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
@@ -74,6 +76,7 @@ impl Prepared {
             without_parameters: false,
             plan: Mutex::new(None),
             replanned: AtomicBool::new(false),
+            executions: AtomicI64::new(0),
             counters: Mutex::new(None),
         }
     }
@@ -102,6 +105,14 @@ impl Prepared {
     pub fn without_parameters(mut self) -> Prepared {
         self.without_parameters = true;
         self
+    }
+
+    pub fn count_execution(&self) {
+        self.executions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn executions(&self) -> i64 {
+        self.executions.load(Ordering::Relaxed)
     }
 
     /// The last plan, if nothing that it depends on has changed.
@@ -172,7 +183,29 @@ pub fn plan(
     };
     let planned = planner::plan_statement(statement, environment, &options)?;
     crate::execution::privileges::check(&planned, environment)?;
+    check_view_access(&planned, environment)?;
     Ok(planned)
+}
+
+/// `pg_dump` restricts access to views, so that a table replaced by a view cannot run code as the dumping role.
+fn check_view_access(
+    plan: &planner::plan::Statement,
+    environment: &StatementEnvironment,
+) -> SqlResult<()> {
+    let is_restricted = |settings: &Settings| {
+        settings.get("restrict_nonsystem_relation_kind").is_some_and(|kinds| kinds.contains("view"))
+    };
+    let is_user_view = |relation: &Relation| {
+        relation.kind == RelationKind::View && relation.oid >= types::oid::FIRST_USER_OID
+    };
+    match plan.relations.iter().find(|used| is_user_view(&used.relation)) {
+        Some(view) if environment.session.with_settings(is_restricted) => {
+            let message =
+                format!("access to non-system view \"{}\" is restricted", view.relation.name);
+            Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Whether the planner takes the statement: it reads or changes rows.

@@ -1,13 +1,15 @@
 //! The session state that running statements share with the connection task: settings, role, notices and `currval`.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use catalog::{Catalog, CursorRow, PreparedRow};
+use executor::spill::SpillQuota;
 use parking_lot::Mutex;
 use planner::optimize::cost;
 use session::SessionState;
+use session::state::ServerFacts;
 use types::{Oid, SqlError, SqlResult};
 
 use crate::execution::current_of::CursorPosition;
@@ -15,7 +17,7 @@ use crate::execution::routines::session_requests::{Changed, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
 use crate::services::outcome::Xid;
-use crate::settings::{REPORTED, Settings, mode_defaulted_by};
+use crate::settings::{IDENTITY, REPORTED, Settings, mode_defaulted_by};
 
 /// Notices kept for one statement; more are dropped.
 const MAXIMUM_NOTICES: usize = 1_000;
@@ -28,7 +30,6 @@ struct Inner {
     /// What to restore if the transaction (or back to a savepoint) rolls back.
     undo: Vec<Undo>,
     current_user: (Oid, Arc<str>),
-    superuser: bool,
     notices: Vec<SqlError>,
     sequence_values: BTreeMap<Oid, i64>,
     last_sequence: Option<Oid>,
@@ -96,7 +97,10 @@ impl Inner {
 pub struct SessionCell {
     database: String,
     mailbox: Arc<Mailbox>,
-    session_user: (Oid, String),
+    /// The role that authenticated.
+    login: (Oid, String),
+    server: Option<ServerFacts>,
+    spilled_bytes: Arc<AtomicU64>,
     inner: Mutex<Inner>,
     requester: Mutex<Option<Requester>>,
     pub temporary: TemporaryObjects,
@@ -110,15 +114,19 @@ pub struct SessionCell {
 
 impl SessionCell {
     pub fn new(state: &SessionState, superuser: bool, mailbox: Arc<Mailbox>) -> SessionCell {
+        let mut reset = state.reset_settings.clone();
+        let identity = [state.session_user.as_str(), "none", if superuser { "on" } else { "off" }];
+        reset.extend(IDENTITY.map(str::to_owned).into_iter().zip(identity.map(str::to_owned)));
         SessionCell {
             database: state.database.clone(),
             mailbox,
-            session_user: (state.session_user_oid, state.session_user.clone()),
+            login: (state.session_user_oid, state.session_user.clone()),
+            server: state.server,
+            spilled_bytes: Arc::default(),
             inner: Mutex::new(Inner {
-                settings: Settings::new(state.settings.clone(), state.reset_settings.clone()),
+                settings: Settings::new(state.settings.clone(), reset),
                 undo: Vec::new(),
                 current_user: (state.current_user_oid, state.current_user.as_str().into()),
-                superuser,
                 notices: Vec::new(),
                 sequence_values: state.sequence_values.clone(),
                 last_sequence: state.last_sequence,
@@ -166,11 +174,27 @@ impl SessionCell {
     }
 
     pub fn session_user(&self) -> String {
-        self.session_user.1.clone()
+        self.with_settings(|settings| {
+            settings.get("session_authorization").unwrap_or_default().to_owned()
+        })
     }
 
-    pub fn session_user_oid(&self) -> Oid {
-        self.session_user.0
+    pub fn login(&self) -> (Oid, &str) {
+        (self.login.0, &self.login.1)
+    }
+
+    pub fn server(&self) -> Option<ServerFacts> {
+        self.server
+    }
+
+    pub fn spill_quota(&self) -> Option<SpillQuota> {
+        let kibibytes =
+            u64::try_from(self.with_settings(|settings| settings.integer("temp_file_limit")))
+                .ok()?;
+        Some(SpillQuota {
+            limit_bytes: kibibytes << 10,
+            used_bytes: Arc::clone(&self.spilled_bytes),
+        })
     }
 
     pub fn current_user(&self) -> (Oid, Arc<str>) {
@@ -207,7 +231,7 @@ impl SessionCell {
     }
 
     pub fn is_superuser(&self) -> bool {
-        self.inner.lock().superuser
+        self.with_settings(|settings| settings.is_on("is_superuser"))
     }
 
     pub fn with_settings<T>(&self, read: impl FnOnce(&Settings) -> T) -> T {
@@ -420,26 +444,22 @@ impl SessionCell {
         self.inner.lock().cursors.clone()
     }
 
-    /// Settings that clients are told of and that differ from what they were told last.
-    pub fn take_reports(&self) -> Vec<(&'static str, String)> {
+    /// Settings that clients are told of and that differ from what they were told last; `None` if no setting has changed.
+    pub fn take_reports(&self) -> Option<Vec<(&'static str, String)>> {
         let mut inner = self.inner.lock();
         let epoch = inner.settings.epoch();
         let mut changed = Vec::new();
         if inner.reported_epoch.replace(epoch) == Some(epoch) {
-            return changed;
+            return None;
         }
         for name in REPORTED {
-            let value = match *name {
-                "is_superuser" => if inner.superuser { "on" } else { "off" }.to_owned(),
-                "session_authorization" => self.session_user.1.clone(),
-                _ => inner.settings.get(name).unwrap_or_default().to_owned(),
-            };
+            let value = inner.settings.get(name).unwrap_or_default().to_owned();
             if inner.reported.get(name) != Some(&value) {
                 inner.reported.insert(name, value.clone());
                 changed.push((*name, value));
             }
         }
-        changed
+        Some(changed)
     }
 
     /// The client knows these values already, from the query processor before this one.
@@ -477,9 +497,9 @@ mod tests {
     #[test]
     fn clients_are_told_once() {
         let cell = cell();
-        assert_eq!(cell.take_reports().len(), REPORTED.len());
-        assert!(cell.take_reports().is_empty());
+        assert_eq!(cell.take_reports().unwrap_or_default().len(), REPORTED.len());
+        assert!(cell.take_reports().unwrap_or_default().is_empty());
         cell.set("application_name", Some("x".to_owned()), false);
-        assert_eq!(cell.take_reports(), [("application_name", "x".to_owned())]);
+        assert_eq!(cell.take_reports().unwrap_or_default(), [("application_name", "x".to_owned())]);
     }
 }

@@ -4,15 +4,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use catalog::system::Server;
 use catalog::{
-    AdvisoryKey, AdvisoryLock, AdvisoryRequest, CursorRow, PreparedRow, SessionActivity,
+    AdvisoryKey, AdvisoryLock, AdvisoryRequest, Catalog, CursorRow, PreparedRow, SessionActivity,
     SettingRow, SystemContext,
 };
 use protocol::TableId;
+use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::storage::{Direction, ScanRequest};
+use session::state::ServerFacts;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
+use crate::errors;
 use crate::execution::ddl::job_record;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::prepared::BATCH_ROWS;
 use crate::execution::statistics_views;
 use crate::services::advisory::{HeldLock, LockRequest, Mode, Waiter};
 use crate::services::outcome::Xid;
@@ -78,7 +84,48 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
-        self.services.node.stored_bytes(table, index)
+        // The node stops counting in a large table, whose size ANALYZE knows.
+        let relation = self.catalog.relation_of_table(table).filter(|_| index.is_none());
+        let analyzed = relation.and_then(|relation| self.analyzed(relation.oid));
+        match self.services.node.stored_bytes(table, index) {
+            0 => 0,
+            counted => counted.max(analyzed.map_or(0, |found| found.statistics.size_bytes as u64)),
+        }
+    }
+
+    fn measure_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
+        let start = prefix(table, index.unwrap_or(PRIMARY_INDEX)).to_vec();
+        let end = prefix_end(&start).expect("not the last table").into();
+        let request = ScanRequest {
+            start: start.into(),
+            end,
+            tau: self.services.storage.watermark(),
+            direction: Direction::Ascending,
+            filter: None,
+            limit: None,
+        };
+        let mut cursor = self.services.storage.scan(request).map_err(errors::from_read)?;
+        let mut bytes = 0;
+        loop {
+            limits::check();
+            self.check_interrupts_now()?;
+            let visited = cursor.visit(BATCH_ROWS, &mut |key, value| {
+                bytes += (key.len() + value.len()) as u64;
+                Ok(())
+            });
+            if !visited.map_err(errors::from_read)?.more {
+                return Ok(bytes);
+            }
+        }
+    }
+
+    fn database_catalog(&self, database: Oid) -> SqlResult<Option<Arc<Catalog>>> {
+        self.services.catalog_of(database, self.transaction.tau_start()).map(Some)
+    }
+
+    fn server(&self) -> Option<Server> {
+        let ServerFacts { address, started_at, configured_at, .. } = self.session.server()?;
+        Some(Server { address, started_at, configured_at })
     }
 
     fn estimated_rows(&self, relation: Oid) -> f64 {
@@ -244,7 +291,8 @@ impl SystemContext for StatementEnvironment {
             | "conflicts"
             | "pg_stat_statements"
             | "pg_stat_statements_info"
-            | "relation_use" => {
+            | "relation_use"
+            | "database_use" => {
                 let rows = self.services.shared.monitor.view_rows(&self.services, relation);
                 rows.map(|rows| match relation {
                     "pg_stat_statements" => statistics_views::visible_statements(self, rows),

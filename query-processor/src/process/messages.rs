@@ -26,7 +26,7 @@ use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of everything in this file.
-const NUMBER: u32 = 5;
+const NUMBER: u32 = 6;
 /// The longest message: a commit of 64 MiB in a million keys fits.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 256 << 20;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);

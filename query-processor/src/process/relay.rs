@@ -14,6 +14,7 @@ use session::{ClientConnection, Greet, Served, SessionHandle, SessionState, Stop
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use types::charset::Charset;
 use types::{Severity, SqlError, sqlstate};
 
 use crate::errors::{self, panicked};
@@ -24,6 +25,7 @@ use crate::process::messages::{Call, NodeProgress, Opening};
 use crate::process::rpc::encode;
 use crate::services::notifications::Mailbox;
 use crate::session::state_sync::StateUpdate;
+use crate::settings::Settings;
 use crate::wire;
 
 /// Bytes that are kept for another processor; a longer message goes to one only.
@@ -108,6 +110,7 @@ struct Relay {
     is_terminated: bool,
     /// The last stop that the processor was told of.
     stop: StopReason,
+    charset: Charset,
 }
 
 /// Gone from the processor's sessions when dropped.
@@ -162,7 +165,9 @@ pub async fn serve(
         hold: None,
         is_terminated: false,
         stop: StopReason::None,
+        charset: Charset::UTF8,
     };
+    relay.apply_settings();
     let end = match relay.run().await {
         Ok(end) => end,
         Err(error) => {
@@ -204,6 +209,15 @@ async fn send_control(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io
 }
 
 impl Relay {
+    /// The node owns the socket and writes notifications, so it follows these settings itself.
+    fn apply_settings(&mut self) {
+        let settings =
+            Settings::new(self.state.settings.clone(), self.state.reset_settings.clone())
+                .connection();
+        self.charset = settings.charset;
+        self.connection.set_keepalive(settings.keepalive);
+    }
+
     /// Whether another processor could go on now without anybody noticing.
     fn is_idle(&self) -> bool {
         self.has_been_idle && self.hold.is_none()
@@ -219,13 +233,18 @@ impl Relay {
                     Frame::Closed => return Ok(End::Closed),
                 }
             }
-            self.forward()?;
+            self.forward();
             let is_idle = self.is_idle();
             if self.is_terminated {
                 return Ok(End::Closed);
             }
             if is_idle && self.handle.stop_reason() != StopReason::None {
-                wire::error(&mut self.connection.output, &errors::admin_shutdown(), "");
+                wire::error(
+                    &mut self.connection.output,
+                    &errors::admin_shutdown(),
+                    "",
+                    self.charset,
+                );
                 return Ok(End::Closed);
             }
             if is_idle && (*draining.borrow_and_update() || *self.child.ended.borrow()) {
@@ -248,7 +267,10 @@ impl Relay {
                     self.pass_signals().await?;
                 }
                 written = write(&mut self.writer, &mut self.outgoing), if !self.outgoing.is_empty() => {
-                    written?;
+                    // A processor that refuses a large message stops reading, but its error is still to be relayed.
+                    if written.is_err() {
+                        self.writer = None;
+                    }
                 }
                 read = self.reader.read_buf(&mut self.frames.incoming), if has_room => {
                     if read? == 0 {
@@ -267,9 +289,9 @@ impl Relay {
     }
 
     /// What the client has sent goes to the processor, with how far storage is by now.
-    fn forward(&mut self) -> io::Result<()> {
+    fn forward(&mut self) {
         if self.connection.unread() == 0 || self.outgoing.len() >= WAITING_BYTES {
-            return Ok(());
+            return;
         }
         let bytes = self.connection.take_input();
         self.unanswered.sent(&bytes);
@@ -280,21 +302,22 @@ impl Relay {
         }
         put_input(&mut self.outgoing, NodeProgress::now(&self.child.services), &bytes);
         // Nearly always there is room, and the processor begins at once.
-        if let Some(writer) = &self.writer {
-            match writer.try_write(&self.outgoing) {
-                Ok(count) => self.outgoing.advance(count),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
+        if let Some(writer) = &self.writer
+            && let Ok(count) = writer.try_write(&self.outgoing)
+        {
+            self.outgoing.advance(count);
         }
-        Ok(())
     }
 
     /// The session is idle: this is what it is now, and what its client is told of that.
     fn update(&mut self, update: StateUpdate, bytes: &[u8]) -> io::Result<()> {
         self.unanswered.answered(update.taken)?;
         let commits = update.commits;
+        let has_settings = update.settings.is_some();
         update.apply(&mut self.state);
+        if has_settings {
+            self.apply_settings();
+        }
         self.has_been_idle = true;
         // The next one may be under way already.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
@@ -321,11 +344,11 @@ impl Relay {
         match mailbox.take() {
             Ok(waiting) => {
                 for one in waiting {
-                    wire::notification(&mut self.connection.output, one);
+                    wire::notification(&mut self.connection.output, &one, self.charset);
                 }
             }
             Err(error) => {
-                wire::error(&mut self.connection.output, &error, "");
+                wire::error(&mut self.connection.output, &error, "", self.charset);
                 self.is_terminated = true;
             }
         }
@@ -370,7 +393,7 @@ impl Relay {
             let error = error.severity(Severity::Fatal);
             // In the middle of a message nothing can be said.
             if !self.frames.is_halfway() {
-                wire::error(&mut self.connection.output, &error, "");
+                wire::error(&mut self.connection.output, &error, "", self.charset);
             }
         }
         TemporaryObjects::of(&self.state).discard_rows(&self.child.services);

@@ -1,9 +1,8 @@
 //! Decodes the fields of a frontend message.
 
 use bytes::{Buf, BytesMut};
+use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
-
-use crate::wire;
 
 pub fn protocol_violation(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::PROTOCOL_VIOLATION, message)
@@ -12,11 +11,12 @@ pub fn protocol_violation(message: impl Into<String>) -> SqlError {
 /// Reads a message's fields from its own bytes.
 pub struct Body {
     bytes: BytesMut,
+    charset: Charset,
 }
 
 impl Body {
-    pub fn new(bytes: BytesMut) -> Body {
-        Body { bytes }
+    pub fn new(bytes: BytesMut, charset: Charset) -> Body {
+        Body { bytes, charset }
     }
 
     fn short() -> SqlError {
@@ -35,7 +35,7 @@ impl Body {
             .iter()
             .position(|byte| *byte == 0)
             .ok_or_else(|| protocol_violation("invalid string in message"))?;
-        let text = wire::utf8(&self.bytes[..end])?.to_owned();
+        let text = self.charset.decode(&self.bytes[..end])?.into_owned();
         self.bytes.advance(end + 1);
         Ok(text)
     }
@@ -70,6 +70,22 @@ impl Body {
             return Err(Self::short());
         }
         Ok(self.bytes.split_to(length))
+    }
+
+    /// A counted list of format codes.
+    pub fn formats(&mut self) -> SqlResult<Vec<i16>> {
+        (0..self.count()?).map(|_| self.i16()).collect()
+    }
+
+    /// A counted list of values, each behind its length; `None` is NULL.
+    pub fn values(&mut self) -> SqlResult<Vec<Option<BytesMut>>> {
+        (0..self.count()?)
+            .map(|_| match self.i32()? {
+                -1 => Ok(None),
+                ..0 => Err(protocol_violation("invalid message format")),
+                length => self.take(length as usize).map(Some),
+            })
+            .collect()
     }
 
     /// Nothing may be left over.

@@ -1,5 +1,6 @@
 //! The extended query protocol: Parse, Bind, Describe, Execute and Close.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -9,17 +10,19 @@ use pgwire::messages::extendedquery::{
     BindComplete, CloseComplete, ParseComplete, PortalSuspended,
 };
 use pgwire::messages::response::EmptyQueryResponse;
-use syntax::ast::Statement;
-use types::{SqlError, SqlResult, sqlstate};
+use syntax::ast::{self, Statement};
+use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{self, guarded};
 use crate::execution::current_of::shown;
+use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, BATCH_ROWS, Prepared};
 use crate::protocol::body::{Body, protocol_violation};
 use crate::session::Session;
 use crate::session::portal::{Portal, PortalState, Running, Source};
 use crate::session::retry::{RETRY_BUDGET, RetryableStatement};
 use crate::statements::Answer;
+use crate::statements::arguments::Arguments;
 use crate::wire::{self, Format};
 
 /// CloseComplete, which drivers let follow an answer.
@@ -28,11 +31,11 @@ const CLOSE_COMPLETE: [u8; 5] = [b'3', 0, 0, 0, 4];
 impl Session {
     pub async fn parse_message(&mut self, mut body: Body) -> SqlResult<()> {
         let name = body.string()?;
-        let text: Arc<str> = Arc::from(body.string()?);
+        let text = self.sql_text(body.string()?);
         let count = body.count()?;
         let mut types = Vec::new();
         for _ in 0..count {
-            types.push(body.i32()? as types::Oid);
+            types.push(types::oid::from_stored(body.i32()? as types::Oid));
         }
         body.end()?;
         let result = self.parse_statement(&name, &text, types).await;
@@ -105,26 +108,7 @@ impl Session {
     pub async fn bind_message(&mut self, mut body: Body) -> SqlResult<()> {
         let portal_name = body.string()?;
         let statement_name = body.string()?;
-        let mut formats = Vec::new();
-        for _ in 0..body.count()? {
-            formats.push(body.i16()?);
-        }
-        let count = body.count()?;
-        let mut values: Vec<Option<BytesMut>> = Vec::new();
-        for _ in 0..count {
-            match body.i32()? {
-                -1 => values.push(None),
-                length => {
-                    let length = usize::try_from(length)
-                        .map_err(|_| protocol_violation("invalid message format"))?;
-                    values.push(Some(body.take(length)?));
-                }
-            }
-        }
-        let mut results = Vec::new();
-        for _ in 0..body.count()? {
-            results.push(body.i16()?);
-        }
+        let (formats, values, results) = (body.formats()?, body.values()?, body.formats()?);
         body.end()?;
         let prepared = self.prepared(&statement_name).await?;
         let text = Arc::clone(&prepared.text);
@@ -163,27 +147,13 @@ impl Session {
         if let Some(statement) = &prepared.statement {
             self.choose_age(statement).await?;
         }
-        let formats = wire::expand_formats(&formats, values.len(), "parameter")?;
         let parameters = if values.is_empty() {
+            wire::expand_formats(&formats, 0, "parameter")?;
             Vec::new()
         } else {
             let environment = self.reused_environment().await?;
             self.extended_query.keep_environment(Some(Arc::clone(&environment)));
-            guarded(|| {
-                values
-                    .iter()
-                    .enumerate()
-                    .map(|(number, value)| {
-                        wire::parameter(
-                            &*environment,
-                            number,
-                            prepared.parameters[number],
-                            formats[number],
-                            value.as_deref(),
-                        )
-                    })
-                    .collect::<SqlResult<Vec<_>>>()
-            })?
+            self.decode_parameters(&environment, &prepared, &formats, &values)?
         };
         if let Some(columns) = &prepared.columns {
             wire::expand_formats(&results, columns.len(), "result")?;
@@ -198,10 +168,31 @@ impl Session {
             position: 0,
             kept: None,
             tables: Vec::new(),
+            savepoint_depth: self.savepoint_depth(),
         });
         self.portals.insert(portal_name, portal);
         wire::put(&mut self.connection.output, &BindComplete::new());
         Ok(())
+    }
+
+    pub(super) fn decode_parameters(
+        &self,
+        environment: &StatementEnvironment,
+        prepared: &Prepared,
+        formats: &[i16],
+        values: &[Option<BytesMut>],
+    ) -> SqlResult<Vec<Datum>> {
+        let formats = wire::expand_formats(formats, values.len(), "parameter")?;
+        let codec = environment.codec(self.charset());
+        let decode = |(index, value): (usize, &Option<BytesMut>)| {
+            let Some(bytes) = value else { return Ok(Datum::Null) };
+            codec.read(prepared.parameters[index], formats[index], bytes).map_err(|mut error| {
+                let context = || format!("unnamed portal parameter ${}", index + 1);
+                error.fields_mut().context.get_or_insert_with(context);
+                error
+            })
+        };
+        guarded(|| values.iter().enumerate().map(decode).collect())
     }
 
     pub async fn describe_message(&mut self, mut body: Body) -> SqlResult<()> {
@@ -216,7 +207,7 @@ impl Session {
                 match &prepared.columns {
                     Some(columns) if prepared.answers_rows() => {
                         let formats = vec![Format::Text; columns.len()];
-                        wire::row_description(&mut self.connection.output, columns, &formats);
+                        self.send_row_description(columns, &formats)?;
                     }
                     _ => wire::put(&mut self.connection.output, &NoData::new()),
                 }
@@ -228,7 +219,13 @@ impl Session {
                         let columns = shown(columns, &portal.tables);
                         let formats =
                             wire::expand_formats(&portal.formats, columns.len(), "result")?;
-                        wire::row_description(&mut self.connection.output, columns, &formats);
+                        let charset = self.charset();
+                        wire::row_description(
+                            &mut self.connection.output,
+                            columns,
+                            &formats,
+                            charset,
+                        )?;
                     }
                     _ => wire::put(&mut self.connection.output, &NoData::new()),
                 }
@@ -248,6 +245,16 @@ impl Session {
         body.end()?;
         // Zero and below is "no limit", as PostgreSQL takes it; the limit is never used to reserve memory.
         let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
+        match self.portals.get(&name) {
+            Some(portal) if matches!(portal.state, PortalState::Failed) => {
+                self.check_not_failed()?;
+                return Err(errors::failed_portal(&name));
+            }
+            Some(portal) if portal.is_cursor => {
+                return Box::pin(self.execute_cursor(name, limit)).await;
+            }
+            _ => {}
+        }
         let mut portal = self.portals.remove(&name).ok_or_else(|| no_portal(&name))?;
         let text = Arc::clone(&portal.prepared.text);
         let block_before = self.block.is_some();
@@ -257,9 +264,39 @@ impl Session {
             Ok(()) if self.block.is_some() || !block_before => {
                 self.portals.insert(name, portal);
             }
+            Err(_) if self.in_explicit_block() => {
+                if self.check_not_failed().is_ok() {
+                    portal.state = PortalState::Failed;
+                }
+                self.portals.insert(name, portal);
+            }
             _ => {}
         }
         self.located(result, &text)
+    }
+
+    /// Execute on a declared cursor is a FETCH.
+    async fn execute_cursor(&mut self, cursor: String, limit: Option<usize>) -> SqlResult<()> {
+        self.check_not_failed()?;
+        self.retry.begin_execute();
+        let formats =
+            self.portals.get(&cursor).map(|portal| portal.formats.clone()).unwrap_or_default();
+        let direction = ast::FetchDirection::Forward(limit.map_or(i64::MAX, |limit| limit as i64));
+        let fetch = ast::Fetch { is_move: false, cursor, direction, location: 0 };
+        let Answer::Rows { columns, mut rows, .. } = self.fetch(&fetch).await? else {
+            return Ok(());
+        };
+        let (environment, formats) =
+            (self.environment().await?, wire::expand_formats(&formats, columns.len(), "result")?);
+        let source = Source::Rows { rows: VecDeque::new(), tag: String::new(), counts: false };
+        self.send_rows(&Running { columns, formats, environment, source }, rows.make_contiguous())
+            .await?;
+        self.statement_succeeded();
+        match Some(rows.len()) == limit {
+            true => wire::put(&mut self.connection.output, &PortalSuspended::new()),
+            false => self.complete(&format!("SELECT {}", rows.len())),
+        }
+        Ok(())
     }
 
     async fn execute_portal(&mut self, portal: &mut Portal, limit: Option<usize>) -> SqlResult<()> {
@@ -307,7 +344,7 @@ impl Session {
         let state = std::mem::replace(&mut portal.state, PortalState::Finished);
         let running = match state {
             PortalState::Running(running) => running,
-            PortalState::Finished => {
+            PortalState::Finished | PortalState::Failed => {
                 wire::command_complete(&mut self.connection.output, "SELECT 0");
                 return Ok(());
             }
@@ -347,7 +384,8 @@ impl Session {
             Box::pin(crate::statements::copy::run(self, copy, &prepared.text)).await?;
             return Ok(None);
         }
-        match Box::pin(self.utility(statement, &prepared.text)).await? {
+        let arguments = Arguments::new(prepared, parameters);
+        match Box::pin(self.utility_with(statement, &prepared.text, arguments)).await? {
             Answer::Tag(tag) => {
                 self.complete_utility(&tag);
                 Ok(None)
@@ -389,6 +427,7 @@ impl Session {
                 *remaining -= step.rows.len().min(*remaining);
                 if *remaining == 0 {
                     self.statement_succeeded();
+                    running.environment.freeze();
                     portal.state = PortalState::Running(running);
                     wire::put(&mut self.connection.output, &PortalSuspended::new());
                     return Ok(());

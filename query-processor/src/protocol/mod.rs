@@ -5,6 +5,8 @@
 
 mod body;
 mod extended_query;
+mod function_call;
+mod legacy_strings;
 mod simple_query;
 
 use std::panic::AssertUnwindSafe;
@@ -74,7 +76,7 @@ impl Session {
                 continue;
             }
             awaits_sync = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C')
-                || (awaits_sync && !matches!(frame.kind, b'S' | b'Q'));
+                || (awaits_sync && !matches!(frame.kind, b'S' | b'Q' | b'F'));
             // A panic outside of planning and execution, too, ends this session only.
             let answered = AssertUnwindSafe(self.message(frame)).catch_unwind().await;
             match answered.unwrap_or_else(|_| Err(panicked())) {
@@ -227,24 +229,30 @@ impl Session {
 
     async fn message(&mut self, frame: Frame) -> SqlResult<Next> {
         self.restart_limits();
-        let mut body = Body::new(frame.body);
+        let began = self.begin_log_entry();
+        let mut body = Body::new(frame.body, self.charset());
         match frame.kind {
             b'Q' => {
                 let text = body.string().and_then(|text| body.end().map(|()| text));
                 match text {
-                    Ok(text) => Box::pin(self.simple_query(Arc::from(text))).await,
+                    Ok(text) => Box::pin(self.simple_query(self.sql_text(text))).await,
                     Err(error) => {
                         self.statement_failed();
                         self.send_error(&error, "");
                     }
                 }
+                self.log_duration(began);
                 self.finish_query();
                 Ok(Next::Continue)
             }
             b'P' => self.parse_message(body).await.map(|()| Next::Continue),
             b'B' => self.bind_message(body).await.map(|()| Next::Continue),
             b'D' => self.describe_message(body).await.map(|()| Next::Continue),
-            b'E' => self.execute_message(body).await.map(|()| Next::Continue),
+            b'E' => {
+                self.execute_message(body).await?;
+                self.log_duration(began);
+                Ok(Next::Continue)
+            }
             b'C' => self.close_message(body).map(|()| Next::Continue),
             b'H' => {
                 if self.connection.flush().await.is_err() {
@@ -263,10 +271,14 @@ impl Session {
             b'X' => Ok(Next::End),
             // Left over from a COPY that failed: to be ignored.
             b'd' | b'c' | b'f' => Ok(Next::Continue),
-            b'F' => Err(SqlError::new(
-                sqlstate::FEATURE_NOT_SUPPORTED,
-                "the function call protocol is not supported",
-            )),
+            b'F' => {
+                if let Err(error) = Box::pin(self.function_call(body)).await {
+                    self.statement_failed();
+                    self.send_error(&error, "");
+                }
+                self.finish_query();
+                Ok(Next::Continue)
+            }
             kind => {
                 let error = protocol_violation(format!("invalid frontend message type {kind}"))
                     .severity(Severity::Fatal);
@@ -276,7 +288,18 @@ impl Session {
         }
     }
 
+    /// The client's SQL as the parser must get it.
+    fn sql_text(&self, text: String) -> Arc<str> {
+        match self.settings().backslash_escapes {
+            true => legacy_strings::to_escape_strings(&text).into(),
+            false => text.into(),
+        }
+    }
+
     fn finish_query(&mut self) {
+        if self.lifecycle.is_terminated() {
+            return;
+        }
         self.extended_query.keep_environment(None);
         self.send_notices();
         self.send_reports();

@@ -13,7 +13,7 @@ use crate::errors::{self, guarded};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
-use crate::session::portal::{Running, Source};
+use crate::session::portal::{Portal, Running, Source};
 use crate::session::retry::{RETRY_BUDGET, is_retryable};
 use crate::statements::Answer;
 use crate::wire::{self, Format};
@@ -126,7 +126,7 @@ impl Session {
             Answer::Tag(tag) => self.complete_utility(&tag),
             Answer::Rows { columns, rows, tag, counts } => {
                 let environment = self.environment().await?;
-                let formats = vec![Format::Text; columns.len()];
+                let formats = vec![self.simple_result_format(&statement); columns.len()];
                 let source = Source::Rows { rows, tag, counts };
                 let running = Box::new(Running { columns, formats, environment, source });
                 self.stream_all(running).await?;
@@ -137,6 +137,17 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Rows are sent as text, except those of a BINARY cursor.
+    fn simple_result_format(&self, statement: &Statement) -> Format {
+        let is_binary = |portal: &Portal| portal.is_cursor && portal.formats == [1];
+        match statement {
+            Statement::Fetch(fetch) if self.portals.get(&fetch.cursor).is_some_and(is_binary) => {
+                Format::Binary
+            }
+            _ => Format::Text,
+        }
     }
 
     /// What every statement begins with.
@@ -151,6 +162,7 @@ impl Session {
         if !is_retryable(statement) {
             self.cell.may_retry.store(false, Ordering::Relaxed);
         }
+        self.log_statement(statement, text);
         let now = self.statement_time();
         let started = self.block.as_ref().map_or(now, |block| block.started_at);
         self.live.statement_started(text, now, started);

@@ -132,6 +132,7 @@ impl Block {
 
     pub fn release(&mut self, name: &str) -> SqlResult<()> {
         let position = self.position(name)?;
+        self.read_only = self.savepoints[position].read_only || self.age != Age::Now;
         self.savepoints.truncate(position);
         Ok(())
     }

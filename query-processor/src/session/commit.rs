@@ -51,6 +51,7 @@ impl Session {
             }
         }
         self.cell.transaction_ended(false);
+        self.transaction_counts.add_rollbacks(1);
         metrics::counter!("quorate_txn_total", "type" => "any", "outcome" => "rolled back")
             .increment(1);
     }
@@ -81,6 +82,7 @@ impl Session {
                 self.end_portals(true);
                 self.end_xid();
                 self.cell.transaction_ended(true);
+                self.transaction_counts.add_commits(1);
                 if must_reach_all_nodes {
                     Box::pin(self.reach_all_nodes()).await;
                 }
@@ -237,6 +239,7 @@ impl Session {
         self.portals.retain(|name, portal| match &mut portal.kept {
             Some(kept) if kept.hold && (committed || kept.committed) => {
                 kept.committed = true;
+                portal.savepoint_depth = 0;
                 let cursor_position = cell.cursor_position(name).map(CursorPosition::outliving);
                 cell.set_cursor_position(name, cursor_position);
                 true

@@ -125,7 +125,8 @@ impl Session {
                 return Err(SqlError::new(
                     sqlstate::FEATURE_NOT_SUPPORTED,
                     "cached plan must not change result type",
-                ));
+                )
+                .routine("RevalidateCachedQuery"));
             }
         }
         if environment.read_only {
@@ -133,6 +134,7 @@ impl Session {
         }
         let whose = (environment.current_role, self.cell.database_oid());
         self.timer.count_as(|range| prepared.counters(&self.services.usage, whose, range));
+        prepared.count_execution();
         let names = ["pg_prepared_statements", "pg_cursors"];
         if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {
             self.publish_names();

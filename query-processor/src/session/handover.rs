@@ -98,8 +98,16 @@ fn restored_cursor(saved: HeldCursor) -> Result<Portal, encoding::EncodingError>
         created_at: saved.created_at,
         is_cursor: true,
         position: saved.position,
-        kept: Some(CursorRows { rows, bytes, scrolls: saved.scrolls, hold: true, committed: true }),
+        kept: Some(CursorRows {
+            rows,
+            bytes,
+            scrolls: saved.scrolls,
+            hold: true,
+            committed: true,
+            ..CursorRows::default()
+        }),
         tables: saved.tables,
+        savepoint_depth: 0,
     })
 }
 

@@ -18,12 +18,14 @@ mod snapshot;
 mod stale_reads;
 pub(crate) mod state;
 pub(crate) mod state_sync;
+mod statement_log;
 pub(crate) mod table_locks;
 
 use std::sync::Arc;
 
 use catalog::SessionActivity;
 use session::{ClientConnection, SessionHandle, SessionState};
+use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::session_cell::SessionCell;
@@ -39,7 +41,9 @@ use crate::session::state::{
 };
 use crate::session::state_sync::StateReporter;
 use crate::session::table_locks::LockRetry;
+use crate::settings::ConnectionSettings;
 use crate::statistics::activity::LiveSession;
+use crate::statistics::usage::TransactionCounts;
 use crate::wire::TransactionStatus;
 
 /// Input read ahead while a statement runs; more waits in the socket.
@@ -64,6 +68,10 @@ pub struct Session {
     pub retry: RetryState,
     pub functions: FunctionState,
     pub timer: StatementTimer,
+    /// As of the start of the current message or statement.
+    settings: ConnectionSettings,
+    is_message_logged: bool,
+    transaction_counts: Arc<TransactionCounts>,
     lock_retry: LockRetry,
     /// Set in a query processor process, whose node keeps a copy of the session state.
     reporter: Option<StateReporter>,
@@ -102,6 +110,9 @@ impl Session {
         }));
         services.activity.insert(state.process_id, Arc::clone(&live));
         Session {
+            settings: cell.with_settings(|settings| settings.connection()),
+            is_message_logged: false,
+            transaction_counts: services.usage.transaction_counts(state.database_oid),
             services,
             state,
             cell,
@@ -188,10 +199,41 @@ impl Session {
         }
     }
 
-    /// Restarts the memory charge and `statement_timeout`.
-    pub fn restart_limits(&self) {
-        self.governor
-            .restart(self.cell.with_settings(|settings| settings.statement_timeout_millis()));
+    /// Restarts the memory charge and `statement_timeout`, and reads the connection's settings again.
+    pub fn restart_limits(&mut self) {
+        let (timeout, settings) = self
+            .cell
+            .with_settings(|settings| (settings.statement_timeout_millis(), settings.connection()));
+        self.settings = settings;
+        self.governor.restart(timeout);
+    }
+
+    pub fn settings(&self) -> &ConnectionSettings {
+        &self.settings
+    }
+
+    pub fn charset(&self) -> Charset {
+        self.settings.charset
+    }
+
+    /// Whether other statements can share the transaction: after BEGIN, in a query string or in a function.
+    pub fn in_transaction_block(&self) -> bool {
+        self.in_explicit_block()
+            || self.simple_query.is_multi_statement()
+            || self.functions.is_active()
+    }
+
+    /// Fails with 25001 for a command that must be a transaction of its own.
+    pub fn require_no_block(&self, command: &str) -> SqlResult<()> {
+        if !self.in_transaction_block() {
+            return Ok(());
+        }
+        let message = format!("{command} cannot run inside a transaction block");
+        Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
+    }
+
+    pub fn savepoint_depth(&self) -> usize {
+        self.block.as_ref().map_or(0, |block| block.savepoints.len())
     }
 
     /// Whether an explicit block is open.

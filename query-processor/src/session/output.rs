@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use planner::plan::OutputColumn;
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::prepared::BATCH_ROWS;
 use crate::session::Session;
 use crate::session::portal::Running;
-use crate::wire;
+use crate::wire::{self, Format};
 
 impl Session {
     /// Sends what came for the channels that the session listens on. Only between transactions.
@@ -18,19 +19,30 @@ impl Session {
         match self.cell.mailbox().take() {
             Ok(waiting) => {
                 for one in waiting {
-                    wire::notification(&mut self.connection.output, one);
+                    wire::notification(&mut self.connection.output, &one, self.settings.charset);
                 }
             }
             Err(error) => self.send_error(&error, ""),
         }
     }
 
-    /// Sends an error; fatal ones end the session.
+    /// Sends an error. A fatal one ends the session.
     pub fn send_error(&mut self, error: &SqlError, text: &str) {
-        wire::error(&mut self.connection.output, error, text);
+        let promoted = self.settings.exit_on_error.then(|| error.clone().severity(Severity::Fatal));
+        let error = promoted.as_ref().unwrap_or(error);
+        self.log_error(error, text);
+        wire::error(&mut self.connection.output, error, text, self.settings.charset);
         if matches!(error.fields().severity, Severity::Fatal | Severity::Panic) {
             self.lifecycle.terminate();
         }
+    }
+
+    pub fn send_row_description(
+        &mut self,
+        columns: &[OutputColumn],
+        formats: &[Format],
+    ) -> SqlResult<()> {
+        wire::row_description(&mut self.connection.output, columns, formats, self.settings.charset)
     }
 
     /// Sends notices and changed settings that have come up.
@@ -41,34 +53,38 @@ impl Session {
                 settings.get("client_min_messages").unwrap_or("notice").to_owned()
             });
             for notice in &notices {
-                wire::notice(&mut self.connection.output, notice, &least);
+                wire::notice(&mut self.connection.output, notice, &least, self.settings.charset);
             }
         }
     }
 
     /// Tells the client of settings that changed.
     pub fn send_reports(&mut self) {
-        for (name, value) in self.cell.take_reports() {
+        let Some(reports) = self.cell.take_reports() else { return };
+        self.settings = self.cell.with_settings(|settings| settings.connection());
+        self.connection.set_keepalive(self.settings.keepalive);
+        for (name, value) in reports {
             if name == "application_name" {
                 self.live.set_application_name(&value);
             }
-            wire::put(
+            wire::parameter_status(
                 &mut self.connection.output,
-                &pgwire::messages::startup::ParameterStatus::new(name.to_owned(), value),
+                name,
+                &value,
+                self.settings.charset,
             );
         }
     }
 
     pub async fn send_rows(&mut self, running: &Running, rows: &[types::Row]) -> SqlResult<()> {
-        let mut scratch = String::new();
+        let mut codec = running.environment.codec(self.charset());
         for row in rows {
             wire::data_row(
                 &mut self.connection.output,
                 row,
                 &running.columns,
                 &running.formats,
-                &*running.environment,
-                &mut scratch,
+                &mut codec,
             )?;
             if self.connection.output.len() >= session::connection::FLUSH_BYTES {
                 self.flush_rows(running).await?;
@@ -117,7 +133,7 @@ impl Session {
     /// Announces and sends all rows of a statement, as the simple protocol does.
     pub async fn stream_all(&mut self, running: Box<Running>) -> SqlResult<()> {
         if running.is_query() || !running.columns.is_empty() {
-            wire::row_description(&mut self.connection.output, &running.columns, &running.formats);
+            self.send_row_description(&running.columns, &running.formats)?;
         }
         self.stream_rows(running).await
     }

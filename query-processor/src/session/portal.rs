@@ -24,10 +24,12 @@ pub struct Portal {
     pub is_cursor: bool,
     /// Rows handed out so far: the cursor's position.
     pub position: u64,
-    /// Rows of cursors that go back or outlive their transaction.
+    /// The rows that a cursor has read.
     pub kept: Option<CursorRows>,
     /// The tables whose rows' keys stand behind the columns that a client sees, for `WHERE CURRENT OF`.
     pub tables: Vec<Oid>,
+    /// How many savepoints were open at its creation. A rollback to one of them closes it.
+    pub savepoint_depth: usize,
 }
 
 /// The portals of a session by name. The unnamed one, which nearly every statement uses, lies apart: it is looked up, put back
@@ -109,7 +111,7 @@ impl Portals {
     }
 }
 
-/// What a SCROLL or WITH HOLD cursor has read so far, in the memory of one query.
+/// The rows that a cursor has read so far.
 #[derive(Default)]
 pub struct CursorRows {
     pub rows: Vec<Row>,
@@ -118,6 +120,27 @@ pub struct CursorRows {
     pub hold: bool,
     /// The transaction that declared it has committed.
     pub committed: bool,
+    /// Old rows may be evicted: the cursor was declared without SCROLL and WITH HOLD.
+    pub is_window: bool,
+    /// How many rows came before `rows`.
+    pub evicted: i64,
+}
+
+impl CursorRows {
+    pub fn count(&self) -> i64 {
+        self.evicted + self.rows.len() as i64
+    }
+
+    /// Evicts the rows before the given one, counted from 1.
+    pub fn evict_before(&mut self, row: i64) {
+        let count = (row.min(self.count()).saturating_sub(1 + self.evicted)).max(0);
+        self.bytes -= self
+            .rows
+            .drain(..count as usize)
+            .map(|row| executor::memory::row_bytes(&row))
+            .sum::<usize>();
+        self.evicted += count;
+    }
 }
 
 /// How far a portal has got.
@@ -126,6 +149,8 @@ pub enum PortalState {
     Running(Box<Running>),
     /// All rows are handed out.
     Finished,
+    /// Its statement raised an error.
+    Failed,
 }
 
 /// A statement under way.

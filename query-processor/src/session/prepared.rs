@@ -88,7 +88,8 @@ impl Session {
                 "" => "unnamed prepared statement does not exist".to_owned(),
                 name => format!("prepared statement \"{name}\" does not exist"),
             },
-        ))
+        )
+        .routine("FetchPreparedStatement"))
     }
 
     /// Puts what `pg_prepared_statements` and `pg_cursors` show where statements can read it.
@@ -100,6 +101,11 @@ impl Session {
             prepared_at: prepared.prepared_at,
             parameter_types: prepared.parameters.iter().map(|ty| ty.oid).collect(),
             from_sql: prepared.from_sql,
+            result_types: prepared
+                .columns
+                .as_ref()
+                .map(|columns| columns.iter().map(|column| column.ty.oid).collect()),
+            executions: prepared.executions(),
         });
         self.cell.set_prepared_rows(rows.collect());
         let cursors = self.portals.iter().map(|(name, portal)| catalog::CursorRow {

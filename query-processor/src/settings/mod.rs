@@ -4,18 +4,27 @@
 //! in [`session::SessionState`]. SET inside a transaction is undone by its rollback; SET LOCAL ends with it.
 
 mod date_style;
+pub(crate) mod logging;
 pub(crate) mod search_path;
 pub(crate) mod table;
+#[cfg(test)]
+mod table_tests;
+mod values;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
 
 use catalog::SettingRow;
-use functions::context::{ByteaFormat, DateFormat, DateOrder, Formats, IntervalFormat};
+use functions::context::{ByteaFormat, Formats, IntervalFormat};
+use session::connection::Keepalive;
+use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::errors::unsupported;
 use crate::settings::date_style::DateStyle;
+use crate::settings::logging::LogSettings;
 use crate::settings::table::SETTINGS;
+use crate::settings::values::{canonical, parse_bool, with_unit};
 
 /// What values a setting takes.
 #[derive(Clone, Copy, Debug)]
@@ -39,16 +48,43 @@ pub enum Context {
     Internal,
 }
 
+/// What becomes of a value that a client sets. `docs/settings.md` lists the parameters of each kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    Applied,
+    /// Values that would change behaviour are refused.
+    Restricted,
+    /// Accepted and shown, but it controls something that Quorate does not have.
+    Ignored,
+    /// SET is refused.
+    ReadOnly,
+}
+
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     pub name: &'static str,
     pub kind: Kind,
     pub context: Context,
+    pub effect: Effect,
     pub unit: &'static str,
     pub default: &'static str,
     pub category: &'static str,
 }
+
+/// The settings that the connection task needs for every message.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConnectionSettings {
+    pub charset: Charset,
+    pub keepalive: Keepalive,
+    pub logging: LogSettings,
+    /// `standard_conforming_strings` is off.
+    pub backslash_escapes: bool,
+    pub exit_on_error: bool,
+}
+
+/// Who the session acts as. These are kept like settings, but `RESET ALL` and `pg_settings` leave them out.
+pub const IDENTITY: [&str; 3] = ["session_authorization", "role", "is_superuser"];
 
 /// The setting of that name, whatever its case.
 pub fn find(name: &str) -> Option<&'static Setting> {
@@ -133,6 +169,9 @@ pub struct Settings {
     max_staleness_millis: u64,
     idle: IdleLimits,
     modes: Modes,
+    connection: ConnectionSettings,
+    is_replica: bool,
+    work_mem_bytes: usize,
     /// Grows with every change.
     epoch: u64,
 }
@@ -175,6 +214,19 @@ impl Settings {
         self.modes
     }
 
+    pub fn connection(&self) -> ConnectionSettings {
+        self.connection
+    }
+
+    pub fn is_replica(&self) -> bool {
+        self.is_replica
+    }
+
+    /// `work_mem` if it was set, else zero.
+    pub fn work_mem_bytes(&self) -> usize {
+        self.work_mem_bytes
+    }
+
     /// Whether the session came in where nobody writes.
     pub fn reads_only(&self) -> bool {
         self.is_on("in_hot_standby")
@@ -195,6 +247,9 @@ impl Settings {
                     // What a transaction begins with.
                     (None, "transaction_read_only") if self.modes.read_only => "on",
                     (None, "transaction_isolation") => self.get("default_transaction_isolation")?,
+                    (None, "transaction_deferrable") => {
+                        self.get("default_transaction_deferrable")?
+                    }
                     (None, _) => setting.default,
                 })
             }
@@ -253,6 +308,13 @@ impl Settings {
         if name.eq_ignore_ascii_case("is_superuser") {
             return Err(cannot_change("parameter \"is_superuser\" cannot be changed".to_owned()));
         }
+        // Dumps of PostgreSQL 11 and earlier set it.
+        if name.eq_ignore_ascii_case("default_with_oids") {
+            return match parse_bool(value) {
+                Some(false) => Ok((name.to_ascii_lowercase(), "off".to_owned())),
+                _ => Err(unsupported("WITH OIDS")),
+            };
+        }
         let Some(setting) = find(name) else {
             return match is_custom(name) {
                 true => Ok((name.to_ascii_lowercase(), value.to_owned())),
@@ -302,6 +364,11 @@ impl Settings {
             Some(value) => self.values.insert(name.to_owned(), value),
             None => self.values.remove(name),
         };
+        // BEGIN and set_config change these in every transaction, and nothing that is cached depends on them.
+        if MODES.contains(&name) || find(name).is_none() {
+            self.epoch += 1;
+            return before;
+        }
         self.refresh();
         before
     }
@@ -334,6 +401,8 @@ impl Settings {
             },
             extra_float_digits: text("extra_float_digits").parse().unwrap_or(1),
             time_zone: text("TimeZone"),
+            array_nulls: self.is_on("array_nulls"),
+            quote_all_identifiers: self.is_on("quote_all_identifiers"),
         });
         self.epoch += 1;
         let limit = |name: &str| u64::try_from(self.integer(name)).unwrap_or(0);
@@ -350,305 +419,32 @@ impl Settings {
         self.statement_timeout_millis = statement;
         self.transaction_timeout_millis = transaction;
         self.max_staleness_millis = staleness;
+        self.is_replica = self.get("session_replication_role") == Some("replica");
+        let work_mem = self.values.get("work_mem").or_else(|| self.reset.get("work_mem"));
+        self.work_mem_bytes =
+            work_mem.and_then(|value| value.parse::<usize>().ok()).unwrap_or(0) << 10;
+        self.connection = self.read_connection_settings();
+    }
+
+    fn read_connection_settings(&self) -> ConnectionSettings {
+        let number = |name| u32::try_from(self.integer(name)).unwrap_or(0);
+        ConnectionSettings {
+            charset: self.get("client_encoding").and_then(Charset::by_name).unwrap_or_default(),
+            keepalive: Keepalive {
+                idle_seconds: number("tcp_keepalives_idle"),
+                interval_seconds: number("tcp_keepalives_interval"),
+                probes: number("tcp_keepalives_count"),
+                user_timeout_millis: number("tcp_user_timeout"),
+            },
+            logging: LogSettings::read(self),
+            backslash_escapes: !self.is_on("standard_conforming_strings"),
+            exit_on_error: self.is_on("exit_on_error"),
+        }
     }
 }
 
 fn cannot_change(message: String) -> SqlError {
     SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message)
-}
-
-fn invalid(setting: &Setting, value: &str) -> SqlError {
-    SqlError::new(
-        sqlstate::INVALID_PARAMETER_VALUE,
-        format!("invalid value for parameter \"{}\": \"{value}\"", setting.name),
-    )
-}
-
-/// A number whose unit is not one of the setting's.
-fn invalid_number(setting: &Setting, value: &str) -> SqlError {
-    let error = invalid(setting, value);
-    let has_unit = value.trim().ends_with(|c: char| c.is_ascii_alphabetic())
-        && value.trim().starts_with(|c: char| c.is_ascii_digit() || matches!(c, '-' | '+' | '.'));
-    match unit_factor(setting.unit) {
-        Some((true, _)) if has_unit => error
-            .hint("Valid units for this parameter are \"B\", \"kB\", \"MB\", \"GB\", and \"TB\"."),
-        Some((false, _)) if has_unit => error.hint(
-            "Valid units for this parameter are \"us\", \"ms\", \"s\", \"min\", \"h\", and \"d\".",
-        ),
-        _ => error,
-    }
-}
-
-/// Six digits, as C's `%g` writes the bounds of a range.
-fn short_number(number: f64) -> String {
-    if number.abs() < 1e15 {
-        return format!("{number}");
-    }
-    let text = format!("{number:.5e}");
-    match text.split_once('e') {
-        Some((digits, exponent)) => {
-            format!("{}e+{exponent}", digits.trim_end_matches('0').trim_end_matches('.'))
-        }
-        None => text,
-    }
-}
-
-fn parse_bool(value: &str) -> Option<bool> {
-    let lower = value.to_ascii_lowercase();
-    let is_prefix = |word: &str, least: usize| lower.len() >= least && word.starts_with(&lower);
-    if lower == "1" || lower == "on" || is_prefix("true", 1) || is_prefix("yes", 1) {
-        Some(true)
-    } else if lower == "0" || is_prefix("off", 2) || is_prefix("false", 1) || is_prefix("no", 1) {
-        Some(false)
-    } else {
-        None
-    }
-}
-
-/// Units of memory in bytes and of time in microseconds.
-fn unit_factor(unit: &str) -> Option<(bool, f64)> {
-    Some(match unit {
-        "B" => (true, 1.0),
-        "kB" => (true, 1024.0),
-        "8kB" => (true, 8192.0),
-        "MB" => (true, 1024.0 * 1024.0),
-        "GB" => (true, 1024.0 * 1024.0 * 1024.0),
-        "TB" => (true, 1024.0 * 1024.0 * 1024.0 * 1024.0),
-        "us" => (false, 1.0),
-        "ms" => (false, 1_000.0),
-        "s" => (false, 1_000_000.0),
-        "min" => (false, 60_000_000.0),
-        "h" => (false, 3_600_000_000.0),
-        "d" => (false, 86_400_000_000.0),
-        _ => return None,
-    })
-}
-
-/// A number with an optional unit, in the setting's own unit.
-fn parse_number(setting: &Setting, value: &str) -> Option<f64> {
-    let value = value.trim();
-    let digits = value
-        .find(|c: char| !(c.is_ascii_digit() || matches!(c, '.' | '-' | '+' | 'e' | 'E' | 'x')))
-        .unwrap_or(value.len());
-    let (number, unit) = value.split_at(digits);
-    let number = match number.strip_prefix("0x") {
-        Some(hex) => i64::from_str_radix(hex, 16).ok()? as f64,
-        None => number.parse::<f64>().ok()?,
-    };
-    let unit = unit.trim();
-    if unit.is_empty() {
-        return Some(number);
-    }
-    let (is_memory, factor) = unit_factor(unit)?;
-    let (base_memory, base) = unit_factor(setting.unit)?;
-    (is_memory == base_memory).then_some(number * factor / base)
-}
-
-fn out_of_range(setting: &Setting, value: &str, low: &str, high: &str) -> SqlError {
-    let unit = if setting.unit.is_empty() { String::new() } else { format!(" {}", setting.unit) };
-    SqlError::new(
-        sqlstate::INVALID_PARAMETER_VALUE,
-        format!(
-            "{value}{unit} is outside the valid range for parameter \"{}\" ({low} .. {high})",
-            setting.name
-        ),
-    )
-}
-
-/// The value as PostgreSQL would keep it.
-fn canonical(setting: &Setting, value: &str) -> SqlResult<String> {
-    match setting.kind {
-        Kind::Bool => match parse_bool(value) {
-            Some(true) => Ok("on".to_owned()),
-            Some(false) => Ok("off".to_owned()),
-            None => Err(SqlError::new(
-                sqlstate::INVALID_PARAMETER_VALUE,
-                format!("parameter \"{}\" requires a Boolean value", setting.name),
-            )),
-        },
-        Kind::Integer { minimum, maximum } => {
-            let number =
-                parse_number(setting, value).ok_or_else(|| invalid_number(setting, value))?;
-            let number = number.round();
-            if number.abs() > f64::from(i32::MAX) {
-                return Err(invalid(setting, value).hint("Value exceeds integer range."));
-            }
-            if number < minimum as f64 || number > maximum as f64 {
-                return Err(out_of_range(
-                    setting,
-                    &format!("{number}"),
-                    &minimum.to_string(),
-                    &maximum.to_string(),
-                ));
-            }
-            Ok(format!("{}", number as i64))
-        }
-        Kind::Real { minimum, maximum } => {
-            let number =
-                parse_number(setting, value).ok_or_else(|| invalid_number(setting, value))?;
-            if !(minimum..=maximum).contains(&number) {
-                return Err(out_of_range(
-                    setting,
-                    &format!("{number}"),
-                    &short_number(minimum),
-                    &short_number(maximum),
-                ));
-            }
-            Ok(format!("{number}"))
-        }
-        Kind::Enum(values) => canonical_enum(setting, values, value),
-        Kind::Text => canonical_text(setting, value),
-    }
-}
-
-fn canonical_enum(setting: &Setting, values: &[&str], value: &str) -> SqlResult<String> {
-    if let Some(found) = values.iter().find(|known| known.eq_ignore_ascii_case(value)) {
-        return Ok((*found).to_owned());
-    }
-    // Enumerations that were booleans once still take their words.
-    if let Some(on) = parse_bool(value) {
-        let word = if on { "on" } else { "off" };
-        if values.contains(&word) {
-            return Ok(word.to_owned());
-        }
-        if setting.name == "backslash_quote" || setting.name == "constraint_exclusion" {
-            return Ok(word.to_owned());
-        }
-    }
-    // PostgreSQL says the name as it was given.
-    let message = format!(
-        "invalid value for parameter \"{}\": \"{value}\"",
-        setting.name.to_ascii_lowercase()
-    );
-    Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
-        .hint(format!("Available values: {}.", values.join(", "))))
-}
-
-fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
-    match setting.name {
-        "client_encoding" => {
-            let plain: String = value
-                .chars()
-                .filter(char::is_ascii_alphanumeric)
-                .map(|c| c.to_ascii_lowercase())
-                .collect();
-            match plain.as_str() {
-                "utf8" | "unicode" => Ok("UTF8".to_owned()),
-                // ASCII is a subset of what is sent anyway.
-                "sqlascii" => Ok("SQL_ASCII".to_owned()),
-                "latin1" | "iso88591" | "win1252" | "windows1252" | "eucjp" | "sjis" | "gbk"
-                | "big5" | "koi8r" | "win1251" => Err(SqlError::new(
-                    sqlstate::FEATURE_NOT_SUPPORTED,
-                    format!("conversion between {} and UTF8 is not supported", value),
-                )
-                .hint("Quorate speaks UTF8 only: set client_encoding to UTF8.")),
-                _ => Err(invalid(setting, value)),
-            }
-        }
-        "default_text_search_config" => match value.trim_start_matches("pg_catalog.") {
-            known @ ("simple" | "english") => Ok(format!("pg_catalog.{known}")),
-            _ => Err(invalid(setting, value)),
-        },
-        "DateStyle" => {
-            let (format, order) = DateStyle::parse(value)
-                .map_err(|why| invalid(setting, value).detail(why))?
-                .or_usual();
-            let format = match format {
-                DateFormat::Iso => "ISO",
-                DateFormat::Sql => "SQL",
-                DateFormat::Postgres => "Postgres",
-                DateFormat::German => "German",
-            };
-            let order = match order {
-                DateOrder::MonthDayYear => "MDY",
-                DateOrder::DayMonthYear => "DMY",
-                DateOrder::YearMonthDay => "YMD",
-            };
-            Ok(format!("{format}, {order}"))
-        }
-        "TimeZone" | "log_timezone" if is_plain_number(value) => {
-            zone_of_hours(value).ok_or_else(|| invalid(setting, value))
-        }
-        "TimeZone" | "log_timezone" => types::datetime::Zone::parse(value)
-            .map(|zone| zone.name().to_owned())
-            .map_err(|_| invalid(setting, value)),
-        "application_name" | "cluster_name" => {
-            // PostgreSQL keeps printable ASCII and shows the rest as hexadecimal escapes, 63 bytes in all.
-            let mut kept = String::new();
-            for byte in value.bytes().take(63) {
-                match byte {
-                    32..=126 => kept.push(char::from(byte)),
-                    _ => kept.push_str(&format!("\\x{byte:02x}")),
-                }
-            }
-            Ok(kept)
-        }
-        "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(value) => {
-            Err(invalid(setting, value))
-        }
-        // Rows are where the cluster puts them; these are the names that every server has.
-        "default_tablespace" if !matches!(value, "" | "pg_default" | "pg_global") => {
-            Err(invalid(setting, value).detail(format!("Tablespace \"{value}\" does not exist.")))
-        }
-        _ => Ok(value.to_owned()),
-    }
-}
-
-/// Whether a text has the form of a locale's name: `C`, `de_DE.UTF-8`. Messages are in English whatever it says.
-fn is_locale(value: &str) -> bool {
-    let base = value.split(['.', '@']).next().unwrap_or_default();
-    let (language, country) = base.split_once('_').unwrap_or((base, "XX"));
-    matches!(base, "" | "C" | "POSIX")
-        || (2..=3).contains(&language.len())
-            && language.bytes().all(|byte| byte.is_ascii_lowercase())
-            && country.len() == 2
-            && country.bytes().all(|byte| byte.is_ascii_uppercase())
-}
-
-fn is_plain_number(value: &str) -> bool {
-    value.trim().parse::<f64>().is_ok_and(f64::is_finite)
-}
-
-/// Hours to the east as the POSIX form PostgreSQL shows: `-3` is `<-03>+03`.
-fn zone_of_hours(value: &str) -> Option<String> {
-    let minutes = (value.trim().parse::<f64>().ok()? * 60.0).round() as i32;
-    let size = minutes.unsigned_abs();
-    let (hours, rest) = (size / 60, size % 60);
-    if hours > 24 {
-        return None;
-    }
-    let digits = if rest == 0 { format!("{hours:02}") } else { format!("{hours:02}:{rest:02}") };
-    let (sign, opposite) = if minutes < 0 { ('-', '+') } else { ('+', '-') };
-    Some(format!("<{sign}{digits}>{opposite}{digits}"))
-}
-
-/// A number in the largest unit that divides it, as SHOW prints.
-fn with_unit(value: &str, unit: &str) -> String {
-    let Ok(number) = value.parse::<i64>() else {
-        return if unit.is_empty() { value.to_owned() } else { format!("{value}{unit}") };
-    };
-    let Some((is_memory, factor)) = unit_factor(unit) else { return value.to_owned() };
-    if number <= 0 {
-        return if number == 0 { "0".to_owned() } else { format!("{number}{}", plain(unit)) };
-    }
-    let units: &[&str] = if is_memory {
-        &["TB", "GB", "MB", "kB", "B"]
-    } else {
-        &["d", "h", "min", "s", "ms", "us"]
-    };
-    let base = number as f64 * factor;
-    for candidate in units {
-        let (_, size) = unit_factor(candidate).expect("a known unit");
-        if base >= size && (base / size).fract() == 0.0 {
-            return format!("{}{candidate}", (base / size) as i64);
-        }
-    }
-    format!("{number}{}", plain(unit))
-}
-
-/// `8kB` is a unit PostgreSQL counts in but does not print.
-fn plain(unit: &str) -> &str {
-    if unit == "8kB" { "kB" } else { unit }
 }
 
 /// What `pg_settings` shows.
@@ -690,7 +486,12 @@ pub fn rows(current: &Settings) -> Vec<SettingRow> {
                 category: setting.category.to_owned(),
                 context: context(setting.context).to_owned(),
                 kind: kind.to_owned(),
-                source: if is_default { "default" } else { "session" }.to_owned(),
+                source: match setting.effect {
+                    _ if is_default => "default",
+                    Effect::ReadOnly => "command line",
+                    _ => "session",
+                }
+                .to_owned(),
                 minimum,
                 maximum,
                 values,

@@ -1,6 +1,7 @@
 //! DECLARE, FETCH, MOVE and CLOSE. A cursor is a named portal.
 //!
-//! A plain cursor goes forward only and keeps nothing. A SCROLL cursor keeps the rows it has given, to go back to them. A
+//! Execution only goes forward, so a cursor moves backward in the rows it has kept: all of them with SCROLL, otherwise a window.
+//! A
 //! WITH HOLD cursor reads all its rows where it is declared, so that it owes nothing to its transaction, which it outlives.
 
 use std::collections::VecDeque;
@@ -12,20 +13,25 @@ use procedures::{NewCursor, Rows};
 use syntax::ast::{self, LockStrength, Statement};
 use types::{Row, SqlError, SqlResult, SqlType, sqlstate};
 
-use crate::errors::no_cursor;
-use crate::execution::current_of::{CursorPosition, shown, take_keys, with_keys};
-use crate::execution::prepared::{BATCH_ROWS, Prepared};
+use crate::errors::{self, guarded, no_cursor};
+use crate::execution::current_of::{CursorPosition, shown, with_keys};
+use crate::execution::prepared::{BATCH_ROWS, Prepared, is_planned};
 use crate::session::Session;
 use crate::session::portal::{CursorRows, Portal, PortalState};
+use crate::statements::arguments::Arguments;
 use crate::statements::{Answer, tag};
+
+/// A cursor without SCROLL evicts the rows that it has passed when they exceed this size.
+const WINDOW_BYTES: usize = 4 << 20;
 
 impl Session {
     pub async fn declare(
         &mut self,
         declare: &ast::DeclareCursor,
         text: &Arc<str>,
+        arguments: Arguments,
     ) -> SqlResult<Answer> {
-        if !declare.hold {
+        if !declare.hold && !self.in_transaction_block() {
             self.require_block("DECLARE CURSOR")?;
         }
         check_read_only(declare)?;
@@ -35,33 +41,51 @@ impl Session {
                 format!("cursor \"{}\" already exists", declare.name),
             ));
         }
-        let environment = self.environment().await?;
-        let options = planner::PlanOptions::default();
+        let mut environment = self.environment().await?;
+        if let Some(environment) = Arc::get_mut(&mut environment) {
+            // Functions of the query would inherit the timeout of this statement.
+            environment.deadline = None;
+        }
+        environment.freeze();
+        let options = planner::PlanOptions {
+            parameter_types: &arguments.types,
+            ..planner::PlanOptions::default()
+        };
         let keyed = with_keys(&declare.query, &environment, |statement| {
             planner::plan_statement(statement, &*environment, &options).is_ok()
         });
         let (query, tables) = keyed.unwrap_or_else(|| (declare.query.clone(), Vec::new()));
-        let statement = Arc::new(Statement::Query(Box::new(query)));
-        let prepared =
-            Arc::new(self.prepare(Arc::clone(text), Some(statement), Vec::new(), true).await?);
-        let scrolls = declare.scroll == Some(true);
+        let mut prepared =
+            arguments.prepare(text, Statement::Query(Box::new(query)), self.services.now());
+        let plan = guarded(|| prepared.plan(&environment))?;
+        if plan.ctes.iter().any(|cte| cte.modifies) {
+            let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        }
+        let formats = vec![i16::from(declare.binary)];
+        let running =
+            self.start_plan(&prepared, environment, plan, arguments.values, &formats).await?;
+        prepared.columns = Some(Arc::clone(&running.columns));
+        let kept = CursorRows {
+            scrolls: declare.scroll.unwrap_or(declare.query.locking.is_empty()),
+            hold: declare.hold,
+            is_window: !declare.hold && declare.scroll != Some(true),
+            ..CursorRows::default()
+        };
         let mut portal = Box::new(Portal {
-            prepared,
+            prepared: Arc::new(prepared),
             parameters: Vec::new(),
-            formats: vec![i16::from(declare.binary)],
-            state: PortalState::Ready,
+            formats,
+            state: PortalState::Running(running),
             created_at: self.services.now(),
             is_cursor: true,
             position: 0,
-            kept: (scrolls || declare.hold).then(|| CursorRows {
-                scrolls,
-                hold: declare.hold,
-                ..CursorRows::default()
-            }),
+            kept: Some(kept),
             tables,
+            savepoint_depth: self.savepoint_depth(),
         });
         if declare.hold {
-            self.keep_up_to(&mut portal, i64::MAX).await?;
+            self.read_rows(&mut portal, 1, i64::MAX).await?;
         }
         self.cell.set_cursor_position(&declare.name, Some(CursorPosition::before(&portal.tables)));
         self.portals.insert(declare.name.clone(), portal);
@@ -69,129 +93,114 @@ impl Session {
     }
 
     pub async fn fetch(&mut self, fetch: &ast::Fetch) -> SqlResult<Answer> {
-        let word = if fetch.is_move { "MOVE" } else { "FETCH" };
         let mut portal =
             self.portals.remove(&fetch.cursor).ok_or_else(|| no_cursor(&fetch.cursor))?;
-        let columns = portal.prepared.columns.clone().unwrap_or_else(|| Arc::from([]));
-        let columns = Arc::from(shown(&columns, &portal.tables));
-        let result = match portal.kept.as_ref().is_some_and(|kept| kept.scrolls) {
-            true => self.fetch_scrolling(&mut portal, fetch.direction).await,
-            false => match forward_only(fetch.direction, portal.position) {
-                Ok((skip, take)) => self.fetch_forward(&mut portal, skip, take).await,
-                Err(error) => Err(error),
-            },
-        };
-        let result = result.map(|mut rows| {
-            let is_held = portal.kept.as_ref().is_some_and(|kept| kept.committed);
-            let cursor_position = take_keys(&mut rows, &portal.tables, fetch.direction, is_held);
-            self.cell.set_cursor_position(&fetch.cursor, Some(cursor_position));
-            rows
-        });
+        if !portal.is_cursor {
+            // Execute messages also advance this portal, and keep no rows.
+            portal.kept = Some(CursorRows {
+                is_window: true,
+                evicted: portal.position as i64,
+                ..CursorRows::default()
+            });
+        }
+        let answer = self.fetch_from(&mut portal, fetch).await;
         self.portals.insert(fetch.cursor.clone(), portal);
-        let rows = result?;
-        let count = rows.len();
+        answer
+    }
+
+    async fn fetch_from(&mut self, portal: &mut Portal, fetch: &ast::Fetch) -> SqlResult<Answer> {
+        if matches!(portal.state, PortalState::Failed) {
+            return Err(errors::failed_portal(&fetch.cursor));
+        }
+        let from = portal.position as i64;
+        let (first, last) = needed_rows(fetch.direction, from);
+        let kept = portal.kept.as_ref().expect("a cursor has rows");
+        let stays_off_rows = first == from && !(1..=kept.count()).contains(&from);
+        if first <= from && !stays_off_rows && (!kept.scrolls || kept.evicted >= first.max(1)) {
+            return Err(forward_only());
+        }
+        let skips = fetch.is_move && first > from;
+        self.read_rows(portal, if skips { last } else { first }, last).await?;
+
+        let kept = portal.kept.as_ref().expect("a cursor has rows");
+        let row =
+            |place: i64| kept.rows.get(usize::try_from(place - 1 - kept.evicted).ok()?).cloned();
+        let (places, to) = walk(fetch.direction, from, kept.count());
+        portal.position = to as u64;
+        let position = CursorPosition::at(row(to).as_ref(), &portal.tables, kept.committed);
+        self.cell.set_cursor_position(&fetch.cursor, Some(position));
         if fetch.is_move {
-            return Ok(Answer::Tag(format!("{word} {count}")));
+            return Ok(Answer::Tag(format!("MOVE {}", places.count())));
         }
-        Ok(Answer::Rows { columns, rows, tag: format!("{word} {count}"), counts: false })
+        let columns: Arc<[OutputColumn]> =
+            shown(portal.prepared.columns.as_deref().unwrap_or_default(), &portal.tables).into();
+        let mut rows: VecDeque<Row> =
+            places.map(row).collect::<Option<_>>().ok_or_else(forward_only)?;
+        rows.iter_mut().for_each(|row| row.truncate(columns.len()));
+        Ok(Answer::Rows { columns, tag: format!("FETCH {}", rows.len()), rows, counts: false })
     }
 
-    async fn fetch_forward(
-        &mut self,
-        portal: &mut Portal,
-        skip: i64,
-        take: i64,
-    ) -> SqlResult<VecDeque<Row>> {
-        if let Some(kept) = &portal.kept {
-            let first = usize::try_from(portal.position as i64 + skip).unwrap_or(usize::MAX);
-            let take = usize::try_from(take).unwrap_or(usize::MAX);
-            let rows: VecDeque<Row> = kept.rows.iter().skip(first).take(take).cloned().collect();
-            portal.position += skip as u64 + rows.len() as u64;
-            return Ok(rows);
-        }
-        let wanted = skip.saturating_add(take);
-        let mut seen: i64 = 0;
-        let mut rows = VecDeque::new();
-        while seen < wanted {
-            let limit = usize::try_from(wanted - seen).unwrap_or(usize::MAX).min(BATCH_ROWS);
-            let Some(batch) = self.cursor_batch(portal, limit).await? else { break };
-            for row in batch {
-                seen += 1;
-                if seen > skip {
-                    rows.push_back(row);
-                }
-            }
-        }
-        Ok(rows)
-    }
-
-    /// The next rows of a cursor's query; `None` at its end.
-    async fn cursor_batch(
-        &mut self,
-        portal: &mut Portal,
-        limit: usize,
-    ) -> SqlResult<Option<Vec<Row>>> {
-        let running = match std::mem::replace(&mut portal.state, PortalState::Finished) {
-            PortalState::Ready => {
-                let parameters = std::mem::take(&mut portal.parameters);
-                self.start_planned(&Arc::clone(&portal.prepared), parameters, &portal.formats)
-                    .await?
-            }
-            PortalState::Running(running) => running,
-            PortalState::Finished => return Ok(None),
-        };
-        let (running, step) = self.step(running, limit, portal.position).await?;
-        let given = step.rows.len() as u64;
-        if portal.kept.is_none() {
-            portal.position += given;
-        }
-        if step.tag.is_none() {
-            portal.state = PortalState::Running(running);
-        } else if given == 0 {
-            return Ok(None);
-        }
-        Ok(Some(step.rows))
-    }
-
-    /// Reads until a cursor that keeps its rows has `count` of them or all.
-    async fn keep_up_to(&mut self, portal: &mut Portal, count: i64) -> SqlResult<()> {
+    /// Runs the cursor's query up to row `last`. Rows before `first` may be evicted.
+    async fn read_rows(&mut self, portal: &mut Portal, first: i64, last: i64) -> SqlResult<()> {
         let budget = self.services.config.query_memory;
-        loop {
-            let have = portal.kept.as_ref().map_or(0, |kept| kept.rows.len() as i64);
-            if have >= count {
-                return Ok(());
-            }
-            let limit = usize::try_from(count - have).unwrap_or(usize::MAX).min(BATCH_ROWS);
-            let Some(batch) = self.cursor_batch(portal, limit).await? else { return Ok(()) };
-            let kept = portal.kept.as_mut().expect("only called for cursors that keep rows");
-            kept.bytes += batch.iter().map(row_bytes).sum::<usize>();
-            if kept.bytes > budget {
+        let kept = portal.kept.as_mut().expect("a cursor has rows");
+        while kept.count() < last {
+            let running = match std::mem::replace(&mut portal.state, PortalState::Failed) {
+                PortalState::Ready
+                    if portal.prepared.statement.as_deref().is_some_and(is_planned) =>
+                {
+                    let parameters = std::mem::take(&mut portal.parameters);
+                    let running =
+                        self.start_planned(&portal.prepared, parameters, &portal.formats).await?;
+                    running.environment.freeze();
+                    running
+                }
+                PortalState::Ready => {
+                    return Err(errors::unsupported(
+                        "FETCH from the portal of a utility statement",
+                    ));
+                }
+                PortalState::Running(running) => running,
+                ended @ (PortalState::Finished | PortalState::Failed) => {
+                    portal.state = ended;
+                    break;
+                }
+            };
+            let limit = (last - kept.count()).min(BATCH_ROWS as i64) as usize;
+            let (running, step) = self.step(running, limit, kept.count() as u64).await?;
+            kept.bytes += step.rows.iter().map(row_bytes).sum::<usize>();
+            kept.rows.extend(step.rows);
+            if kept.is_window && kept.bytes > WINDOW_BYTES {
+                kept.evict_before(first);
+            } else if !kept.is_window && kept.bytes > budget {
                 return Err(out_of_memory(budget));
             }
-            kept.rows.extend(batch);
+            portal.state = match step.tag {
+                Some(_) => PortalState::Finished,
+                None => PortalState::Running(running),
+            };
         }
+        Ok(())
     }
 
-    async fn fetch_scrolling(
-        &mut self,
-        portal: &mut Portal,
-        direction: ast::FetchDirection,
-    ) -> SqlResult<VecDeque<Row>> {
-        let position = portal.position as i64;
-        let needed = match direction {
-            ast::FetchDirection::Forward(count) | ast::FetchDirection::Relative(count) => {
-                position.saturating_add(count)
+    /// After ROLLBACK TO: closes the portals that were created since the savepoint.
+    pub(super) fn close_portals_of_savepoint(&mut self) {
+        let (depth, cell) = (self.savepoint_depth(), &self.cell);
+        self.portals.retain(|name, portal| {
+            if portal.savepoint_depth >= depth {
+                cell.set_cursor_position(name, None);
             }
-            ast::FetchDirection::Backward(count) => position.saturating_sub(count),
-            ast::FetchDirection::Absolute(at) if at < 0 => i64::MAX,
-            ast::FetchDirection::Absolute(at) => at,
-        };
-        self.keep_up_to(portal, needed).await?;
-        let kept = portal.kept.as_ref().expect("a scrolling cursor keeps its rows");
-        let (places, position) = walk(direction, position, kept.rows.len() as i64);
-        let rows = places.map(|place| kept.rows[place as usize - 1].clone()).collect();
-        portal.position = position as u64;
-        Ok(rows)
+            portal.savepoint_depth < depth
+        });
+    }
+
+    /// After RELEASE: the enclosing savepoint takes over the portals.
+    pub(super) fn release_portals_of_savepoint(&mut self) {
+        let depth = self.savepoint_depth();
+        self.portals.retain(|_, portal| {
+            portal.savepoint_depth = portal.savepoint_depth.min(depth);
+            true
+        });
     }
 
     /// OPEN of a function, which has read the rows. The name is that of the only column in the answer.
@@ -218,8 +227,7 @@ impl Session {
             rows: opened.rows.rows,
             bytes,
             scrolls: opened.scrolls,
-            hold: false,
-            committed: false,
+            ..CursorRows::default()
         };
         let portal = Box::new(Portal {
             prepared: Arc::new(prepared),
@@ -231,6 +239,7 @@ impl Session {
             position: 0,
             kept: Some(kept),
             tables: opened.tables,
+            savepoint_depth: self.savepoint_depth(),
         });
         self.cell.set_cursor_position(&name, Some(CursorPosition::before(&portal.tables)));
         self.portals.insert(name.clone(), portal);
@@ -290,6 +299,7 @@ fn check_read_only(declare: &ast::DeclareCursor) -> SqlResult<()> {
     let (what, kind) = match (declare.hold, declare.scroll) {
         (true, _) => ("CURSOR WITH HOLD", "Holdable"),
         (false, Some(true)) => ("SCROLL CURSOR", "Scrollable"),
+        _ if declare.insensitive == Some(true) => ("INSENSITIVE CURSOR", "Insensitive"),
         _ => return Ok(()),
     };
     Err(SqlError::new(
@@ -299,19 +309,22 @@ fn check_read_only(declare: &ast::DeclareCursor) -> SqlResult<()> {
     .detail(format!("{kind} cursors must be READ ONLY.")))
 }
 
-/// How many rows to pass over and how many to give, for a cursor that cannot go back.
-fn forward_only(direction: ast::FetchDirection, position: u64) -> SqlResult<(i64, i64)> {
+fn forward_only() -> SqlError {
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+        .hint("Declare it with SCROLL option to enable backward scan.")
+}
+
+/// The lowest and the highest row, counted from 1, that a fetch may need.
+fn needed_rows(direction: ast::FetchDirection, position: i64) -> (i64, i64) {
+    let through = |target: i64| (target.min(position + 1), target);
     match direction {
-        ast::FetchDirection::Forward(count) if count > 0 => Ok((0, count)),
-        ast::FetchDirection::Relative(count) if count > 0 => Ok((count - 1, 1)),
-        ast::FetchDirection::Absolute(at) if u64::try_from(at).is_ok_and(|at| at > position) => {
-            Ok((at - 1 - position as i64, 1))
+        ast::FetchDirection::Forward(count) => through(position.saturating_add(count)),
+        ast::FetchDirection::Backward(count) => through(position.saturating_sub(count)),
+        ast::FetchDirection::Relative(count) => {
+            (position.saturating_add(count), position.saturating_add(count))
         }
-        _ => Err(SqlError::new(
-            sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "cursor can only scan forward",
-        )
-        .hint("Declare it with SCROLL option to enable backward scan.")),
+        ast::FetchDirection::Absolute(row) if row < 0 => (-1, i64::MAX),
+        ast::FetchDirection::Absolute(row) => (row, row),
     }
 }
 

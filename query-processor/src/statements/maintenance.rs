@@ -1,4 +1,6 @@
-//! VACUUM and ANALYZE. Storage collects old row versions by itself, so only the statistics need work.
+//! VACUUM, ANALYZE, CLUSTER and CHECKPOINT.
+//!
+//! Storage collects old row versions, orders rows and flushes by itself. So only ANALYZE does work; the others check their input.
 
 use std::sync::Arc;
 
@@ -6,50 +8,46 @@ use catalog::privileges::has_privileges_of;
 use catalog::{Relation, RelationKind};
 use executor::environment::ReadRequest;
 use executor::{Environment, RowCodec};
-use planner::CatalogView;
 use protocol::storage::Direction;
 use syntax::ast;
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::explain;
 use crate::session::Session;
+use crate::statements::{Answer, find_relation, tag};
 use crate::statistics::analyzed::Analyzed;
 use crate::statistics::sample::{Sample, rows_of};
 
 /// Runs VACUUM or ANALYZE; returns the tag.
 pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<String> {
     let tag = if vacuum.vacuum { "VACUUM" } else { "ANALYZE" };
-    if vacuum.vacuum && session.in_explicit_block() {
-        return Err(SqlError::new(
-            sqlstate::ACTIVE_SQL_TRANSACTION,
-            "VACUUM cannot run inside a transaction block",
-        ));
+    if vacuum.vacuum {
+        session.require_no_block("VACUUM")?;
     }
-    for option in &vacuum.options {
-        // The others take a word or a number, or nothing that matters here.
-        let switches = ["analyze", "verbose", "freeze", "full", "skip_locked", "process_toast"];
-        if switches.contains(&option.name.as_str()) {
-            crate::execution::explain::boolean(option)?;
-        }
-    }
-    let analyze = !vacuum.vacuum
-        || vacuum
-            .options
-            .iter()
-            .any(|option| matches!(option.name.as_str(), "analyze" | "analyse"));
+    check_options(tag, &vacuum.options)?;
+    let option =
+        vacuum.options.iter().rfind(|option| matches!(option.name.as_str(), "analyze" | "analyse"));
+    let analyze = option.map_or(Ok(!vacuum.vacuum), explain::boolean)?;
     let environment = session.environment().await?;
     let mut tables: Vec<Arc<Relation>> = Vec::new();
-    for target in &vacuum.targets {
-        let name = &target.0.name;
-        environment.check_schema_usage(name.schema())?;
-        let relation = CatalogView::relation(&*environment, name.schema(), name.name())?
-            .ok_or_else(|| {
-                SqlError::new(
-                    sqlstate::UNDEFINED_TABLE,
-                    format!("relation \"{}\" does not exist", name.name()),
-                )
-            })?;
-        tables.push(relation);
+    for (table, columns) in &vacuum.targets {
+        if !analyze && !columns.is_empty() {
+            let message = "ANALYZE option must be specified when a column list is provided";
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        }
+        let relation = find_relation(&environment, &table.name)?;
+        check_columns(&relation, columns)?;
+        if matches!(relation.kind, RelationKind::View | RelationKind::Sequence) {
+            let (name, verb) = (&relation.name, tag.to_lowercase());
+            let message = format!(
+                "skipping \"{name}\" --- cannot {verb} non-tables or special system tables"
+            );
+            session.cell.notice(errors::warning(sqlstate::WARNING, &message));
+        }
+        let tree = environment.catalog.with_descendants(relation.oid);
+        tables.extend(tree.iter().filter_map(|oid| environment.catalog.relation(*oid)).cloned());
     }
     if vacuum.targets.is_empty() {
         tables = environment.catalog.relations().cloned().collect();
@@ -83,6 +81,100 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
         }
     }
     Ok(tag.to_owned())
+}
+
+fn check_options(command: &str, options: &[ast::OptionItem]) -> SqlResult<()> {
+    const VACUUM_SWITCHES: [&str; 10] = [
+        "analyze",
+        "analyse",
+        "freeze",
+        "full",
+        "truncate",
+        "process_main",
+        "process_toast",
+        "disable_page_skipping",
+        "skip_database_stats",
+        "only_database_stats",
+    ];
+    for option in options {
+        match (command, option.name.as_str()) {
+            (_, "verbose") | ("VACUUM" | "ANALYZE", "skip_locked") => {
+                explain::boolean(option)?;
+            }
+            ("VACUUM", name) if VACUUM_SWITCHES.contains(&name) => {
+                explain::boolean(option)?;
+            }
+            ("VACUUM", "parallel" | "index_cleanup")
+            | ("VACUUM" | "ANALYZE", "buffer_usage_limit") => {}
+            (_, name) => {
+                let message = format!("unrecognized {command} option \"{name}\"");
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(option.location));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn check_columns(relation: &Relation, columns: &[String]) -> SqlResult<()> {
+    for (index, name) in columns.iter().enumerate() {
+        let (code, problem) = match relation.column(name) {
+            None => (sqlstate::UNDEFINED_COLUMN, "does not exist"),
+            Some(_) if columns[..index].contains(name) => {
+                (sqlstate::DUPLICATE_COLUMN, "appears more than once")
+            }
+            Some(_) => continue,
+        };
+        return Err(SqlError::new(
+            code,
+            format!("column \"{name}\" of relation \"{}\" {problem}", relation.name),
+        ));
+    }
+    Ok(())
+}
+
+pub async fn cluster(session: &mut Session, cluster: &ast::Cluster) -> SqlResult<Answer> {
+    check_options("CLUSTER", &cluster.options)?;
+    let Some(table) = &cluster.table else {
+        session.require_no_block("CLUSTER")?;
+        return tag("CLUSTER");
+    };
+    let environment = session.environment().await?;
+    let relation = find_relation(&environment, table)?;
+    let (catalog, name) = (&environment.catalog, &relation.name);
+    let (code, message) = match &cluster.index {
+        _ if !catalog::is_stored(relation.kind) => {
+            (sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table or materialized view"))
+        }
+        _ if !has_privileges_of(catalog, environment.current_role, relation.owner) => {
+            (sqlstate::INSUFFICIENT_PRIVILEGE, format!("must be owner of table {name}"))
+        }
+        Some(index) if relation.indexes.iter().all(|known| known.name != *index) => (
+            sqlstate::UNDEFINED_OBJECT,
+            format!("index \"{index}\" for table \"{name}\" does not exist"),
+        ),
+        None if relation.indexes.is_empty() => (
+            sqlstate::UNDEFINED_OBJECT,
+            format!("there is no previously clustered index for table \"{name}\""),
+        ),
+        _ => return tag("CLUSTER"),
+    };
+    Err(SqlError::new(code, message))
+}
+
+pub async fn checkpoint(session: &mut Session) -> SqlResult<Answer> {
+    let environment = session.environment().await?;
+    let (catalog, role) = (&environment.catalog, environment.current_role);
+    if environment.is_superuser()
+        || catalog
+            .role_by_name("pg_checkpoint")
+            .is_some_and(|group| has_privileges_of(catalog, role, group.oid))
+    {
+        return tag("CHECKPOINT");
+    }
+    Err(SqlError::new(
+        sqlstate::INSUFFICIENT_PRIVILEGE,
+        "permission denied to execute CHECKPOINT command",
+    ))
 }
 
 /// Only the owner of the table or of the database may; others get a warning.

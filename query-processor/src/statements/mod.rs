@@ -1,5 +1,6 @@
 //! Utility statements: everything that does not go through the planner. This file dispatches them.
 
+pub(crate) mod arguments;
 pub(crate) mod copy;
 mod cursors;
 mod ddl;
@@ -14,17 +15,21 @@ mod transaction_control;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use catalog::Relation;
+use planner::CatalogView;
 use planner::plan::OutputColumn;
 use syntax::ast::{self, DiscardTarget, IndexBuild, Show, Statement, Transaction};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
-use crate::errors::{no_cursor, unsupported};
+use crate::errors::{self, no_cursor, unsupported};
+use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
-use crate::execution::prepared::{self, Prepared, text_column};
+use crate::execution::prepared::{Prepared, text_column};
 use crate::services::notifications::Listening;
 use crate::session::Session;
 use crate::session::block::BlockKind;
 use crate::settings::find;
+use crate::statements::arguments::Arguments;
 use crate::statements::set::show_all_columns;
 
 /// What a utility statement answers.
@@ -45,6 +50,13 @@ pub enum Answer {
 
 pub fn tag(text: &str) -> SqlResult<Answer> {
     Ok(Answer::Tag(text.to_owned()))
+}
+
+/// Parses a statement that the server has generated.
+pub fn parse_one(text: &str) -> SqlResult<Statement> {
+    let parsed = syntax::parse(text).map_err(|error| errors::from_syntax(error, text))?;
+    let first = parsed.into_iter().next().map(|one| one.statement);
+    first.ok_or_else(|| SqlError::new(sqlstate::INTERNAL_ERROR, "generated statement is empty"))
 }
 
 impl Session {
@@ -89,6 +101,16 @@ impl Session {
 
     /// Runs a utility statement.
     pub async fn utility(&mut self, statement: &Statement, text: &Arc<str>) -> SqlResult<Answer> {
+        self.utility_with(statement, text, Arguments::default()).await
+    }
+
+    /// As [`Session::utility`], with the parameters of a Bind message.
+    pub async fn utility_with(
+        &mut self,
+        statement: &Statement,
+        text: &Arc<str>,
+        arguments: Arguments,
+    ) -> SqlResult<Answer> {
         match statement {
             Statement::Transaction(control) => self.transaction_control(control).await,
             Statement::Set(set) => self.set_variable(set),
@@ -96,10 +118,13 @@ impl Session {
             Statement::SetConstraints(set) => self.set_constraints(set).await,
             Statement::Discard(target) => self.discard(*target).await,
             Statement::Prepare(prepare) => self.prepare_statement(prepare, text).await,
-            Statement::Execute(execute) => self.execute_prepared(execute).await,
+            Statement::Execute(execute) => {
+                let (prepared, parameters) = self.bind_execute(execute).await?;
+                Ok(Answer::Planned { prepared, parameters })
+            }
             Statement::Deallocate(name) => self.deallocate(name.as_deref()),
-            Statement::Explain(explain) => self.explain(explain, text).await,
-            Statement::Declare(declare) => self.declare(declare, text).await,
+            Statement::Explain(explain) => Box::pin(self.explain(explain, text, arguments)).await,
+            Statement::Declare(declare) => Box::pin(self.declare(declare, text, arguments)).await,
             Statement::Fetch(fetch) => self.fetch(fetch).await,
             Statement::Close(name) => self.close_cursor(name.as_deref()),
             Statement::Listen(channel) => {
@@ -118,8 +143,14 @@ impl Session {
                 tag("NOTIFY")
             }
             Statement::Vacuum(vacuum) => self.vacuum(vacuum).await,
-            Statement::Cluster(_) => tag("CLUSTER"),
-            Statement::Checkpoint => tag("CHECKPOINT"),
+            Statement::Cluster(cluster) => maintenance::cluster(self, cluster).await,
+            Statement::Checkpoint => maintenance::checkpoint(self).await,
+            Statement::CreateTableAs(create)
+                if !arguments.values.is_empty()
+                    || matches!(*create.source, Statement::Execute(_)) =>
+            {
+                Box::pin(self.create_table_with_arguments(create, arguments)).await
+            }
             Statement::Lock(lock) => self.lock_tables(lock).await,
             Statement::Do(block) => self.run_do(block).await,
             other if definition::is_definition(other) => Box::pin(self.define(other)).await,
@@ -142,7 +173,7 @@ impl Session {
                 self.ensure_block().listening.push(Listening::EndAll);
                 self.cell.forget_sequences();
                 self.drop_temporary_objects().await?;
-                self.set_identity("role", None, false)?;
+                self.set_identity("session_authorization", None, false)?;
                 let names: Vec<String> =
                     self.cell.with_settings(|settings| settings.values().keys().cloned().collect());
                 for name in names {
@@ -162,22 +193,32 @@ impl Session {
         }
     }
 
-    async fn explain(&mut self, explain: &ast::Explain, text: &Arc<str>) -> SqlResult<Answer> {
+    async fn explain(
+        &mut self,
+        explain: &ast::Explain,
+        text: &Arc<str>,
+        arguments: Arguments,
+    ) -> SqlResult<Answer> {
         let options = explain::Options::read(&explain.options)?;
         let environment = self.environment().await?;
         // EXPLAIN EXECUTE explains the prepared statement's plan with these arguments.
         let (inner, parameters) = match &explain.statement {
-            Statement::Execute(execute) => match self.execute_prepared(execute).await? {
-                Answer::Planned { prepared, parameters } => (prepared, parameters),
-                _ => return Err(unsupported("EXPLAIN of this statement")),
-            },
-            inner if prepared::is_planned(inner) => {
-                let now = self.services.now();
-                let statement = Some(Arc::new(inner.clone()));
-                let prepared = Prepared::new(Arc::clone(text), statement, Vec::new(), true, now);
-                (Arc::new(prepared), Vec::new())
+            Statement::Execute(execute) => self.bind_execute(execute).await?,
+            Statement::CreateTableAs(_) if options.analyze => {
+                return Err(unsupported("EXPLAIN ANALYZE of this statement"));
             }
-            _ => return Err(unsupported("EXPLAIN of this statement")),
+            other => {
+                let query = arguments::inner_query(other)
+                    .ok_or_else(|| unsupported("EXPLAIN of this statement"))?;
+                let prepared = Prepared::new(
+                    Arc::clone(text),
+                    Some(Arc::new(query)),
+                    arguments.types,
+                    true,
+                    self.services.now(),
+                );
+                (Arc::new(prepared), arguments.values)
+            }
         };
         let lines = self
             .run_blocking(move || {
@@ -224,4 +265,17 @@ impl Session {
         })?;
         tag("DO")
     }
+}
+
+fn find_relation(
+    environment: &StatementEnvironment,
+    name: &ast::ObjectName,
+) -> SqlResult<Arc<Relation>> {
+    environment.check_schema_usage(name.schema())?;
+    CatalogView::relation(environment, name.schema(), name.name())?.ok_or_else(|| {
+        SqlError::new(
+            sqlstate::UNDEFINED_TABLE,
+            format!("relation \"{}\" does not exist", name.parts.join(".")),
+        )
+    })
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use syntax::ast::{self, Statement};
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::errors::guarded;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
-use crate::statements::{Answer, tag};
+use crate::statements::{Answer, arguments, tag};
 use crate::wire;
 
 /// Prepared statements and portals of one session.
@@ -42,6 +42,14 @@ impl Session {
                 prepared.columns = Some(columns);
             }
         } else {
+            if prepared.text.contains('$')
+                && let Some(query) = arguments::inner_query(&statement)
+            {
+                let environment = Box::pin(self.environment()).await?;
+                let plan =
+                    guarded(|| prepared::plan(&query, &prepared.given_types, false, &environment))?;
+                prepared.parameters = plan.parameters;
+            }
             prepared.columns = Box::pin(self.utility_columns(&statement)).await?;
         }
         Ok(prepared)
@@ -62,7 +70,10 @@ impl Session {
         let given = prepare
             .types
             .iter()
-            .map(|name| planner::resolve_type(name, &*environment).map(|ty| ty.oid))
+            .map(|name| {
+                planner::resolve_type(name, &*environment)
+                    .map(|ty| if ty.oid == oid::UNKNOWN { 0 } else { ty.oid })
+            })
             .collect::<SqlResult<Vec<_>>>()?;
         let statement = Arc::new(prepare.statement.clone());
         let prepared = self.prepare(Arc::clone(text), Some(statement), given, true).await?;
@@ -70,7 +81,11 @@ impl Session {
         tag("PREPARE")
     }
 
-    pub(super) async fn execute_prepared(&mut self, execute: &ast::Execute) -> SqlResult<Answer> {
+    /// The statement that EXECUTE names, and the values of its arguments.
+    pub(super) async fn bind_execute(
+        &mut self,
+        execute: &ast::Execute,
+    ) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
         let prepared = self.prepared(&execute.name).await?;
         if execute.arguments.len() != prepared.parameters.len() {
             return Err(SqlError::new(
@@ -96,7 +111,7 @@ impl Session {
                 })
                 .collect::<SqlResult<Vec<_>>>()
         })?;
-        Ok(Answer::Planned { prepared, parameters })
+        Ok((prepared, parameters))
     }
 
     pub(super) fn deallocate(&mut self, name: Option<&str>) -> SqlResult<Answer> {

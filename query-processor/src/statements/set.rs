@@ -8,22 +8,17 @@ use syntax::ast::{self, SetItem, SetScope, SetValue, Show, TransactionMode};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::errors::warning;
+use crate::execution::identity;
 use crate::execution::prepared::text_column;
 use crate::session::Session;
-use crate::session::block::BlockKind;
-use crate::settings::{MODES, Settings, find, table};
+use crate::settings::{IDENTITY, MODES, Settings, find, table};
 use crate::statements::transaction_control::isolation_level;
 use crate::statements::{Answer, tag};
 
 impl Session {
     pub fn set_variable(&mut self, set: &ast::SetVariable) -> SqlResult<Answer> {
         let local = set.scope == SetScope::Local;
-        let in_function = self.functions.role().is_some();
-        if local
-            && !in_function
-            && !self.simple_query.is_multi_statement()
-            && !matches!(&self.block, Some(block) if block.kind == BlockKind::Explicit)
-        {
+        if local && !self.in_transaction_block() {
             self.cell.notice(warning(
                 sqlstate::NO_ACTIVE_SQL_TRANSACTION,
                 "SET LOCAL can only be used in transaction blocks",
@@ -35,7 +30,9 @@ impl Session {
             SetValue::ResetAll => {
                 let names: Vec<String> =
                     self.cell.with_settings(|settings| settings.values().keys().cloned().collect());
-                for name in names.into_iter().filter(|name| !MODES.contains(&name.as_str())) {
+                for name in names.into_iter().filter(|name| {
+                    !MODES.contains(&name.as_str()) && !IDENTITY.contains(&name.as_str())
+                }) {
                     self.cell.set(&name, None, false);
                 }
                 return tag("RESET");
@@ -52,7 +49,7 @@ impl Session {
                     ));
                 }
                 if let Some(setting) = find(name) {
-                    Settings::check(setting.name, setting.default, self.cell.is_superuser())
+                    Settings::check(setting.name, setting.default, self.acts_as_superuser())
                         .or_else(|error| match error.sqlstate() {
                             sqlstate::CANT_CHANGE_RUNTIME_PARAM
                             | sqlstate::INSUFFICIENT_PRIVILEGE => Err(error),
@@ -66,7 +63,7 @@ impl Session {
                 self.cell.set(&canonical, left, local);
                 return tag(if set.value == SetValue::Reset { "RESET" } else { "SET" });
             }
-            SetValue::FromCurrent => return tag("SET"),
+            SetValue::FromCurrent => drop(self.cell.with_settings(|settings| settings.show(name))?),
             SetValue::Values(items) => {
                 let value = set_text(name, items)?;
                 if self.set_identity(name, Some(&value), local)? {
@@ -87,7 +84,7 @@ impl Session {
                     _ => {}
                 }
                 let value = self.cell.with_settings(|settings| settings.completed(name, &value));
-                let (canonical, value) = Settings::check(name, &value, self.cell.is_superuser())?;
+                let (canonical, value) = Settings::check(name, &value, self.acts_as_superuser())?;
                 self.cell.set(
                     &canonical,
                     Some(value),
@@ -105,40 +102,18 @@ impl Session {
         value: Option<&str>,
         local: bool,
     ) -> SqlResult<bool> {
-        if !matches!(name, "role" | "session_authorization") {
+        if !identity::is_identity(name) {
             return Ok(false);
         }
-        let catalog = self.current_catalog()?;
-        let session_oid = self.cell.session_user_oid();
-        let wanted = match value {
-            None => None,
-            Some(value) if value.eq_ignore_ascii_case("none") && name == "role" => None,
-            Some(value) => Some(value),
-        };
-        let Some(wanted) = wanted else {
-            let user = self.cell.session_user();
-            self.cell.set_current_user(session_oid, &user, local);
-            return Ok(true);
-        };
-        let role = catalog.role_by_name(wanted).ok_or_else(|| {
-            SqlError::new(
-                sqlstate::INVALID_PARAMETER_VALUE,
-                format!("role \"{wanted}\" does not exist"),
-            )
-        })?;
-        let allowed = catalog::privileges::is_superuser(&catalog, session_oid)
-            || role.oid == session_oid
-            || (name == "role" && catalog.is_member(session_oid, role.oid));
-        if !allowed {
-            let what = if name == "role" {
-                format!("permission denied to set role \"{wanted}\"")
-            } else {
-                format!("permission denied to set session authorization \"{wanted}\"")
-            };
-            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, what));
-        }
-        self.cell.set_current_user(role.oid, &role.name, local);
+        identity::set(&self.cell, &*self.current_catalog()?, name, value, local)?;
         Ok(true)
+    }
+
+    /// Whether the role that runs the statement, which may be the owner of a function, is a superuser.
+    fn acts_as_superuser(&self) -> bool {
+        let role = self.functions.role().map_or_else(|| self.cell.current_user().0, |role| role.0);
+        self.current_catalog()
+            .is_ok_and(|catalog| catalog::privileges::is_superuser(&catalog, role))
     }
 
     pub fn show(&mut self, show: &Show) -> SqlResult<Answer> {
@@ -146,15 +121,6 @@ impl Session {
             Show::Name { name, .. } => {
                 let shown = find(name).map_or(name.as_str(), |setting| setting.name);
                 let value = match name.as_str() {
-                    "session_authorization" => self.cell.session_user(),
-                    "role" => {
-                        let (oid, name) = self.cell.current_user();
-                        match oid == self.cell.session_user_oid() {
-                            true => "none".to_owned(),
-                            false => name.to_string(),
-                        }
-                    }
-                    "is_superuser" => on_off(self.cell.is_superuser()).to_owned(),
                     "transaction_isolation" => self.shown_isolation(),
                     name => self.cell.with_settings(|settings| settings.show(name))?,
                 };
@@ -217,6 +183,11 @@ fn set_text(name: &str, items: &[SetItem]) -> SqlResult<String> {
             sqlstate::INVALID_PARAMETER_VALUE,
             format!("SET {name} takes only one argument"),
         ));
+    }
+    if let [SetItem::Interval { text, .. }] = items {
+        // Only SET TIME ZONE takes an interval: the offset east of UTC, here in hours.
+        let offset = types::datetime::parse_interval(text, -1, Default::default())?;
+        return Ok((types::datetime::interval_span(&offset) as f64 / 3.6e9).to_string());
     }
     let texts: Vec<String> = items
         .iter()

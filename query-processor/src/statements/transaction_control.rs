@@ -1,7 +1,5 @@
 //! BEGIN, COMMIT, ROLLBACK, savepoints, SET TRANSACTION and SET CONSTRAINTS.
 
-use std::sync::Arc;
-
 use syntax::ast::{self, IsolationLevel, Transaction, TransactionMode};
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -50,13 +48,24 @@ impl Session {
             }
             Transaction::Release { name, .. } => {
                 self.require_block("RELEASE SAVEPOINT")?;
-                self.block.as_mut().expect("required above").release(name)?;
+                let block = self.block.as_mut().expect("required above");
+                let was_read_only = block.read_only;
+                block.release(name)?;
+                if block.read_only != was_read_only {
+                    self.cell.set(
+                        "transaction_read_only",
+                        Some(on_off(block.read_only).to_owned()),
+                        true,
+                    );
+                }
+                self.release_portals_of_savepoint();
                 tag("RELEASE")
             }
             Transaction::RollbackTo { name, .. } => {
                 self.require_block("ROLLBACK TO SAVEPOINT")?;
                 let mark = self.block.as_mut().expect("required above").roll_back_to(name)?;
                 self.cell.undo_settings(mark);
+                self.close_portals_of_savepoint();
                 tag("ROLLBACK")
             }
             Transaction::Set(modes) => {
@@ -78,9 +87,15 @@ impl Session {
             Transaction::PrepareTransaction(_) => {
                 let is_sound = self.in_explicit_block()
                     && self.block.as_ref().is_some_and(|block| !block.failed);
+                let is_temporary = self.block.as_ref().is_some_and(|block| block.defines_temporary);
                 let ended = self.end_block(false, false).await;
                 if !is_sound {
                     return ended;
+                }
+                if is_temporary {
+                    let message =
+                        "cannot PREPARE a transaction that has operated on temporary objects";
+                    return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
                 }
                 Err(SqlError::new(
                     sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -165,6 +180,11 @@ impl Session {
                             "AS OF SYSTEM TIME transactions are read-only",
                         ));
                     }
+                    if !*on && block.read_only && !block.savepoints.is_empty() {
+                        let message =
+                            "cannot set transaction read-write mode inside a read-only transaction";
+                        return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
+                    }
                     if !*on && block.read_only && block.transaction.is_some() {
                         return Err(read_write_set_too_late());
                     }
@@ -230,7 +250,7 @@ impl Session {
     }
 
     pub async fn set_constraints(&mut self, set: &ast::SetConstraints) -> SqlResult<Answer> {
-        if !matches!(&self.block, Some(block) if block.kind == BlockKind::Explicit) {
+        if !self.in_transaction_block() {
             self.cell.notice(warning(
                 sqlstate::NO_ACTIVE_SQL_TRANSACTION,
                 "SET CONSTRAINTS can only be used in transaction blocks",
@@ -243,26 +263,34 @@ impl Session {
             None => chosen.push((0, set.deferred)),
             Some(names) => {
                 for name in names {
-                    let found: Vec<_> = environment
-                        .catalog
-                        .relations()
-                        .flat_map(timed_constraints)
-                        .filter(|constraint| constraint.0 == name.name())
-                        .collect();
+                    let catalog = &environment.catalog;
+                    let missing = |schema| {
+                        SqlError::new(
+                            sqlstate::INVALID_SCHEMA_NAME,
+                            format!("schema \"{schema}\" does not exist"),
+                        )
+                    };
+                    let schemas = match name.schema() {
+                        Some(schema) => {
+                            vec![catalog.schema_by_name(schema).ok_or_else(|| missing(schema))?.oid]
+                        }
+                        None => catalog.complete_path(&environment.search_path),
+                    };
+                    let found = catalog.constraints_named(&schemas, name.name());
                     if found.is_empty() {
                         return Err(SqlError::new(
                             sqlstate::UNDEFINED_OBJECT,
                             format!("constraint \"{}\" does not exist", name.name()),
                         ));
                     }
-                    for constraint in found {
-                        if !constraint.1 {
+                    for (oid, is_deferrable) in found {
+                        if !is_deferrable && set.deferred {
                             return Err(SqlError::new(
                                 sqlstate::WRONG_OBJECT_TYPE,
-                                format!("constraint \"{}\" is not deferrable", constraint.0),
+                                format!("constraint \"{}\" is not deferrable", name.name()),
                             ));
                         }
-                        chosen.push((constraint.2, set.deferred));
+                        chosen.push((oid, set.deferred));
                     }
                 }
             }
@@ -281,17 +309,6 @@ impl Session {
         }
         tag("SET CONSTRAINTS")
     }
-}
-
-/// What SET CONSTRAINTS may name of a table: name, whether it is deferrable, number.
-fn timed_constraints(
-    relation: &Arc<catalog::Relation>,
-) -> impl Iterator<Item = (&str, bool, types::Oid)> {
-    let constraints = relation.constraints.iter();
-    let triggers = relation.triggers.iter().filter(|trigger| trigger.constraint);
-    constraints
-        .map(|constraint| (constraint.name.as_str(), constraint.deferrable, constraint.oid))
-        .chain(triggers.map(|trigger| (trigger.name.as_str(), trigger.deferrable, trigger.oid)))
 }
 
 pub fn isolation_name(level: IsolationLevel) -> &'static str {

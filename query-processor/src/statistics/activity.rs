@@ -59,7 +59,6 @@ impl LiveSession {
     }
 
     /// The text of the statement that runs or ran last.
-    #[cfg(debug_assertions)]
     pub fn text(&self) -> Arc<str> {
         Arc::clone(&self.changing.lock().query)
     }

@@ -101,11 +101,33 @@ impl RelationUse {
     }
 }
 
+/// The finished transactions of one database, for `pg_stat_database`.
+#[derive(Default)]
+pub struct TransactionCounts {
+    commits: AtomicU64,
+    rollbacks: AtomicU64,
+}
+
+impl TransactionCounts {
+    pub fn add_commits(&self, count: u64) {
+        self.commits.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub fn add_rollbacks(&self, count: u64) {
+        self.rollbacks.fetch_add(count, Ordering::Relaxed);
+    }
+
+    fn take(&self) -> [u64; 2] {
+        [&self.commits, &self.rollbacks].map(|counter| counter.swap(0, Ordering::Relaxed))
+    }
+}
+
 /// Everything that is counted.
 #[derive(Default)]
 pub struct Usage {
     statements: DashMap<Statement, Arc<Counters>>,
     relations: DashMap<Oid, RelationUse>,
+    databases: DashMap<Oid, Arc<TransactionCounts>>,
     /// Grows when statements are forgotten: who holds counters asks for them again.
     epoch: AtomicU64,
     forgotten: AtomicU64,
@@ -117,11 +139,12 @@ pub struct Usage {
 pub struct Counted {
     statements: Vec<(Statement, Times)>,
     relations: Vec<(Oid, RelationUse)>,
+    databases: Vec<(Oid, [u64; 2])>,
 }
 
 impl Counted {
     pub fn is_empty(&self) -> bool {
-        self.statements.is_empty() && self.relations.is_empty()
+        self.statements.is_empty() && self.relations.is_empty() && self.databases.is_empty()
     }
 }
 
@@ -192,6 +215,13 @@ impl Usage {
 
     pub fn forget_relations(&self) {
         self.relations.clear();
+        for counts in &self.databases {
+            counts.take();
+        }
+    }
+
+    pub fn transaction_counts(&self, database: Oid) -> Arc<TransactionCounts> {
+        Arc::clone(&self.databases.entry(database).or_default())
     }
 
     /// What came since this was called last, for the node.
@@ -206,12 +236,22 @@ impl Usage {
             relations.push((*relation, *used));
             false
         });
-        Counted { statements, relations }
+        let databases = self.databases.iter().map(|one| (*one.key(), one.take()));
+        Counted {
+            statements,
+            relations,
+            databases: databases.filter(|(_, counts)| *counts != [0, 0]).collect(),
+        }
     }
 
     pub fn add_counted(&self, counted: Counted) {
         for (statement, times) in counted.statements {
             self.counters_of(statement).0.lock().add(&times);
+        }
+        for (database, [commits, rollbacks]) in counted.databases {
+            let counts = self.transaction_counts(database);
+            counts.add_commits(commits);
+            counts.add_rollbacks(rollbacks);
         }
         for (relation, more) in &counted.relations {
             self.add(*relation, more);
@@ -233,6 +273,15 @@ impl Usage {
                 let reset = self.reset_at.load(Ordering::Relaxed);
                 let reset = if reset == 0 { Datum::Null } else { Datum::TimestampTz(reset) };
                 vec![vec![count(self.forgotten.load(Ordering::Relaxed)), reset]]
+            }
+            "database_use" => {
+                let load = |counter: &AtomicU64| count(counter.load(Ordering::Relaxed));
+                self.databases
+                    .iter()
+                    .map(|one| {
+                        vec![Datum::Oid(*one.key()), load(&one.commits), load(&one.rollbacks)]
+                    })
+                    .collect()
             }
             "relation_use" => {
                 let row = |one: dashmap::mapref::multiple::RefMulti<'_, Oid, RelationUse>| {

@@ -17,12 +17,13 @@ mod lock_horizon;
 pub(crate) mod notify;
 mod overlay;
 pub(crate) mod read_set;
+pub(crate) mod read_view;
 mod snapshot;
 pub(crate) mod table_locks;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use executor::environment::{DeferredCheck, ReadRequest};
@@ -44,6 +45,7 @@ use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::lock_horizon::LockHorizon;
 use crate::transaction::overlay::{Empty, Overlay};
 use crate::transaction::read_set::ReadSet;
+use crate::transaction::read_view::ReadView;
 use crate::transaction::table_locks::TableAccess;
 
 /// What a buffered write costs beyond its key and value.
@@ -75,6 +77,7 @@ struct Inner {
     /// Prefixes that hold rows committed ahead: garbage if the transaction does not commit.
     flushed: Vec<Vec<u8>>,
     reads: ReadSet,
+    views: Vec<Weak<ReadView>>,
     /// Permits on contended keys that the transaction has.
     permits: Vec<HotKeyPermit>,
     /// Advisory locks until its end.
@@ -156,6 +159,7 @@ impl Transaction {
                 bulk_bytes: 0,
                 flushed: Vec::new(),
                 reads: ReadSet::new(long),
+                views: Vec::new(),
                 permits: Vec::new(),
                 locks: Vec::new(),
                 refreshes: false,
@@ -257,6 +261,11 @@ impl Transaction {
     }
 
     pub fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.get_in(None, key)
+    }
+
+    /// As [`Transaction::get`], without the writes that are newer than `view`.
+    pub fn get_in(&self, view: Option<&ReadView>, key: &[u8]) -> SqlResult<Option<Bytes>> {
         let mut inner = self.inner.lock();
         let tau = self.read_at(&inner, key);
         if let Some(horizon) = self.lock_horizon.beyond(tau) {
@@ -264,8 +273,12 @@ impl Transaction {
         }
         if !inner.earlier.is_empty()
             && let Some(write) = inner.earlier.get(key)
+            && let Some(value) = view.map_or_else(
+                || Some(write.value.clone()),
+                |view| view.visible(key, write.value.clone()),
+            )
         {
-            return Ok(write.value.clone());
+            return Ok(value);
         }
         if self.serializable {
             inner.read_keys.insert(Bytes::copy_from_slice(key), ());
@@ -276,7 +289,11 @@ impl Transaction {
         self.storage.get(key, tau).map_err(errors::from_read)
     }
 
-    pub fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+    pub fn multi_get(
+        &self,
+        view: Option<&ReadView>,
+        keys: &[Bytes],
+    ) -> SqlResult<Vec<Option<Bytes>>> {
         let simple = {
             let mut inner = self.inner.lock();
             let simple = inner.earlier.is_empty()
@@ -293,7 +310,7 @@ impl Transaction {
         if simple {
             return self.storage.multi_get(keys, self.tau_start()).map_err(errors::from_read);
         }
-        keys.iter().map(|key| self.get(key)).collect()
+        keys.iter().map(|key| self.get_in(view, key)).collect()
     }
 
     pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
@@ -309,6 +326,16 @@ impl Transaction {
 
     /// Reads a range; `latest` includes the running statement's writes.
     pub fn scan(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>> {
+        self.scan_in(None, request, latest)
+    }
+
+    /// As [`Transaction::scan`], without the writes that are newer than `view`.
+    pub fn scan_in(
+        &self,
+        view: Option<&ReadView>,
+        request: ReadRequest,
+        latest: bool,
+    ) -> SqlResult<Box<dyn ScanCursor>> {
         if request.start >= request.end {
             return Ok(Box::new(Empty));
         }
@@ -340,6 +367,11 @@ impl Transaction {
         }
         let tau = self.read_at(&inner, &request.start);
         drop(inner);
+        if let Some(view) = view {
+            let visible =
+                |(key, value): (Bytes, _)| view.visible(&key, value).map(|value| (key, value));
+            own = own.into_iter().filter_map(visible).collect();
+        }
         if request.direction == Direction::Descending {
             own.reverse();
         }
@@ -596,6 +628,9 @@ impl Transaction {
         inner.reads.finish_statement();
         for (key, write) in std::mem::take(&mut inner.statement) {
             let before = inner.earlier.get(&key).cloned();
+            for view in inner.views.iter().filter_map(Weak::upgrade) {
+                view.note_write(&key, before.as_ref());
+            }
             let write = write.after(before.as_ref());
             inner.undo.push(Undo::Write(key.clone(), before));
             inner.earlier.insert(key, write);

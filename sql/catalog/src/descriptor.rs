@@ -52,6 +52,9 @@ pub struct Database {
     pub refuses_connections: bool,
     /// `ALTER ROLE … IN DATABASE … SET`, by role.
     pub role_settings: Vec<(Oid, Vec<(String, String)>)>,
+    /// LC_COLLATE and LC_CTYPE; `None` is C.UTF-8.
+    pub collate: Option<String>,
+    pub ctype: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

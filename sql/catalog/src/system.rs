@@ -58,7 +58,16 @@ pub struct PreparedRow {
     pub statement: String,
     pub prepared_at: i64,
     pub parameter_types: Vec<Oid>,
+    pub result_types: Option<Vec<Oid>>,
+    pub executions: i64,
     pub from_sql: bool,
+}
+
+/// The node that a client is connected to. Times are microseconds since 2000-01-01 UTC.
+pub struct Server {
+    pub address: std::net::SocketAddr,
+    pub started_at: i64,
+    pub configured_at: i64,
 }
 
 /// A cursor as `pg_cursors` shows it.
@@ -168,6 +177,24 @@ pub trait SystemContext: EvalContext {
 
     /// Bytes of a table or of one of its indexes, roughly.
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
+
+    /// The exact size of which [`SystemContext::stored_bytes`] is an estimate. Reads all rows or entries.
+    fn measure_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
+        Ok(self.stored_bytes(table, index))
+    }
+
+    /// The catalog of any database; `None` without a session.
+    fn database_catalog(
+        &self,
+        _database: Oid,
+    ) -> SqlResult<Option<std::sync::Arc<crate::Catalog>>> {
+        Ok(None)
+    }
+
+    /// Where the client connected; `None` without a client.
+    fn server(&self) -> Option<Server> {
+        None
+    }
 
     /// Rows as ANALYZE estimated them; −1 if it never ran.
     fn estimated_rows(&self, relation: Oid) -> f64;

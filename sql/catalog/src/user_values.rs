@@ -129,7 +129,7 @@ pub fn read_value(
     let element = catalog.facts(type_oid).map_or(0, |facts| facts.element);
     if element != 0 {
         let read = &mut |text: &str| input(context, element, text, -1);
-        let array = types::io::parse_array(element, text, read)?;
+        let array = types::io::parse_array(element, text, context.formats(), read)?;
         check_nulls(catalog, context, element, array.elements.iter())?;
         return Ok(Datum::Array(array.into()));
     }

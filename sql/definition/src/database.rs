@@ -161,7 +161,11 @@ fn read_options(options: &[OptionItem]) -> SqlResult<Wanted<'_>> {
                 wanted.encoding_at = option.location;
             }
             "locale" => {
-                wanted.locales.extend(value.map(|value| ("LC_COLLATE", value)));
+                // First, so that LC_COLLATE and LC_CTYPE override it.
+                let both = value
+                    .into_iter()
+                    .flat_map(|value| [("LC_COLLATE", value), ("LC_CTYPE", value)]);
+                wanted.locales.splice(..0, both);
             }
             "lc_collate" => wanted.locales.extend(value.map(|value| ("LC_COLLATE", value))),
             "lc_ctype" => wanted.locales.extend(value.map(|value| ("LC_CTYPE", value))),
@@ -306,13 +310,19 @@ impl Run<'_> {
                 _ => failure,
             })?;
         }
+        let (mut collate, mut ctype) = (template.collate.clone(), template.ctype.clone());
+        // Nodes of version 1 cannot store the name. All accepted locales behave alike.
+        let is_stored =
+            self.context.require_version(protocol::ClusterVersion::V2, "a database locale").is_ok();
         for (setting, locale) in &wanted.locales {
             check_locale(setting, locale)?;
+            let stored = if *setting == "LC_COLLATE" { &mut collate } else { &mut ctype };
+            *stored = (is_stored && plain(locale) != "cutf8").then(|| "C".to_owned());
         }
         let name = &create.name.name;
         self.require_free_name(name)?;
         let oid = self.allocate()?;
-        let made = Database { oid, name: name.clone(), owner, ..wanted.made };
+        let made = Database { oid, name: name.clone(), owner, collate, ctype, ..wanted.made };
         self.put(Descriptor::Database(made));
         self.work(Work::FillDatabase { database: oid, template: template.oid });
         Ok(())

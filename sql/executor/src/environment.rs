@@ -130,6 +130,16 @@ pub trait Environment: EvalContext {
 
     /// Where to spill: a directory of its own; files there are removed with the statement.
     fn spill_directory(&self) -> &Path;
+
+    /// The limit that spill files count against, if there is one.
+    fn spill_quota(&self) -> Option<crate::spill::SpillQuota> {
+        None
+    }
+
+    /// `session_replication_role = replica`: foreign keys and ordinary triggers are off.
+    fn is_replica(&self) -> bool {
+        false
+    }
 }
 
 /// A foreign key or an exclusion constraint to look at again, or a trigger to fire, at the end of the transaction.

@@ -7,6 +7,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use encoding::{read_datum, write_datum};
 use types::{Row, SqlError, SqlResult, sqlstate};
@@ -33,9 +35,43 @@ fn spill_error(action: &str, error: &io::Error) -> SqlError {
     SqlError::new(state, format!("could not {action} temporary file: {text}"))
 }
 
+/// `temp_file_limit`, and the size of all spill files of the session.
+pub struct SpillQuota {
+    pub limit_bytes: u64,
+    pub used_bytes: Arc<AtomicU64>,
+}
+
+/// An unnamed file, charged to the quota until it is closed.
+struct TemporaryFile {
+    handle: File,
+    quota: Option<SpillQuota>,
+    charged_bytes: AtomicU64,
+}
+
+impl TemporaryFile {
+    fn charge(&self, bytes: u64) -> SqlResult<()> {
+        let Some(quota) = &self.quota else { return Ok(()) };
+        self.charged_bytes.fetch_add(bytes, Relaxed);
+        if quota.used_bytes.fetch_add(bytes, Relaxed) + bytes <= quota.limit_bytes {
+            return Ok(());
+        }
+        let message =
+            format!("temporary file size exceeds temp_file_limit ({}kB)", quota.limit_bytes >> 10);
+        Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message))
+    }
+}
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if let Some(quota) = &self.quota {
+            quota.used_bytes.fetch_sub(*self.charged_bytes.get_mut(), Relaxed);
+        }
+    }
+}
+
 /// A file being written.
 pub struct SpillWriter {
-    file: Arc<File>,
+    file: Arc<TemporaryFile>,
     buffer: Vec<u8>,
     flushed: u64,
     rows: u64,
@@ -47,6 +83,11 @@ impl SpillWriter {
     pub fn create(context: &Context) -> SqlResult<SpillWriter> {
         let file = tempfile::tempfile_in(context.env().spill_directory())
             .map_err(|error| spill_error("create", &error))?;
+        let file = TemporaryFile {
+            handle: file,
+            quota: context.env().spill_quota(),
+            charged_bytes: AtomicU64::new(0),
+        };
         let reads = context.reads();
         Ok(SpillWriter { file: Arc::new(file), buffer: Vec::new(), flushed: 0, rows: 0, reads })
     }
@@ -71,7 +112,9 @@ impl SpillWriter {
     }
 
     fn flush(&mut self) -> SqlResult<()> {
+        self.file.charge(self.buffer.len() as u64)?;
         self.file
+            .handle
             .write_all_at(&self.buffer, self.flushed)
             .map_err(|error| spill_error("write to", &error))?;
         self.flushed += self.buffer.len() as u64;
@@ -93,7 +136,7 @@ impl SpillWriter {
 /// A file that is complete; may be read any number of times.
 #[derive(Clone)]
 pub struct SpillFile {
-    file: Arc<File>,
+    file: Arc<TemporaryFile>,
     length: u64,
     rows: u64,
 }
@@ -116,7 +159,7 @@ impl SpillFile {
 
 /// Reads a file from its start.
 pub struct SpillReader {
-    file: Arc<File>,
+    file: Arc<TemporaryFile>,
     offset: u64,
     length: u64,
     buffer: Vec<u8>,
@@ -161,6 +204,7 @@ impl SpillReader {
         let take = (wanted - have).max(BLOCK_BYTES).min(left);
         self.buffer.resize(have + take, 0);
         self.file
+            .handle
             .read_exact_at(&mut self.buffer[have..], self.offset)
             .map_err(|error| spill_error("read from", &error))?;
         self.offset += take as u64;

@@ -48,6 +48,19 @@ pub fn normalize(sql: &str) -> String {
     text + &sql[copied..]
 }
 
+/// The text with each `$n` replaced by the nth of these SQL expressions.
+pub fn substitute(sql: &str, expressions: &[String]) -> String {
+    let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
+    for token in tokenize(sql).tokens.iter().filter(|token| token.kind == TokenKind::Parameter) {
+        let index = token.text.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
+        if let Some(expression) = index.and_then(|index| expressions.get(index)) {
+            let _ = write!(text, "{}({expression})", &sql[copied..token.start as usize]);
+            copied = token.end as usize;
+        }
+    }
+    text + &sql[copied..]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,8 +1,11 @@
 //! The wire protocol, authentication, malformed input and resource limits.
 
 mod access;
+mod drivers;
+mod encodings;
 mod hostile;
 mod panics;
 mod protocol;
 mod resource_limits;
 mod security;
+mod settings;

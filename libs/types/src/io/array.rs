@@ -33,6 +33,7 @@ struct Reader<'a> {
     text: &'a str,
     position: usize,
     delimiter: u8,
+    has_nulls: bool,
     elements: Vec<Datum>,
     lengths: Vec<i32>,
 }
@@ -41,11 +42,18 @@ struct Reader<'a> {
 pub fn parse_array(
     element_type: Oid,
     text: &str,
+    formats: &crate::formats::Formats,
     element: &mut dyn FnMut(&str) -> SqlResult<Datum>,
 ) -> SqlResult<Array> {
     let delimiter = type_info(element_type).map_or(b',', |info| info.delimiter as u8);
-    let mut reader =
-        Reader { text, position: 0, delimiter, elements: Vec::new(), lengths: Vec::new() };
+    let mut reader = Reader {
+        text,
+        position: 0,
+        delimiter,
+        has_nulls: formats.array_nulls,
+        elements: Vec::new(),
+        lengths: Vec::new(),
+    };
     let bounds = reader.bounds()?;
     reader.skip_space();
     if reader.peek() != Some(b'{') {
@@ -308,7 +316,7 @@ impl Reader<'_> {
                 if found == "end of input" { "Unexpected end of input.".to_owned() } else { found };
             return Err(malformed(text, detail));
         }
-        if !escaped && value.eq_ignore_ascii_case("null") {
+        if self.has_nulls && !escaped && value.eq_ignore_ascii_case("null") {
             return Ok(Datum::Null);
         }
         element(&value)

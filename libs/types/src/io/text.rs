@@ -140,7 +140,7 @@ pub fn input(
                 Datum::Multirange(Arc::new(range::parse_multirange(element, text, &mut read)?))
             }
             Some(element) => {
-                let array = parse_array(element, text, &mut |text| {
+                let array = parse_array(element, text, context.formats, &mut |text| {
                     input(element, text, modifier, context)
                 })?;
                 return Ok(Datum::Array(Arc::new(array)));

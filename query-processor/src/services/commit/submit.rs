@@ -178,4 +178,12 @@ mod tests {
         let (result, asked) = run(1, Refusal::DiskFull, committed).await;
         assert!(result.is_err() && asked.len() == 1);
     }
+
+    #[test]
+    fn a_full_disk_is_sent_in_the_form_of_version_1() {
+        let encode = |refusal: &Refusal| postcard::to_stdvec(refusal).expect("plain data");
+        let old = Refusal::Unavailable { reason: "the disk is full (53100)".to_owned() };
+        assert_eq!(encode(&Refusal::DiskFull), encode(&old));
+        assert_eq!(postcard::from_bytes(&encode(&old)), Ok(Refusal::DiskFull));
+    }
 }

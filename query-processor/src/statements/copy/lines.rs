@@ -1,5 +1,6 @@
 //! The text and CSV forms of rows.
 
+use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::statements::copy::options::{CopyFormat, CopyOptions};
@@ -21,6 +22,8 @@ pub struct LineReader {
     start: usize,
     line_number: u64,
     finished: bool,
+    /// The last byte of the first line. All lines must end alike, but LF and CRLF may be mixed.
+    terminator: Option<u8>,
 }
 
 fn bad(message: impl Into<String>) -> SqlError {
@@ -28,19 +31,25 @@ fn bad(message: impl Into<String>) -> SqlError {
 }
 
 /// The longest line, in bytes.
-const MAXIMUM_LINE_BYTES: usize = 64 << 20;
+pub const MAXIMUM_LINE_BYTES: usize = 64 << 20;
 
 impl LineReader {
     pub fn new(options: CopyOptions, names: Vec<String>) -> LineReader {
-        LineReader { options, names, buffer: Vec::new(), start: 0, line_number: 0, finished: false }
+        LineReader {
+            options,
+            names,
+            buffer: Vec::new(),
+            start: 0,
+            line_number: 0,
+            finished: false,
+            terminator: None,
+        }
     }
 
-    pub fn push(&mut self, bytes: &[u8]) {
-        if self.start > 0 {
-            self.buffer.drain(..self.start);
-            self.start = 0;
-        }
-        self.buffer.extend_from_slice(bytes);
+    /// The buffer to append input to.
+    pub fn input(&mut self) -> &mut Vec<u8> {
+        self.buffer.drain(..std::mem::take(&mut self.start));
+        &mut self.buffer
     }
 
     pub fn line_number(&self) -> u64 {
@@ -53,7 +62,9 @@ impl LineReader {
             self.start = self.buffer.len();
             return Ok(None);
         }
-        let Some((end, next)) = self.line_end(last)? else { return Ok(None) };
+        let Some((end, next)) = self.line_end(last).inspect_err(|_| self.line_number += 1)? else {
+            return Ok(None);
+        };
         let line = &self.buffer[self.start..end];
         self.line_number += 1;
         if line == b"\\." {
@@ -70,7 +81,7 @@ impl LineReader {
     }
 
     /// Where the current line ends, and where the next begins.
-    fn line_end(&self, last: bool) -> SqlResult<Option<(usize, usize)>> {
+    fn line_end(&mut self, last: bool) -> SqlResult<Option<(usize, usize)>> {
         let rest = &self.buffer[self.start..];
         if rest.is_empty() {
             return Ok(None);
@@ -94,13 +105,19 @@ impl LineReader {
                 position += 2;
                 continue;
             }
-            if byte == b'\n' && !quoted {
-                let end = if position > 0 && rest[position - 1] == b'\r' {
-                    position - 1
-                } else {
-                    position
+            if matches!(byte, b'\n' | b'\r') && !quoted {
+                let length = match rest[position..] {
+                    [b'\r'] if !last => return Ok(None),
+                    [b'\r', b'\n', ..] => 2,
+                    _ => 1,
                 };
-                return Ok(Some((self.start + end, self.start + position + 1)));
+                let (next, terminator) = (position + length, rest[position + length - 1]);
+                // Clients end the data with their own line end, alone or after the end marker.
+                let is_final = last && next == rest.len() || &rest[..position] == b"\\.";
+                if *self.terminator.get_or_insert(terminator) != terminator && !is_final {
+                    return Err(stray_line_end(terminator, self.options.format));
+                }
+                return Ok(Some((self.start + position, self.start + next)));
             }
             position += 1;
         }
@@ -108,8 +125,7 @@ impl LineReader {
             if quoted {
                 return Err(bad("unterminated CSV quoted field"));
             }
-            let end = rest.strip_suffix(b"\r").map_or(rest.len(), <[u8]>::len);
-            return Ok(Some((self.start + end, self.buffer.len())));
+            return Ok(Some((self.buffer.len(), self.buffer.len())));
         }
         if rest.len() > MAXIMUM_LINE_BYTES {
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "COPY line is too long"));
@@ -118,8 +134,18 @@ impl LineReader {
     }
 }
 
+fn stray_line_end(byte: u8, format: CopyFormat) -> SqlError {
+    let (name, escape) = if byte == b'\n' { ("newline", 'n') } else { ("carriage return", 'r') };
+    match format {
+        CopyFormat::Csv => bad(format!("unquoted {name} found in data"))
+            .hint(format!("Use quoted CSV field to represent {name}.")),
+        _ => bad(format!("literal {name} found in data"))
+            .hint(format!("Use \"\\{escape}\" to represent {name}.")),
+    }
+}
+
 fn utf8(bytes: Vec<u8>) -> SqlResult<String> {
-    crate::wire::utf8(&bytes)?;
+    Charset::UTF8.decode(&bytes)?;
     String::from_utf8(bytes).map_err(|_| bad("invalid byte sequence"))
 }
 
@@ -252,7 +278,7 @@ fn csv_fields(line: &[u8], options: &CopyOptions, names: &[String]) -> SqlResult
     }
 }
 
-/// Writes one row; `None` is NULL.
+/// Writes one row; `None` is NULL. The header has no `names`, because FORCE_QUOTE does not apply to it.
 pub fn write_row(
     out: &mut Vec<u8>,
     row: &[Option<String>],
@@ -266,8 +292,8 @@ pub fn write_row(
         match field {
             None => out.extend_from_slice(options.null.as_bytes()),
             Some(text) if options.format == CopyFormat::Csv => {
-                let name = names.get(position).map_or("", String::as_str);
-                let forced = options.force_quote.contains(name);
+                let forced =
+                    names.get(position).is_some_and(|name| options.force_quote.contains(name));
                 write_csv(out, text, options, forced || (row.len() == 1 && text == "\\."));
             }
             Some(text) => write_escaped(out, text, options.delimiter),
@@ -279,6 +305,7 @@ pub fn write_row(
 fn write_csv(out: &mut Vec<u8>, text: &str, options: &CopyOptions, forced: bool) {
     let needs_quotes = forced
         || text == options.null
+        || looks_like_mark(out, text)
         || text.bytes().any(|byte| {
             byte == options.delimiter || byte == options.quote || matches!(byte, b'\n' | b'\r')
         });
@@ -296,7 +323,15 @@ fn write_csv(out: &mut Vec<u8>, text: &str, options: &CopyOptions, forced: bool)
     out.push(options.quote);
 }
 
+/// Whether a value would be taken for the byte order mark of a file when it is loaded again.
+fn looks_like_mark(line: &[u8], text: &str) -> bool {
+    line.is_empty() && text.starts_with('\u{feff}')
+}
+
 fn write_escaped(out: &mut Vec<u8>, text: &str, delimiter: u8) {
+    if looks_like_mark(out, text) {
+        out.push(b'\\');
+    }
     for byte in text.bytes() {
         let escape = match byte {
             8 => b'b',
@@ -332,7 +367,7 @@ mod tests {
         let mut rows = Vec::new();
         // Byte by byte: rows do not depend on how the input is cut.
         for byte in input {
-            reader.push(&[*byte]);
+            reader.input().extend_from_slice(&[*byte]);
             while let Some(row) = reader.next_row(false)? {
                 rows.push(row);
             }

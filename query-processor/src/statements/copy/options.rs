@@ -1,6 +1,8 @@
 //! The options of COPY.
 
+use catalog::Relation;
 use syntax::ast::{OptionItem, OptionValue};
+use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
 
 /// How rows are written.
@@ -53,10 +55,18 @@ pub struct CopyOptions {
     pub default: Option<String>,
     /// Rows that cannot be read are left out instead of failing the statement.
     pub ignore_errors: bool,
+    /// Each skipped row is reported.
+    pub verbose: bool,
+    /// `None` is the client encoding.
+    pub charset: Option<Charset>,
 }
 
 fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+}
+
+pub fn refused(message: impl Into<String>) -> SqlError {
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
 }
 
 fn word(item: &OptionItem) -> SqlResult<String> {
@@ -153,6 +163,8 @@ impl CopyOptions {
             force_null: Columns::None,
             default: None,
             ignore_errors: false,
+            verbose: false,
+            charset: None,
         };
         let mut escape = None;
         for item in items {
@@ -166,7 +178,7 @@ impl CopyOptions {
                     options.header = match matches {
                         true if is_from => Header::Match,
                         true => {
-                            return Err(invalid("cannot use \"match\" with HEADER in COPY TO"));
+                            return Err(refused("cannot use \"match\" with HEADER in COPY TO"));
                         }
                         false if boolean(item)? => Header::Yes,
                         false => Header::No,
@@ -193,12 +205,14 @@ impl CopyOptions {
                     boolean(item)?;
                 }
                 "encoding" => {
-                    let name = word(item)?;
-                    crate::settings::Settings::check("client_encoding", &name, false)?;
+                    let unknown = || {
+                        invalid("argument to option \"encoding\" must be a valid encoding name")
+                            .at(item.location)
+                    };
+                    options.charset =
+                        Some(Charset::by_name(&word(item)?).ok_or_else(unknown)?.supported()?);
                 }
-                "log_verbosity" => {
-                    word(item)?;
-                }
+                "log_verbosity" => options.verbose = word(item)? == "verbose",
                 other => {
                     return Err(SqlError::new(
                         sqlstate::SYNTAX_ERROR,
@@ -210,6 +224,7 @@ impl CopyOptions {
         }
         options.escape = escape.unwrap_or(options.quote);
         options.check(items, csv)?;
+        check_direction(items, is_from)?;
         Ok(options)
     }
 
@@ -248,9 +263,71 @@ impl CopyOptions {
         if csv && self.delimiter == self.quote {
             return Err(invalid("COPY delimiter and quote must be different"));
         }
-        if self.null.contains(['\n', '\r']) {
-            return Err(invalid("COPY null representation cannot use newline or carriage return"));
+        self.check_marker("null", &self.null)?;
+        match &self.default {
+            Some(default) if *default == self.null => {
+                Err(refused("NULL specification and DEFAULT specification cannot be the same"))
+            }
+            Some(default) => self.check_marker("default", default),
+            None => Ok(()),
+        }
+    }
+
+    /// The text that stands for NULL or DEFAULT must read back as one unquoted field.
+    fn check_marker(&self, name: &str, marker: &str) -> SqlResult<()> {
+        if marker.contains(['\n', '\r']) {
+            return Err(invalid(format!(
+                "COPY {name} representation cannot use newline or carriage return"
+            )));
+        }
+        let character = match marker.as_bytes() {
+            bytes if bytes.contains(&self.delimiter) => "COPY delimiter",
+            bytes if self.format == CopyFormat::Csv && bytes.contains(&self.quote) => {
+                "CSV quote character"
+            }
+            _ => return Ok(()),
+        };
+        Err(refused(format!(
+            "{character} must not appear in the {} specification",
+            name.to_uppercase()
+        )))
+    }
+
+    /// The FORCE options may name only columns that are copied.
+    pub fn check_columns(&self, copied: &[String], relation: Option<&Relation>) -> SqlResult<()> {
+        for (option, columns) in [
+            ("FORCE_QUOTE", &self.force_quote),
+            ("FORCE_NOT_NULL", &self.force_not_null),
+            ("FORCE_NULL", &self.force_null),
+        ] {
+            let Columns::Some(names) = columns else { continue };
+            let Some(name) = names.iter().find(|name| !copied.contains(name)) else { continue };
+            let Some(relation) = relation else {
+                return Err(SqlError::new(
+                    sqlstate::UNDEFINED_COLUMN,
+                    format!("column \"{name}\" does not exist"),
+                ));
+            };
+            super::copied(relation, names)?;
+            return Err(SqlError::new(
+                sqlstate::INVALID_COLUMN_REFERENCE,
+                format!("{option} column \"{name}\" not referenced by COPY"),
+            ));
         }
         Ok(())
     }
+}
+
+fn check_direction(items: &[OptionItem], is_from: bool) -> SqlResult<()> {
+    for item in items {
+        let (option, direction) = match item.name.as_str() {
+            "force_quote" if is_from => ("force quote", "TO"),
+            "force_not_null" if !is_from => ("force not null", "FROM"),
+            "force_null" if !is_from => ("force null", "FROM"),
+            "default" if !is_from => ("DEFAULT", "FROM"),
+            _ => continue,
+        };
+        return Err(refused(format!("COPY {option} only available using COPY {direction}")));
+    }
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Visibility, `to_reg*`, and small questions about the server.
 
 use functions::tables;
+use types::charset::Charset;
 use types::{Datum, Oid, SqlResult, oid};
 
 use super::Arguments;
@@ -29,6 +30,9 @@ pub(super) fn call(
 ) -> Option<SqlResult<Datum>> {
     let (catalog, context) = (scope.catalog, scope.context);
     let object = arguments.oid(0);
+    let inet = |address: &str| {
+        functions::input_output::input(context, oid::INET, address, -1).unwrap_or_default()
+    };
     let answer = match name {
         "pg_table_is_visible" => visible(objects::relation_is_visible(catalog, context, object)),
         "pg_type_is_visible" => visible(objects::type_is_visible(catalog, context, object)),
@@ -102,7 +106,8 @@ pub(super) fn call(
         },
         "pg_relation_filepath" => Datum::Null,
         "pg_tablespace_location" => text(""),
-        "pg_encoding_max_length" => Datum::Int4(if arguments.integer(0) == 6 { 4 } else { 1 }),
+        "pg_encoding_max_length" => Charset::by_id(arguments.integer(0) as i32)
+            .map_or(Datum::Null, |charset| Datum::Int4(charset.maximum_character_bytes().into())),
         "pg_collation_actual_version" => match functions::collations::of_icu(object) {
             Some(_) => text(functions::collations::VERSION),
             None => Datum::Null,
@@ -112,9 +117,11 @@ pub(super) fn call(
         "pg_safe_snapshot_blocking_pids" => array(oid::INT4, Vec::new()),
         "pg_settings_get_flags" => array(oid::TEXT, Vec::new()),
         "pg_reload_conf" => Datum::Bool(context.reload_configuration()),
-        "pg_postmaster_start_time" | "pg_conf_load_time" => {
-            let started = context.sessions().iter().map(|session| session.started_at).min();
-            started.map_or(Datum::Null, Datum::TimestampTz)
+        "pg_postmaster_start_time" => {
+            context.server().map_or(Datum::Null, |server| Datum::TimestampTz(server.started_at))
+        }
+        "pg_conf_load_time" => {
+            context.server().map_or(Datum::Null, |server| Datum::TimestampTz(server.configured_at))
         }
         "current_query" => context
             .sessions()
@@ -126,13 +133,18 @@ pub(super) fn call(
             .into_iter()
             .find(|session| session.process_id == context.backend_pid())
             .and_then(|session| session.client_address)
-            .map_or(Datum::Null, |address| text(&address)),
+            .map_or(Datum::Null, |address| inet(&address)),
         "inet_client_port" => context
             .sessions()
             .into_iter()
             .find(|session| session.process_id == context.backend_pid())
             .map_or(Datum::Null, |session| Datum::Int4(session.client_port)),
-        "inet_server_addr" | "inet_server_port" => Datum::Null,
+        "inet_server_addr" => {
+            context.server().map_or(Datum::Null, |server| inet(&server.address.ip().to_string()))
+        }
+        "inet_server_port" => {
+            context.server().map_or(Datum::Null, |server| Datum::Int4(server.address.port().into()))
+        }
         "age" | "mxid_age" => Datum::Int4(0),
         "pg_index_column_has_property" => index_column_property(scope, arguments),
         "pg_index_has_property" => scope

@@ -8,6 +8,7 @@ pub(crate) mod routines;
 mod sequences;
 mod sessions;
 mod sets;
+mod sizes;
 
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
@@ -78,8 +79,14 @@ pub fn call(
     check_system_function(catalog, context.current_role(), name)?;
     let scope = Scope { catalog, context, relation, equals: &[] };
     let arguments = Arguments(arguments);
-    let groups =
-        [definitions::call, inquiry::call, privileges::call, sequences::call, sessions::call];
+    let groups = [
+        definitions::call,
+        inquiry::call,
+        privileges::call,
+        sequences::call,
+        sessions::call,
+        sizes::call,
+    ];
     for group in groups {
         if let Some(answer) = group(&scope, name, &arguments) {
             return answer;

@@ -70,15 +70,6 @@ pub(super) fn call(
                 )
             }),
         "pg_sequence_parameters" => Ok(parameters(scope, arguments.oid(0))),
-        "pg_relation_size" | "pg_table_size" | "pg_indexes_size" | "pg_total_relation_size" => {
-            let fork_is_main = arguments.len() < 2 || arguments.text(1) == "main";
-            Ok(size(scope, arguments.oid(0), name, fork_is_main))
-        }
-        "pg_database_size" | "pg_tablespace_size" => {
-            let total: u64 =
-                scope.user_relations().map(|relation| bytes(scope, relation, true, true)).sum();
-            Ok(Datum::Int8(i64::try_from(total).unwrap_or(i64::MAX)))
-        }
         "txid_current_if_assigned" | "pg_current_xact_id_if_assigned"
             if !context.has_transaction_number() =>
         {
@@ -127,43 +118,6 @@ pub(super) fn call(
     })
 }
 
-fn bytes(scope: &Scope<'_>, relation: &Relation, rows: bool, indexes: bool) -> u64 {
-    if !matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView) {
-        return 0;
-    }
-    let mut total = 0;
-    if rows {
-        total += scope.context.stored_bytes(relation.table_id, None);
-    }
-    if indexes {
-        for index in relation.indexes.iter().filter(|index| !index.primary) {
-            total += scope.context.stored_bytes(relation.table_id, Some(index.number));
-        }
-    }
-    total
-}
-
-fn size(scope: &Scope<'_>, oid: Oid, name: &str, fork_is_main: bool) -> Datum {
-    let total = if let Some(relation) = scope.catalog.relation(oid) {
-        match name {
-            "pg_indexes_size" => bytes(scope, relation, false, true),
-            "pg_total_relation_size" => bytes(scope, relation, true, true),
-            _ if fork_is_main => bytes(scope, relation, true, false),
-            _ => 0,
-        }
-    } else if let Some(relation) = scope.catalog.table_of_index(oid) {
-        match relation.index_by_oid(oid) {
-            Some(index) if name != "pg_indexes_size" && fork_is_main => {
-                scope.context.stored_bytes(relation.table_id, Some(index.number))
-            }
-            _ => 0,
-        }
-    } else {
-        return Datum::Null;
-    };
-    Datum::Int8(i64::try_from(total).unwrap_or(i64::MAX))
-}
-
 fn parameters(scope: &Scope<'_>, oid: Oid) -> Datum {
     use types::oid as of;
     let Some(sequence) = scope.catalog.relation(oid).and_then(|r| r.sequence.as_ref()) else {
@@ -185,6 +139,7 @@ fn parameters(scope: &Scope<'_>, oid: Oid) -> Datum {
 
 /// Nothing is counted yet but the rows of tables.
 fn statistic(scope: &Scope<'_>, name: &str, arguments: &Arguments<'_>) -> Datum {
+    let analyzed = || scope.context.relation_statistics(arguments.oid(0));
     let used = || {
         let all = RelationUse::of_all(scope);
         all.get(&arguments.oid(0)).copied().unwrap_or_default()
@@ -201,6 +156,13 @@ fn statistic(scope: &Scope<'_>, name: &str, arguments: &Arguments<'_>) -> Datum 
             Datum::Int8(scope.context.estimated_rows(arguments.oid(0)).max(0.0) as i64)
         }
         "pg_stat_get_backend_pid" => Datum::Int4(arguments.integer(0) as i32),
+        "pg_stat_get_last_analyze_time" => {
+            analyzed().and_then(|found| found.last_analyze).map_or(Datum::Null, Datum::TimestampTz)
+        }
+        "pg_stat_get_last_autoanalyze_time" => analyzed()
+            .and_then(|found| found.last_automatic)
+            .map_or(Datum::Null, Datum::TimestampTz),
+        // There is no vacuum, no buffer pool and no statistics snapshot.
         _ if name.ends_with("_time") || name.ends_with("_timestamp") => Datum::Null,
         _ => Datum::Int8(0),
     }

@@ -131,6 +131,7 @@ pub fn pg_stat_gssapi(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
 
 /// One row for the database with the sessions it has; nothing else is counted.
 pub fn pg_stat_database(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
+    let counts = scope.context.system_rows("database_use").unwrap_or_default();
     let sessions = scope.context.cluster_sessions(None)?;
     Ok(scope
         .catalog
@@ -142,7 +143,11 @@ pub fn pg_stat_database(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
                 text(&database.name),
                 Datum::Int4(i32::try_from(count).unwrap_or(i32::MAX)),
             ];
-            for column in scope.relation.columns.iter().skip(3) {
+            let own = counts
+                .iter()
+                .find(|counts| matches!(counts[0], Datum::Oid(oid) if oid == database.oid));
+            row.extend(own.into_iter().flat_map(|counts| counts[1..].to_vec()));
+            for column in scope.relation.columns.iter().skip(row.len()) {
                 row.push(match column.type_oid {
                     oid::INT8 if !column.name.starts_with("checksum") => Datum::Int8(0),
                     oid::FLOAT8 => Datum::Float8(0.0),
@@ -197,9 +202,11 @@ pub fn pg_prepared_statements(scope: &Scope<'_>) -> Vec<Row> {
                 text(&prepared.statement),
                 Datum::TimestampTz(prepared.prepared_at),
                 array(oid::REGTYPE, types),
-                Datum::Null,
+                prepared.result_types.map_or(Datum::Null, |types| {
+                    array(oid::REGTYPE, types.into_iter().map(Datum::Oid).collect())
+                }),
                 Datum::Bool(prepared.from_sql),
-                Datum::Int8(0),
+                Datum::Int8(prepared.executions),
                 Datum::Int8(0),
             ]
         })

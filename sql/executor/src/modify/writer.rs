@@ -107,8 +107,20 @@ impl<'a> TableWriter<'a> {
             scope,
             codec,
             events,
-            outgoing: target.outgoing.iter().cloned().map(Arc::new).collect(),
-            incoming: target.incoming.iter().cloned().map(Arc::new).collect(),
+            outgoing: target
+                .outgoing
+                .iter()
+                .filter(|_| !env.is_replica())
+                .cloned()
+                .map(Arc::new)
+                .collect(),
+            incoming: target
+                .incoming
+                .iter()
+                .filter(|_| !env.is_replica())
+                .cloned()
+                .map(Arc::new)
+                .collect(),
             target,
             is_key,
             secondary,

@@ -4,6 +4,7 @@ use base64::Engine;
 use limits::Checked;
 use md5::Md5;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+use types::charset::Charset;
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::{
@@ -307,69 +308,22 @@ fn decode_escape(value: &str) -> SqlResult<Vec<u8>> {
     Ok(out)
 }
 
-enum Encoding {
-    Utf8,
-    Latin1,
-}
-
-/// UTF-8 (and its subset ASCII) and Latin 1 are known; other encodings are refused by name.
-fn known_encoding(name: &str, role: &str) -> SqlResult<Encoding> {
-    match name.to_ascii_lowercase().replace(['-', '_'], "").as_str() {
-        "utf8" | "unicode" | "sqlascii" => Ok(Encoding::Utf8),
-        "latin1" | "iso88591" => Ok(Encoding::Latin1),
-        _ => Err(invalid_parameter(format!("invalid {role} encoding name \"{name}\""))),
-    }
+fn known_encoding(name: &str, role: &str) -> SqlResult<Charset> {
+    let unknown = || {
+        let message = format!("invalid {role} encoding name \"{name}\"");
+        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+    };
+    Charset::by_name(name).ok_or_else(unknown)?.supported()
 }
 
 pub(crate) fn pg_convert_from(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let encoding = known_encoding(text(arguments, 1)?, "source")?;
-    let value = bytes(arguments, 0)?;
-    if let (Encoding::Latin1, false) = (&encoding, value.contains(&0)) {
-        let decoded: String = value.iter().map(|&byte| char::from(byte)).collect();
-        return Ok(Datum::text(decoded));
-    }
-    match std::str::from_utf8(value) {
-        Ok(decoded) if !decoded.contains('\0') => Ok(Datum::text(decoded)),
-        Ok(_) => Err(SqlError::new(
-            sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
-            "invalid byte sequence for encoding \"UTF8\": 0x00",
-        )),
-        Err(error) => Err(SqlError::new(
-            sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
-            format!(
-                "invalid byte sequence for encoding \"UTF8\": 0x{:02x}",
-                value[error.valid_up_to()]
-            ),
-        )),
-    }
+    let charset = known_encoding(text(arguments, 1)?, "source")?;
+    Ok(Datum::text(&*charset.decode(bytes(arguments, 0)?)?))
 }
 
 pub(crate) fn pg_convert_to(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let value = text(arguments, 0)?;
-    match known_encoding(text(arguments, 1)?, "destination")? {
-        Encoding::Utf8 => Ok(blob(value.as_bytes())),
-        Encoding::Latin1 => {
-            let encoded = value.chars().map(|character| {
-                u8::try_from(u32::from(character)).map_err(|_| {
-                    let mut buffer = [0; 4];
-                    let shown: Vec<String> = character
-                        .encode_utf8(&mut buffer)
-                        .bytes()
-                        .map(|byte| format!("0x{byte:02x}"))
-                        .collect();
-                    SqlError::new(
-                        sqlstate::UNTRANSLATABLE_CHARACTER,
-                        format!(
-                            "character with byte sequence {} in encoding \"UTF8\" has no \
-                             equivalent in encoding \"LATIN1\"",
-                            shown.join(" ")
-                        ),
-                    )
-                })
-            });
-            Ok(blob(encoded.collect::<SqlResult<Vec<u8>>>()?))
-        }
-    }
+    let charset = known_encoding(text(arguments, 1)?, "destination")?;
+    Ok(blob(&*charset.encode(text(arguments, 0)?)?))
 }
 
 /// `convert(bytes, source, destination)`.

@@ -73,7 +73,6 @@ text_functions! {
     btrim1: value => Ok(Datum::text(value.trim_matches(' ')));
     ltrim1: value => Ok(Datum::text(value.trim_start_matches(' ')));
     rtrim1: value => Ok(Datum::text(value.trim_end_matches(' ')));
-    quote_ident: value => Ok(Datum::text(quoted_identifier(value)));
     quote_literal: value => Ok(Datum::text(quoted_literal(value)));
     name_text: value => Ok(Datum::text(value));
     text_name: value => Ok(Datum::text(cut_name(value)));
@@ -291,6 +290,18 @@ pub fn quoted_identifier(name: &str) -> String {
         && bytes.all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
         && QUOTED_WORDS.binary_search(&name).is_err();
     if safe { name.to_owned() } else { format!("\"{}\"", replaced(name, "\"", "\"\"")) }
+}
+
+/// As [`quoted_identifier`], but always quoted under `quote_all_identifiers`.
+pub(crate) fn identifier_for(context: &dyn EvalContext, name: &str) -> String {
+    match context.formats().quote_all_identifiers {
+        true => format!("\"{}\"", name.replace('"', "\"\"")),
+        false => quoted_identifier(name),
+    }
+}
+
+pub(crate) fn quote_ident(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::text(identifier_for(context, text(arguments, 0)?)))
 }
 
 /// As `quote_literal`.

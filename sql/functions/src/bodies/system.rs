@@ -1,5 +1,6 @@
 //! Functions about the session and the system. Functions are named as `pg_proc.prosrc`.
 
+use types::charset::Charset;
 use types::{Array, Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::aggregates_collect::datum_bytes;
@@ -36,22 +37,15 @@ system_functions! {
     pg_is_in_recovery(c, a) => {
         Ok(Datum::Bool(c.setting("in_hot_standby")?.as_deref() == Some("on")))
     };
-    pg_client_encoding(c, a) => Ok(Datum::text("UTF8"));
+    pg_client_encoding(c, a) => {
+        Ok(Datum::text(c.setting("client_encoding")?.as_deref().unwrap_or("UTF8")))
+    };
     getdatabaseencoding(c, a) => Ok(Datum::text("UTF8"));
-    pg_encoding_to_char(c, a) => Ok(Datum::text(match int4(a, 0)? {
-        0 => "SQL_ASCII",
-        6 => "UTF8",
-        8 => "LATIN1",
-        _ => "",
-    }));
+    pg_encoding_to_char(c, a) => {
+        Ok(Datum::text(Charset::by_id(int4(a, 0)?).map_or("", Charset::name)))
+    };
     pg_char_to_encoding(c, a) => {
-        let name = text(a, 0)?.to_ascii_lowercase().replace(['-', '_'], "");
-        Ok(Datum::Int4(match name.as_str() {
-            "sqlascii" => 0,
-            "utf8" | "unicode" => 6,
-            "latin1" | "iso88591" => 8,
-            _ => -1,
-        }))
+        Ok(Datum::Int4(Charset::by_name(text(a, 0)?).map_or(-1, Charset::id)))
     };
     pg_jit_available(c, a) => Ok(Datum::Bool(false));
     pg_is_other_temp_schema(c, a) => Ok(Datum::Bool(false));

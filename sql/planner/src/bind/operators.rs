@@ -14,11 +14,37 @@ use crate::expression::{Call, Expr, RowOperator, SubPlan, SubPlanKind};
 use crate::walk::type_of;
 
 impl Binder<'_> {
+    /// Under `transform_null_equals`, the `IS NULL` test that `x = NULL` stands for.
+    fn null_test_for(&self, operator: &ast::OperatorExpr) -> Option<ast::Expr> {
+        let is_null = |expr: &ast::Expr| {
+            matches!(expr, ast::Expr::Literal(ast::Literal { value: ast::LiteralValue::Null, .. }))
+        };
+        let left = operator.left.as_ref().filter(|_| operator.name == "=")?;
+        let tested = if is_null(&operator.right) {
+            left
+        } else {
+            is_null(left).then_some(&operator.right)?
+        };
+        self.catalog.planner_setting("transform_null_equals").filter(|value| value == "on")?;
+        let (expr, location) = (tested.clone(), operator.location);
+        Some(ast::Expr::Is(Box::new(ast::IsExpr {
+            expr,
+            test: ast::IsTest::Null,
+            negated: false,
+            location,
+        })))
+    }
+
     /// A chain of left-associative operators is bound from its bottom in a loop.
     pub fn operator_chain(&mut self, top: &ast::OperatorExpr) -> SqlResult<Expr> {
+        if let Some(test) = self.null_test_for(top) {
+            return self.expr(&test);
+        }
         let mut spine = vec![top];
         let mut left = top.left.as_ref();
-        while let Some(ast::Expr::Operator(next)) = left {
+        while let Some(ast::Expr::Operator(next)) = left
+            && self.null_test_for(next).is_none()
+        {
             spine.push(next);
             left = next.left.as_ref();
         }

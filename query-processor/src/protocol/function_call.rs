@@ -1,0 +1,82 @@
+//! The FunctionCall message (the "fast path"): calls a function by OID.
+//!
+//! It runs as `SELECT function($1, …)`, so privileges, limits and logging apply as to any query.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::BytesMut;
+use functions::EvalContext;
+use planner::CatalogView;
+use types::{Oid, SqlError, SqlResult, oid, sqlstate};
+
+use crate::errors::unsupported;
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::prepared::BATCH_ROWS;
+use crate::protocol::body::{Body, protocol_violation};
+use crate::session::Session;
+use crate::statements::parse_one;
+use crate::wire::{self, Format};
+
+impl Session {
+    pub(super) async fn function_call(&mut self, mut body: Body) -> SqlResult<()> {
+        let (function, formats, values) = (body.i32()? as Oid, body.formats()?, body.values()?);
+        let result_format = Format::from_code(body.i16()?)?;
+        body.end()?;
+        self.check_not_failed()?;
+        let environment = self.environment().await?;
+        let (text, types) = call_text(&environment, function, values.len())?;
+        let statement = Arc::new(parse_one(&text)?);
+        self.cell.may_retry.store(false, Ordering::Relaxed);
+        self.begin_statement(&statement, &text).await?;
+        let prepared = Arc::new(self.prepare(text, Some(statement), types, false).await?);
+        let arguments = self.decode_parameters(&environment, &prepared, &formats, &values)?;
+        let mut running = self.start_planned(&prepared, arguments, &[]).await?;
+        let mut rows = Vec::new();
+        loop {
+            let step;
+            (running, step) = self.step(running, BATCH_ROWS, 0).await?;
+            rows.extend(step.rows);
+            if rows.len() > 1 {
+                return Err(unsupported("a fast-path call of a set-returning function"));
+            }
+            if step.tag.is_some() {
+                break;
+            }
+        }
+        let (result, ty) =
+            (rows.into_iter().flatten().next().unwrap_or_default(), running.columns[0].ty.oid);
+        let (mut response, mut codec) = (BytesMut::new(), environment.codec(self.charset()));
+        wire::message(&mut response, b'V', |output| {
+            limits::catch(|| codec.write(output, ty, result_format, &result))
+        })?;
+        self.statement_succeeded();
+        self.finish_implicit().await?;
+        self.connection.output.extend_from_slice(&response);
+        Ok(())
+    }
+}
+
+/// The query that calls the function, and its parameter types.
+fn call_text(
+    environment: &StatementEnvironment,
+    function: Oid,
+    given: usize,
+) -> SqlResult<(Arc<str>, Vec<Oid>)> {
+    let found = functions::tables::function(function)
+        .or_else(|| CatalogView::function(environment, function));
+    let Some((found, name)) =
+        found.zip(EvalContext::object_name(environment, oid::REGPROC, function))
+    else {
+        let message = format!("function with OID {function} does not exist");
+        return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, message));
+    };
+    let required = found.arguments.len();
+    if given != required {
+        return Err(protocol_violation(format!(
+            "function call message contains {given} arguments but function requires {required}"
+        )));
+    }
+    let parameters: Vec<String> = (1..=given).map(|number| format!("${number}")).collect();
+    Ok((format!("SELECT {name}({})", parameters.join(", ")).into(), found.arguments.to_vec()))
+}

@@ -1,0 +1,110 @@
+//! Parameters of the query inside EXPLAIN, DECLARE and CREATE TABLE AS.
+
+use std::sync::Arc;
+
+use syntax::ast::{self, Statement};
+use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
+
+use crate::errors::{guarded, unsupported};
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::prepared::{Prepared, is_planned};
+use crate::session::Session;
+use crate::statements::{Answer, parse_one};
+
+/// The values of `$1`, `$2` and so on, with their types.
+#[derive(Default)]
+pub struct Arguments {
+    pub types: Vec<Oid>,
+    pub values: Vec<Datum>,
+}
+
+impl Arguments {
+    pub fn new(prepared: &Prepared, values: Vec<Datum>) -> Arguments {
+        Arguments { types: prepared.parameters.iter().map(|ty| ty.oid).collect(), values }
+    }
+
+    /// A statement that takes these arguments.
+    pub(super) fn prepare(&self, text: &Arc<str>, statement: Statement, now: i64) -> Prepared {
+        let prepared = Prepared::new(
+            Arc::clone(text),
+            Some(Arc::new(statement)),
+            self.types.clone(),
+            true,
+            now,
+        );
+        if self.types.is_empty() { prepared.without_parameters() } else { prepared }
+    }
+
+    /// The query with typed literals in place of its parameters.
+    fn inline(
+        &self,
+        query: &Statement,
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Statement> {
+        let literal = |(ty, value): (&Oid, &Datum)| {
+            let text = match value {
+                Datum::Null => "NULL".to_owned(),
+                value => syntax::quote_literal(&functions::input_output::output(
+                    environment,
+                    *ty,
+                    value,
+                )?),
+            };
+            // The SQL names of these two imply a length of one.
+            let name = match *ty {
+                oid::BPCHAR => "pg_catalog.bpchar".to_owned(),
+                oid::BIT => "pg_catalog.bit".to_owned(),
+                ty => functions::type_catalog::name_of(environment, ty),
+            };
+            Ok(format!("{text}::{name}"))
+        };
+        let literals: Vec<String> =
+            self.types.iter().zip(&self.values).map(literal).collect::<SqlResult<_>>()?;
+        let text =
+            syntax::deparse(query).ok_or_else(|| unsupported("this query in CREATE TABLE AS"))?;
+        parse_one(&syntax::normalize::substitute(&text, &literals))
+    }
+}
+
+/// The planned statement that a utility statement wraps.
+pub(super) fn inner_query(statement: &Statement) -> Option<Statement> {
+    match statement {
+        Statement::Explain(explain) => inner_query(&explain.statement),
+        Statement::Declare(declare) => Some(Statement::Query(Box::new(declare.query.clone()))),
+        Statement::CreateTableAs(create) => inner_query(&create.source),
+        other => is_planned(other).then(|| other.clone()),
+    }
+}
+
+impl Session {
+    /// CREATE TABLE AS with bound parameters or with EXECUTE.
+    pub(super) async fn create_table_with_arguments(
+        &mut self,
+        create: &ast::CreateTableAs,
+        arguments: Arguments,
+    ) -> SqlResult<Answer> {
+        if create.materialized_view {
+            return Err(unsupported("a materialized view with bound parameters"));
+        }
+        let (query, arguments) = match &*create.source {
+            Statement::Execute(execute) => {
+                let (prepared, values) = self.bind_execute(execute).await?;
+                (prepared.statement.as_deref().cloned(), Arguments::new(&prepared, values))
+            }
+            query => (Some(query.clone()), arguments),
+        };
+        let Some(query @ Statement::Query(_)) = query else {
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                "prepared statement is not a SELECT",
+            ));
+        };
+        let environment = self.environment().await?;
+        let source = Box::new(guarded(|| arguments.inline(&query, &environment))?);
+        Box::pin(self.define(&Statement::CreateTableAs(Box::new(ast::CreateTableAs {
+            source,
+            ..create.clone()
+        }))))
+        .await
+    }
+}

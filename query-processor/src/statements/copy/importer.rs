@@ -1,0 +1,387 @@
+//! Turns the data of COPY FROM into rows and inserts them. Runs on a worker thread.
+
+use std::sync::Arc;
+
+use executor::{Environment, InsertPipeline};
+use planner::CatalogView;
+use planner::expression::Expr;
+use syntax::ast;
+use types::{Datum, Oid, Row, Severity, SqlError, SqlResult, SqlType, sqlstate};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::expressions;
+use crate::statements::copy::binary::BinaryReader;
+use crate::statements::copy::copied;
+use crate::statements::copy::decoder::InputDecoder;
+use crate::statements::copy::lines::{Field, LineReader, MAXIMUM_LINE_BYTES};
+use crate::statements::copy::options::{CopyFormat, CopyOptions, Header};
+use crate::statements::find_relation;
+use crate::transaction::BULK_BYTES;
+use crate::wire::Format;
+
+/// Rows inserted between two looks at interrupts.
+const INSERT_ROWS: usize = 1_000;
+
+/// What COPY FROM needs for each row.
+pub struct Importer {
+    environment: Arc<StatementEnvironment>,
+    pipeline: InsertPipeline,
+    reader: Reader,
+    options: CopyOptions,
+    /// Position in the table's row, type and modifier of each input column.
+    columns: Vec<(usize, Oid, i32, String)>,
+    /// Defaults of columns that the input does not have (and of `DEFAULT` markers), over no input.
+    defaults: Vec<(usize, Expr)>,
+    width: usize,
+    table: String,
+    header_pending: bool,
+    filter: Option<Expr>,
+    decoder: InputDecoder,
+    skipped_rows: u64,
+    /// How many of `defaults`, at its end, apply only to a DEFAULT marker.
+    marker_defaults: usize,
+}
+
+enum Reader {
+    Lines(LineReader),
+    Binary(BinaryReader, u64),
+}
+
+impl Importer {
+    pub fn new(
+        environment: Arc<StatementEnvironment>,
+        name: &ast::ObjectName,
+        wanted: &[String],
+        options: CopyOptions,
+        filter: Option<&ast::Expr>,
+    ) -> SqlResult<Importer> {
+        let relation = find_relation(&environment, name)?;
+        if environment.read_only && !relation.is_temporary() {
+            return Err(crate::transaction::read_only_error("COPY FROM"));
+        }
+        if relation.kind == catalog::RelationKind::View {
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("cannot copy to view \"{}\"", relation.name),
+            )
+            .hint("Use INSERT. COPY does not fire INSTEAD OF triggers."));
+        }
+        if relation.kind != catalog::RelationKind::Table {
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("cannot copy to \"{}\": it is not a table", relation.name),
+            ));
+        }
+        let columns = copied(&relation, wanted)?;
+        let numbers: Vec<_> = columns.iter().map(|column| column.number).collect();
+        catalog::privileges::check_relation(
+            &environment.catalog,
+            environment.current_role,
+            &relation,
+            'a',
+            &numbers,
+        )?;
+        if CatalogView::policies(&*environment, &relation, None)?.is_some() {
+            return Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "COPY FROM not supported with row-level security",
+            )
+            .hint("Use INSERT statements instead."));
+        }
+        let uses_defaults = options.default.is_some();
+        let mut defaults = Vec::new();
+        for column in relation.live_columns() {
+            if (uses_defaults || !numbers.contains(&column.number))
+                && let Some(bound) = expressions::default(&relation, column, &environment)?
+            {
+                defaults.push((column.number as usize - 1, bound));
+            }
+        }
+        let is_copied = |(position, _): &(usize, Expr)| {
+            numbers.iter().any(|number| *number as usize == position + 1)
+        };
+        defaults.sort_by_key(is_copied);
+        let marker_defaults = defaults.iter().filter(|default| is_copied(default)).count();
+        let filter = match filter {
+            Some(filter) => Some(expressions::condition(&relation, filter, &environment)?),
+            None => None,
+        };
+        let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
+        options.check_columns(&names, Some(&relation))?;
+        let columns: Vec<_> = columns
+            .iter()
+            .map(|column| {
+                let position = column.number as usize - 1;
+                (position, column.type_oid, column.modifier, column.name.clone())
+            })
+            .collect();
+        let target = environment.target(relation.oid)?;
+        let pipeline =
+            InsertPipeline::new(Arc::clone(&environment) as Arc<dyn Environment>, target);
+        let reader = match options.format {
+            CopyFormat::Binary => Reader::Binary(BinaryReader::default(), 0),
+            _ => Reader::Lines(LineReader::new(options.clone(), names)),
+        };
+        environment.touch(&relation)?;
+        Ok(Importer {
+            width: relation.columns.len(),
+            table: relation.name.clone(),
+            decoder: InputDecoder::new(options.charset.unwrap_or_default()),
+            skipped_rows: 0,
+            marker_defaults,
+            header_pending: options.header != Header::No,
+            environment,
+            pipeline,
+            reader,
+            options,
+            columns,
+            defaults,
+            filter,
+        })
+    }
+
+    /// The format of each column, for CopyInResponse.
+    pub fn column_formats(&self) -> Vec<i16> {
+        vec![i16::from(self.options.format == CopyFormat::Binary); self.columns.len()]
+    }
+
+    /// Runs the checks at the end of the statement; returns the number of rows inserted.
+    pub fn finish(self) -> SqlResult<u64> {
+        let rows = self.pipeline.finish()?;
+        self.environment.flush_bulk(BULK_BYTES)?;
+        if self.skipped_rows > 0 {
+            notice(
+                &self.environment,
+                format!("skipped {} rows with invalid data", self.skipped_rows),
+            );
+        }
+        Ok(rows)
+    }
+
+    /// Inserts the rows that these bytes complete. `last`: no more will come.
+    pub fn take(&mut self, bytes: &[u8], last: bool) -> SqlResult<()> {
+        limits::reserve(bytes.len());
+        let reader = match &mut self.reader {
+            Reader::Lines(reader) => reader,
+            Reader::Binary(reader, _) => {
+                reader.push(bytes);
+                return self.insert_rows(last);
+            }
+        };
+        let decoded = self.decoder.decode(bytes, last, reader.input());
+        self.insert_rows(last && decoded.is_ok())?;
+        if self.decoder.pending_bytes() > MAXIMUM_LINE_BYTES {
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "COPY line is too long"));
+        }
+        decoded.map_err(|error| self.at_line(error, self.line() + 1))
+    }
+
+    fn insert_rows(&mut self, last: bool) -> SqlResult<()> {
+        let mut rows = Vec::new();
+        loop {
+            let row = match &mut self.reader {
+                Reader::Lines(reader) => match reader.next_row(last) {
+                    Ok(Some(fields)) => {
+                        let line = reader.line_number();
+                        if std::mem::take(&mut self.header_pending) {
+                            self.check_header(&fields)?;
+                            continue;
+                        }
+                        match self.text_row(fields) {
+                            Ok(row) => Some(row),
+                            Err(error) if self.options.ignore_errors && is_data_error(&error) => {
+                                self.skip(line, &error);
+                                continue;
+                            }
+                            Err(error) => return Err(self.at_line(error, line)),
+                        }
+                    }
+                    Ok(None) => None,
+                    Err(error) => {
+                        let line = reader.line_number();
+                        return Err(self.at_line(error, line));
+                    }
+                },
+                Reader::Binary(reader, line) => match reader.next_row(last)? {
+                    Some(fields) => {
+                        *line += 1;
+                        let line = *line;
+                        Some(self.binary_row(fields).map_err(|error| self.at_line(error, line))?)
+                    }
+                    None => None,
+                },
+            };
+            let Some(row) = row else { break };
+            if let Some(filter) = &self.filter
+                && !expressions::holds(filter, &row, &*self.environment)?
+            {
+                continue;
+            }
+            rows.push(row);
+            if rows.len() >= INSERT_ROWS {
+                self.pipeline.insert(std::mem::take(&mut rows))?;
+            }
+        }
+        self.pipeline.insert(rows)
+    }
+
+    fn skip(&mut self, line: u64, error: &SqlError) {
+        self.skipped_rows += 1;
+        if self.options.verbose {
+            notice(&self.environment, format!("skipping line {line}: {}", error.message()));
+        }
+    }
+
+    fn at_line(&self, error: SqlError, line: u64) -> SqlError {
+        if error.fields().context.is_some() {
+            return error;
+        }
+        error.context(format!("COPY {}, line {line}", self.table))
+    }
+
+    fn check_header(&self, fields: &[Field]) -> SqlResult<()> {
+        if self.options.header != Header::Match {
+            return Ok(());
+        }
+        let mismatch =
+            |message: String| Err(SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message));
+        if fields.len() != self.columns.len() {
+            return mismatch(format!(
+                "wrong number of fields in header line: got {}, expected {}",
+                fields.len(),
+                self.columns.len()
+            ));
+        }
+        for (position, (field, column)) in fields.iter().zip(&self.columns).enumerate() {
+            let Field::Text(text) = field else {
+                return mismatch(format!(
+                    "column name mismatch in header line field {}",
+                    position + 1
+                ));
+            };
+            if *text != column.3 {
+                return mismatch(format!(
+                    "column name mismatch in header line field {}: got \"{text}\", expected \"{}\"",
+                    position + 1,
+                    column.3
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn empty_row(&self) -> SqlResult<Row> {
+        let mut row = vec![Datum::Null; self.width];
+        for (position, default) in &self.defaults[..self.defaults.len() - self.marker_defaults] {
+            row[*position] = expressions::value(default, &[], &*self.environment)?;
+        }
+        Ok(row)
+    }
+
+    fn text_row(&self, fields: Vec<Field>) -> SqlResult<Row> {
+        // A row without columns is an empty line.
+        let is_blank = match &fields[..] {
+            [Field::Text(text)] => text.is_empty(),
+            [Field::Null] => true,
+            _ => false,
+        };
+        if fields.len() > self.columns.len() && !(self.columns.is_empty() && is_blank) {
+            return Err(SqlError::new(
+                sqlstate::BAD_COPY_FILE_FORMAT,
+                "extra data after last expected column",
+            ));
+        }
+        if let Some(missing) = self.columns.get(fields.len()) {
+            return Err(SqlError::new(
+                sqlstate::BAD_COPY_FILE_FORMAT,
+                format!("missing data for column \"{}\"", missing.3),
+            ));
+        }
+        let mut row = self.empty_row()?;
+        for (field, (position, oid, modifier, name)) in fields.into_iter().zip(&self.columns) {
+            row[*position] = match field {
+                Field::Null => {
+                    self.check_null(*oid).map_err(|error| self.null_in_column(error, name))?
+                }
+                Field::Default => self.marked_default(*position, name)?,
+                Field::Text(text) => {
+                    functions::input_output::input(&*self.environment, *oid, &text, *modifier)
+                        .map_err(|error| self.in_column(error, name, &text))?
+                }
+            };
+        }
+        Ok(row)
+    }
+
+    fn marked_default(&self, position: usize, name: &str) -> SqlResult<Datum> {
+        match self.defaults.iter().find(|(column, _)| *column == position) {
+            Some((_, default)) => expressions::value(default, &[], &*self.environment),
+            None => Err(SqlError::new(
+                sqlstate::BAD_COPY_FILE_FORMAT,
+                "unexpected default marker in COPY data",
+            )
+            .detail(format!("Column \"{name}\" has no default value."))),
+        }
+    }
+
+    fn in_column(&self, error: SqlError, name: &str, value: &str) -> SqlError {
+        let shown: String = value.chars().take(100).collect();
+        error.context(format!("{}, column {name}: \"{shown}\"", self.place()))
+    }
+
+    /// A NULL of the input, unless its column is of a domain that refuses it.
+    fn check_null(&self, type_oid: Oid) -> SqlResult<Datum> {
+        use functions::{EvalContext, TypeCatalog, type_catalog::TypeKind};
+        let facts = self.environment.catalog.facts(type_oid);
+        if facts.is_some_and(|facts| facts.kind == TypeKind::Domain) {
+            self.environment.check_domain(type_oid, &Datum::Null)?;
+        }
+        Ok(Datum::Null)
+    }
+
+    fn null_in_column(&self, error: SqlError, name: &str) -> SqlError {
+        error.context(format!("{}, column {name}: null input", self.place()))
+    }
+
+    fn line(&self) -> u64 {
+        match &self.reader {
+            Reader::Lines(reader) => reader.line_number(),
+            Reader::Binary(_, line) => *line,
+        }
+    }
+
+    fn place(&self) -> String {
+        format!("COPY {}, line {}", self.table, self.line())
+    }
+
+    fn binary_row(&self, fields: Vec<Option<Vec<u8>>>) -> SqlResult<Row> {
+        if fields.len() != self.columns.len() {
+            return Err(SqlError::new(
+                sqlstate::BAD_COPY_FILE_FORMAT,
+                format!("row field count is {}, expected {}", fields.len(), self.columns.len()),
+            ));
+        }
+        let mut row = self.empty_row()?;
+        for (field, (position, oid, modifier, _)) in fields.into_iter().zip(&self.columns) {
+            row[*position] = match field {
+                None => self.check_null(*oid)?,
+                Some(bytes) => {
+                    let codec = self.environment.codec(self.options.charset.unwrap_or_default());
+                    codec.read(SqlType::with_modifier(*oid, *modifier), Format::Binary, &bytes)?
+                }
+            };
+        }
+        Ok(row)
+    }
+}
+
+/// `ON_ERROR ignore` skips bad values, but not a cancel or a failure of the server.
+fn is_data_error(error: &SqlError) -> bool {
+    matches!(error.sqlstate().get(..2), Some("22" | "23"))
+}
+
+fn notice(environment: &StatementEnvironment, message: String) {
+    environment
+        .session
+        .notice(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message).severity(Severity::Notice));
+}

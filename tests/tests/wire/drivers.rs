@@ -1,0 +1,56 @@
+//! Details of the protocol that drivers act on.
+
+use tests::wire::{Wire, errors, frontend, shape, values};
+use tests::{Options, Server};
+
+#[test]
+fn a_function_call_is_answered_and_followed_by_ready_for_query() {
+    let server = Server::start(Options::default());
+    let mut wire = Wire::start(&server);
+    let upper: u32 =
+        values(&wire.run("select 'upper(text)'::regprocedure::oid"))[0].parse().expect("an OID");
+    let call = |oid: u32| {
+        frontend::message('F', &[&oid.to_be_bytes()[..], b"\0\0\0\x01\0\0\0\x02ab\0\0"].concat())
+    };
+    let answer = wire.exchange(&[call(upper)]);
+    assert_eq!((shape(&answer).as_str(), &answer[0].body[..]), ("VZ", &b"\0\0\0\x02AB"[..]));
+    assert_eq!(errors(&wire.exchange(&[call(1)])), "42883");
+    assert_eq!(errors(&wire.exchange(&[frontend::message('F', b"\0")])), "08P01");
+    assert_eq!(values(&wire.run("select 1")), ["1"]);
+}
+
+#[test]
+fn errors_of_stale_statements_name_their_routine() {
+    let server = Server::start(Options::default());
+    let mut wire = Wire::start(&server);
+    wire.run("create table t (a int); prepare s as select * from t; alter table t add b int");
+    assert_eq!(wire.query("execute s")[0].fields()[&'R'], "RevalidateCachedQuery");
+    assert_eq!(wire.query("execute gone")[0].fields()[&'R'], "FetchPreparedStatement");
+}
+
+#[test]
+fn queries_inside_utility_statements_take_parameters() {
+    let server = Server::start(Options::default());
+    let mut wire = Wire::start(&server);
+    wire.run("begin");
+    for prefix in ["explain analyze", "declare c cursor for", "create table t as"] {
+        wire.send(&frontend::parse("", &format!("{prefix} select $1 + 1 as n"), &[]));
+        let answer = wire.exchange(&[
+            frontend::bind("", "", &["41"]),
+            frontend::execute("", 0),
+            frontend::sync(),
+        ]);
+        assert_eq!(errors(&answer), "", "{prefix}");
+    }
+    assert_eq!(values(&wire.exchange(&[frontend::execute("c", 0), frontend::sync()])), ["42"]);
+    assert_eq!(values(&wire.run("fetch prior c; table t")), ["42", "42"]);
+}
+
+#[test]
+fn a_cursor_without_scroll_cannot_return_to_evicted_rows() {
+    let server = Server::start(Options::default());
+    let mut wire = Wire::start(&server);
+    wire.run("begin; declare c cursor for select repeat('x', 9000) || generate_series(1, 999)");
+    wire.run("move all c");
+    assert_eq!(errors(&wire.query("fetch first c")), "55000");
+}
