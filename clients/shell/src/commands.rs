@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
+use crate::line_source::charset_named;
 use crate::runner::{Flow, Outcome, Runner};
 use crate::{EXIT_SQL_ERROR, ShellError, describe, input};
 
@@ -14,6 +15,8 @@ General
   \\conninfo          show the server, database, role and encryption
   \\c [DATABASE]      connect to another database, or reconnect
   \\i FILE            run the statements of a file
+  \\encoding [NAME]   show or set the encoding of files
+  \\restrict KEY      refuse backslash commands until \\unrestrict KEY
 Display
   \\x                 turn expanded display on or off
   \\timing            turn timing of statements on or off
@@ -36,6 +39,19 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
     let argument = argument.trim();
     // A plus sign asks psql for more columns; here there are none.
     let done = match command.trim_end_matches('+') {
+        "\\unrestrict" => match runner.restrict_key.take_if(|key| key == argument) {
+            Some(_) => true,
+            None => refuse("\\unrestrict: wrong key, or not in restricted mode")?,
+        },
+        _ if runner.restrict_key.is_some() => {
+            refuse("only \\unrestrict is allowed in restricted mode")?
+        }
+        "\\restrict" if argument.is_empty() => refuse("\\restrict: a key is required")?,
+        "\\restrict" => {
+            runner.restrict_key = Some(argument.to_owned());
+            true
+        }
+        "\\encoding" => change_encoding(runner, argument)?,
         "\\q" | "\\quit" => return Ok(runner.quit()),
         "\\?" => {
             write!(std::io::stdout(), "{HELP}")?;
@@ -115,6 +131,19 @@ fn say(runner: &Runner, message: &str) -> Result<(), ShellError> {
 fn complain(message: &str) -> Result<(), ShellError> {
     writeln!(std::io::stderr(), "{message}")?;
     Ok(())
+}
+
+fn refuse(message: &str) -> Result<bool, ShellError> {
+    complain(message).map(|()| false)
+}
+
+fn change_encoding(runner: &mut Runner, name: &str) -> Result<bool, ShellError> {
+    match charset_named(name) {
+        _ if name.is_empty() => writeln!(std::io::stdout(), "{}", runner.input_charset.name())?,
+        Ok(charset) => runner.input_charset = charset,
+        Err(problem) => return refuse(&problem),
+    }
+    Ok(true)
 }
 
 fn show_connection(runner: &Runner) -> Result<(), ShellError> {

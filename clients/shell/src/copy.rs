@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 
 use crate::ShellError;
-use crate::input::LineSource;
+use crate::line_source::LineSource;
 use crate::runner::{Outcome, Runner};
 
 /// Lines are sent in pieces of about this size.
@@ -125,11 +125,15 @@ async fn run_in(
     let mut piece = Vec::with_capacity(PIECE_BYTES);
     let mut failure = None;
     loop {
-        let line = source.next_line().await?;
+        // Without a declared encoding the server decodes the data, so that COPY's ENCODING option works.
+        let line = match runner.input_charset.is_identity() {
+            true => source.next_raw_line().await?.map(Bytes::from),
+            false => source.next_line(runner.input_charset).await?.map(Bytes::from),
+        };
         let is_end =
-            line.as_deref().is_none_or(|line| line.trim_end_matches(['\r', '\n']) == "\\.");
+            line.as_deref().is_none_or(|line| matches!(line, b"\\." | b"\\.\n" | b"\\.\r\n"));
         if let (false, Some(line)) = (is_end, line) {
-            piece.extend_from_slice(line.as_bytes());
+            piece.extend_from_slice(&line);
             if piece.len() < PIECE_BYTES {
                 continue;
             }

@@ -4,41 +4,13 @@ use std::path::Path;
 
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader};
 
+use crate::line_source::LineSource;
 use crate::runner::{Flow, Outcome, Runner};
 use crate::splitter::Splitter;
 use crate::{EXIT_INTERRUPTED, EXIT_SQL_ERROR, ShellError, commands};
 
 /// How deep `\i` may nest.
 const MAXIMUM_INCLUDE_DEPTH: usize = 16;
-
-/// Lines of a file or of standard input, each with its line break.
-pub(crate) struct LineSource {
-    name: String,
-    reader: Box<dyn AsyncBufRead + Unpin + Send>,
-}
-
-impl LineSource {
-    pub(crate) fn standard_input() -> Self {
-        Self { name: "<stdin>".to_owned(), reader: Box::new(BufReader::new(tokio::io::stdin())) }
-    }
-
-    async fn file(path: &Path) -> Result<Self, ShellError> {
-        let name = path.display().to_string();
-        match tokio::fs::File::open(path).await {
-            Ok(file) => Ok(Self { name, reader: Box::new(BufReader::new(file)) }),
-            Err(source) => Err(ShellError::Input { name, source }),
-        }
-    }
-
-    pub(crate) async fn next_line(&mut self) -> Result<Option<String>, ShellError> {
-        let mut line = String::new();
-        match self.reader.read_line(&mut line).await {
-            Ok(0) => Ok(None),
-            Ok(_) => Ok(Some(line)),
-            Err(source) => Err(ShellError::Input { name: self.name.clone(), source }),
-        }
-    }
-}
 
 /// Runs a file; `-` is standard input.
 pub(crate) async fn run_file(runner: &mut Runner, path: &Path) -> Result<Flow, ShellError> {
@@ -72,7 +44,7 @@ async fn run_lines(
     let mut splitter = Splitter::default();
     loop {
         let line = tokio::select! {
-            line = source.next_line() => line?,
+            line = source.next_line(runner.input_charset) => line?,
             signal = tokio::signal::ctrl_c() => match signal {
                 Ok(()) => return Ok(Flow::Stop(EXIT_INTERRUPTED)),
                 Err(_) => continue,
@@ -91,7 +63,7 @@ async fn run_lines(
         if !splitter.push(&line) {
             return Err(ShellError::Options(format!(
                 "{}:{}: the statement is too long",
-                source.name,
+                source.name(),
                 splitter.line()
             )));
         }
@@ -116,7 +88,7 @@ async fn run_at(
     source: &mut LineSource,
     names_place: bool,
 ) -> Result<Outcome, ShellError> {
-    runner.place = names_place.then(|| format!("quorate:{}:{}", source.name, statement.line));
+    runner.place = names_place.then(|| format!("quorate:{}:{}", source.name(), statement.line));
     let outcome = runner.run_statement(&statement.text, Some(source)).await;
     runner.place = None;
     outcome

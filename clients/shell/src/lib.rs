@@ -22,6 +22,7 @@ mod copy;
 mod describe;
 mod input;
 mod interactive;
+mod line_source;
 mod observer;
 mod render;
 mod report;
@@ -92,42 +93,17 @@ pub trait MoreCommands: Send + Sync {
 }
 
 /// Why the shell gave up; SQL errors and lost sessions are exit codes instead.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ShellError {
-    /// The options cannot be used: the user must change them.
+    /// The user must change the options.
+    #[error("{0}")]
     Options(String),
-    /// A file cannot be read.
+    #[error("{name}: {source}")]
     Input { name: String, source: std::io::Error },
-    /// Output cannot be written.
-    Output(std::io::Error),
-    /// The terminal fails.
+    #[error("could not write output: {0}")]
+    Output(#[from] std::io::Error),
+    #[error("terminal: {0}")]
     Terminal(String),
-}
-
-impl std::fmt::Display for ShellError {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Options(message) => formatter.write_str(message),
-            Self::Input { name, source } => write!(formatter, "{name}: {source}"),
-            Self::Output(source) => write!(formatter, "could not write output: {source}"),
-            Self::Terminal(message) => write!(formatter, "terminal: {message}"),
-        }
-    }
-}
-
-impl std::error::Error for ShellError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Input { source, .. } | Self::Output(source) => Some(source),
-            Self::Options(_) | Self::Terminal(_) => None,
-        }
-    }
-}
-
-impl From<std::io::Error> for ShellError {
-    fn from(error: std::io::Error) -> Self {
-        Self::Output(error)
-    }
 }
 
 /// Runs the shell to its end and returns the exit code. Needs a tokio runtime with I/O and time.

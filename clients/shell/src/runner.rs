@@ -7,8 +7,10 @@ use std::time::Instant;
 use futures::StreamExt;
 use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::error::DbError;
+use types::charset::Charset;
 
 use crate::connection::{ConnectError, ConnectOptions, Session, open_with};
+use crate::line_source::{LineSource, charset_named, sets_encoding};
 use crate::observer::{Note, Observer, TransactionStatus};
 use crate::render::{OutputFormat, ResultWriter, Value};
 use crate::report::{Colour, database_error_text, error_text};
@@ -50,6 +52,10 @@ pub(crate) struct Runner {
     /// How many files include each other at the moment.
     pub(crate) include_depth: usize,
     pub(crate) more: Option<More>,
+    /// The encoding of scripts and of their COPY data.
+    pub(crate) input_charset: Charset,
+    /// The key of `\restrict`, which disables all other backslash commands.
+    pub(crate) restrict_key: Option<String>,
 }
 
 fn notice_printer(colour: Colour) -> impl Fn(DbError) + Send + Sync + 'static {
@@ -70,6 +76,8 @@ impl Runner {
         is_interactive: bool,
         colour: Colour,
     ) -> Result<Option<Self>, ShellError> {
+        let encoding = std::env::var("PGCLIENTENCODING").unwrap_or_default();
+        let input_charset = charset_named(&encoding).map_err(ShellError::Options)?;
         let on = |is_terminal: bool| if is_terminal { colour } else { Colour::Off };
         let error_colour = on(std::io::stderr().is_terminal());
         let observer = Arc::new(Observer::default());
@@ -98,6 +106,8 @@ impl Runner {
                 place: None,
                 include_depth: 0,
                 more: None,
+                input_charset,
+                restrict_key: None,
             })),
             Err(ConnectError::Options(message)) => Err(ShellError::Options(message)),
             Err(error) => {
@@ -187,10 +197,10 @@ impl Runner {
     pub(crate) async fn run_statement(
         &mut self,
         statement: &str,
-        source: Option<&mut crate::input::LineSource>,
+        source: Option<&mut LineSource>,
     ) -> Result<Outcome, ShellError> {
         let started = Instant::now();
-        let words = leading_words(statement, 1);
+        let words = leading_words(statement, 3);
         let direction = if words.first().is_some_and(|word| word == "copy") {
             copy::direction(statement)
         } else {
@@ -200,11 +210,23 @@ impl Runner {
             Some(direction) => copy::run(self, statement, direction, source).await?,
             None => self.run_simple(statement).await?,
         };
+        if outcome == Outcome::Done && sets_encoding(&words) {
+            self.adopt_client_encoding().await?;
+        }
         if self.is_timing && self.format.is_for_people() {
             let milliseconds = started.elapsed().as_secs_f64() * 1_000.0;
             writeln!(std::io::stdout(), "Time: {milliseconds:.3} ms")?;
         }
         Ok(outcome)
+    }
+
+    /// The driver speaks only UTF-8, so the shell takes over the conversion that a script has asked the server for.
+    async fn adopt_client_encoding(&mut self) -> Result<(), ShellError> {
+        let rows = self.rows("SHOW client_encoding; SET client_encoding = 'UTF8'").await?;
+        if let Some(name) = rows.into_iter().flatten().flatten().flatten().next() {
+            self.input_charset = charset_named(&name).map_err(ShellError::Options)?;
+        }
+        Ok(())
     }
 
     async fn run_simple(&mut self, statement: &str) -> Result<Outcome, ShellError> {

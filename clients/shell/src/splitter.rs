@@ -144,7 +144,7 @@ impl Splitter {
                 }
                 State::LineComment => {
                     self.position += 1;
-                    if byte == b'\n' {
+                    if byte == b'\n' || byte == b'\r' {
                         self.state = State::Plain;
                     }
                 }
@@ -279,7 +279,7 @@ pub(crate) fn leading_words(statement: &str, count: usize) -> Vec<String> {
     while words.len() < count {
         rest = rest.trim_start();
         if let Some(comment) = rest.strip_prefix("--") {
-            rest = comment.split_once('\n').map_or("", |(_, after)| after);
+            rest = comment.split_once(['\n', '\r']).map_or("", |(_, after)| after);
         } else if let Some(comment) = rest.strip_prefix("/*") {
             rest = comment.split_once("*/").map_or("", |(_, after)| after);
         } else {
