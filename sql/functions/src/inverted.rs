@@ -11,11 +11,14 @@
 //! | `jsonb_path_ops` | a hash of each scalar with its path | `@>` `@?` `@@` |
 //! | `tsvector_ops` | its words | `@@` |
 //! | `gin_trgm_ops` | three letters in a row, of each word | `%` `~~` `~~*` `=` |
+//! | `gin_hstore_ops` | its keys, and its pairs | `@>` `?` `?|` `?&` |
+//! | `gist_ltree_ops` | the path | `<@` `@>` `=` `~` |
 //! | btree_gin, btree_gist, minmax | the value | `=` `<` `<=` `>` `>=` |
 //! | `range_ops` | its start and the size of its length | `&&` `@>` `<@` `=`, adjacency |
 //! | `inet_ops` | the same, of its network | `&&` `<<` `<<=` `>>` `>>=` `=` |
 
 mod classes;
+mod extensions;
 mod intervals;
 mod json;
 #[cfg(test)]
@@ -46,6 +49,8 @@ pub enum InvertedClass {
     Scalar(Oid),
     Range,
     Network,
+    Hstore,
+    Ltree,
     /// No entries and no operators.
     Opaque,
 }
@@ -153,6 +158,8 @@ impl InvertedClass {
             InvertedClass::Scalar(_) => &["=", "<", "<=", ">", ">="],
             InvertedClass::Range => &["&&", "@>", "<@", "=", "-|-"],
             InvertedClass::Network => &["&&", "<<", "<<=", ">>", ">>=", "="],
+            InvertedClass::Hstore => &["@>", "?", "?|", "?&"],
+            InvertedClass::Ltree => &["<@", "@>", "=", "~"],
             InvertedClass::Opaque => &[],
         };
         names.contains(&name)
@@ -173,6 +180,10 @@ impl InvertedClass {
             }
             (InvertedClass::Trigram, Datum::Text(text)) => {
                 trigrams(text).into_iter().map(trigram_entry).collect()
+            }
+            (InvertedClass::Hstore, Datum::Hstore(map)) => extensions::map_entries(map),
+            (InvertedClass::Ltree, Datum::Ltree(path)) => {
+                vec![extensions::path_entry(types::ltree::labels(path))]
             }
             (_, other) => return Err(wrong_kind("indexable value", other)),
         };
@@ -198,6 +209,8 @@ impl InvertedClass {
             (InvertedClass::JsonbPath, _) => json::path_query(operator, argument),
             (InvertedClass::TextSearch, Datum::Text(text)) => Ok(words_query(&Query::parse(text)?)),
             (InvertedClass::Trigram, Datum::Text(text)) => Ok(trigram_query(operator, text)),
+            (InvertedClass::Hstore, _) => Ok(extensions::map_query(operator, argument)),
+            (InvertedClass::Ltree, _) => Ok(extensions::path_query(operator, argument)),
             (_, other) => Err(wrong_kind("condition of an index", other)),
         }
     }

@@ -1,0 +1,70 @@
+//! Entries of `hstore` and `ltree` values.
+
+use limits::Checked;
+use types::Datum;
+use types::hstore::{Hstore, Pair};
+use types::ltree::labels;
+
+use super::{CUT_ENTRY_BYTES, EntryQuery};
+
+/// The ancestors of a deeper path are not looked up one by one.
+const MAXIMUM_ANCESTORS: usize = 256;
+
+fn key_entry(key: &str) -> Vec<u8> {
+    format!("K{key}").into_bytes()
+}
+
+/// A NULL value has the entry of an empty one.
+fn pair_entry((key, value): &Pair) -> Vec<u8> {
+    format!("P{key}={}", value.as_deref().unwrap_or_default()).into_bytes()
+}
+
+pub(super) fn map_entries(map: &Hstore) -> Vec<Vec<u8>> {
+    map.pairs().iter().checked().flat_map(|pair| [key_entry(&pair.0), pair_entry(pair)]).collect()
+}
+
+pub(super) fn map_query(operator: &str, argument: &Datum) -> EntryQuery {
+    let has_key = |key: &Datum| match key {
+        Datum::Text(key) => Some(EntryQuery::entry(key_entry(key))),
+        _ => None,
+    };
+    match (operator, argument) {
+        ("@>", Datum::Hstore(map)) => {
+            EntryQuery::and(map.pairs().iter().map(pair_entry).map(EntryQuery::entry))
+        }
+        ("?|", Datum::Array(keys)) => EntryQuery::or(keys.elements.iter().filter_map(has_key)),
+        ("?&", Datum::Array(keys)) => EntryQuery::and(keys.elements.iter().filter_map(has_key)),
+        _ => has_key(argument).unwrap_or(EntryQuery::All),
+    }
+}
+
+/// Labels between dots, so that the entry of a path begins the entries of its descendants.
+pub(super) fn path_entry<'a>(labels: impl Iterator<Item = &'a str>) -> Vec<u8> {
+    let mut entry = vec![b'.'];
+    for label in labels {
+        entry.extend_from_slice(label.as_bytes());
+        entry.push(b'.');
+    }
+    entry
+}
+
+fn descendants(mut entry: Vec<u8>) -> EntryQuery {
+    entry.truncate(CUT_ENTRY_BYTES);
+    if entry == b"." { EntryQuery::All } else { EntryQuery::Prefix(entry) }
+}
+
+pub(super) fn path_query(operator: &str, argument: &Datum) -> EntryQuery {
+    match (operator, argument) {
+        ("=", Datum::Ltree(path)) => EntryQuery::entry(path_entry(labels(path))),
+        ("<@", Datum::Ltree(path)) => descendants(path_entry(labels(path))),
+        ("@>", Datum::Ltree(path)) if labels(path).count() <= MAXIMUM_ANCESTORS => {
+            let ancestor = |depth| EntryQuery::entry(path_entry(labels(path).take(depth)));
+            EntryQuery::or((0..=labels(path).count()).map(ancestor))
+        }
+        ("~", Datum::Text(pattern)) => {
+            let is_literal = |level: &&str| !level.contains(['*', '@', '%', '!', '|', '{']);
+            descendants(path_entry(pattern.split('.').take_while(is_literal)))
+        }
+        _ => EntryQuery::All,
+    }
+}
