@@ -34,6 +34,9 @@ const FIRST_LOCALE: Oid = 12_342;
 /// `collversion`: of the library that compares.
 pub const VERSION: &str = "icu4x 2.4";
 
+/// The library cannot be interrupted, so its input is bounded.
+const MAXIMUM_BYTES: usize = 4 << 20;
+
 /// One locale a line, in the order in which PostgreSQL's initdb numbers them.
 const LOCALES: &str = include_str!("collation_locales.txt");
 
@@ -126,9 +129,21 @@ fn unusable(locale: &str, why: &str) -> SqlError {
     )
 }
 
+fn bounded(value: &str) -> SqlResult<&str> {
+    if value.len() > MAXIMUM_BYTES {
+        return Err(SqlError::new(
+            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            "string is too long for an ICU collation",
+        )
+        .detail(format!("The limit is {MAXIMUM_BYTES} bytes."))
+        .hint("Use COLLATE \"default\" or a prefix of the string."));
+    }
+    Ok(value)
+}
+
 /// The key of a string: its bytes order as the locale does, equal ones belong to equal strings.
 pub fn sort_key(locale: &str, value: &str) -> SqlResult<Vec<u8>> {
-    limits::reserve(value.len() * 3);
+    limits::reserve(bounded(value)?.len() * 3);
     let mut key = Vec::with_capacity(value.len() * 3 + 8);
     let Ok(()) = collator(locale)?.write_sort_key_to(value, &mut key);
     key.push(0);
@@ -149,13 +164,13 @@ fn value(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
 
 fn lower(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let locale = parsed(text(arguments, 1)?)?;
-    let lower = CaseMapper::new().lowercase_to_string(text(arguments, 0)?, &locale.id);
+    let lower = CaseMapper::new().lowercase_to_string(bounded(text(arguments, 0)?)?, &locale.id);
     Ok(Datum::text(&*lower))
 }
 
 fn upper(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let locale = parsed(text(arguments, 1)?)?;
-    let upper = CaseMapper::new().uppercase_to_string(text(arguments, 0)?, &locale.id);
+    let upper = CaseMapper::new().uppercase_to_string(bounded(text(arguments, 0)?)?, &locale.id);
     Ok(Datum::text(&*upper))
 }
 

@@ -11,6 +11,8 @@ use super::list;
 
 /// Uninterrupted, the statements here run for much longer, or end without an error.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// An interrupt takes under a second; the rest allows for a busy machine.
+const PROMPT: Duration = Duration::from_secs(3);
 const SLOW_MATCH: &str = "select repeat('a', 5000000) like '%' || repeat('a', 500000) || 'b'";
 
 #[tokio::test]
@@ -21,10 +23,10 @@ async fn long_loops_time_out() {
     client.batch_execute(setup).await.expect("setup");
     for sql in [
         SLOW_MATCH,
-        "select repeat('ab', 5000000) ~ '(.{1,200}a){1,20}c'",
-        "select regexp_match(repeat('aé', 5000000), '\\y(.{1,200}a){1,20}c')",
-        "select repeat('a', 1000000) ~ '(?=a*b)a'",
-        "select repeat('a', 3000000) ~ '(?=(.{1,200}a){1,20}c)'",
+        "select string_agg(md5(g::text), '') ~ '([0-7].{200}){100}x' from generate_series(1, 9000) g",
+        "select repeat('a', 50001) ~ '^(a*)(a*)(a*)\\3\\2\\1$'",
+        "select count(*) from generate_series(1, 100000) g where 'a' ~ ('(a{200}){200}' || g)",
+        "select regexp_count(repeat('a', 50000000), '(?=a)a')",
         "select crypt('secret', gen_salt('bf', 16))",
         "select word_similarity('ab', repeat('ab ', 200000))",
         "select translate(repeat('a', 1000000), repeat('b', 1000000), '')",
@@ -37,6 +39,35 @@ async fn long_loops_time_out() {
     ] {
         let ended = timeout(PATIENCE, failure(&client, sql)).await;
         assert_eq!(ended.as_deref(), Ok("57014"), "{sql:.80}");
+    }
+}
+
+#[tokio::test]
+async fn single_passes_over_a_large_value_time_out_or_are_refused() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client
+        .batch_execute("create extension unaccent; set statement_timeout = 300")
+        .await
+        .expect("setup");
+    for (pass, state) in [
+        ("md5(v)", "57014"),
+        ("digest(v, 'sha512')", "57014"),
+        ("hmac(v, 'key', 'sha1')", "57014"),
+        ("normalize(v, nfd)", "57014"),
+        ("unaccent(v)", "57014"),
+        ("upper(v)", "57014"),
+        ("v ~ '(é|b)*c'", "57014"),
+        ("regexp_replace(v, '(é)', 'e', 'g')", "57014"),
+        ("v < 'a' collate unicode", "54000"),
+        ("upper(v collate unicode)", "54000"),
+    ] {
+        let length = if state == "54000" { 3_000_000 } else { 30_000_000 };
+        let sql = format!(
+            "do $$ declare v text := repeat('é', {length}); begin loop perform {pass}; end loop; end $$"
+        );
+        let ended = timeout(PROMPT, failure(&client, &sql)).await;
+        assert_eq!(ended.as_deref(), Ok(state), "{pass}");
     }
 }
 
