@@ -38,7 +38,7 @@ pub fn of_function(function: Oid) -> Option<&'static str> {
         9_710..=9_719 => Some("pgcrypto"),
         // The first is uuid_generate_v4.
         9_001 | 9_720..=9_729 => Some("uuid-ossp"),
-        9_730..=9_739 => Some(TRIGRAMS),
+        9_730..=9_739 | 15_480..=15_489 => Some(TRIGRAMS),
         9_810..=9_849 => Some(VECTOR),
         9_872..=9_924 => Some(CITEXT),
         15_022..=15_023 => Some(UNACCENT),
@@ -50,7 +50,7 @@ pub fn of_function(function: Oid) -> Option<&'static str> {
 
 pub fn of_operator(operator: Oid) -> Option<&'static str> {
     match operator {
-        9_731..=9_739 => Some(TRIGRAMS),
+        9_731..=9_739 | 15_480..=15_489 => Some(TRIGRAMS),
         9_850..=9_869 => Some(VECTOR),
         9_925..=9_969 => Some(CITEXT),
         15_300..=15_349 => Some(HSTORE),

@@ -305,26 +305,74 @@ fn word_similarity_of(left: &str, right: &str) -> f32 {
     best
 }
 
-/// `pg_trgm.similarity_threshold` and its relatives at their defaults.
-const THRESHOLD: f32 = 0.3;
-const WORD_THRESHOLD: f32 = 0.6;
+/// The greatest similarity of the first text with a run of whole words of the second.
+fn strict_similarity_of(left: &str, right: &str) -> f32 {
+    let wanted = trigrams(left);
+    let words: Vec<_> =
+        right.split(|character: char| !character.is_alphanumeric()).map(trigrams).collect();
+    let mut best = 0.0_f32;
+    for start in (0..words.len()).checked().filter(|&at| !words[at].is_disjoint(&wanted)) {
+        let mut seen = BTreeSet::<[char; 3]>::new();
+        for word in words[start..].iter().checked() {
+            seen.extend(word);
+            let shared = seen.intersection(&wanted).count();
+            best = best.max(shared as f32 / (wanted.len() + seen.len() - shared) as f32);
+            if wanted.len() as f32 <= best * seen.len() as f32 {
+                break;
+            }
+        }
+    }
+    best
+}
 
+/// A setting and its default.
+type Threshold = (&'static str, f64);
+const THRESHOLD: Threshold = ("pg_trgm.similarity_threshold", 0.3);
+const WORD_THRESHOLD: Threshold = ("pg_trgm.word_similarity_threshold", 0.6);
+const STRICT_THRESHOLD: Threshold = ("pg_trgm.strict_word_similarity_threshold", 0.5);
+
+fn threshold(context: &dyn EvalContext, (name, default): Threshold) -> SqlResult<f64> {
+    context
+        .setting(name)?
+        .filter(|value| !value.is_empty())
+        .map_or(Ok(default), |value| parse_threshold(name, &value))
+}
+
+fn parse_threshold(name: &str, value: &str) -> SqlResult<f64> {
+    value.trim().parse().ok().filter(|value| (0.0..=1.0).contains(value)).ok_or_else(|| {
+        let message =
+            format!("{value} is outside the valid range for parameter \"{name}\" (0 .. 1)");
+        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+    })
+}
+
+/// Defines functions of two texts that return a measure, or whether it reaches a threshold.
 macro_rules! trigram_functions {
-    ($($name:ident($left:ident, $right:ident) => $result:expr;)*) => {$(
-        pub(crate) fn $name(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    ($($name:ident($left:ident, $right:ident) => $measure:expr, $threshold:expr;)*) => {$(
+        pub(crate) fn $name(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
             let ($left, $right) = (text(arguments, 0)?, text(arguments, 1)?);
-            Ok($result)
+            Ok(match $threshold {
+                Some(setting) => Datum::Bool(f64::from($measure) >= threshold(context, setting)?),
+                None => Datum::Float4($measure),
+            })
         }
     )*};
 }
 
 trigram_functions! {
-    similarity(left, right) => Datum::Float4(similarity_of(left, right));
-    similarity_op(left, right) => Datum::Bool(similarity_of(left, right) >= THRESHOLD);
-    similarity_dist(left, right) => Datum::Float4(1.0 - similarity_of(left, right));
-    word_similarity(left, right) => Datum::Float4(word_similarity_of(left, right));
-    word_similarity_op(left, right) => Datum::Bool(word_similarity_of(left, right) >= WORD_THRESHOLD);
-    word_similarity_dist_op(left, right) => Datum::Float4(1.0 - word_similarity_of(left, right));
+    similarity(left, right) => similarity_of(left, right), None;
+    similarity_op(left, right) => similarity_of(left, right), Some(THRESHOLD);
+    similarity_dist(left, right) => 1.0 - similarity_of(left, right), None;
+    word_similarity(left, right) => word_similarity_of(left, right), None;
+    word_similarity_op(left, right) => word_similarity_of(left, right), Some(WORD_THRESHOLD);
+    word_similarity_commutator_op(right, left) => word_similarity_of(left, right), Some(WORD_THRESHOLD);
+    word_similarity_dist_op(left, right) => 1.0 - word_similarity_of(left, right), None;
+    word_similarity_dist_commutator_op(right, left) => 1.0 - word_similarity_of(left, right), None;
+    strict_word_similarity(left, right) => strict_similarity_of(left, right), None;
+    strict_word_similarity_op(left, right) => strict_similarity_of(left, right), Some(STRICT_THRESHOLD);
+    strict_word_similarity_commutator_op(right, left) => strict_similarity_of(left, right), Some(STRICT_THRESHOLD);
+    strict_word_similarity_dist_op(left, right) => 1.0 - strict_similarity_of(left, right), None;
+    strict_word_similarity_dist_commutator_op(right, left) => 1.0 - strict_similarity_of(left, right), None;
 }
 
 pub(crate) fn show_trgm(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -333,6 +381,14 @@ pub(crate) fn show_trgm(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
     Ok(Datum::Array(Arc::new(Array::from_elements(oid::TEXT, list.collect()))))
 }
 
-pub(crate) fn show_limit(_: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::Float4(THRESHOLD))
+pub(crate) fn show_limit(context: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::Float4(threshold(context, THRESHOLD)? as f32))
+}
+
+pub(crate) fn set_limit(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let Datum::Float4(limit) = arguments[0] else { return Err(wrong_kind("real", &arguments[0])) };
+    let value = limit.to_string();
+    parse_threshold(THRESHOLD.0, &value)?;
+    context.set_setting(THRESHOLD.0, &value, false)?;
+    show_limit(context, &[])
 }

@@ -35,4 +35,12 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(9735, "word_similarity_dist_op", &[TEXT, TEXT], FLOAT4, STRICT, I, Scalar(bodies::word_similarity_dist_op)),
     row(9736, "show_trgm", &[TEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::show_trgm)),
     row(9737, "show_limit", &[], FLOAT4, STRICT, S, Scalar(bodies::show_limit)),
+    row(9738, "set_limit", &[FLOAT4], FLOAT4, STRICT, V, Scalar(bodies::set_limit)),
+    row(15480, "word_similarity_commutator_op", &[TEXT, TEXT], BOOL, STRICT, S, Scalar(bodies::word_similarity_commutator_op)),
+    row(15481, "word_similarity_dist_commutator_op", &[TEXT, TEXT], FLOAT4, STRICT, I, Scalar(bodies::word_similarity_dist_commutator_op)),
+    row(15482, "strict_word_similarity", &[TEXT, TEXT], FLOAT4, STRICT, I, Scalar(bodies::strict_word_similarity)),
+    row(15483, "strict_word_similarity_op", &[TEXT, TEXT], BOOL, STRICT, S, Scalar(bodies::strict_word_similarity_op)),
+    row(15484, "strict_word_similarity_commutator_op", &[TEXT, TEXT], BOOL, STRICT, S, Scalar(bodies::strict_word_similarity_commutator_op)),
+    row(15485, "strict_word_similarity_dist_op", &[TEXT, TEXT], FLOAT4, STRICT, I, Scalar(bodies::strict_word_similarity_dist_op)),
+    row(15486, "strict_word_similarity_dist_commutator_op", &[TEXT, TEXT], FLOAT4, STRICT, I, Scalar(bodies::strict_word_similarity_dist_commutator_op)),
 ];

@@ -522,4 +522,10 @@ pub(super) static ROWS: &[OperatorDef] = &[
     operator(9732, "<->", TEXT, TEXT, FLOAT4, 9732, 9732, 0, false, false),
     operator(9734, "<%", TEXT, TEXT, BOOL, 9734, 0, 0, false, false),
     operator(9735, "<<->", TEXT, TEXT, FLOAT4, 9735, 0, 0, false, false),
+    operator(15480, "%>", TEXT, TEXT, BOOL, 15480, 0, 0, false, false),
+    operator(15481, "<->>", TEXT, TEXT, FLOAT4, 15481, 0, 0, false, false),
+    operator(15483, "<<%", TEXT, TEXT, BOOL, 15483, 0, 0, false, false),
+    operator(15484, "%>>", TEXT, TEXT, BOOL, 15484, 0, 0, false, false),
+    operator(15485, "<<<->", TEXT, TEXT, FLOAT4, 15485, 0, 0, false, false),
+    operator(15486, "<->>>", TEXT, TEXT, FLOAT4, 15486, 0, 0, false, false),
 ];
