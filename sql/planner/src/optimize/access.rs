@@ -456,6 +456,12 @@ impl Planner<'_> {
 
     fn index_use(&self, table: &Table, term: &Expr, key: &KeyShape) -> Option<Use> {
         let ty = key.ty;
+        // Their keys are in the order of their text, which is not the order of their operators.
+        if matches!(ty.oid, oid::TSVECTOR | oid::TSQUERY)
+            && matches!(term, Expr::Call(call) if !call.function.name.ends_with("_eq"))
+        {
+            return None;
+        }
         let free = |expr: &Expr| {
             walk::all_columns(expr, &|id| id < table.first || id >= table.end())
                 && !walk::is_volatile(expr)
