@@ -491,7 +491,8 @@ fn range_value_bytes(range: &types::range::Range) -> usize {
 fn value_bytes(value: &Datum) -> usize {
     limits::check();
     match value {
-        Datum::Text(text) | Datum::Citext(text) => text.len(),
+        Datum::Hstore(map) => map.size_bytes(),
+        Datum::Text(text) | Datum::Citext(text) | Datum::Ltree(text) => text.len(),
         Datum::Bytea(bytes) => bytes.len(),
         Datum::Array(array) => array.elements.iter().map(|element| 4 + value_bytes(element)).sum(),
         Datum::Numeric(_) | Datum::Uuid(_) | Datum::Interval(_) => 16,

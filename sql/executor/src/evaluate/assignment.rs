@@ -215,7 +215,10 @@ fn set_json(
 pub fn with_json_part(json: &Datum, path: &[Datum], value: Datum) -> SqlResult<Datum> {
     match json {
         Datum::Jsonb(json) => with_part(json, path, value),
-        _ => with_part(&Json::Null, path, value),
+        _ if matches!(path.first(), Some(Datum::Text(_))) => {
+            with_part(&Json::Object(Vec::new()), path, value)
+        }
+        _ => with_part(&Json::Array(Vec::new()), path, value),
     }
 }
 
@@ -224,54 +227,55 @@ fn with_part(json: &Json, path: &[Datum], value: Datum) -> SqlResult<Datum> {
         Datum::Jsonb(value) => (*value).clone(),
         _ => Json::Null,
     };
-    Ok(Datum::Jsonb(set_path(json, path, value)?.into()))
-}
-
-fn set_path(json: &Json, path: &[Datum], value: Json) -> SqlResult<Json> {
-    limits::check();
-    let Some((step, rest)) = path.split_first() else {
-        return Ok(value);
-    };
-    let index = match step {
-        Datum::Int2(index) => Some(i64::from(*index)),
-        Datum::Int4(index) => Some(i64::from(*index)),
-        Datum::Int8(index) => Some(*index),
-        Datum::Text(text) if matches!(json, Json::Array(_)) => text.parse().ok(),
-        _ => None,
-    };
-    match (json, step, index) {
-        (_, Datum::Null, _) => Err(SqlError::new(
+    let keys = path.iter().map(|step| match step {
+        Datum::Int2(index) => Ok(index.to_string()),
+        Datum::Int4(index) => Ok(index.to_string()),
+        Datum::Int8(index) => Ok(index.to_string()),
+        Datum::Text(key) => Ok(key.to_string()),
+        _ => Err(SqlError::new(
             sqlstate::NULL_VALUE_NOT_ALLOWED,
             "jsonb subscript in assignment must not be null",
         )),
-        (Json::Array(items), _, Some(index)) => {
-            let mut items = items.clone();
-            let length = i64::try_from(items.len()).unwrap_or(i64::MAX);
-            let at = if index < 0 { index + length } else { index };
+    });
+    Ok(Datum::Jsonb(set_path(Some(json), &keys.collect::<SqlResult<Vec<_>>>()?, 1, value)?.into()))
+}
+
+/// A missing container becomes an array if its subscript is an integer. `position` counts subscripts from 1.
+fn set_path(json: Option<&Json>, path: &[String], position: usize, value: Json) -> SqlResult<Json> {
+    limits::check();
+    let Some(key) = path.get(position - 1) else { return Ok(value) };
+    let wrong = |state, problem: String| {
+        SqlError::new(state, format!("path element at position {position} is {problem}"))
+    };
+    match (json, key.trim_start().parse::<i32>()) {
+        (None, Ok(_)) => set_path(Some(&Json::Array(Vec::new())), path, position, value),
+        (None, Err(_)) => set_path(Some(&Json::Object(Vec::new())), path, position, value),
+        (Some(object @ Json::Object(pairs)), _) => {
+            let changed = (key.clone(), set_path(object.get(key), path, position + 1, value)?);
+            Ok(Json::object(
+                pairs.iter().filter(|pair| pair.0 != *key).cloned().chain([changed]).collect(),
+            ))
+        }
+        (Some(Json::Array(items)), Ok(index)) => {
+            let at = i64::from(index) + if index < 0 { items.len() as i64 } else { 0 };
             if !(0..MAXIMUM_ELEMENTS).contains(&at) {
-                return Err(error(format!("path element at position 1 is out of range: {index}")));
+                return Err(wrong(
+                    sqlstate::INVALID_PARAMETER_VALUE,
+                    format!("out of range: {index}"),
+                ));
             }
-            let at = usize::try_from(at).unwrap_or(0);
-            if at >= items.len() {
-                limits::reserve(at * size_of::<Json>());
-                items.resize(at + 1, Json::Null);
-            }
-            items[at] = set_path(&items[at], rest, value)?;
-            Ok(Json::Array(items))
+            let (at, mut changed) = (at as usize, items.clone());
+            limits::reserve(at * size_of::<Json>());
+            changed.resize(items.len().max(at + 1), Json::Null);
+            changed[at] = set_path(items.get(at), path, position + 1, value)?;
+            Ok(Json::Array(changed))
         }
-        (Json::Object(pairs), Datum::Text(key), _) => {
-            let mut pairs = pairs.clone();
-            let old = pairs.iter().find(|(name, _)| **name == **key).map(|(_, old)| old.clone());
-            pairs.retain(|(name, _)| **name != **key);
-            pairs.push((key.to_string(), set_path(&old.unwrap_or(Json::Null), rest, value)?));
-            Ok(Json::object(pairs))
+        (Some(Json::Array(_)), Err(_)) => {
+            Err(wrong(sqlstate::INVALID_TEXT_REPRESENTATION, format!("not an integer: \"{key}\"")))
         }
-        (Json::Null, Datum::Text(key), _) => {
-            let inner = set_path(&Json::Null, rest, value)?;
-            Ok(Json::object(vec![(key.to_string(), inner)]))
+        (Some(_), _) => {
+            Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, "cannot replace existing key")
+                .detail("The path assumes key is a composite object, but it is a scalar value."))
         }
-        (Json::Null, _, Some(_)) => set_path(&Json::Array(Vec::new()), path, value),
-        _ => Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, "cannot replace existing key")
-            .detail("The path assumes key is a composite object, but it is a scalar value.")),
     }
 }

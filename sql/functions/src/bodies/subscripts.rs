@@ -1,6 +1,6 @@
-//! Subscripts of `jsonb`.
+//! Subscripts of `jsonb` and `hstore`.
 
-use types::{Datum, SqlResult};
+use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use super::arguments::{jsonb, text};
 use crate::context::EvalContext;
@@ -10,4 +10,16 @@ pub(crate) fn jsonb_fetch(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
     Ok(jsonb(arguments, 0)?
         .get_path(&[text(arguments, 1)?])
         .map_or(Datum::Null, |found| Datum::Jsonb(found.clone().into())))
+}
+
+/// `map[key] = value`. A NULL map counts as empty.
+pub(crate) fn hstore_assign(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    match (&arguments[0], super::hstore::from_pair(context, &arguments[1..])?) {
+        (_, Datum::Null) => Err(SqlError::new(
+            sqlstate::NULL_VALUE_NOT_ALLOWED,
+            "hstore subscript in assignment must not be null",
+        )),
+        (Datum::Null, pair) => Ok(pair),
+        (map, pair) => super::hstore::concat(context, &[map.clone(), pair]),
+    }
 }

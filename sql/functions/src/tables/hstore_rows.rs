@@ -2,7 +2,7 @@
 
 use types::oid::*;
 
-use crate::bodies::{hashing, hstore as bodies, json_records, type_support as support};
+use crate::bodies::{hashing, hstore as bodies, json_records, subscripts, type_support as support};
 use crate::definition::FunctionBody::*;
 use crate::definition::{CastContext, CastDef, CastMethod, FunctionDef, FunctionKind, OperatorDef};
 use crate::tables::cast_rows::cast;
@@ -55,6 +55,7 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(15141, "hstore_cmp", &[HSTORE, HSTORE], INT4, STRICT, I, Scalar(support::cmp)),
     row(15142, "hstore_hash", &[HSTORE], INT4, STRICT, I, Scalar(hashing::hstore_hash)),
     row(15143, "hstore_hash_extended", &[HSTORE, INT8], INT8, STRICT, I, Scalar(hashing::hstore_hash_extended)),
+    row(15199, "hstore_assign", &[HSTORE, TEXT, TEXT], HSTORE, LAX, I, Scalar(subscripts::hstore_assign)),
 ];
 
 #[rustfmt::skip]

@@ -329,7 +329,7 @@ impl Binder<'_> {
         if takes_fields(definition.oid) {
             let result = ready.resolved.result.oid;
             let fields = self.populated_fields(result, definition.name, location)?;
-            ready.arguments.push(self.field_list(definition.name, &fields));
+            ready.arguments.push(self.row_shape(definition.name, result, &fields));
             ready.argument_types.push(oid::JSONB);
         }
         match definition.kind {

@@ -495,15 +495,18 @@ impl Binder<'_> {
         for step in &indirection.steps {
             self.lengthen()?;
             if let ast::IndirectionStep::Index(_) | ast::IndirectionStep::Slice { .. } = step {
+                if matches!(
+                    functions::type_catalog::base_type(self.catalog.types(), type_of(&current).oid),
+                    oid::JSONB | oid::HSTORE
+                ) {
+                    current = self.keyed_subscript(current, step, location)?;
+                    continue;
+                }
                 self.check_subscripted(&current, location)?;
             }
             match step {
                 ast::IndirectionStep::Index(index) => {
-                    let bound = if type_of(&current).oid == oid::JSONB {
-                        self.expr(index)?
-                    } else {
-                        self.subscript(index)?
-                    };
+                    let bound = self.subscript(index)?;
                     bounds.push(SubscriptBounds::Index(bound));
                 }
                 ast::IndirectionStep::Slice { lower, upper } => {
@@ -579,21 +582,6 @@ impl Binder<'_> {
         }
         let bounds = std::mem::take(bounds);
         let ty = type_of(&operand);
-        if ty.oid == oid::JSONB {
-            let mut current = operand;
-            for bound in bounds {
-                let SubscriptBounds::Index(index) = bound else {
-                    return Err(error(
-                        sqlstate::DATATYPE_MISMATCH,
-                        "jsonb subscript does not support slices",
-                        location,
-                    ));
-                };
-                let index = self.settle(index, location)?;
-                current = self.operator("->", Some(current), index, location)?;
-            }
-            return Ok(current);
-        }
         if ty.oid == oid::NAME {
             if !matches!(bounds[..], [SubscriptBounds::Index(_)]) {
                 return Err(unsupported("slices of type name are not supported", location));
@@ -611,7 +599,7 @@ impl Binder<'_> {
 
     fn check_subscripted(&self, operand: &Expr, location: u32) -> SqlResult<()> {
         let ty = type_of(operand).oid;
-        if matches!(ty, oid::JSONB | oid::NAME) || self.element_of(ty) != 0 {
+        if ty == oid::NAME || self.element_of(ty) != 0 {
             return Ok(());
         }
         Err(error(

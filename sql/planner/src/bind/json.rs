@@ -57,11 +57,6 @@ fn check_encoding(encoding: Option<&str>, location: u32) -> SqlResult<()> {
 
 impl Binder<'_> {
     /// The fields of a row as the functions that read JSON take them.
-    pub fn field_list(&self, function: &str, fields: &[(String, SqlType)]) -> Expr {
-        self.row_shape(function, oid::RECORD, fields)
-    }
-
-    /// The shape of the result, as the functions that read JSON take it.
     pub fn row_shape(&self, function: &str, row_type: Oid, fields: &[(String, SqlType)]) -> Expr {
         let number = |value: i64| Json::Number(Numeric::from(value));
         let fields = fields.iter().map(|(name, ty)| {
@@ -94,6 +89,42 @@ impl Binder<'_> {
                 location,
             )
         })
+    }
+
+    /// `value[key]` of `jsonb` or `hstore`.
+    pub fn keyed_subscript(
+        &mut self,
+        operand: Expr,
+        step: &ast::IndirectionStep,
+        location: u32,
+    ) -> SqlResult<Expr> {
+        let is_json = base_type(self.catalog.types(), type_of(&operand).oid) == oid::JSONB;
+        let ast::IndirectionStep::Index(key) = step else {
+            return Err(match is_json {
+                true => error(
+                    sqlstate::DATATYPE_MISMATCH,
+                    "jsonb subscript does not support slices",
+                    location,
+                ),
+                false => unsupported("hstore allows only one subscript", location),
+            });
+        };
+        let (key, at) = (self.expr(key)?, super::expressions::location_of(key));
+        let ty = base_type(self.catalog.types(), type_of(&key).oid);
+        if is_json
+            && !matches!(ty, oid::INT2 | oid::INT4 | oid::UNKNOWN)
+            && category(self.catalog.types(), ty) != 'S'
+        {
+            let message = format!("subscript type {} is not supported", self.type_name(ty));
+            return Err(error(sqlstate::DATATYPE_MISMATCH, message, at)
+                .hint("jsonb subscript must be coercible to either integer or text."));
+        }
+        let key = self.explicit_cast(key, SqlType::new(oid::TEXT), at)?;
+        self.call_by_name(
+            if is_json { "jsonb_subscript" } else { "fetchval" },
+            vec![operand, key],
+            location,
+        )
     }
 
     fn json_value(&mut self, argument: &ast::JsonArgument, location: u32) -> SqlResult<Expr> {

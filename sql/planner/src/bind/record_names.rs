@@ -25,7 +25,10 @@ pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], argum
     }
     for (ty, argument) in argument_types.iter_mut().zip(arguments) {
         // An array records the shape as its element type.
-        if *ty == oid::RECORD && (function.name.contains("json") || function.name == "array_agg") {
+        if *ty == oid::RECORD
+            && (function.name.contains("json")
+                || matches!(function.name, "array_agg" | "hstore" | "populate_record"))
+        {
             *ty = identifier(shaped_type(argument));
         }
     }

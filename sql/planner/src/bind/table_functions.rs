@@ -169,7 +169,7 @@ impl Binder<'_> {
             if !is_undescribed {
                 defined = self.populated_fields(result.oid, call.function.name, location)?;
             }
-            call.arguments.push(self.field_list(call.function.name, &defined));
+            call.arguments.push(self.row_shape(call.function.name, result.oid, &defined));
             call.argument_types.push(oid::JSONB);
             call.function = source;
         } else if is_undescribed && call.function.result != oid::RECORD {

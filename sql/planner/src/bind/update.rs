@@ -225,6 +225,15 @@ impl Binder<'_> {
             };
             return Ok(Expr::Assign(Box::new(ElementAssignment { base, target, value, ty })));
         }
+        if let (oid::HSTORE, [ast::IndirectionStep::Index(key)]) = (ty.oid, steps) {
+            let (key, text) = (self.expr(key)?, SqlType::new(oid::TEXT));
+            let arguments = vec![
+                base,
+                self.assign(key, text, column, location)?,
+                self.assign(value, text, column, location)?,
+            ];
+            return self.call_by_name("hstore_assign", arguments, location);
+        }
         if ty.oid == oid::JSONB {
             return self.json_part(base, ty, steps, value, column, location);
         }
