@@ -339,7 +339,7 @@ pub(super) fn decode(
     let lower = text.to_ascii_lowercase();
     let list = tokens(&lower, |word, next| match next {
         b'-' | b'/' | b'.' => true,
-        b'+' | b'0'..=b'9' => keyword(word).is_none(),
+        b'+' | b'0'..=b'9' => word.len() >= 3 && keyword(word).is_none(),
         _ => false,
     })?;
     let starts_with_date = matches!(

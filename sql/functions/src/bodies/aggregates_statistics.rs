@@ -11,6 +11,8 @@ use crate::definition::Accumulator;
 /// Exact: the count, the sum and the sum of squares.
 pub(super) struct NumericSpread {
     rows: i64,
+    /// The first value. The sums are of distances from it, so that large values do not overflow them.
+    origin: Option<Numeric>,
     sum: Numeric,
     squares: Numeric,
     sample: bool,
@@ -19,7 +21,14 @@ pub(super) struct NumericSpread {
 
 impl NumericSpread {
     pub(super) fn new(sample: bool, root: bool) -> NumericSpread {
-        NumericSpread { rows: 0, sum: Numeric::zero(), squares: Numeric::zero(), sample, root }
+        NumericSpread {
+            rows: 0,
+            origin: None,
+            sum: Numeric::zero(),
+            squares: Numeric::zero(),
+            sample,
+            root,
+        }
     }
 }
 
@@ -32,6 +41,7 @@ impl Accumulator for NumericSpread {
             }
             other => return Err(wrong_kind("numeric", other)),
         };
+        let value = value.sub(self.origin.get_or_insert_with(|| value.clone()))?;
         self.rows += 1;
         self.sum = self.sum.add(&value)?;
         self.squares = self.squares.add(&value.mul(&value)?)?;

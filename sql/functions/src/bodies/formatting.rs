@@ -257,7 +257,8 @@ fn write_word(
             (0, 0) => (String::new(), None),
             // Negative intervals count back from December.
             (year, month) => {
-                let index = if year < 0 || month < 0 { month } else { month - 1 };
+                let is_negative = fields.date.is_none() && (year < 0 || month < 0);
+                let index = if is_negative { month } else { month - 1 };
                 (padded(ROMAN[index.rem_euclid(12) as usize], 4), None)
             }
         },
