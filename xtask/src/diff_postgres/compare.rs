@@ -7,8 +7,8 @@ use std::fmt;
 
 use super::wire::{Answer, Column, Complaint, Row};
 
-/// OIDs from here on are given out by a server as it goes, so they differ without meaning.
-const FIRST_OWN_OID: u32 = 16_384;
+/// OIDs from here on belong to extensions and users, so they differ between servers.
+const FIRST_OWN_OID: u32 = 15_000;
 
 /// In what two answers differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
