@@ -10,7 +10,9 @@ use types::SqlError;
 use crate::rules::Rules;
 
 /// Checks a setting of the startup message: its canonical name and value, or why it is refused.
-pub type Validate = Arc<dyn Fn(&str, &str) -> Result<(String, String), SqlError> + Send + Sync>;
+/// The last argument tells whether the role is a superuser.
+pub type Validate =
+    Arc<dyn Fn(&str, &str, bool) -> Result<(String, String), SqlError> + Send + Sync>;
 
 /// Delivers a CancelRequest (process id and key) for a session of another node. Resolves within a bounded time.
 pub type ForwardCancel = Arc<dyn Fn(i32, Vec<u8>) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -80,7 +82,7 @@ impl Default for GatewayConfig {
             maximum_unauthenticated: 8_192,
             maximum_unauthenticated_per_address: 256,
             connection_rate: None,
-            validate: Arc::new(|name, _| {
+            validate: Arc::new(|name, _, _| {
                 Err(SqlError::new(
                     types::sqlstate::UNDEFINED_OBJECT,
                     format!("unrecognized configuration parameter \"{name}\""),

@@ -430,7 +430,7 @@ async fn log_in(
     state.started_at = now;
     state.server = visit.local_address.map(|address| server_facts(shared, access, address));
     for (name, value) in &startup.settings {
-        let (name, value) = (shared.config.validate)(name, value)?;
+        let (name, value) = (shared.config.validate)(name, value, role.superuser)?;
         state.settings.insert(name, value);
     }
     if visit.reads_only {

@@ -206,7 +206,7 @@ pub fn serve(change: impl FnOnce(&mut GatewayConfig)) -> Server {
     let (identity, certificate) = identity();
     let mut config = GatewayConfig {
         tls: Some(identity),
-        validate: Arc::new(|name, value| match name {
+        validate: Arc::new(|name, value, _| match name {
             "application_name" | "client_encoding" | "DateStyle" | "work_mem" => {
                 Ok((name.to_ascii_lowercase(), value.to_owned()))
             }

@@ -94,7 +94,7 @@ fn open_gateway(
             maximum_connections,
             maximum_unauthenticated: files.unauthenticated,
             connection_threads: std::thread::available_parallelism().map_or(1, usize::from),
-            validate: Arc::new(|name, value| Settings::check(name, value, false)),
+            validate: Arc::new(Settings::check),
             process_ids: session::process_ids(services.node.number()),
             forward_cancel: Some(peers::forward_cancel(services.clone())),
             ..GatewayConfig::default()
