@@ -5,6 +5,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
@@ -56,6 +57,8 @@ impl Deadlines {
 struct Interrupts {
     handle: SessionHandle,
     deadlines: Mutex<Deadlines>,
+    /// Whether a deadline is set. Most sessions have none and never take the lock. Only the session writes it.
+    has_deadline: AtomicBool,
 }
 
 impl Supervisor for Interrupts {
@@ -89,7 +92,11 @@ pub struct Governor {
 
 impl Governor {
     pub fn new(handle: SessionHandle) -> Governor {
-        let interrupts = Arc::new(Interrupts { handle, deadlines: Mutex::default() });
+        let interrupts = Arc::new(Interrupts {
+            handle,
+            deadlines: Mutex::default(),
+            has_deadline: AtomicBool::new(false),
+        });
         let account = Account::new(Arc::clone(&interrupts) as Arc<_>);
         Governor { account, interrupts, threads: Arc::new(Semaphore::new(MAXIMUM_THREADS)) }
     }
@@ -105,6 +112,10 @@ impl Governor {
     /// Restarts the memory charge and `statement_timeout`, for a protocol message or a statement of a query string.
     pub fn restart(&self, timeout_millis: u64) {
         self.account.reset();
+        if timeout_millis == 0 && !self.interrupts.has_deadline.load(Ordering::Relaxed) {
+            return;
+        }
+        self.interrupts.has_deadline.store(timeout_millis > 0, Ordering::Relaxed);
         let statement =
             (timeout_millis > 0).then(|| Instant::now() + Duration::from_millis(timeout_millis));
         *self.interrupts.deadlines.lock() = Deadlines { statement, transaction: None };
@@ -117,7 +128,10 @@ impl Governor {
     }
 
     pub fn set_transaction_deadline(&self, deadline: Option<Instant>) {
-        self.interrupts.deadlines.lock().transaction = deadline;
+        if deadline.is_some() || self.interrupts.has_deadline.load(Ordering::Relaxed) {
+            self.interrupts.has_deadline.store(true, Ordering::Relaxed);
+            self.interrupts.deadlines.lock().transaction = deadline;
+        }
     }
 
     /// Permission to occupy one more thread; 54001 if the session has too many.

@@ -52,7 +52,21 @@ const SQL_NAMES: &[(&str, Oid)] = &[
     ("timestamp with time zone", oid::TIMESTAMPTZ),
 ];
 
+/// The position in [`TYPE_INFO`] of each OID below 4,096, which includes every common type.
+static POSITIONS: [u16; 4_096] = {
+    let mut positions = [u16::MAX; 4_096];
+    let mut index = 0;
+    while index < TYPE_INFO.len() && (TYPE_INFO[index].oid as usize) < positions.len() {
+        positions[TYPE_INFO[index].oid as usize] = index as u16;
+        index += 1;
+    }
+    positions
+};
+
 pub fn type_info(type_oid: Oid) -> Option<&'static TypeInfo> {
+    if let Some(position) = POSITIONS.get(type_oid as usize) {
+        return TYPE_INFO.get(usize::from(*position));
+    }
     let index = TYPE_INFO.binary_search_by_key(&type_oid, |info| info.oid).ok()?;
     TYPE_INFO.get(index)
 }
