@@ -70,6 +70,7 @@ pub struct StatementEnvironment {
     pub constraint_timing: Vec<(Oid, bool)>,
     /// How many functions stand between this statement and the client's.
     pub routine_depth: u32,
+    pub(crate) caller: crate::execution::routines::caller::Caller,
     /// How many triggers are among them.
     pub trigger_depth: i32,
     /// Transition tables of the trigger's function that this is a statement of.
@@ -149,6 +150,7 @@ impl StatementEnvironment {
             transaction_deadline: scope.transaction_deadline,
             constraint_timing: scope.constraint_timing,
             routine_depth: 0,
+            caller: crate::execution::routines::caller::Caller::client(current_role),
             trigger_depth: 0,
             transitions: Vec::new(),
             may_commit: scope.may_commit,
@@ -359,6 +361,10 @@ impl EvalContext for StatementEnvironment {
 
     fn user_type_receive(&self, type_oid: Oid, bytes: &[u8]) -> SqlResult<Datum> {
         catalog::user_values::receive_value(&self.catalog, self, type_oid, bytes)
+    }
+
+    fn domain_modifier(&self, domain: Oid) -> i32 {
+        catalog::user_values::under_domain(&self.catalog, domain, -1).1
     }
 
     fn check_domain(&self, domain: Oid, value: &Datum) -> SqlResult<()> {
@@ -596,6 +602,10 @@ impl Environment for StatementEnvironment {
         self.transaction.scan(request, true)
     }
 
+    fn written_by_nested_statement(&self, key: &[u8]) -> bool {
+        self.transaction.written_by_nested_statement(key)
+    }
+
     fn written_by_statement(&self, key: &[u8]) -> bool {
         self.transaction.written_by_statement(key)
     }
@@ -644,6 +654,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn touch(&self, relation: &Relation) -> SqlResult<()> {
+        self.transaction.note_target(relation.oid);
         // Nobody else could define a temporary table anew meanwhile.
         if relation.is_temporary() {
             return Ok(());

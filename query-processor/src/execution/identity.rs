@@ -1,6 +1,6 @@
 //! SET ROLE and SET SESSION AUTHORIZATION.
 //!
-//! The login role may become any session user if it is a superuser. The session user may become any role that it is a member of.
+//! The login role may become any session user if it is a superuser. The session user may become any role that it holds with the SET option.
 
 use catalog::Catalog;
 use catalog::privileges::is_superuser;
@@ -41,7 +41,7 @@ pub fn set(
     };
     if !(oid == base.0
         || is_superuser(catalog, base.0)
-        || is_role && catalog.is_member(base.0, oid))
+        || is_role && catalog::privileges::can_set_role(catalog, base.0, oid))
     {
         let message = format!("permission denied to set {} \"{user}\"", name.replace('_', " "));
         return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
@@ -67,9 +67,10 @@ impl StatementEnvironment {
     /// `set_config` for the role, which applies from the next statement on.
     pub(super) fn set_identity(&self, name: &str, value: &str, local: bool) -> SqlResult<()> {
         // A function may run as its owner, and must not reach the privileges of the session.
-        if self.routine_depth > 0 {
-            let message = format!("parameter \"{name}\" cannot be set in functions");
-            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        if self.is_role_fixed() {
+            let message =
+                format!("cannot set parameter \"{name}\" within security-definer function");
+            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
         }
         set(
             &self.session,

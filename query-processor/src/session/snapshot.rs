@@ -106,7 +106,7 @@ impl Session {
         environment.transaction_timeout = transaction_timeout;
         self.governor.set_transaction_deadline(transaction_timeout);
         if let Some((role, name)) = self.functions.role() {
-            environment.current_role = *role;
+            environment.fix_role(*role);
             environment.current_role_name = Arc::clone(name);
         }
         let environment = Arc::new(environment);

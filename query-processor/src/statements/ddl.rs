@@ -116,6 +116,7 @@ fn require_no_pending_checks(
 ) -> SqlResult<()> {
     let rewritten = made.work.iter().filter_map(|work| match work {
         Work::Rewrite { table, .. } => Some(*table),
+        Work::RewriteComposites { old, .. } => Some(old.oid),
         _ => None,
     });
     let dropped = made.changes.iter().filter_map(|change| match change {

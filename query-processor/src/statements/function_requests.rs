@@ -21,8 +21,8 @@ impl Session {
             self.functions.enter();
             let answered = match operation {
                 Operation::CatchUp => self.catch_up_inner().await.map(|()| Rows::default()),
-                Operation::Run { statement, role } => {
-                    self.run_inner(&statement, role).await.map(|()| Rows::default())
+                Operation::Run { statement, text, role } => {
+                    self.run_inner(&statement, &text, role).await
                 }
                 Operation::Restore { catalog, drops } => {
                     self.restore(catalog, drops).await.map(|()| Rows::default())
@@ -41,22 +41,28 @@ impl Session {
         })
     }
 
-    async fn run_inner(&mut self, statement: &Statement, role: (Oid, Arc<str>)) -> SqlResult<()> {
+    async fn run_inner(
+        &mut self,
+        statement: &Statement,
+        text: &Arc<str>,
+        role: (Oid, Arc<str>),
+    ) -> SqlResult<Rows> {
+        let mut rows = Rows::default();
         let result = match statement {
             Statement::Transaction(Control::Commit { .. }) => self.end_inner(true).await,
             Statement::Transaction(Control::Rollback { .. }) => self.end_inner(false).await,
             other => {
                 let before = self.functions.replace_role(Some(role));
-                let text: Arc<str> = Arc::from("");
-                let answered = self.utility(other, &text).await;
+
+                let answered = self.utility(other, text).await;
                 self.functions.replace_role(before);
-                answered.map(|_: Answer| ())
+                answered.map(|answer| rows = rows_of(answer))
             }
         };
         if result.is_ok() {
             self.publish_change().await?;
         }
-        result
+        result.map(|()| rows)
     }
 
     async fn catch_up_inner(&mut self) -> SqlResult<()> {
@@ -82,5 +88,20 @@ impl Session {
             drops,
         });
         Ok(())
+    }
+}
+
+fn rows_of(answer: Answer) -> Rows {
+    match answer {
+        Answer::Rows { columns, rows, .. } => Rows {
+            columns: columns.iter().map(|column| (column.name.clone(), column.ty)).collect(),
+            count: rows.len() as u64,
+            rows: rows.into(),
+        },
+        Answer::Tag(tag) => {
+            let count = tag.rsplit(' ').next().and_then(|count| count.parse().ok());
+            Rows { count: count.unwrap_or(0), ..Rows::default() }
+        }
+        Answer::Planned { .. } => Rows::default(),
     }
 }

@@ -14,6 +14,7 @@
 mod buffered_write;
 mod checked_reads;
 mod lock_horizon;
+pub(crate) mod nesting;
 pub(crate) mod notify;
 mod overlay;
 pub(crate) mod read_set;
@@ -58,6 +59,7 @@ type Layer = BTreeMap<Bytes, BufferedWrite>;
 struct Inner {
     earlier: Layer,
     statement: Layer,
+    frames: nesting::Frames,
     undo: Vec<Undo>,
     checks: BTreeMap<Bytes, ConflictClass>,
     statement_checks: Vec<Check>,
@@ -88,6 +90,37 @@ struct Inner {
     queues: Option<Arc<HotKeyQueues>>,
     /// The key that the statement stopped before.
     contended: Option<Bytes>,
+}
+
+impl Inner {
+    /// Moves the `statement` layer to `earlier`. `will_resume` if a statement goes on that must not see these writes.
+    fn flush_statement(&mut self, will_resume: bool) {
+        self.bytes += std::mem::take(&mut self.statement_bytes);
+        self.bulk_bytes = 0;
+        self.reads.finish_statement();
+        for (key, write) in std::mem::take(&mut self.statement) {
+            let before = self.earlier.get(&key).cloned();
+            for view in self.views.iter().filter_map(Weak::upgrade) {
+                view.note_write(&key, before.as_ref());
+            }
+            if will_resume {
+                self.frames.note_flushed(&key, before.as_ref().map(|before| before.value.clone()));
+            }
+            let write = write.after(before.as_ref());
+            self.undo.push(Undo::Write(key.clone(), before));
+            self.earlier.insert(key, write);
+        }
+        for check in std::mem::take(&mut self.statement_checks) {
+            let before = self.checks.get(&check.key).copied();
+            let class = before.map_or(check.class, |before| before.min(check.class));
+            self.undo.push(Undo::Check(check.key.clone(), before));
+            self.checks.insert(check.key, class);
+        }
+        for check in std::mem::take(&mut self.statement_deferred) {
+            self.deferred.push(check);
+            self.undo.push(Undo::Deferred);
+        }
+    }
 }
 
 enum Undo {
@@ -144,6 +177,7 @@ impl Transaction {
             inner: Mutex::new(Inner {
                 earlier: Layer::new(),
                 statement: Layer::new(),
+                frames: nesting::Frames::default(),
                 undo: Vec::new(),
                 checks: BTreeMap::new(),
                 statement_checks: Vec::new(),
@@ -266,17 +300,27 @@ impl Transaction {
 
     /// As [`Transaction::get`], without the writes that are newer than `view`.
     pub fn get_in(&self, view: Option<&ReadView>, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.read(view, key, false)
+    }
+
+    /// `latest` includes what was written since the running statement began.
+    fn read(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
         let mut inner = self.inner.lock();
+        if latest && let Some(write) = inner.statement.get(key) {
+            return Ok(write.value.clone());
+        }
         let tau = self.read_at(&inner, key);
         if let Some(horizon) = self.lock_horizon.beyond(tau) {
             checked_reads::check_key(&*self.storage, key, tau, horizon)?;
         }
         if !inner.earlier.is_empty()
             && let Some(write) = inner.earlier.get(key)
-            && let Some(value) = view.map_or_else(
-                || Some(write.value.clone()),
-                |view| view.visible(key, write.value.clone()),
-            )
+            && let original = inner.frames.original(key).filter(|_| !latest)
+            && let Some(value) = original.unwrap_or_else(|| Some(write.value.clone()))
+            && let Some(value) = match view {
+                Some(view) => view.visible(key, value),
+                None => Some(value),
+            }
         {
             return Ok(value);
         }
@@ -314,14 +358,12 @@ impl Transaction {
     }
 
     pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        if let Some(write) = self.inner.lock().statement.get(key) {
-            return Ok(write.value.clone());
-        }
-        self.get(key)
+        self.read(None, key, true)
     }
 
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
-        self.inner.lock().statement.contains_key(key)
+        let inner = self.inner.lock();
+        inner.statement.contains_key(key) || inner.frames.was_flushed(key)
     }
 
     /// Reads a range; `latest` includes the running statement's writes.
@@ -360,6 +402,8 @@ impl Transaction {
                 merged.insert(key.clone(), write.value.clone());
             }
             own.extend(merged);
+        } else if !latest {
+            own.extend(inner.frames.visible(&inner.earlier, range));
         } else if !inner.earlier.is_empty() {
             own.extend(
                 inner.earlier.range(range).map(|(key, write)| (key.clone(), write.value.clone())),
@@ -621,30 +665,10 @@ impl Transaction {
 
     /// The running statement succeeded: its writes join those of earlier ones.
     pub fn finish_statement(&self) {
-        let mut guard = self.inner.lock();
-        let inner = &mut *guard;
-        inner.bytes += std::mem::take(&mut inner.statement_bytes);
-        inner.bulk_bytes = 0;
-        inner.reads.finish_statement();
-        for (key, write) in std::mem::take(&mut inner.statement) {
-            let before = inner.earlier.get(&key).cloned();
-            for view in inner.views.iter().filter_map(Weak::upgrade) {
-                view.note_write(&key, before.as_ref());
-            }
-            let write = write.after(before.as_ref());
-            inner.undo.push(Undo::Write(key.clone(), before));
-            inner.earlier.insert(key, write);
-        }
-        for check in std::mem::take(&mut inner.statement_checks) {
-            let before = inner.checks.get(&check.key).copied();
-            let class = before.map_or(check.class, |before| before.min(check.class));
-            inner.undo.push(Undo::Check(check.key.clone(), before));
-            inner.checks.insert(check.key, class);
-        }
-        for check in std::mem::take(&mut inner.statement_deferred) {
-            inner.deferred.push(check);
-            inner.undo.push(Undo::Deferred);
-        }
+        let mut inner = self.inner.lock();
+        let is_nested = inner.frames.is_nested();
+        inner.flush_statement(is_nested);
+        inner.frames.end_statement();
     }
 
     /// The running statement failed: it leaves no trace.
@@ -652,6 +676,7 @@ impl Transaction {
         let mut inner = self.inner.lock();
         inner.reads.abandon_statement();
         inner.statement.clear();
+        inner.frames.end_statement();
         inner.statement_checks.clear();
         inner.statement_deferred.clear();
         inner.statement_bytes = 0;

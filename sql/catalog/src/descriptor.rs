@@ -134,9 +134,20 @@ pub struct UserType {
     /// `COLLATE` of a composite type's fields by their names, of a domain under no name. Kept and shown only: all of these
     /// compare bytes.
     pub collations: Vec<(String, String)>,
+    /// The names of a domain's NOT VALID constraints.
+    pub unvalidated: Vec<String>,
+    /// Comments on a domain's constraints or a composite type's fields, by name.
+    pub part_comments: Vec<(String, String)>,
 }
 
 impl UserType {
+    /// Renames or, with `None`, forgets what is recorded about a constraint or field besides its definition.
+    pub fn rename_part(&mut self, old: &str, new: Option<&str>) {
+        let keep = |name: &mut String| name != old || new.map(|new| new.clone_into(name)).is_some();
+        self.unvalidated.retain_mut(keep);
+        self.part_comments.retain_mut(|(name, _)| keep(name));
+    }
+
     /// The collation that a field, or the domain itself, was given.
     pub fn collation_of(&self, field: &str) -> Option<&str> {
         self.collations.iter().find(|(of, _)| of == field).map(|(_, name)| name.as_str())
@@ -231,6 +242,8 @@ pub struct Relation {
     pub of_type: Oid,
     /// `ALTER INDEX … SET STATISTICS`: index, column number and target.
     pub index_statistics: Vec<(Oid, AttributeNumber, i32)>,
+    /// `DISABLE TRIGGER ALL`: writes to this table neither check foreign keys nor run their actions.
+    pub foreign_keys_disabled: bool,
 }
 
 /// What is said of a relation and changes nothing about how its rows are kept.

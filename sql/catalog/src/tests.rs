@@ -239,6 +239,8 @@ pub(crate) fn catalog() -> Catalog {
         comment: None,
         grants: None,
         collations: Vec::new(),
+        unvalidated: Vec::new(),
+        part_comments: Vec::new(),
     };
     let mood = UserTypeKind::Enum(vec![("sad".to_owned(), 1.0), ("happy".to_owned(), 2.0)]);
     let positive = UserTypeKind::Domain {

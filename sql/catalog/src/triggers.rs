@@ -50,7 +50,7 @@ pub struct Trigger {
 impl Trigger {
     /// Whether the trigger is to run at this time (bits without the event) for this event.
     pub fn is_for(&self, event: i16, before: bool, row: bool) -> bool {
-        matches!(self.enabled, 'O' | 'A')
+        self.enabled != 'D'
             && self.kind & event != 0
             && self.kind & INSTEAD == 0
             && (self.kind & BEFORE != 0) == before
@@ -186,7 +186,10 @@ pub fn definition(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Option<String> {
         let shown = definitions::trigger_condition(scope, relation, when, pretty);
         out.push_str(&format!("WHEN ({shown}) "));
     }
-    let function = objects::routine_name(scope.catalog, scope.context, trigger.function, false)?;
+    let function = match functions::tables::function(trigger.function) {
+        Some(built_in) => built_in.name.to_owned(),
+        None => objects::routine_name(scope.catalog, scope.context, trigger.function, false)?,
+    };
     let arguments: Vec<String> =
         trigger.arguments.iter().map(|argument| quote_literal(argument)).collect();
     out.push_str(&format!("EXECUTE FUNCTION {function}({})", arguments.join(", ")));

@@ -75,7 +75,7 @@ fn unknown_type(type_oid: Oid) -> SqlError {
 }
 
 /// The type and modifier that values of a domain over `base` have, seen through domains under it.
-fn under_domain(catalog: &Catalog, base: Oid, modifier: i32) -> (Oid, i32) {
+pub fn under_domain(catalog: &Catalog, base: Oid, modifier: i32) -> (Oid, i32) {
     let (mut found, mut depth) = ((base, modifier), 0);
     while let Some(UserTypeKind::Domain { base, modifier, .. }) =
         catalog.user_type(found.0).map(|user_type| &user_type.kind)

@@ -44,7 +44,10 @@ impl Run<'_> {
             let ty = SqlType::with_modifier(column.type_oid, column.modifier);
             let text = match column.generated {
                 Generated::Virtual => None,
-                _ => self.effective_default(column),
+                // Existing rows get NULL, which a domain may refuse.
+                _ => self
+                    .effective_default(column)
+                    .or_else(|| self.may_refuse_null(ty.oid).then(|| "NULL".to_owned())),
             };
             (text, ty, column.not_null, column.number)
         };

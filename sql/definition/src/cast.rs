@@ -122,6 +122,8 @@ impl Run<'_> {
                 return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
             }
         }
+        self.require_usage(source)?;
+        self.require_usage(target)?;
         self.require_cast_owner(source, target)?;
         let domain = [(source, "source"), (target, "target")]
             .into_iter()

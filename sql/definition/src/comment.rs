@@ -27,6 +27,10 @@ impl Run<'_> {
     pub fn comment(&mut self, comment: &Comment) -> SqlResult<()> {
         self.tag("COMMENT");
         let text = comment.text.clone().filter(|text| !text.is_empty());
+        if let ObjectReference::OnDomain { name, domain } = &comment.object {
+            let domain = ObjectName { parts: domain.names.clone(), location: domain.location };
+            return self.comment_type_part(&domain, name, text);
+        }
         match comment.object_type {
             ObjectType::Table
             | ObjectType::View
@@ -44,6 +48,13 @@ impl Run<'_> {
                 let column = name.parts.pop().unwrap_or_default();
                 if name.parts.is_empty() {
                     return Err(error(sqlstate::SYNTAX_ERROR, "column name must be qualified"));
+                }
+                if self.find_quietly(&name).is_none()
+                    && self
+                        .type_to_change(&name)
+                        .is_ok_and(|found| self.composite_columns(found.oid).is_some())
+                {
+                    return self.comment_type_part(&name, &column, text);
                 }
                 let relation = self.relation(&name)?;
                 self.require_relation_owner(&relation)?;
@@ -197,7 +208,7 @@ impl Run<'_> {
                         format!("role \"{}\" does not exist", name.name()),
                     ));
                 };
-                if !self.is_superuser() && role.oid != self.role() {
+                if !self.administers(role.oid) && role.oid != self.role() {
                     return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, "permission denied")
                         .detail(format!(
                             "The current user must have the ADMIN option on role \"{}\".",

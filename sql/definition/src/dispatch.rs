@@ -102,6 +102,7 @@ fn no_label_provider(label: &SecurityLabel) -> SqlError {
 pub fn execute(statement: &Statement, context: &dyn DefinitionContext) -> SqlResult<Definition> {
     let mut definition = Run::new(context);
     run(&mut definition, statement)?;
+    definition.rewrite_row_types()?;
     definition.refresh_definitions(statement);
     let Run { catalog, mut done, resolved, .. } = definition;
     // A validation may read through any index or partition that the statement fills, so all of those come first.

@@ -279,6 +279,12 @@ impl Run<'_> {
             let mut letters = String::new();
             push_privilege(&mut letters, privilege, "column")?;
             for name in &privilege.columns {
+                // A privilege on any column covers the system columns.
+                if relation.column(name).is_none()
+                    && planner::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name)
+                {
+                    continue;
+                }
                 let relation_name = relation.name.clone();
 
                 let Some(column) =

@@ -79,6 +79,9 @@ pub struct Definition {
     pub notices: Vec<SqlError>,
 }
 
+/// For each changed composite type, the old positions of the fields that it keeps. Added fields come after those.
+pub type FieldSources = std::collections::BTreeMap<Oid, Vec<usize>>;
+
 /// Work on rows.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Work {
@@ -88,6 +91,8 @@ pub enum Work {
     /// relation's order; `None` copies the column of the same number) into the relation's new table id, with all its
     /// indexes. `old` is the relation as it was.
     Rewrite { old: Box<catalog::Relation>, table: Oid, columns: Vec<Option<String>> },
+    /// As `Rewrite`, converting the values of composite types that have gained or lost fields.
+    RewriteComposites { old: Box<catalog::Relation>, sources: FieldSources },
     /// Every row must satisfy the condition (23514 with the constraint's name).
     ValidateCheck { table: Oid, constraint: Oid },
     /// No row may have NULL there (23502).

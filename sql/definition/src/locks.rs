@@ -77,7 +77,7 @@ pub fn excludes_writers(mode: LockMode) -> bool {
 }
 
 /// The table and its partitions at all levels.
-fn partition_tree(catalog: &Catalog, table: &Relation) -> Vec<Oid> {
+pub(crate) fn partition_tree(catalog: &Catalog, table: &Relation) -> Vec<Oid> {
     let mut tree = vec![table.oid];
     let mut next = 0;
     while let Some(oid) = tree.get(next).copied() {

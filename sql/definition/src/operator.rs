@@ -196,6 +196,8 @@ impl Run<'_> {
         };
         let left = self.operand_type(&attributes.left)?;
         let right = self.operand_type(&attributes.right)?;
+        self.require_usage(left)?;
+        self.require_usage(right)?;
         if right == 0 {
             let failure = match left {
                 0 => invalid("operator argument types must be specified"),

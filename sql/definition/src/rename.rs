@@ -162,6 +162,7 @@ impl Run<'_> {
                 for (of, _) in user_type.collations.iter_mut().filter(|(of, _)| of == part) {
                     of.clone_from(new);
                 }
+                user_type.rename_part(part, Some(new));
                 self.put_type(user_type);
                 for table in self.tables_following(&name, rename.behavior)? {
                     self.rename_columns(&*self.known_relation(table)?, part, rename)?;
@@ -359,7 +360,7 @@ impl Run<'_> {
                 format!("role \"{new}\" already exists"),
             ));
         }
-        if !self.is_superuser() {
+        if !self.administers(role.oid) {
             return Err(error(
                 sqlstate::INSUFFICIENT_PRIVILEGE,
                 "permission denied to rename role",
@@ -387,6 +388,10 @@ impl Run<'_> {
             self.alter(relation, |relation| {
                 let old = relation.owner;
                 pass_on(&mut relation.grants, old, owner);
+                relation
+                    .columns
+                    .iter_mut()
+                    .for_each(|column| pass_on(&mut column.grants, old, owner));
                 relation.owner = owner;
             })?;
         }
@@ -408,7 +413,8 @@ impl Run<'_> {
                 let schema = self.schema_named(name.name())?;
                 self.require_schema_owner(&schema)?;
                 self.require_may_give_to(owner)?;
-                let changed = catalog::Schema { owner, ..(*schema).clone() };
+                let mut changed = catalog::Schema { owner, ..(*schema).clone() };
+                pass_on(&mut changed.grants, schema.owner, owner);
                 self.put(Descriptor::Schema(changed));
                 Ok(())
             }

@@ -36,7 +36,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    fn read(create: &CreateFunction) -> SqlResult<Options> {
+    fn read(run: &Run<'_>, create: &CreateFunction) -> SqlResult<Options> {
         let mut options = Options {
             language: None,
             body: None,
@@ -51,7 +51,10 @@ impl Options {
             settings: Vec::new(),
         };
         for option in &create.options {
-            options.set(option)?;
+            if create.procedure {
+                require_procedure_option(option)?;
+            }
+            options.set(run, option)?;
         }
         Ok(options)
     }
@@ -86,7 +89,7 @@ impl Options {
         routine.settings = self.settings;
     }
 
-    pub fn set(&mut self, option: &FunctionOption) -> SqlResult<()> {
+    pub fn set(&mut self, run: &Run<'_>, option: &FunctionOption) -> SqlResult<()> {
         let number = |text: &str, word: &str| match text.parse::<f32>() {
             Ok(number) if number > 0.0 => Ok(number),
             _ => Err(error(sqlstate::INVALID_PARAMETER_VALUE, format!("{word} must be positive"))),
@@ -104,6 +107,13 @@ impl Options {
                 self.volatility = word.chars().next().unwrap_or('v');
             }
             FunctionOption::Strict(strict) => self.strict = *strict,
+            // A leakproof function may see rows before row-level security has filtered them.
+            FunctionOption::LeakProof(true) if !run.is_superuser() => {
+                return Err(error(
+                    sqlstate::INSUFFICIENT_PRIVILEGE,
+                    "only superuser can define a leakproof function",
+                ));
+            }
             FunctionOption::LeakProof(on) => self.leakproof = *on,
             FunctionOption::SecurityDefiner(on) => self.security_definer = *on,
             FunctionOption::Parallel(word) => {
@@ -127,7 +137,7 @@ impl Options {
             FunctionOption::Transform(_) => return Err(unsupported("TRANSFORM is not supported")),
             FunctionOption::Support(_) => return Err(unsupported("SUPPORT is not supported")),
             FunctionOption::Set(setting) => {
-                crate::settings::change(&mut self.settings, setting)?;
+                crate::settings::change(run, &mut self.settings, setting)?;
             }
         }
         Ok(())
@@ -158,12 +168,17 @@ impl Run<'_> {
         for parameter in parameters {
             let argument = self.parameter(parameter, procedure)?;
             let is_input = argument.mode != 'o';
-            if is_input && arguments.iter().any(|known| known.mode == 'v') {
+            if (is_input || procedure) && arguments.iter().any(|known| known.mode == 'v') {
                 return Err(invalid("VARIADIC parameter must be the last input parameter"));
             }
             if is_input && defaulted && argument.default.is_none() {
                 return Err(invalid(
                     "input parameters after one with a default value must also have defaults",
+                ));
+            }
+            if !is_input && procedure && defaulted {
+                return Err(invalid(
+                    "procedure OUT parameters cannot appear after one with a default value",
                 ));
             }
             if !is_input && argument.default.is_some() {
@@ -173,7 +188,7 @@ impl Run<'_> {
             let clash = arguments.iter().any(|known| {
                 !argument.name.is_empty()
                     && known.name == argument.name
-                    && (known.mode == 'o') == (argument.mode == 'o')
+                    && !matches!((known.mode, argument.mode), ('i' | 'v', 'o') | ('o', 'i' | 'v'))
             });
             if clash {
                 return Err(invalid(format!(
@@ -196,7 +211,7 @@ impl Run<'_> {
                 ));
             }
             for (name, type_name) in columns {
-                if arguments.iter().any(|known| known.name == *name) {
+                if arguments.iter().any(|known| known.mode == 't' && known.name == *name) {
                     return Err(invalid(format!("parameter name \"{name}\" used more than once")));
                 }
                 let type_oid = self.resolve_type(&mut type_name.clone())?.oid;
@@ -239,7 +254,7 @@ impl Run<'_> {
             ParameterMode::Variadic => 'v',
         };
         if mode == 'v'
-            && ty.oid != oid::ANYARRAY
+            && !matches!(ty.oid, oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY)
             && functions::type_catalog::element_type(&self.catalog, ty.oid) == 0
         {
             return Err(invalid("VARIADIC parameter must be an array"));
@@ -293,7 +308,7 @@ impl Run<'_> {
 
     pub fn create_function(&mut self, create: &CreateFunction) -> SqlResult<()> {
         self.tag(if create.procedure { "CREATE PROCEDURE" } else { "CREATE FUNCTION" });
-        let mut options = Options::read(create)?;
+        let mut options = Options::read(self, create)?;
         let language = match (&options.language, &create.sql_body) {
             (Some(language), _) => language.clone(),
             (None, Some(_)) => "sql".to_owned(),
@@ -363,8 +378,42 @@ impl Run<'_> {
         let body_start = options.body_start;
         options.apply(&mut routine);
         self.check_settings(&mut routine.settings)?;
+        self.check_signature(&routine)?;
         self.check_body(&mut routine, body_start)?;
         self.put_routine(routine, create.or_replace)
+    }
+
+    fn check_signature(&self, routine: &Routine) -> SqlResult<()> {
+        let inputs = routine.input_types();
+        for result in output_types(routine).into_iter().chain([routine.result]) {
+            self.require_usage(result)?;
+            if let Some(detail) =
+                crate::aggregate::missing_polymorphic(result, &self.type_name(result), &inputs)
+            {
+                return Err(invalid("cannot determine result data type").detail(detail));
+            }
+        }
+        let is_sql = routine.language == "sql";
+        let mut names = std::collections::BTreeSet::new();
+        let repeated =
+            routine.arguments.iter().find(|one| !one.name.is_empty() && !names.insert(&one.name));
+        if let Some(repeated) = repeated.filter(|_| !is_sql) {
+            return Err(invalid(format!(
+                "parameter name \"{}\" used more than once",
+                repeated.name
+            )));
+        }
+        let is_polymorphic = inputs.iter().copied().any(functions::type_catalog::is_polymorphic);
+        Err(invalid(match routine.result {
+            oid::TRIGGER if is_sql => "SQL functions cannot return type trigger",
+            oid::TRIGGER if !inputs.is_empty() => {
+                "trigger functions cannot have declared arguments"
+            }
+            _ if is_polymorphic && routine.standard_body.is_some() => {
+                "SQL function with unquoted function body cannot have polymorphic arguments"
+            }
+            _ => return Ok(()),
+        }))
     }
 
     pub fn put_routine(&mut self, mut routine: Routine, or_replace: bool) -> SqlResult<()> {
@@ -402,12 +451,21 @@ impl Run<'_> {
                     routine.kind_word().to_uppercase(),
                     self.routine_text(&before)
                 );
-                let same_result =
-                    before.result == routine.result && before.returns_set == routine.returns_set;
+                let same_result = before.result == routine.result
+                    && before.returns_set == routine.returns_set
+                    && (routine.result != oid::RECORD
+                        || output_types(&before) == output_types(&routine));
                 if !same_result {
                     return Err(
                         invalid("cannot change return type of existing function").hint(hint)
                     );
+                }
+                let defaults = |routine: &Routine| {
+                    routine.inputs().filter(|one| one.default.is_some()).count()
+                };
+                if defaults(&routine) < defaults(&before) {
+                    return Err(invalid("cannot remove parameter defaults from existing function")
+                        .hint(hint));
                 }
                 let renamed = before
                     .inputs()
@@ -440,4 +498,16 @@ pub(crate) fn require_rows_of_set(options: &Options, returns_set: bool) -> SqlRe
         ));
     }
     Ok(())
+}
+
+fn output_types(routine: &Routine) -> Vec<Oid> {
+    routine.outputs().map(|output| output.type_oid).collect()
+}
+
+pub(crate) fn require_procedure_option(option: &FunctionOption) -> SqlResult<()> {
+    use FunctionOption::{As, Language, SecurityDefiner, Set, Transform};
+    match option {
+        As(..) | Language(_) | SecurityDefiner(_) | Set(_) | Transform(_) => Ok(()),
+        _ => Err(invalid("invalid attribute in procedure definition")),
+    }
 }

@@ -78,6 +78,10 @@ impl Run<'_> {
                 routine.body.find(text).and_then(|start| u32::try_from(start + within).ok());
             Err(near(wrong, line))
         })?;
+        let session = self.context.evaluation();
+        for warning in block.extra_checks(&|name| session.setting(name).ok().flatten())? {
+            session.notice(warning);
+        }
         let pseudo =
             routine.inputs().find(|argument| matches!(argument.type_oid, oid::TRIGGER | oid::VOID));
         if let Some(argument) = pseudo {
@@ -110,7 +114,11 @@ impl Run<'_> {
             .collect();
         let types: Vec<Oid> = routine.input_types();
         // A function that calls itself, or takes any type, is only known when it is called.
-        let unknown = routine.body.contains(&format!("{}(", routine.name))
+        // So is one that resolves names along its own search path.
+        let has_own_path = routine.standard_body.is_none()
+            && routine.settings.iter().any(|(name, _)| name == "search_path");
+        let unknown = has_own_path
+            || routine.body.contains(&format!("{}(", routine.name))
             || types
                 .iter()
                 .chain([&routine.result])
@@ -179,7 +187,13 @@ impl Run<'_> {
         let is_row = columns.len() > 1 || columns.is_empty().then_some(()).is_none();
         let wanted = if columns.is_empty() { vec![routine.result] } else { columns };
         // One column of the composite type itself will do as well.
-        if is_row && given.len() == 1 && given[0].oid == routine.result {
+        let base = |ty: Oid| functions::type_catalog::base_type(&self.catalog, ty);
+        let is_whole = |ty: Oid| {
+            ty == oid::RECORD
+                || base(ty) == base(routine.result)
+                || routine.result == oid::RECORD && self.composite_fields(base(ty)).is_some()
+        };
+        if is_row && given.len() == 1 && is_whole(given[0].oid) {
             return Ok(());
         }
         if wanted.len() == 1 && given.len() != 1 {

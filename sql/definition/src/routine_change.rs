@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use catalog::{Descriptor, Routine, Schema, quote_identifier};
 use syntax::ast::{
-    AlterFunction, DropObjects, FunctionOption, FunctionParameter, ObjectName, ObjectReference,
-    ObjectType, ParameterMode, RenameObject,
+    AlterFunction, DropObjects, FunctionParameter, ObjectName, ObjectReference, ObjectType,
+    ParameterMode, RenameObject,
 };
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -155,13 +155,22 @@ impl Run<'_> {
             None if *star => Some(Vec::new()),
             None => None,
         };
+        // Without argument modes, a procedure may also be named by the types of all its parameters.
+        let by_all = kind != ObjectType::Function
+            && arguments.iter().flatten().all(|one| one.mode == ParameterMode::Default);
+        let has_types = |known: &Routine, types: &[Oid]| {
+            known.input_types() == types
+                || by_all
+                    && known.procedure
+                    && known.arguments.iter().map(|one| &one.type_oid).eq(types)
+        };
         let shown = written(name);
         for schema in self.schemas_of(name)? {
             let found: Vec<_> = self
                 .catalog
                 .routines_named(schema, name.name())
                 .into_iter()
-                .filter(|known| wanted.as_ref().is_none_or(|types| known.input_types() == *types))
+                .filter(|known| wanted.as_ref().is_none_or(|types| has_types(known, types)))
                 .cloned()
                 .collect();
             if found.len() > 1 {
@@ -303,15 +312,10 @@ impl Run<'_> {
         }
         let mut options = Options::of(&routine);
         for option in &alter.options {
-            if routine.procedure
-                && !matches!(option, FunctionOption::SecurityDefiner(_) | FunctionOption::Set(_))
-            {
-                return Err(error(
-                    crate::routine::INVALID_FUNCTION_DEFINITION,
-                    "invalid attribute in procedure definition",
-                ));
+            if routine.procedure {
+                crate::routine::require_procedure_option(option)?;
             }
-            options.set(option)?;
+            options.set(self, option)?;
         }
         crate::routine::require_rows_of_set(&options, routine.returns_set)?;
         let mut changed = (*routine).clone();

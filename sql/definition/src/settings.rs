@@ -8,21 +8,40 @@ use crate::run::{Run, error, unsupported};
 
 type Settings = Vec<(String, String)>;
 
-pub(crate) fn change(settings: &mut Settings, setting: &SetVariable) -> SqlResult<()> {
+pub(crate) fn change(
+    run: &Run<'_>,
+    settings: &mut Settings,
+    setting: &SetVariable,
+) -> SqlResult<()> {
     match &setting.value {
         SetValue::ResetAll => settings.clear(),
         SetValue::Default | SetValue::Reset => {
             settings.retain(|(name, _)| !name.eq_ignore_ascii_case(&setting.name));
         }
-        SetValue::FromCurrent => return Err(unsupported("SET FROM CURRENT is not supported")),
+        SetValue::FromCurrent => {
+            let Some(value) = run.context.evaluation().setting(&setting.name)? else {
+                let message = format!("unrecognized configuration parameter \"{}\"", setting.name);
+                return Err(error(sqlstate::UNDEFINED_OBJECT, message));
+            };
+            settings.retain(|(name, _)| !name.eq_ignore_ascii_case(&setting.name));
+            settings.push((setting.name.clone(), value));
+        }
         SetValue::Values(items) => {
-            let texts: Vec<&str> = items
+            let is_path = setting.name.eq_ignore_ascii_case("search_path");
+            let texts: Vec<String> = items
                 .iter()
                 .map(|item| match item {
                     SetItem::String(text) | SetItem::Word(text) | SetItem::Number(text) => text,
                     SetItem::Interval { text, .. } => text,
                 })
-                .map(String::as_str)
+                // Unlike in SET, one string may hold the whole list.
+                .map(|text| {
+                    if is_path && !text.contains([',', '"']) {
+                        catalog::quote_identifier(text)
+                    } else {
+                        text.clone()
+                    }
+                })
                 .collect();
             settings.retain(|(name, _)| !name.eq_ignore_ascii_case(&setting.name));
             settings.push((setting.name.clone(), texts.join(", ")));
@@ -49,13 +68,13 @@ impl Run<'_> {
         let Some(mut role) = self.catalog.role(oid).map(|role| (**role).clone()) else {
             return Ok(());
         };
-        if oid != self.role() && !self.is_superuser() {
+        if oid != self.role() && !self.administers(oid) {
             return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, "permission denied to alter role"));
         }
         if let Some(name) = &alter.database {
             return self.set_in_database(name, oid, &alter.setting);
         }
-        change(&mut role.settings, &alter.setting)?;
+        change(self, &mut role.settings, &alter.setting)?;
         self.check_settings(&mut role.settings)?;
         self.put(Descriptor::Role(role));
         Ok(())
@@ -71,7 +90,7 @@ impl Run<'_> {
         };
         let known = database.role_settings.iter().position(|(one, _)| *one == role);
         let mut settings = known.map_or(Vec::new(), |at| database.role_settings.remove(at).1);
-        change(&mut settings, setting)?;
+        change(self, &mut settings, setting)?;
         self.check_settings(&mut settings)?;
         if !settings.is_empty() {
             database.role_settings.push((role, settings));
@@ -93,7 +112,7 @@ impl Run<'_> {
             return Err(crate::privileges::must_be_owner("database", name));
         }
         let mut database = (*found).clone();
-        change(&mut database.settings, &alter.setting)?;
+        change(self, &mut database.settings, &alter.setting)?;
         self.check_settings(&mut database.settings)?;
         self.put(Descriptor::Database(database));
         Ok(())

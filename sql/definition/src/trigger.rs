@@ -102,7 +102,7 @@ fn check_when(when: &Expr, kind: i16) -> SqlResult<()> {
 
 fn wrong_table(relation: &Relation, message: &str) -> SqlResult<()> {
     let detail = format!("\"{}\" is a partitioned table.", relation.name);
-    Err(error(sqlstate::WRONG_OBJECT_TYPE, message).detail(detail))
+    Err(unsupported(message).detail(detail))
 }
 
 impl Run<'_> {
@@ -124,6 +124,9 @@ impl Run<'_> {
             }
             RelationKind::View if create.events.contains(&TriggerEvent::Truncate) => {
                 return wrong("view", "Views cannot have TRUNCATE triggers.");
+            }
+            RelationKind::View if !create.transitions.is_empty() => {
+                return wrong("view", "Triggers on views cannot have transition tables.");
             }
             RelationKind::View => {}
             _ => {
@@ -147,6 +150,19 @@ impl Run<'_> {
                 "ROW triggers with transition tables are not supported on partitioned tables";
             return wrong_table(&relation, message);
         }
+        if relation.parents().next().is_some()
+            && create.for_each_row
+            && !create.transitions.is_empty()
+        {
+            let kind =
+                if relation.partition.is_some() { "partitions" } else { "inheritance children" };
+            return Err(unsupported(format!(
+                "ROW triggers with transition tables are not supported on {kind}"
+            )));
+        }
+        if create.constraint && create.or_replace {
+            return Err(unsupported("CREATE OR REPLACE CONSTRAINT TRIGGER is not supported"));
+        }
         let mut trigger = self.made_trigger(create, &relation, kind)?;
         let before = relation.triggers.iter().find(|known| known.name == create.name).cloned();
         match &before {
@@ -159,17 +175,50 @@ impl Run<'_> {
                     ),
                 ));
             }
-            Some(before) => trigger.oid = before.oid,
+            Some(before) if before.constraint || relation.parent_object(before.oid).is_some() => {
+                let kind =
+                    if before.constraint { "a constraint" } else { "an internal or a child" };
+                let (name, table) = (&before.name, &relation.name);
+                return Err(error(
+                    sqlstate::DUPLICATE_OBJECT,
+                    format!("trigger \"{name}\" for relation \"{table}\" is {kind} trigger"),
+                ));
+            }
+            Some(before) => (trigger.oid, trigger.comment) = (before.oid, before.comment.clone()),
             None => trigger.oid = self.allocate()?,
         }
+        if create.or_replace {
+            self.remove_replaced(&relation, &trigger)?;
+        }
+        let relation = self.known_relation(relation.oid)?;
         self.alter(relation.oid, |relation| {
-            relation.triggers.retain(|known| known.name != trigger.name);
             relation.triggers.push(trigger);
             // Triggers fire in the order of their names.
             relation.triggers.sort_by(|a, b| a.name.cmp(&b.name));
         })?;
         self.changes_definition(relation.oid, false);
         self.pass_on(&relation)
+    }
+
+    /// Removes the triggers that `new` replaces from a table and its partitions.
+    fn remove_replaced(&mut self, root: &Relation, new: &Trigger) -> SqlResult<()> {
+        for oid in crate::locks::partition_tree(&self.catalog, root) {
+            let table = self.known_relation(oid)?;
+            let Some(old) = table.triggers.iter().find(|old| old.name == new.name) else {
+                continue;
+            };
+            if oid != root.oid && new.kind & ROW == 0 && table.parent_object(old.oid).is_none() {
+                continue;
+            }
+            self.alter(oid, |table| {
+                table.triggers.retain(|one| one.oid != old.oid);
+                if let Some(link) = &mut table.partition {
+                    link.inherited.retain(|(own, _)| *own != old.oid);
+                }
+            })?;
+            self.changes_definition(oid, false);
+        }
+        Ok(())
     }
 
     fn made_trigger(
@@ -272,7 +321,10 @@ impl Run<'_> {
     fn trigger_function(&self, create: &CreateTrigger) -> SqlResult<Oid> {
         let name = &create.function;
         self.check_schema_usage(name.schema())?;
-        let found = self.routines_called(name.schema(), name.name());
+        let mut found = self.routines_called(name.schema(), name.name());
+        if name.schema().is_none_or(|schema| schema == "pg_catalog") {
+            found.extend(functions::tables::functions_named(name.name()));
+        }
         let Some(function) = found.iter().find(|function| function.arguments.is_empty()) else {
             return Err(error(
                 sqlstate::UNDEFINED_FUNCTION,
@@ -287,6 +339,9 @@ impl Run<'_> {
         }
         if let Some(routine) = self.catalog.routine(function.oid) {
             catalog::privileges::check_routine(&self.catalog, self.role(), routine)?;
+        } else {
+            self.context
+                .require_version(protocol::ClusterVersion::V2, "a built-in trigger function")?;
         }
         Ok(function.oid)
     }
@@ -348,23 +403,59 @@ impl Run<'_> {
         };
         let relation = self.relation(table)?;
         self.require_relation_owner(&relation)?;
-        let new = &rename.new_name;
-        if !relation.triggers.iter().any(|trigger| trigger.name == *name) {
-            return Err(missing(name, &relation.name));
+        let trigger = relation
+            .triggers
+            .iter()
+            .find(|trigger| trigger.name == *name)
+            .ok_or_else(|| missing(name, &relation.name))?;
+        if relation.parent_object(trigger.oid).is_some() {
+            let message =
+                format!("cannot rename trigger \"{name}\" on table \"{}\"", relation.name);
+            return Err(
+                unsupported(message).hint("Rename the trigger on the partitioned table instead.")
+            );
         }
-        if relation.triggers.iter().any(|trigger| trigger.name == *new) {
+        self.rename_trigger_tree(&relation, trigger.oid, &rename.new_name)
+    }
+
+    /// Renames a trigger and its copies on partitions.
+    fn rename_trigger_tree(&mut self, relation: &Relation, oid: Oid, new: &str) -> SqlResult<()> {
+        limits::check();
+        for partition in &relation.partitions {
+            let partition = self.known_relation(*partition)?;
+            if let Some(copy) = partition.child_object(oid) {
+                self.rename_trigger_tree(&partition, copy, new)?;
+            }
+        }
+        if relation.triggers.iter().any(|trigger| trigger.name == new && trigger.oid != oid) {
             return Err(error(
                 sqlstate::DUPLICATE_OBJECT,
                 format!("trigger \"{new}\" for relation \"{}\" already exists", relation.name),
             ));
         }
         self.alter(relation.oid, |relation| {
-            for trigger in relation.triggers.iter_mut().filter(|trigger| trigger.name == *name) {
-                trigger.name.clone_from(new);
+            for trigger in relation.triggers.iter_mut().filter(|trigger| trigger.oid == oid) {
+                new.clone_into(&mut trigger.name);
             }
             relation.triggers.sort_by(|a, b| a.name.cmp(&b.name));
         })?;
         self.changes_definition(relation.oid, false);
+        Ok(())
+    }
+
+    /// PostgreSQL enforces foreign keys with triggers, which only a superuser can disable. For others they stay in force.
+    fn switch_foreign_keys(&mut self, table: &Relation, disabled: bool) -> SqlResult<()> {
+        let is_supported = self
+            .context
+            .require_version(protocol::ClusterVersion::V2, "DISABLE TRIGGER ALL")
+            .is_ok();
+        if disabled && !(self.is_superuser() && is_supported) {
+            return Ok(());
+        }
+        for oid in crate::locks::partition_tree(&self.catalog, table) {
+            self.alter(oid, |table| table.foreign_keys_disabled = disabled)?;
+            self.changes_definition(oid, false);
+        }
         Ok(())
     }
 
@@ -407,6 +498,9 @@ impl Run<'_> {
             && !relation.triggers.iter().any(|trigger| trigger.name == *name)
         {
             return Err(missing(name, &relation.name));
+        }
+        if matches!(target, TriggerSelector::All) {
+            self.switch_foreign_keys(&relation, enabled == 'D')?;
         }
         self.alter(oid, |relation| {
             for trigger in &mut relation.triggers {

@@ -37,6 +37,8 @@ impl Run<'_> {
             comment: None,
             grants: None,
             collations: Vec::new(),
+            unvalidated: Vec::new(),
+            part_comments: Vec::new(),
         })
     }
 
@@ -134,7 +136,8 @@ impl Run<'_> {
                 add_label(labels, value, before.as_deref(), after.as_deref())?;
             }
             AlterEnumAction::RenameValue { from, to } => {
-                if labels.iter().any(|(label, _)| label == to) {
+                require_label(to)?;
+                if [from, to].iter().all(|name| labels.iter().any(|(label, _)| label == *name)) {
                     return Err(error(
                         sqlstate::DUPLICATE_OBJECT,
                         format!("enum label \"{to}\" already exists"),
@@ -190,6 +193,13 @@ impl Run<'_> {
         self.creation_schema(&create.name).map_err(without_place)?;
         let base = self.resolve_type(&mut create.type_name.clone()).map_err(without_place)?;
         self.require_usage(base.oid)?;
+        if functions::TypeCatalog::facts(&self.catalog, base.oid)
+            .is_some_and(|facts| facts.kind == functions::TypeKind::Pseudo)
+        {
+            let message =
+                format!("\"{}\" is not a valid base type for a domain", self.type_name(base.oid));
+            return Err(error(sqlstate::DATATYPE_MISMATCH, message));
+        }
         let name = create.name.name().to_owned();
         let (mut not_null, mut says_null, mut default) = (false, false, None);
         let mut checks = Vec::new();
@@ -222,7 +232,10 @@ impl Run<'_> {
             base: base.oid,
             modifier: base.modifier,
             not_null,
-            default: default.flatten(),
+            default: default.unwrap_or_else(|| match &self.catalog.user_type(base.oid)?.kind {
+                UserTypeKind::Domain { default, .. } => default.clone(),
+                _ => None,
+            }),
             checks,
         };
         let collation = self.type_part_collation(create.collation.as_ref(), base.oid)?;
@@ -269,7 +282,10 @@ impl Run<'_> {
                     return Err(unsupported("only CHECK constraints can be added to a domain"));
                 };
                 let check = self.domain_check(&name, base, constraint, expr, checks)?;
-                if !constraint.not_valid {
+                domain.unvalidated.retain(|known| *known != check.0);
+                if constraint.not_valid {
+                    domain.unvalidated.push(check.0.clone());
+                } else {
                     self.validate_domain(type_oid, &name, Some(&check.1))?;
                 }
                 checks.push(check);
@@ -285,6 +301,7 @@ impl Run<'_> {
                     }
                     self.notice(sqlstate::SUCCESSFUL_COMPLETION, format!("{message}, skipping"));
                 }
+                domain.rename_part(constraint, None);
             }
             AlterDomainAction::ValidateConstraint(constraint) => {
                 let Some((_, check)) = checks.iter().find(|(known, _)| known == constraint) else {
@@ -293,6 +310,7 @@ impl Run<'_> {
                     return Err(error(sqlstate::UNDEFINED_OBJECT, message));
                 };
                 self.validate_domain(type_oid, &name, Some(check))?;
+                domain.unvalidated.retain(|known| known != constraint);
             }
         }
         self.put_type(domain);
@@ -315,7 +333,7 @@ impl Run<'_> {
             for column in relation.live_columns() {
                 if domains.contains(&column.type_oid) {
                     found.push((relation.oid, column.number));
-                } else if self.contains_domain(column.type_oid, &domains) {
+                } else if self.contains_type(column.type_oid, domain) {
                     return Err(unsupported(format!(
                         "cannot alter type \"{name}\" because column \"{}.{}\" uses it",
                         relation.name, column.name
@@ -330,25 +348,41 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whether values of a type have values of the domains in them.
-    fn contains_domain(&self, ty: Oid, domains: &[Oid]) -> bool {
-        let mut types = vec![ty];
-        let mut next = 0;
-        while let Some(ty) = types.get(next).copied() {
-            next += 1;
-            let element = functions::type_catalog::element_type(&self.catalog, ty);
-            let fields = self.composite_fields(ty).unwrap_or_default();
-            let bounds = functions::TypeCatalog::range_row(&self.catalog, ty).map(|row| row.1);
-            for inner in fields.iter().map(|field| field.1.oid).chain(bounds).chain([element]) {
-                if domains.contains(&inner) {
-                    return true;
-                }
-                if inner != 0 && !types.contains(&inner) {
-                    types.push(inner);
-                }
+    /// COMMENT on a domain's constraint or a composite type's field.
+    pub fn comment_type_part(
+        &mut self,
+        type_name: &ObjectName,
+        part: &str,
+        text: Option<String>,
+    ) -> SqlResult<()> {
+        let mut user_type = self.type_to_change(type_name)?;
+        self.require_type_owner(&user_type)?;
+        match &user_type.kind {
+            UserTypeKind::Domain { checks, .. } if checks.iter().any(|check| check.0 == part) => {}
+            UserTypeKind::Composite(fields) if fields.iter().any(|field| field.0 == part) => {}
+            UserTypeKind::Composite(_) => {
+                return Err(crate::table::constraints::undefined_column(part, &user_type.name));
+            }
+            _ => {
+                let message =
+                    format!("constraint \"{part}\" for domain {} does not exist", user_type.name);
+                return Err(error(sqlstate::UNDEFINED_OBJECT, message));
             }
         }
-        false
+        self.context
+            .require_version(protocol::ClusterVersion::V2, "a comment on a part of a type")?;
+        user_type.part_comments.retain(|(known, _)| known != part);
+        user_type.part_comments.extend(text.map(|text| (part.to_owned(), text)));
+        self.put_type(user_type);
+        Ok(())
+    }
+
+    /// Whether the type is a domain whose constraints fail for NULL.
+    pub fn may_refuse_null(&self, ty: Oid) -> bool {
+        if functions::type_catalog::base_type(&self.catalog, ty) == ty {
+            return false;
+        }
+        self.context.evaluation().check_domain(ty, &types::Datum::Null).is_err()
     }
 
     /// ALTER DOMAIN … RENAME CONSTRAINT.
@@ -374,6 +408,7 @@ impl Run<'_> {
         }
         let checks = checks.iter_mut().filter(|(known, _)| known == old);
         checks.for_each(|check| new.clone_into(&mut check.0));
+        domain.rename_part(old, Some(new));
         self.put_type(domain);
         Ok(())
     }
@@ -385,7 +420,7 @@ fn not_for_domains(what: &str) -> types::SqlError {
 
 fn require_label(label: &str) -> SqlResult<()> {
     limits::check();
-    if label.len() > NAME_BYTES || label.is_empty() {
+    if label.len() > NAME_BYTES {
         return Err(error(sqlstate::INVALID_NAME, format!("invalid enum label \"{label}\""))
             .detail(format!("Labels must be {NAME_BYTES} bytes or less.")));
     }

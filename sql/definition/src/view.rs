@@ -97,6 +97,7 @@ impl Run<'_> {
                     .hint("Use the COLLATE clause to set the collation explicitly."));
             }
             self.require_storable(ty.oid, name)?;
+            self.require_usage(ty.oid)?;
             let collation =
                 ty.collation.applied().filter(|known| ![0, collations::DEFAULT].contains(known));
             let stored = catalog::bound::tree::Type::from(*ty);

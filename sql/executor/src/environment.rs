@@ -58,6 +58,11 @@ pub trait Environment: EvalContext {
     /// Whether this statement has already written `key` (a second ON CONFLICT DO UPDATE or UPDATE of one row).
     fn written_by_statement(&self, key: &[u8]) -> bool;
 
+    /// Whether a trigger or function that this statement called may have written `key`.
+    fn written_by_nested_statement(&self, _key: &[u8]) -> bool {
+        false
+    }
+
     /// Buffers a write; fails with 25006 in a read-only transaction and with 54000 above the transaction's limits.
     fn write(&self, write: Write) -> SqlResult<()>;
 

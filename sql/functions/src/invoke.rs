@@ -30,14 +30,7 @@ pub fn invoke(
                 columns: &[],
             };
             let row = session.call_routine(&call)?.into_iter().next();
-            Ok(match row {
-                None => Datum::Null,
-                Some(row) if function.gives_row() => {
-                    let types = function.columns.iter().map(|column| column.1);
-                    Datum::record(types.zip(row).collect::<Vec<_>>())
-                }
-                Some(row) => row.into_iter().next().unwrap_or_default(),
-            })
+            Ok(row.and_then(|mut row| row.pop()).unwrap_or_default())
         }
         FunctionBody::Routine { set: true, .. }
         | FunctionBody::Set(_)

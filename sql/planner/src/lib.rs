@@ -42,6 +42,8 @@ pub struct PlanOptions<'a> {
     pub ignores_policies: bool,
     /// Variables of the function that the statement is in.
     pub variables: &'a [bind::Variable],
+    /// A variable hides a column of the same name.
+    pub prefers_variables: bool,
     /// There are no parameters: one that is named is an error, not one to be declared.
     pub without_parameters: bool,
 }
@@ -58,6 +60,7 @@ pub fn plan_statement(
         binder.in_stored_text = options.fills || options.ignores_policies;
         binder.ignores_policies = options.ignores_policies;
         binder.variables = options.variables;
+        binder.prefers_variables = options.prefers_variables;
         binder.without_parameters = options.without_parameters;
         let bound = binder.statement(statement)?;
         let mut planned = optimize::modify::plan_statement(binder, bound)?;

@@ -8,10 +8,39 @@ use crate::host::{NewCursor, Rows};
 use crate::interpreter::{Flow, Interpreter, error};
 use crate::tree::{Cursor, CursorArguments, Direction, Kind, Opened, Source, Statement, Step};
 
+impl Cursor {
+    /// The arguments in the order of the parameters, or the message of a syntax error.
+    pub(crate) fn ordered<'a>(
+        &self,
+        arguments: &'a CursorArguments,
+    ) -> Result<Vec<&'a str>, String> {
+        let cursor = format!("cursor \"{}\"", self.name);
+        let mut values = vec![None; self.parameters.len()];
+        for (mut position, (name, value)) in arguments.iter().enumerate() {
+            if let Some(name) = name {
+                let named = self.parameters.iter().position(|parameter| parameter.0 == *name);
+                position =
+                    named.ok_or_else(|| format!("{cursor} has no argument named \"{name}\""))?;
+            }
+            let slot = values
+                .get_mut(position)
+                .ok_or_else(|| format!("too many arguments for {cursor}"))?;
+            if slot.replace(value.as_str()).is_some() {
+                let name = &self.parameters[position].0;
+                return Err(format!(
+                    "value for parameter \"{name}\" of {cursor} specified more than once"
+                ));
+            }
+        }
+        let values: Option<Vec<&str>> = values.into_iter().collect();
+        values.ok_or_else(|| format!("not enough arguments for {cursor}"))
+    }
+}
+
 impl Interpreter<'_> {
     fn cursor_variable(&self, path: &[String]) -> SqlResult<usize> {
         let name = path.join(".");
-        let Some((index, None)) = self.find(path) else {
+        let Some((index, [])) = self.find(path) else {
             return Err(error(
                 sqlstate::SYNTAX_ERROR,
                 format!("\"{name}\" is not a known variable"),
@@ -70,6 +99,9 @@ impl Interpreter<'_> {
             Datum::Text(name) => Some(name.to_string()),
             _ => None,
         };
+        if opened.name.is_none() {
+            self.variables[index].require_assignable()?;
+        }
         let name = self.host.open_cursor(opened)?;
         self.variables[index].value = Datum::text(name);
         Ok(())
@@ -77,41 +109,11 @@ impl Interpreter<'_> {
 
     /// Runs a bound cursor's query with its arguments.
     fn rows_of(&mut self, cursor: &Cursor, arguments: &CursorArguments) -> SqlResult<NewCursor> {
-        let wrong = |message: String| Err(error(sqlstate::SYNTAX_ERROR, message));
-        let mut values: Vec<Option<&str>> = vec![None; cursor.parameters.len()];
-        for (position, (name, value)) in arguments.iter().enumerate() {
-            let place = match name {
-                Some(name) => {
-                    let named = |parameter: &(String, String)| parameter.0 == *name;
-                    match cursor.parameters.iter().position(named) {
-                        Some(place) => place,
-                        None => {
-                            return wrong(format!(
-                                "cursor \"{}\" has no argument named \"{name}\"",
-                                cursor.name
-                            ));
-                        }
-                    }
-                }
-                None => position,
-            };
-            match values.get_mut(place) {
-                Some(slot @ None) => *slot = Some(value),
-                Some(_) => {
-                    return wrong(format!(
-                        "value for parameter \"{}\" of cursor \"{}\" specified more than once",
-                        cursor.parameters[place].0, cursor.name
-                    ));
-                }
-                None => return wrong(format!("too many arguments for cursor \"{}\"", cursor.name)),
-            }
-        }
+        let values =
+            cursor.ordered(arguments).map_err(|message| error(sqlstate::SYNTAX_ERROR, message))?;
         let mut computed = Vec::with_capacity(values.len());
         for (value, (name, type_name)) in values.into_iter().zip(&cursor.parameters) {
-            let Some(value) = value else {
-                return wrong(format!("not enough arguments for cursor \"{}\"", cursor.name));
-            };
-            let ty = self.host.type_named(type_name)?.ty;
+            let ty = self.declared_type(type_name)?.ty;
             computed.push((name, ty, self.evaluate_as(value, ty)?));
         }
         let outer = self.variables.len();
@@ -225,6 +227,12 @@ impl Interpreter<'_> {
         (value, ty): (Datum, SqlType),
     ) -> SqlResult<(Vec<Datum>, SqlType)> {
         let element = self.host.element_type(ty.oid);
+        if element == 0 && !value.is_null() {
+            return Err(error(
+                sqlstate::DATATYPE_MISMATCH,
+                "FOREACH expression must yield an array",
+            ));
+        }
         let Datum::Array(array) = value else {
             return Err(error("22004", "FOREACH expression must not be null"));
         };
@@ -237,10 +245,7 @@ impl Interpreter<'_> {
                 ),
             ));
         }
-        let is_array = match self.find(target) {
-            Some((index, None)) => self.host.element_type(self.variables[index].ty.oid) != 0,
-            _ => false,
-        };
+        let is_array = self.type_of(target).is_some_and(|ty| self.host.element_type(ty.oid) != 0);
         if slice > 0 && !is_array {
             return Err(error(
                 sqlstate::DATATYPE_MISMATCH,
@@ -254,7 +259,7 @@ impl Interpreter<'_> {
             ));
         }
         if slice == 0 {
-            return Ok((array.elements.clone(), SqlType::new(element)));
+            return Ok((array.elements.clone(), SqlType::with_modifier(element, ty.modifier)));
         }
         Ok((cut(&array, slice, element), ty))
     }

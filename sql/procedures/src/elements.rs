@@ -1,15 +1,19 @@
-//! Assignment to an element of an array or to a part of a `jsonb`: `a[2] := 7`.
+//! Assignment to a part of a variable: a field, an element or slice of an array, or a path in a `jsonb`.
 
 use std::sync::Arc;
 
 use types::{Array, ArrayDimension, Datum, Oid, SqlResult, SqlType, oid, sqlstate};
 
 use crate::interpreter::{Interpreter, error};
+use crate::tree::Part;
 
 /// 2202E.
 const SUBSCRIPT_ERROR: &str = "2202E";
 /// PostgreSQL's limit of an array's elements.
 const MAXIMUM_ELEMENTS: i64 = 134_217_727;
+const MAXIMUM_DIMENSIONS: usize = 6;
+
+type Typed = (Datum, SqlType);
 
 /// The array with one element set; NULLs fill the gap to an element beyond the ends.
 fn with_element(
@@ -50,49 +54,85 @@ fn with_element(
         changed.elements[place] = value;
         return Ok(changed);
     }
-    let mut place = 0usize;
-    for (dimension, subscript) in array.dimensions.iter().zip(subscripts) {
-        let within = i64::from(*subscript) - i64::from(dimension.lower);
-        if within < 0 || within >= i64::from(dimension.length) {
-            return Err(error(SUBSCRIPT_ERROR, "array subscript out of range"));
-        }
-        let length = usize::try_from(dimension.length).unwrap_or(0);
-        place = place * length + usize::try_from(within).unwrap_or(0);
-    }
+    let place = offset(array, subscripts)
+        .ok_or_else(|| error(SUBSCRIPT_ERROR, "array subscript out of range"))?;
     changed.elements[place] = value;
     Ok(changed)
 }
 
 impl Interpreter<'_> {
-    pub(crate) fn assign_element(
-        &mut self,
-        target: &[String],
-        subscripts: &[String],
-        value: Datum,
-        given: SqlType,
-    ) -> SqlResult<()> {
-        let (current, ty) = self.evaluate(&written(target))?;
-        if ty.oid == oid::JSONB {
-            let mut path = Vec::with_capacity(subscripts.len());
-            for subscript in subscripts {
-                let (step, given) = self.evaluate(subscript)?;
-                path.push(match given.oid {
-                    oid::INT2 | oid::INT4 => step,
-                    other => self.host.coerce(step, other, SqlType::new(oid::TEXT))?,
-                });
+    /// `old`, which has type `ty`, with the part at the end of `parts` replaced.
+    pub(crate) fn replaced(
+        &self,
+        old: &Datum,
+        ty: SqlType,
+        parts: &[Part],
+        new: Typed,
+    ) -> SqlResult<Datum> {
+        limits::check();
+        let base = self.host.base_type(ty);
+        let changed = match parts {
+            [] => return self.host.coerce(new.0, new.1.oid, ty),
+            [Part::Field(name), rest @ ..] => {
+                let Some(fields) = self.host.fields_of(base) else {
+                    let message =
+                        format!("cannot assign to field \"{name}\" of a non-composite value");
+                    return Err(error(sqlstate::DATATYPE_MISMATCH, message));
+                };
+                let Some(position) = fields.iter().position(|field| field.0 == *name) else {
+                    return Err(error(
+                        sqlstate::UNDEFINED_COLUMN,
+                        format!("record has no field \"{name}\""),
+                    ));
+                };
+                self.with_field(old, &fields, position, rest, new)?
             }
-            let value = self.host.coerce(value, given.oid, ty)?;
-            return self.assign(target, self.host.with_json_part(&current, &path, value)?, ty);
+            _ if base.oid == oid::JSONB => self.with_json_path(old, parts, new)?,
+            _ => self.with_subscripts(old, base, parts, new)?,
+        };
+        self.host.coerce(changed, base.oid, SqlType::new(ty.oid))
+    }
+
+    pub(crate) fn with_field(
+        &self,
+        old: &Datum,
+        fields: &[(String, SqlType)],
+        position: usize,
+        rest: &[Part],
+        new: Typed,
+    ) -> SqlResult<Datum> {
+        let mut values = if let Datum::Record(values) = old { values.to_vec() } else { Vec::new() };
+        values.extend(fields.iter().skip(values.len()).map(|(_, ty)| (ty.oid, Datum::Null)));
+        values[position].1 = self.replaced(&values[position].1, fields[position].1, rest, new)?;
+        Ok(Datum::record(values))
+    }
+
+    fn with_json_path(&self, old: &Datum, parts: &[Part], new: Typed) -> SqlResult<Datum> {
+        let mut path = Vec::with_capacity(parts.len());
+        for part in parts {
+            let Part::Index(subscript) = part else {
+                return Err(error(
+                    sqlstate::DATATYPE_MISMATCH,
+                    "jsonb subscript does not support slices",
+                ));
+            };
+            let (step, given) = self.evaluate(subscript)?;
+            path.push(match given.oid {
+                oid::INT2 | oid::INT4 => step,
+                other => self.host.coerce(step, other, SqlType::new(oid::TEXT))?,
+            });
         }
-        let mut places = Vec::with_capacity(subscripts.len());
-        for subscript in subscripts {
-            match self.evaluate_as(subscript, SqlType::new(oid::INT4))? {
-                Datum::Int4(place) => places.push(place),
-                _ => {
-                    return Err(error("22004", "array subscript in assignment must not be null"));
-                }
-            }
-        }
+        let value = self.host.coerce(new.0, new.1.oid, SqlType::new(oid::JSONB))?;
+        self.host.with_json_part(old, &path, value)
+    }
+
+    fn with_subscripts(
+        &self,
+        old: &Datum,
+        ty: SqlType,
+        parts: &[Part],
+        new: Typed,
+    ) -> SqlResult<Datum> {
         let element = self.host.element_type(ty.oid);
         if element == 0 {
             return Err(error(
@@ -100,21 +140,50 @@ impl Interpreter<'_> {
                 "cannot assign to a subscript of a non-array value",
             ));
         }
-        let value = self.host.coerce(value, given.oid, SqlType::new(element))?;
-        let array = match &current {
-            Datum::Array(array) => Some(&**array),
-            _ => None,
-        };
-        let changed = with_element(array, element, &places, value)?;
-        self.assign(target, Datum::Array(Arc::new(changed)), ty)
+        let mut bounds = Vec::new();
+        for part in parts {
+            bounds.push(match part {
+                Part::Field(_) => break,
+                Part::Index(index) => [Some(1), self.subscript(Some(index))?],
+                Part::Slice(lower, upper) => {
+                    [self.subscript(lower.as_ref())?, self.subscript(upper.as_ref())?]
+                }
+            });
+        }
+        if bounds.len() > MAXIMUM_DIMENSIONS {
+            let message = format!("an array can have at most {MAXIMUM_DIMENSIONS} dimensions");
+            return Err(error(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let (own, rest) = parts.split_at(bounds.len());
+        if own.iter().any(|part| matches!(part, Part::Slice(..))) {
+            let value = self.replaced(old, ty, rest, new)?;
+            return self.host.with_slice(old.clone(), ty, &bounds, value);
+        }
+        let subscripts: Vec<i32> = bounds.iter().filter_map(|[_, upper]| *upper).collect();
+        let array = if let Datum::Array(array) = old { Some(&**array) } else { None };
+        let before =
+            array.and_then(|array| array.elements.get(offset(array, &subscripts)?).cloned());
+        let element_type = SqlType::with_modifier(element, ty.modifier);
+        let value = self.replaced(&before.unwrap_or_default(), element_type, rest, new)?;
+        Ok(Datum::Array(Arc::new(with_element(array, element, &subscripts, value)?)))
+    }
+
+    fn subscript(&self, text: Option<&String>) -> SqlResult<Option<i32>> {
+        let Some(text) = text else { return Ok(None) };
+        match self.evaluate_as(text, SqlType::new(oid::INT4))? {
+            Datum::Int4(subscript) => Ok(Some(subscript)),
+            _ => Err(error("22004", "array subscript in assignment must not be null")),
+        }
     }
 }
 
-/// A variable's name as an expression.
-fn written(target: &[String]) -> String {
-    let quoted: Vec<String> =
-        target.iter().map(|part| format!("\"{}\"", part.replace('"', "\"\""))).collect();
-    quoted.join(".")
+/// The position of an element, if it is within the array's bounds.
+fn offset(array: &Array, subscripts: &[i32]) -> Option<usize> {
+    array.dimensions.iter().zip(subscripts).try_fold(0, |offset, (dimension, subscript)| {
+        let within = usize::try_from(subscript.checked_sub(dimension.lower)?).ok()?;
+        let length = usize::try_from(dimension.length).ok()?;
+        (within < length).then_some(offset * length + within)
+    })
 }
 
 #[cfg(test)]

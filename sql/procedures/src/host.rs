@@ -16,6 +16,17 @@ pub struct Binding {
     pub value: Datum,
 }
 
+/// The kind of a statement, as far as INTO and FOUND depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Command {
+    Query,
+    Write,
+    Utility,
+}
+
+/// The lower and upper bound in one dimension; `None` is the array's own.
+pub type SliceBounds = [Option<i32>; 2];
+
 /// What a statement answered.
 #[derive(Debug, Default)]
 pub struct Rows {
@@ -49,8 +60,19 @@ pub struct NewCursor {
 
 /// The session and transaction around a function.
 pub trait Host {
-    /// Runs one statement; at most `limit` rows are wanted.
-    fn query(&self, sql: &str, variables: &[Binding], limit: usize) -> SqlResult<Rows>;
+    /// Runs SQL until it has returned `limit` rows. With 0 it runs to its end, and the rows are only counted.
+    fn execute(&self, sql: &str, variables: &[Binding], limit: usize)
+    -> SqlResult<(Command, Rows)>;
+
+    /// As [`Host::execute`], for the rows alone.
+    fn query(&self, sql: &str, variables: &[Binding], limit: usize) -> SqlResult<Rows> {
+        self.execute(sql, variables, limit).map(|(_, rows)| rows)
+    }
+
+    /// The variables that a CALL passes for its procedure's output parameters.
+    fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>>;
+
+    fn setting(&self, name: &str) -> Option<String>;
 
     /// A cursor's query with the keys of its tables' rows behind its columns, and these tables; `None` if they cannot be
     /// told, or would change the query.
@@ -64,8 +86,23 @@ pub trait Host {
 
     fn type_named(&self, text: &str) -> SqlResult<Shape>;
 
-    /// The fields of a composite type.
-    fn fields_of(&self, type_oid: Oid) -> Option<Vec<(String, SqlType)>>;
+    /// The fields of a composite type, or of a record of known shape.
+    fn fields_of(&self, ty: SqlType) -> Option<Vec<(String, SqlType)>>;
+
+    /// The type of anonymous records with these fields.
+    fn record_type(&self, fields: &[(String, SqlType)]) -> SqlType;
+
+    /// The type under any domains.
+    fn base_type(&self, ty: SqlType) -> SqlType;
+
+    /// An array of type `ty`, or NULL, with a slice replaced.
+    fn with_slice(
+        &self,
+        array: Datum,
+        ty: SqlType,
+        bounds: &[SliceBounds],
+        value: Datum,
+    ) -> SqlResult<Datum>;
 
     /// The element type of an array, or 0.
     fn element_type(&self, array: Oid) -> Oid;

@@ -1,10 +1,12 @@
 //! Runs a block: variables, control flow, handlers. Everything else is SQL for the host.
 
-use types::{Datum, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
+use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
+use crate::call_stack::CallFrame;
 use crate::conditions::covers;
-use crate::host::{Binding, Host, Rows};
-use crate::tree::{Block, Destination, Dynamic, Kind, Source, Statement};
+use crate::host::{Binding, Command, Host, Rows};
+use crate::tree::{Block, CASE_OPERAND, Destination, Dynamic, Kind, Source, Statement};
+use crate::variables::nameless_fields;
 
 const ALL: usize = usize::MAX;
 
@@ -24,11 +26,10 @@ pub struct Argument {
 pub struct Signature {
     /// `f`, the qualifier of its arguments; empty for DO.
     pub name: String,
-    /// `PL/pgSQL function f(integer)`, for messages.
-    pub described: String,
+    pub frame: std::sync::Arc<CallFrame>,
     pub result: SqlType,
-    /// Columns of its rows; one, unless it returns a composite value.
-    pub columns: Vec<SqlType>,
+    /// The fields of the result, if it is a row of known shape.
+    pub fields: Option<Vec<SqlType>>,
     pub returns_set: bool,
     pub procedure: bool,
     /// The function's number; 0 for DO.
@@ -65,9 +66,7 @@ pub struct Interpreter<'a> {
     pub(crate) outputs: Vec<usize>,
     /// So many of the variables are arguments: `$1`, `$2` ….
     pub(crate) arguments: usize,
-    pub(crate) returned: Vec<Row>,
-    /// How the current statement is called in CONTEXT, and its line.
-    pub(crate) place: (u32, &'static str),
+    pub(crate) returned: Vec<Datum>,
     pub(crate) found: bool,
     pub(crate) row_count: u64,
     /// Errors being handled, innermost last.
@@ -99,7 +98,7 @@ impl<'a> Interpreter<'a> {
                 qualifier: Some(signature.name.clone()),
                 is_record: argument.ty.oid == oid::RECORD,
                 ty: argument.ty,
-                fields: argument.fields,
+                fields: argument.fields.or_else(|| nameless_fields(&argument.value)),
                 value: argument.value,
                 constant: false,
                 not_null: false,
@@ -114,15 +113,22 @@ impl<'a> Interpreter<'a> {
             variables,
             outputs,
             returned: Vec::new(),
-            place: (0, ""),
+
             found: false,
             row_count: 0,
             handled: Vec::new(),
         }
     }
 
-    /// Runs the body; the rows it answers with, one for a function that returns no set.
-    pub fn run(mut self, block: &Block) -> SqlResult<Vec<Row>> {
+    /// Adds `$0`, through which a polymorphic function declares variables of its result type.
+    pub fn declare_result(&mut self) {
+        let (index, ty) = (self.variables.len(), self.signature.result);
+        self.push("$0", None, ty, Datum::Null);
+        self.variables[index].fields = self.host.fields_of(ty);
+    }
+
+    /// Runs the body, and returns its result or the members of its result set.
+    pub fn run(mut self, block: &Block) -> SqlResult<Vec<Datum>> {
         let finished = self.block(block).and_then(|flow| self.finish(flow));
         match finished {
             Ok(()) => Ok(self.returned),
@@ -131,11 +137,7 @@ impl<'a> Interpreter<'a> {
     }
 
     pub(crate) fn with_context(&self, failure: SqlError) -> SqlError {
-        let (line, what) = self.place;
-        let own = match line {
-            0 => self.signature.described.clone(),
-            _ => format!("{} line {line} at {what}", self.signature.described),
-        };
+        let own = self.signature.frame.describe();
         let context = match &failure.fields().context {
             Some(inner) => format!("{inner}\n{own}"),
             None => own,
@@ -153,29 +155,19 @@ impl<'a> Interpreter<'a> {
                 ),
             )),
             Flow::Next if self.signature.returns_set => Ok(()),
-            Flow::Next if !self.outputs.is_empty() => {
-                let row = self.output_row();
-                self.returned.push(row);
-                Ok(())
-            }
-            Flow::Next if self.signature.procedure || self.signature.result.oid == oid::VOID => {
-                self.returned.push(vec![Datum::Null]);
-                Ok(())
+            Flow::Next if !self.outputs.is_empty() || self.signature.result.oid == oid::VOID => {
+                self.return_next(None)
             }
             Flow::Next if self.signature.result.oid == oid::TRIGGER => {
-                self.place = (0, "");
+                self.signature.frame.move_to(0, "");
                 Err(error("2F005", "control reached end of trigger procedure without RETURN"))
             }
             Flow::Next => {
-                self.place = (0, "");
+                self.signature.frame.move_to(0, "");
                 Err(error("2F005", "control reached end of function without RETURN"))
             }
             Flow::Return => Ok(()),
         }
-    }
-
-    pub(crate) fn output_row(&self) -> Row {
-        self.outputs.iter().map(|index| self.variables[*index].value.clone()).collect()
     }
 
     fn block(&mut self, block: &Block) -> SqlResult<Flow> {
@@ -226,23 +218,32 @@ impl<'a> Interpreter<'a> {
     }
 
     fn query(&self, sql: &str, limit: usize) -> SqlResult<Rows> {
-        self.host.query(sql, &self.bindings(), limit).map_err(|failure| self.explained(failure))
+        self.host
+            .query(sql, &self.bindings(), limit)
+            .map_err(|failure| self.explained(failure, sql))
     }
 
-    /// A record without a row yet has no fields, so that SQL takes its name for a table's.
-    fn explained(&self, failure: SqlError) -> SqlError {
-        let is_it = |name: &str| {
-            failure.message() == format!("missing FROM-clause entry for table \"{name}\"")
-        };
-        let unassigned = |known: &&Variable| known.is_record && known.fields.is_none();
-        match self.variables.iter().filter(unassigned).find(|known| is_it(&known.name)) {
-            Some(record) => {
-                let message = format!("record \"{}\" is not assigned yet", record.name);
-                error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .detail("The tuple structure of a not-yet-assigned record is indeterminate.")
-            }
-            None => failure,
+    /// SQL takes `r.f` for a column of a missing table if the record `r` has no such field.
+    fn explained(&self, failure: SqlError, sql: &str) -> SqlError {
+        if failure.sqlstate() != sqlstate::UNDEFINED_TABLE || failure.fields().context.is_some() {
+            return failure;
         }
+        let explanation = crate::scanner::scan(sql).windows(3).find_map(|pieces| {
+            let [name, dot, field] = [0, 1, 2].map(|at| &pieces[at].text);
+            let is_it =
+                failure.message() == format!("missing FROM-clause entry for table \"{name}\"");
+            let (index, _) =
+                self.find(std::slice::from_ref(name)).filter(|_| is_it && dot == ".")?;
+            let record = &self.variables[index];
+            match &record.fields {
+                Some(fields) => fields
+                    .iter()
+                    .all(|known| known.0 != *field)
+                    .then(|| record.missing_field(field)),
+                None => record.is_record.then(|| record.unassigned()),
+            }
+        });
+        explanation.unwrap_or(failure)
     }
 
     /// The value of an expression, with its type.
@@ -294,17 +295,13 @@ impl<'a> Interpreter<'a> {
         if statement.kind == Kind::Null {
             return Ok(Flow::Next);
         }
-        self.place = (statement.line, described(&statement.kind));
+        self.signature.frame.move_to(statement.line, described(&statement.kind));
         match &statement.kind {
             Kind::Null => {}
             Kind::Block(block) => return self.block(block),
-            Kind::Assign { target, subscripts, value } => {
+            Kind::Assign { target, parts, value } => {
                 let (value, ty) = self.evaluate(value)?;
-                if subscripts.is_empty() {
-                    self.assign(target, value, ty)?;
-                } else {
-                    self.assign_element(target, subscripts, value, ty)?;
-                }
+                self.assign_part(target, parts, value, ty)?;
             }
             Kind::If { branches, otherwise } => {
                 for (condition, body) in branches {
@@ -314,13 +311,11 @@ impl<'a> Interpreter<'a> {
                 }
                 return self.statements(otherwise);
             }
-            Kind::Case { branches, otherwise } => {
-                for (condition, body) in branches {
-                    if self.condition(condition)? {
-                        return self.statements(body);
-                    }
-                }
-                return match otherwise {
+            Kind::Case { operand, branches, otherwise } => {
+                return match self
+                    .case_branch(operand.as_deref(), branches)?
+                    .or(otherwise.as_deref())
+                {
                     Some(body) => self.statements(body),
                     None => Err(error("20000", "case not found")
                         .hint("CASE statement is missing ELSE part.")),
@@ -336,7 +331,7 @@ impl<'a> Interpreter<'a> {
                     if let Some(flow) = self.turn(label.as_ref(), body)? {
                         return Ok(flow);
                     }
-                    self.place = (statement.line, "WHILE");
+                    self.signature.frame.move_to(statement.line, "WHILE");
                 }
             }
             Kind::ForInteger { .. } => return self.for_integer(&statement.kind),
@@ -356,12 +351,12 @@ impl<'a> Interpreter<'a> {
             Kind::Open { cursor, what } => self.open(cursor, what)?,
             Kind::Fetch { cursor, step, into } => self.fetch(cursor, step, into.as_deref())?,
             Kind::Close { cursor } => self.close(cursor)?,
-            Kind::Foreach { label, target, slice, array, body } => {
+            Kind::Foreach { label, targets, slice, array, body } => {
                 let given = self.evaluate(array)?;
-                let (values, element) = self.slices(target, *slice, given)?;
+                let (values, element) = self.slices(&targets[0], *slice, given)?;
                 let any = !values.is_empty();
                 for value in values {
-                    self.assign(target, value, element)?;
+                    self.assign_element(targets, value, element)?;
                     if let Some(flow) = self.turn(label.as_ref(), body)? {
                         self.found = true;
                         return Ok(flow);
@@ -379,43 +374,28 @@ impl<'a> Interpreter<'a> {
                 }
             }
             Kind::Return(value) => return self.return_value(value.as_deref()),
-            Kind::ReturnNext(value) => self.return_next(value.as_deref())?,
+            Kind::ReturnNext(value) => {
+                self.require_set("RETURN NEXT")?;
+                self.return_next(value.as_deref())?;
+            }
             Kind::ReturnQuery(source) => self.return_query(source)?,
             Kind::Perform(text) => {
-                let rows = self.sql(&format!("SELECT {text}"), ALL)?;
+                let rows = self.sql(&format!("SELECT {text}"), 0)?;
                 self.counted(rows.count);
             }
             Kind::Execute { source, into } => {
-                let limit = into.as_ref().map_or(ALL, |_| 2);
+                let limit = if into.is_some() { 2 } else { 0 };
                 let rows = self.dynamic(source, limit)?;
                 self.row_count = rows.count;
                 if let Some(into) = into {
                     self.into(into, rows)?;
                 }
             }
-            Kind::Sql { text, into } => {
-                let rows = self.sql(text, into.as_ref().map_or(ALL, |_| 2))?;
-                match into {
-                    None if !rows.columns.is_empty() => {
-                        return Err(error(
-                            sqlstate::SYNTAX_ERROR,
-                            "query has no destination for result data",
-                        )
-                        .hint(
-                            "If you want to discard the results of a SELECT, use PERFORM instead.",
-                        ));
-                    }
-                    None => self.counted(rows.count),
-                    Some(into) => {
-                        let any = !rows.rows.is_empty();
-                        self.into(into, rows)?;
-                        self.counted(u64::from(any));
-                    }
-                }
-            }
+            Kind::Sql { text, into } => self.sql_statement(text, into.as_ref())?,
+            Kind::Call(text) => self.call(text)?,
             Kind::Raise(raise) => self.raise(raise)?,
             Kind::Assert { condition, message } => {
-                if !self.condition(condition)? {
+                if self.checks_asserts() && !self.condition(condition)? {
                     let message = match message {
                         Some(message) => self.text_of(message)?,
                         None => None,
@@ -429,6 +409,62 @@ impl<'a> Interpreter<'a> {
             Kind::Diagnostics { stacked, items } => self.diagnostics(*stacked, items)?,
         }
         Ok(Flow::Next)
+    }
+
+    fn case_branch<'s>(
+        &mut self,
+        operand: Option<&str>,
+        branches: &'s [(String, Vec<Statement>)],
+    ) -> SqlResult<Option<&'s [Statement]>> {
+        let outer = self.variables.len();
+        if let Some(operand) = operand {
+            let (value, ty) = self.evaluate(operand)?;
+            self.push(CASE_OPERAND, None, ty, value);
+        }
+        let chosen = branches.iter().find_map(|(condition, body)| {
+            self.condition(condition).map(|holds| holds.then_some(body.as_slice())).transpose()
+        });
+        self.variables.truncate(outer);
+        chosen.transpose()
+    }
+
+    fn sql_statement(&mut self, text: &str, into: Option<&Destination>) -> SqlResult<()> {
+        let executed = self.host.execute(text, &self.bindings(), 2);
+        let (command, rows) =
+            executed.map_err(|failure| in_statement(self.explained(failure, text), text))?;
+        let count = if into.is_some() { rows.count.min(1) } else { rows.count };
+        match into {
+            None if rows.columns.is_empty() => {}
+            None => {
+                let hint = "If you want to discard the results of a SELECT, use PERFORM instead.";
+                return Err(error(
+                    sqlstate::SYNTAX_ERROR,
+                    "query has no destination for result data",
+                )
+                .hint(hint));
+            }
+            Some(_) if command == Command::Write && rows.rows.len() > 1 => {
+                return Err(too_many_rows());
+            }
+            Some(into) => {
+                if !into.strict && rows.rows.len() > 1 {
+                    self.extra_check("too_many_rows", too_many_rows())?;
+                }
+                self.into(into, rows)?;
+            }
+        }
+        self.row_count = count;
+        if command != Command::Utility {
+            self.found = count > 0;
+        }
+        Ok(())
+    }
+
+    fn call(&mut self, text: &str) -> SqlResult<()> {
+        let targets = self.host.call_targets(text, &self.bindings())?;
+        let Rows { columns, rows, .. } = self.sql(text, 1)?;
+        let mut outputs = targets.iter().zip(rows.into_iter().flatten()).zip(columns);
+        outputs.try_for_each(|((target, value), (_, ty))| self.assign(target, value, ty))
     }
 
     pub(crate) fn counted(&mut self, rows: u64) {
@@ -521,16 +557,26 @@ impl<'a> Interpreter<'a> {
     }
 
     fn into(&mut self, into: &Destination, rows: Rows) -> SqlResult<()> {
+        if rows.columns.is_empty() && rows.rows.is_empty() {
+            return Err(error(
+                sqlstate::SYNTAX_ERROR,
+                "INTO used with a command that cannot return data",
+            ));
+        }
         if into.strict && rows.rows.is_empty() {
             return Err(error("P0002", "query returned no rows"));
         }
         if into.strict && rows.rows.len() > 1 {
-            return Err(error("P0003", "query returned more than one row")
-                .hint("Make sure the query returns a single row, or use LIMIT 1."));
+            return Err(too_many_rows());
         }
         let first = rows.rows.into_iter().next();
         self.assign_row(&into.targets, &rows.columns, first)
     }
+}
+
+fn too_many_rows() -> SqlError {
+    error("P0003", "query returned more than one row")
+        .hint("Make sure the query returns a single row, or use LIMIT 1.")
 }
 
 fn in_statement(failure: SqlError, text: &str) -> SqlError {
@@ -575,6 +621,7 @@ fn described(kind: &Kind) -> &'static str {
         Kind::ReturnNext(_) => "RETURN NEXT",
         Kind::ReturnQuery(_) => "RETURN QUERY",
         Kind::Perform(_) => "PERFORM",
+        Kind::Call(_) => "CALL",
         Kind::Execute { .. } => "EXECUTE",
         Kind::Sql { .. } => "SQL statement",
         Kind::Raise(_) => "RAISE",

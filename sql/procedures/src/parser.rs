@@ -5,7 +5,10 @@ use types::{SqlError, sqlstate};
 use crate::compile::{Around, Names, Returns, Surroundings};
 use crate::conditions;
 use crate::scanner::{Piece, scan};
-use crate::tree::{Block, Declaration, Destination, Dynamic, Handler, Kind, Source, Statement};
+use crate::tree::{
+    Block, CASE_OPERAND, Cursor, Declaration, Destination, Dynamic, Handler, Kind, Part, Source,
+    Statement,
+};
 
 /// Statements may be nested this deep.
 const MAXIMUM_DEPTH: usize = 100;
@@ -66,14 +69,16 @@ fn parse_in(body: &str, surroundings: Option<&Surroundings>) -> Parse<Block> {
         returns: surroundings.map(|around| around.returns),
         around: Vec::new(),
         label: None,
+        shadowing: Vec::new(),
     };
+    let variable_conflict = parser.directives()?;
     let label = parser.label()?;
     let block = parser.block(label)?;
     parser.accept(";");
     if parser.at < parser.pieces.len() {
         return Err(parser.unexpected());
     }
-    Ok(block)
+    Ok(Block { variable_conflict, shadowing: parser.shadowing, ..block })
 }
 
 pub(crate) struct Parser<'a> {
@@ -81,8 +86,9 @@ pub(crate) struct Parser<'a> {
     pub(crate) pieces: Vec<Piece>,
     pub(crate) at: usize,
     depth: usize,
-    /// Variables that are bound to queries, and whether those have parameters.
-    pub(crate) cursors: Vec<(String, bool)>,
+    /// The cursor variables in scope that are bound to queries.
+    pub(crate) cursors: Vec<std::sync::Arc<Cursor>>,
+    shadowing: Vec<String>,
     /// `None`: they were checked when the function was made.
     pub(crate) names: Option<Names>,
     pub(crate) returns: Option<Returns>,
@@ -120,13 +126,6 @@ impl Parser<'_> {
         }
     }
 
-    fn unsupported(&self, what: &str) -> ParseError {
-        self.failure(
-            sqlstate::FEATURE_NOT_SUPPORTED,
-            format!("{what} is not supported in PL/pgSQL"),
-        )
-    }
-
     pub(crate) fn accept(&mut self, text: &str) -> bool {
         limits::check();
         let matches = self
@@ -159,17 +158,27 @@ impl Parser<'_> {
         Ok(parts)
     }
 
-    /// `[1][2]` after a target.
-    fn subscripts(&mut self) -> Parse<Vec<String>> {
-        let mut subscripts = Vec::new();
-        while self.accept("[") {
-            subscripts.push(self.until(&["]", ":"])?);
-            if self.peek(0) == ":" {
-                return Err(self.unsupported("assignment to a slice of an array"));
+    /// `[1][2:3].f` after a target.
+    fn parts(&mut self) -> Parse<Vec<Part>> {
+        let mut parts = Vec::new();
+        loop {
+            if self.accept(".") {
+                parts.push(Part::Field(self.name()?));
+            } else if self.accept("[") {
+                let first = self.optional_until(&["]", ":"])?;
+                parts.push(match self.accept(":") {
+                    true => Part::Slice(first, self.optional_until(&["]"])?),
+                    false => Part::Index(first.ok_or_else(|| self.unexpected())?),
+                });
+                self.expect("]")?;
+            } else {
+                return Ok(parts);
             }
-            self.expect("]")?;
         }
-        Ok(subscripts)
+    }
+
+    fn optional_until(&mut self, ends: &[&str]) -> Parse<Option<String>> {
+        if ends.contains(&self.peek(0)) { Ok(None) } else { self.until(ends).map(Some) }
     }
 
     pub(crate) fn targets(&mut self) -> Parse<Vec<Vec<String>>> {
@@ -185,6 +194,11 @@ impl Parser<'_> {
         let start = self.at;
         let (mut depth, mut cases) = (0usize, 0usize);
         while let Some(piece) = self.pieces.get(self.at) {
+            // After a dot, a key word is a field name.
+            if piece.word && self.at > start && self.pieces[self.at - 1].text == "." {
+                self.at += 1;
+                continue;
+            }
             if depth == 0
                 && cases == 0
                 && (piece.word || !piece.name)
@@ -211,7 +225,7 @@ impl Parser<'_> {
         Ok(self.text(start, self.at))
     }
 
-    fn text(&self, from: usize, to: usize) -> String {
+    pub(crate) fn text(&self, from: usize, to: usize) -> String {
         self.body[self.pieces[from].start..self.pieces[to - 1].end].to_owned()
     }
 
@@ -234,7 +248,9 @@ impl Parser<'_> {
     fn block(&mut self, label: Option<String>) -> Parse<Block> {
         let outer = self.names.as_ref().map_or(0, Vec::len);
         self.around.push(Around { label: label.clone(), is_loop: false });
+        let cursors = self.cursors.clone();
         let block = self.block_inside(label);
+        self.cursors = cursors;
         self.around.pop();
         self.names.iter_mut().for_each(|names| names.truncate(outer));
         block
@@ -252,6 +268,9 @@ impl Parser<'_> {
                     return Err(self.error_at(start, sqlstate::SYNTAX_ERROR, message));
                 }
                 if let Some(names) = &mut self.names {
+                    if names.iter().any(|known| known.0 == declaration.name) {
+                        self.shadowing.push(declaration.name.clone());
+                    }
                     names.push((declaration.name.clone(), declaration.constant));
                 }
                 block.declarations.push(declaration);
@@ -271,15 +290,21 @@ impl Parser<'_> {
             }
         }
         self.expect("end")?;
-        self.end_label()?;
+        self.end_label(block.label.as_deref())?;
         Ok(block)
     }
 
-    fn end_label(&mut self) -> Parse<()> {
-        if !matches!(self.peek(0), ";" | "") {
-            self.name()?;
+    fn end_label(&mut self, label: Option<&str>) -> Parse<()> {
+        if matches!(self.peek(0), ";" | "") {
+            return Ok(());
         }
-        Ok(())
+        let end = self.name()?;
+        let message = match label {
+            _ if self.names.is_none() || label == Some(&end) => return Ok(()),
+            Some(label) => format!("end label \"{end}\" differs from block's label \"{label}\""),
+            None => format!("end label \"{end}\" specified for unlabeled block"),
+        };
+        Err(self.error_at(self.at - 1, sqlstate::SYNTAX_ERROR, message))
     }
 
     fn condition(&mut self) -> Parse<Option<String>> {
@@ -299,7 +324,7 @@ impl Parser<'_> {
 
     pub(crate) fn sqlstate_text(&mut self) -> Parse<String> {
         let text = self.peek(0).trim_matches('\'').to_owned();
-        if text.len() != 5 || !text.bytes().all(|b| b.is_ascii_digit() || b.is_ascii_uppercase()) {
+        if !conditions::is_sqlstate(&text) {
             return Err(self.error("invalid SQLSTATE code"));
         }
         self.at += 1;
@@ -312,7 +337,7 @@ impl Parser<'_> {
         if matches!(self.peek(0), "cursor" | "no" | "scroll") {
             return self.cursor_declaration(name, line);
         }
-        self.cursors.retain(|known| known.0 != name);
+        self.cursors.retain(|known| known.name != name);
         if self.accept("alias") {
             self.expect("for")?;
             let alias = Some(self.alias()?);
@@ -322,7 +347,7 @@ impl Parser<'_> {
         let constant = self.accept("constant");
         let type_name = self.until(&[";", ":=", "=", "default", "not", "collate"])?;
         if self.accept("collate") {
-            self.name()?;
+            self.target()?;
         }
         let not_null = self.accept("not");
         if not_null {
@@ -371,8 +396,11 @@ impl Parser<'_> {
         self.label.clone_from(&label);
         let start = self.at;
         let word = self.pieces.get(self.at).filter(|piece| piece.word).map(|p| p.text.clone());
+        // Most key words may also name variables.
+        let is_assignment = self.at_assignment();
         self.at += 1;
         let kind = match word.as_deref() {
+            _ if is_assignment => self.assignment(start)?,
             Some("declare" | "begin") => {
                 self.at = start;
                 Kind::Block(self.block(label)?)
@@ -387,12 +415,12 @@ impl Parser<'_> {
             }
             Some("for") => self.for_statement(label)?,
             Some("foreach") => {
-                let target = self.target()?;
+                let targets = self.targets()?;
                 let slice = if self.accept("slice") { self.number()? } else { 0 };
                 self.expect("in")?;
                 self.expect("array")?;
                 let array = self.through("loop")?;
-                Kind::Foreach { label, target, slice, array, body: self.loop_body()? }
+                Kind::Foreach { label, targets, slice, array, body: self.loop_body()? }
             }
             Some(word @ ("exit" | "continue")) => {
                 let again = word == "continue";
@@ -417,7 +445,11 @@ impl Parser<'_> {
             Some("open") => self.open_statement()?,
             Some(word @ ("fetch" | "move")) => self.fetch_statement(word == "move")?,
             Some("close") => Kind::Close { cursor: self.target()? },
-            _ => self.assignment_or_sql(start)?,
+            Some("call") => {
+                self.at = start;
+                Kind::Call(self.until(&[";"])?)
+            }
+            _ => self.sql_statement(start)?,
         };
         self.expect(";")?;
         Ok(Statement { line, kind })
@@ -434,10 +466,10 @@ impl Parser<'_> {
     pub(crate) fn loop_body(&mut self) -> Parse<Vec<Statement>> {
         self.around.push(Around { label: self.label.take(), is_loop: true });
         let body = self.statements(&["end"])?;
-        self.around.pop();
+        let label = self.around.pop().and_then(|around| around.label);
         self.expect("end")?;
         self.expect("loop")?;
-        self.end_label()?;
+        self.end_label(label.as_deref())?;
         Ok(body)
     }
 
@@ -466,7 +498,7 @@ impl Parser<'_> {
         while self.accept("when") {
             let values = self.through("then")?;
             let condition = match &operand {
-                Some(operand) => format!("({operand}) IN ({values})"),
+                Some(_) => format!("\"{CASE_OPERAND}\" IN ({values})"),
                 None => values,
             };
             branches.push((condition, self.statements(&["when", "else", "end"])?));
@@ -474,7 +506,7 @@ impl Parser<'_> {
         let otherwise = if self.accept("else") { Some(self.statements(&["end"])?) } else { None };
         self.expect("end")?;
         self.expect("case")?;
-        Ok(Kind::Case { branches, otherwise })
+        Ok(Kind::Case { operand, branches, otherwise })
     }
 
     fn for_statement(&mut self, label: Option<String>) -> Parse<Kind> {
@@ -487,7 +519,7 @@ impl Parser<'_> {
         }
         if let [variable] = targets.as_slice()
             && let [variable] = variable.as_slice()
-            && self.cursors.iter().any(|known| known.0 == self.peek(0))
+            && self.cursors.iter().any(|known| known.name == self.peek(0))
             && matches!(self.peek(1), "loop" | "(")
         {
             return self.for_cursor(label, variable.clone());
@@ -525,6 +557,9 @@ impl Parser<'_> {
             return Ok(Kind::ReturnQuery(source));
         }
         if self.peek(0) == ";" {
+            if self.returns == Some(Returns::Value) {
+                return Err(self.error("missing expression at or near \";\""));
+            }
             return Ok(Kind::Return(None));
         }
         self.require_value_wanted()?;
@@ -605,39 +640,61 @@ impl Parser<'_> {
         }
     }
 
-    fn assignment_or_sql(&mut self, start: usize) -> Parse<Kind> {
+    fn at_assignment(&self) -> bool {
+        let mut end = if self.peek(0) == "$" { 2 } else { 1 };
+        let is_name =
+            |ahead: usize| self.pieces.get(self.at + ahead).is_some_and(|piece| piece.name);
+        while self.peek(end) == "." && is_name(end + 1) {
+            end += 2;
+        }
+        matches!(self.peek(end), ":=" | "=" | "[")
+    }
+
+    fn assignment(&mut self, start: usize) -> Parse<Kind> {
         self.at = start;
-        let numbered = self.peek(0) == "$";
-        if numbered || self.pieces.get(start).is_some_and(|piece| piece.name) {
-            let mut end = start + 1 + usize::from(numbered);
-            while self.pieces.get(end).is_some_and(|piece| piece.text == ".") {
-                end += 2;
-            }
-            let next = self.pieces.get(end).map_or("", |piece| piece.text.as_str());
-            if matches!(next, ":=" | "=" | "[") {
-                let target = self.target()?;
-                self.require_variable(&target, start)?;
-                let subscripts = self.subscripts()?;
-                if !self.accept(":=") {
-                    self.expect("=")?;
+        let target = self.target()?;
+        self.require_variable(&target, start)?;
+        let parts = self.parts()?;
+        if !self.accept(":=") {
+            self.expect("=")?;
+        }
+        Ok(Kind::Assign { target, parts, value: self.until(&[";"])? })
+    }
+
+    /// A SQL statement, with PL/pgSQL's INTO clause cut out of it.
+    fn sql_statement(&mut self, start: usize) -> Parse<Kind> {
+        self.at = start;
+        if matches!(self.peek(0), ";" | "into") {
+            return Err(self.unexpected());
+        }
+        let (mut text, mut rest, mut into) = (String::new(), start, None);
+        // Semicolons within BEGIN ATOMIC … END belong to a function that the statement creates.
+        let mut depth = 0_usize;
+        while depth > 0 || self.peek(0) != ";" {
+            let Some(piece) = self.pieces.get(self.at) else { return Err(self.unexpected()) };
+            let word = if piece.word { piece.text.as_str() } else { "" };
+            match (self.pieces[self.at - 1].text.as_str(), word) {
+                ("insert" | "merge" | "." | "as", _) => {}
+                ("begin", "atomic") => depth += 1,
+                (_, "case") if depth > 0 => depth += 1,
+                (_, "end") if depth > 0 => depth -= 1,
+                (_, "into") if into.is_some() => {
+                    return Err(self.error("INTO specified more than once"));
                 }
-                return Ok(Kind::Assign { target, subscripts, value: self.until(&[";"])? });
+                (_, "into") => {
+                    text = self.text(start, self.at) + " ";
+                    self.at += 1;
+                    into = Some(self.into()?);
+                    rest = self.at;
+                    continue;
+                }
+                _ => {}
             }
+            self.at += 1;
         }
-        // INTO of INSERT and MERGE is their own.
-        let own_into = matches!(self.peek(0), "insert" | "merge");
-        let first = self.until(&["into", ";"])?;
-        if !self.accept("into") {
-            return Ok(Kind::Sql { text: first, into: None });
+        if rest < self.at {
+            text += &self.text(rest, self.at);
         }
-        if own_into {
-            let second = self.until(&["into", ";"])?;
-            let text = format!("{first} INTO {second}");
-            let into = if self.accept("into") { Some(self.into()?) } else { None };
-            return Ok(Kind::Sql { text, into });
-        }
-        let into = self.into()?;
-        let rest = if self.peek(0) == ";" { String::new() } else { self.until(&[";"])? };
-        Ok(Kind::Sql { text: format!("{first} {rest}"), into: Some(into) })
+        Ok(Kind::Sql { text, into })
     }
 }

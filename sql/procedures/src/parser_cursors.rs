@@ -53,13 +53,13 @@ impl Parser<'_> {
         }
         let query = self.until(&[";"])?;
         self.expect(";")?;
-        self.cursors.push((name.clone(), !parameters.is_empty()));
-        let cursor = Cursor { name: name.clone(), scrolls, parameters, query };
+        let cursor = Arc::new(Cursor { name: name.clone(), scrolls, parameters, query });
+        self.cursors.push(Arc::clone(&cursor));
         Ok(Declaration {
             name,
             type_name: "refcursor".to_owned(),
             line,
-            cursor: Some(Arc::new(cursor)),
+            cursor: Some(cursor),
             ..Declaration::default()
         })
     }
@@ -80,7 +80,8 @@ impl Parser<'_> {
 
     fn cursor_arguments(&mut self, name: &str) -> Parse<CursorArguments> {
         let mut arguments = Vec::new();
-        let takes = self.cursors.iter().find(|known| known.0 == name).map(|known| known.1);
+        let cursor = self.cursors.iter().rfind(|known| known.name == name).cloned();
+        let takes = cursor.as_ref().map(|cursor| !cursor.parameters.is_empty());
         match (takes, self.peek(0) == "(") {
             (Some(true), false) => {
                 return Err(self.error(format!("cursor \"{name}\" has arguments")));
@@ -105,6 +106,9 @@ impl Parser<'_> {
             if !self.accept(",") {
                 break;
             }
+        }
+        if let Some(cursor) = cursor.filter(|_| self.names.is_some()) {
+            cursor.ordered(&arguments).map_err(|message| self.error(message))?;
         }
         self.expect(")")?;
         Ok(arguments)

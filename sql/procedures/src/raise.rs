@@ -1,10 +1,13 @@
 //! RAISE: its grammar, and the error or notice that it makes.
 
-use types::{Severity, SqlError};
+use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::conditions;
 use crate::parser::{Parse, Parser};
 use crate::tree::Raise;
+
+const OPTIONS: [&str; 9] =
+    ["message", "errcode", "detail", "hint", "column", "constraint", "datatype", "schema", "table"];
 
 impl Parser<'_> {
     pub(crate) fn raise_statement(&mut self) -> Parse<Raise> {
@@ -19,8 +22,15 @@ impl Parser<'_> {
         let next = self.pieces.get(self.at).cloned();
         match next {
             Some(piece) if piece.text.starts_with(['\'', 'e', 'E', '$']) && !piece.name => {
+                let start = self.at;
                 self.at += 1;
-                raise.format = Some(unquote(&piece.text));
+                while self.peek(0).starts_with('\'') {
+                    self.at += 1;
+                }
+                let strings = &self.pieces[start..self.at];
+                raise.format = Some(strings.iter().map(|string| unquote(&string.text)).collect());
+                raise.format_literal = (strings.len() > 1 || piece.text.contains('\\'))
+                    .then(|| self.text(start, self.at));
                 while self.accept(",") {
                     raise.arguments.push(self.until(&[",", "using", ";"])?);
                 }
@@ -45,7 +55,7 @@ impl Parser<'_> {
                 let name = self.name()?;
                 if conditions::state_of(&name).is_none() {
                     let message = format!("unrecognized exception condition \"{name}\"");
-                    return Err(self.error(message).without_place());
+                    return Err(self.failure(sqlstate::UNDEFINED_OBJECT, message).without_place());
                 }
                 raise.condition = Some(name);
             }
@@ -53,6 +63,12 @@ impl Parser<'_> {
         }
         if self.accept("using") {
             loop {
+                if self.names.is_some() && !OPTIONS.contains(&self.peek(0)) {
+                    let option = self.peek(0);
+                    return Err(self.error(format!(
+                        "unrecognized RAISE statement option at or near \"{option}\""
+                    )));
+                }
                 let option = self.name()?;
                 if !self.accept("=") {
                     self.expect(":=")?;
@@ -67,16 +83,14 @@ impl Parser<'_> {
     }
 }
 
-/// The value of a string as written.
+/// The value of a string literal, with any backslash escapes left in it.
 fn unquote(written: &str) -> String {
     if let Some(rest) = written.strip_prefix('$') {
         let tag = rest.find('$').map_or(0, |at| at + 2);
         return written[tag..written.len().saturating_sub(tag).max(tag)].to_owned();
     }
-    let escapes = written.starts_with(['e', 'E']);
-    let inside = written.trim_start_matches(['e', 'E']);
-    let text = inside[1..inside.len().max(2) - 1].replace("''", "'");
-    if escapes { text.replace("\\n", "\n").replace("\\t", "\t").replace("\\'", "'") } else { text }
+    let inside = &written.trim_start_matches(['e', 'E'])[1..];
+    inside.strip_suffix('\'').unwrap_or(inside).replace("''", "'")
 }
 
 /// The message with its places filled.
@@ -99,20 +113,28 @@ pub(crate) fn made(
     raise: &Raise,
     message: Option<String>,
     options: &[(String, String)],
-) -> SqlError {
+) -> SqlResult<SqlError> {
     let mut state = raise.condition.clone();
     let mut message = message;
-    for (name, value) in options {
-        match name.as_str() {
-            "message" => message = Some(value.clone()),
-            "errcode" => state = Some(value.clone()),
-            _ => {}
+    for (position, (name, value)) in options.iter().enumerate() {
+        let is_repeated = match name.as_str() {
+            "message" => message.replace(value.clone()).is_some(),
+            "errcode" => state.replace(value.clone()).is_some(),
+            _ => options[..position].iter().any(|earlier| earlier.0 == *name),
+        };
+        if is_repeated {
+            let message = format!("RAISE option already specified: {}", name.to_uppercase());
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
         }
     }
     let named = state.as_deref();
     let code = match named {
         None => "P0001",
-        Some(name) => conditions::state_of(name).unwrap_or_else(|| conditions::lasting(name)),
+        Some(code) if conditions::is_sqlstate(code) => conditions::lasting(code),
+        Some(name) => conditions::state_of(name).ok_or_else(|| {
+            let message = format!("unrecognized exception condition \"{name}\"");
+            SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+        })?,
     };
     let message = message.unwrap_or_else(|| named.unwrap_or(code).to_owned());
     let severity = match raise.level.as_str() {
@@ -149,8 +171,7 @@ pub(crate) fn made(
             _ => error,
         };
     }
-    if schema.is_some() || table.is_some() {
-        error = error.relation(schema.unwrap_or_default(), table.unwrap_or_default());
-    }
-    error
+    error.fields_mut().schema = schema;
+    error.fields_mut().table = table;
+    Ok(error)
 }

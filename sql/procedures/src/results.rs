@@ -1,6 +1,6 @@
 //! What a function gives to others: returned rows, messages, diagnostics.
 
-use types::{Datum, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
+use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::interpreter::{Flow, Interpreter, error};
 use crate::raise;
@@ -8,89 +8,73 @@ use crate::tree::{Raise, Source};
 
 /// Rows that RETURN NEXT and RETURN QUERY may gather.
 const MAXIMUM_RETURNED_ROWS: usize = 1_000_000;
+const TRIGGER_MISMATCH: &str =
+    "returned row structure does not match the structure of the triggering table";
 
 impl Interpreter<'_> {
-    pub(crate) fn return_value(&mut self, value: Option<&str>) -> SqlResult<Flow> {
-        if self.signature.returns_set {
-            return Ok(Flow::Return);
+    pub(crate) fn return_value(&mut self, text: Option<&str>) -> SqlResult<Flow> {
+        if !self.signature.returns_set {
+            self.return_next(text)?;
         }
-        let Some(text) = value else {
-            let row = if self.outputs.is_empty() { vec![Datum::Null] } else { self.output_row() };
-            self.returned.push(row);
-            return Ok(Flow::Return);
-        };
-        let (value, given) = self.evaluate(text)?;
-        if self.signature.result.oid == oid::TRIGGER {
-            // NULL says that the row is to be left out.
-            if let Datum::Record(fields) = &value {
-                if fields.len() != self.signature.columns.len() {
-                    return Err(error(
-                        sqlstate::DATATYPE_MISMATCH,
-                        "returned row structure does not match the structure of the triggering table",
-                    ));
-                }
-                let coerced = fields
-                    .iter()
-                    .zip(&self.signature.columns)
-                    .map(|(field, wanted)| self.host.coerce(field.1.clone(), field.0, *wanted));
-                let row = coerced.collect::<SqlResult<Row>>()?;
-                self.returned.push(row);
-            }
-            return Ok(Flow::Return);
-        }
-        let row = self.result_row(value, given)?;
-        self.returned.push(row);
         Ok(Flow::Return)
     }
 
-    /// A returned value as a row of the function's columns.
-    fn result_row(&self, value: Datum, given: SqlType) -> SqlResult<Row> {
-        let columns = &self.signature.columns;
-        let gives_row = match columns.as_slice() {
-            [only] => only.oid != self.signature.result.oid,
-            several => !several.is_empty(),
-        };
-        if let Datum::Record(fields) = &value
-            && gives_row
-        {
-            if fields.len() != columns.len() {
-                return Err(error(
-                    sqlstate::DATATYPE_MISMATCH,
-                    "returned record type does not match expected record type",
-                ));
+    /// The result of a function without a RETURN expression.
+    pub(crate) fn output_value(&self) -> Datum {
+        match self.outputs.as_slice() {
+            [] if self.signature.result.oid == oid::VOID => Datum::text(""),
+            [] => Datum::Null,
+            [only] if !self.signature.procedure => self.variables[*only].value.clone(),
+            outputs => {
+                let outputs = outputs.iter().map(|index| &self.variables[*index]);
+                Datum::record(
+                    outputs.map(|output| (output.ty.oid, output.value.clone())).collect::<Vec<_>>(),
+                )
             }
-            return fields
-                .iter()
-                .zip(columns)
-                .map(|((ty, value), wanted)| self.host.coerce(value.clone(), *ty, *wanted))
-                .collect();
         }
-        if gives_row && !value.is_null() {
-            return Err(error(
-                sqlstate::DATATYPE_MISMATCH,
-                "cannot return non-composite value from function returning composite type",
-            ));
-        }
-        if gives_row {
-            return Ok(vec![Datum::Null; columns.len()]);
-        }
-        let wanted = columns.first().copied().unwrap_or(self.signature.result);
-        Ok(vec![self.host.coerce(value, given.oid, wanted)?])
+    }
+
+    /// Converts a returned value to the function's result type.
+    fn result_value(&self, value: Datum, given: SqlType) -> SqlResult<Datum> {
+        let result = self.signature.result;
+        let is_trigger = result.oid == oid::TRIGGER;
+        let is_row = self.signature.fields.is_some() || result.oid == oid::RECORD;
+        let problem = match (&value, &self.signature.fields) {
+            // The result of AFTER and statement triggers is ignored.
+            (Datum::Null, _) | (_, None) if is_trigger => return Ok(Datum::Null),
+            (Datum::Record(values), Some(fields)) if values.len() != fields.len() => {
+                if is_trigger {
+                    TRIGGER_MISMATCH
+                } else {
+                    "returned record type does not match expected record type"
+                }
+            }
+            (Datum::Record(values), Some(fields)) if is_trigger || result.oid == oid::RECORD => {
+                let values = values.iter().zip(fields).map(|((from, value), to)| {
+                    Ok((to.oid, self.host.coerce(value.clone(), *from, *to)?))
+                });
+                return Ok(Datum::record(values.collect::<SqlResult<Vec<_>>>()?));
+            }
+            _ if is_row && !matches!(value, Datum::Null | Datum::Record(_)) => {
+                "cannot return non-composite value from function returning composite type"
+            }
+            _ => return self.host.coerce(value, given.oid, result),
+        };
+        Err(error(sqlstate::DATATYPE_MISMATCH, problem))
     }
 
     pub(crate) fn return_next(&mut self, value: Option<&str>) -> SqlResult<()> {
-        self.require_set("RETURN NEXT")?;
         let row = match value {
-            None => self.output_row(),
+            None => self.output_value(),
             Some(text) => {
                 let (value, given) = self.evaluate(text)?;
-                self.result_row(value, given)?
+                self.result_value(value, given)?
             }
         };
         self.gather(row)
     }
 
-    fn require_set(&self, what: &str) -> SqlResult<()> {
+    pub(crate) fn require_set(&self, what: &str) -> SqlResult<()> {
         if self.signature.returns_set {
             return Ok(());
         }
@@ -100,7 +84,7 @@ impl Interpreter<'_> {
         ))
     }
 
-    fn gather(&mut self, row: Row) -> SqlResult<()> {
+    fn gather(&mut self, row: Datum) -> SqlResult<()> {
         if self.returned.len() >= MAXIMUM_RETURNED_ROWS {
             return Err(error(
                 "54000",
@@ -114,7 +98,17 @@ impl Interpreter<'_> {
     pub(crate) fn return_query(&mut self, source: &Source) -> SqlResult<()> {
         self.require_set("RETURN QUERY")?;
         let rows = self.source(source)?;
-        if rows.columns.len() != self.signature.columns.len() {
+        if rows.columns.is_empty() {
+            return Err(error(sqlstate::SYNTAX_ERROR, "query does not return tuples"));
+        }
+        let result = self.signature.result.oid;
+        // `None`: the query's only column is the result. Otherwise its columns are the result's fields.
+        let width = match (&self.signature.fields, rows.columns.as_slice()) {
+            (_, [(_, only)]) if only.oid == result => None,
+            (Some(fields), _) => Some(fields.len()),
+            (None, columns) => (result == oid::RECORD).then_some(columns.len()),
+        };
+        if rows.columns.len() != width.unwrap_or(1) {
             return Err(error(
                 sqlstate::DATATYPE_MISMATCH,
                 "structure of query does not match function result type",
@@ -122,18 +116,19 @@ impl Interpreter<'_> {
             .detail(format!(
                 "Number of returned columns ({}) does not match expected column count ({}).",
                 rows.columns.len(),
-                self.signature.columns.len()
+                width.unwrap_or(1)
             )));
         }
         let count = rows.rows.len() as u64;
-        for row in rows.rows {
-            let mut made = Vec::with_capacity(row.len());
-            for ((value, given), wanted) in
-                row.into_iter().zip(&rows.columns).zip(&self.signature.columns)
-            {
-                made.push(self.host.coerce(value, given.1.oid, *wanted)?);
-            }
-            self.gather(made)?;
+        for mut row in rows.rows {
+            let value = if width.is_some() {
+                let fields: Vec<_> =
+                    rows.columns.iter().map(|column| column.1.oid).zip(row).collect();
+                self.result_value(Datum::record(fields), SqlType::new(oid::RECORD))?
+            } else {
+                self.result_value(row.swap_remove(0), rows.columns[0].1)?
+            };
+            self.gather(value)?;
         }
         self.counted(count);
         Ok(())
@@ -154,7 +149,13 @@ impl Interpreter<'_> {
             for argument in &raise.arguments {
                 arguments.push(self.text_of(argument)?.unwrap_or_else(|| "<NULL>".to_owned()));
             }
-            message = Some(raise::fill(format, &arguments));
+            let read = raise
+                .format_literal
+                .as_ref()
+                .map(|literal| self.text_of(literal))
+                .transpose()?
+                .flatten();
+            message = Some(raise::fill(read.as_ref().unwrap_or(format), &arguments));
         }
         let mut options = Vec::new();
         for (name, expression) in &raise.options {
@@ -163,7 +164,7 @@ impl Interpreter<'_> {
             };
             options.push((name.clone(), value));
         }
-        let made = raise::made(raise, message, &options);
+        let made = raise::made(raise, message, &options)?;
         if made.fields().severity == types::Severity::Error {
             return Err(made);
         }
@@ -185,12 +186,14 @@ impl Interpreter<'_> {
                     ));
                 };
                 let fields = failure.fields();
+                let context =
+                    self.signature.frame.with_callers(fields.context.clone().unwrap_or_default());
                 let text = match item.as_str() {
                     "returned_sqlstate" => fields.sqlstate,
                     "message_text" => &fields.message,
                     "pg_exception_detail" => fields.detail.as_deref().unwrap_or_default(),
                     "pg_exception_hint" => fields.hint.as_deref().unwrap_or_default(),
-                    "pg_exception_context" => fields.context.as_deref().unwrap_or_default(),
+                    "pg_exception_context" => &context,
                     "column_name" => fields.column.as_deref().unwrap_or_default(),
                     "constraint_name" => fields.constraint.as_deref().unwrap_or_default(),
                     "pg_datatype_name" => fields.data_type.as_deref().unwrap_or_default(),
@@ -204,8 +207,8 @@ impl Interpreter<'_> {
                     "pg_routine_oid" => (Datum::Oid(self.signature.routine), oid::OID),
                     "row_count" => (Datum::Int8(self.row_count as i64), oid::INT8),
                     "pg_context" => {
-                        let here = self.with_context(error("00000", ""));
-                        let text = here.fields().context.clone().unwrap_or_default();
+                        let frame = &self.signature.frame;
+                        let text = frame.with_callers(frame.describe());
                         (Datum::Text(text.as_str().into()), oid::TEXT)
                     }
                     other => return Err(unknown_item(other)),

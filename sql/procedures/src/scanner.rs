@@ -47,7 +47,7 @@ fn blank_end(bytes: &[u8], at: usize) -> usize {
         return at + 1;
     }
     if bytes[at..].starts_with(b"--") {
-        let rest = bytes[at..].iter().position(|byte| *byte == b'\n');
+        let rest = bytes[at..].iter().position(|byte| matches!(byte, b'\n' | b'\r'));
         return rest.map_or(bytes.len(), |length| at + length);
     }
     if bytes[at..].starts_with(b"/*") {
@@ -132,8 +132,10 @@ pub fn scan(body: &str) -> Vec<Piece> {
         if blank == start {
             let raw = &body[start..end];
             let text = match (word, name) {
-                (true, _) => raw.to_lowercase(),
-                (false, true) => raw[1..raw.len().max(2) - 1].replace("\"\"", "\""),
+                (true, _) => raw.to_ascii_lowercase(),
+                (false, true) => {
+                    raw[1..].strip_suffix('"').unwrap_or(&raw[1..]).replace("\"\"", "\"")
+                }
                 _ => raw.to_owned(),
             };
             pieces.push(Piece { text, word, name, start, end, line });

@@ -1,5 +1,8 @@
 //! The statements of PL/pgSQL. Expressions and SQL stay text.
 
+/// The hidden variable that holds the operand of CASE.
+pub const CASE_OPERAND: &str = "case operand";
+
 /// A block with its variables and exception handlers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Block {
@@ -7,6 +10,18 @@ pub struct Block {
     pub declarations: Vec<Declaration>,
     pub body: Vec<Statement>,
     pub handlers: Vec<Handler>,
+    /// `#variable_conflict`; in the outermost block only.
+    pub variable_conflict: Option<crate::VariableConflict>,
+    /// Variables that hide others; in the outermost block only.
+    pub shadowing: Vec<String>,
+}
+
+/// A step from a variable to the part of it that is assigned.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Part {
+    Field(String),
+    Index(String),
+    Slice(Option<String>, Option<String>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -108,15 +123,16 @@ pub enum Kind {
     Assign {
         target: Vec<String>,
         /// `a[1][2] := …`.
-        subscripts: Vec<String>,
+        parts: Vec<Part>,
         value: String,
     },
     If {
         branches: Vec<(String, Vec<Statement>)>,
         otherwise: Vec<Statement>,
     },
-    /// Conditions are complete: those of a CASE with an operand compare with it.
+    /// With an operand, the conditions compare with the variable [`CASE_OPERAND`].
     Case {
+        operand: Option<String>,
         branches: Vec<(String, Vec<Statement>)>,
         otherwise: Option<Vec<Statement>>,
     },
@@ -167,7 +183,7 @@ pub enum Kind {
     },
     Foreach {
         label: Option<String>,
-        target: Vec<String>,
+        targets: Vec<Vec<String>>,
         /// Dimensions of what the target is given: 0 are elements.
         slice: usize,
         array: String,
@@ -183,6 +199,7 @@ pub enum Kind {
     ReturnNext(Option<String>),
     ReturnQuery(Source),
     Perform(String),
+    Call(String),
     Execute {
         source: Dynamic,
         into: Option<Destination>,
@@ -207,6 +224,8 @@ pub struct Raise {
     /// Lower case; `exception` if none was written.
     pub level: String,
     pub format: Option<String>,
+    /// The format as written, if it has escapes or continuation lines, which SQL has to read.
+    pub format_literal: Option<String>,
     pub arguments: Vec<String>,
     /// A condition's name or SQLSTATE.
     pub condition: Option<String>,
@@ -259,9 +278,15 @@ fn each<E>(statements: &[Statement], visit: Visit<'_, E>) -> Result<(), E> {
         match &statement.kind {
             Kind::Block(block) => block.each_text(visit)?,
             Kind::Null | Kind::Diagnostics { .. } | Kind::Close { .. } => {}
-            Kind::Assign { value, subscripts, .. } => {
+            Kind::Assign { value, parts, .. } => {
                 expressions.push(value);
-                expressions.extend(subscripts);
+                for part in parts {
+                    match part {
+                        Part::Field(_) => {}
+                        Part::Index(index) => expressions.push(index),
+                        Part::Slice(lower, upper) => expressions.extend(lower.iter().chain(upper)),
+                    }
+                }
             }
             Kind::Perform(value) => expressions.push(value),
             Kind::If { branches, otherwise } => {
@@ -269,7 +294,8 @@ fn each<E>(statements: &[Statement], visit: Visit<'_, E>) -> Result<(), E> {
                 bodies.extend(branches.iter().map(|branch| branch.1.as_slice()));
                 bodies.push(otherwise);
             }
-            Kind::Case { branches, otherwise } => {
+            Kind::Case { operand, branches, otherwise } => {
+                expressions.extend(operand);
                 expressions.extend(branches.iter().map(|branch| &branch.0));
                 bodies.extend(branches.iter().map(|branch| branch.1.as_slice()));
                 bodies.extend(otherwise.as_deref());
@@ -320,7 +346,7 @@ fn each<E>(statements: &[Statement], visit: Visit<'_, E>) -> Result<(), E> {
                 expressions.push(&source.text);
                 expressions.extend(&source.using);
             }
-            Kind::Sql { text, .. } => visit(Text::Statement(text), line)?,
+            Kind::Sql { text, .. } | Kind::Call(text) => visit(Text::Statement(text), line)?,
             Kind::Raise(raise) => {
                 expressions.extend(&raise.arguments);
                 expressions.extend(raise.options.iter().map(|option| &option.1));

@@ -1,10 +1,34 @@
 //! The variables of a call: how they are declared, found, read and assigned.
 
-use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
+use types::{Datum, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::host::Binding;
+use crate::host::{Binding, Shape};
 use crate::interpreter::{Interpreter, Variable, error};
-use crate::tree::Declaration;
+use crate::scanner::scan;
+use crate::tree::{Declaration, Part};
+
+impl Variable {
+    pub(crate) fn require_assignable(&self) -> SqlResult<()> {
+        if !self.constant {
+            return Ok(());
+        }
+        Err(error("22005", format!("variable \"{}\" is declared CONSTANT", self.name)))
+    }
+
+    /// The error for a record that has no row yet.
+    pub(crate) fn unassigned(&self) -> SqlError {
+        let message = format!("record \"{}\" is not assigned yet", self.name);
+        error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .detail("The tuple structure of a not-yet-assigned record is indeterminate.")
+    }
+
+    pub(crate) fn missing_field(&self, field: &str) -> SqlError {
+        error(
+            sqlstate::UNDEFINED_COLUMN,
+            format!("record \"{}\" has no field \"{field}\"", self.name),
+        )
+    }
+}
 
 impl Interpreter<'_> {
     pub(crate) fn push(
@@ -34,43 +58,56 @@ impl Interpreter<'_> {
         declaration: &Declaration,
         label: Option<&String>,
     ) -> SqlResult<()> {
-        self.place = (declaration.line, "during statement block local variable initialization");
+        self.signature
+            .frame
+            .move_to(declaration.line, "during statement block local variable initialization");
         if let Some(original) = &declaration.alias {
             return self.declare_alias(&declaration.name, original, label);
         }
-        let written = declaration.type_name.trim();
-        let of_variable = written
-            .strip_suffix("%TYPE")
-            .or_else(|| written.strip_suffix("%type"))
-            .and_then(|name| self.find(&[name.trim().to_lowercase()]));
-        let (ty, fields) = match of_variable {
-            Some((index, None)) => (self.variables[index].ty, self.variables[index].fields.clone()),
-            _ if written.eq_ignore_ascii_case("record") => (SqlType::new(oid::RECORD), None),
-            _ => {
-                let shape = self.host.type_named(written)?;
-                (shape.ty, shape.fields)
-            }
+        let Shape { ty, fields } = self.declared_type(&declaration.type_name)?;
+        let (value, given) = match &declaration.default {
+            None => (Datum::Null, SqlType::new(oid::UNKNOWN)),
+            Some(text) => self.evaluate(text)?,
         };
-        let value = match &declaration.default {
-            None => Datum::Null,
-            Some(text) => self.evaluate_as(text, ty)?,
-        };
-        if declaration.not_null && value.is_null() {
-            return Err(self.null_refused(&declaration.name));
-        }
         self.variables.push(Variable {
             name: declaration.name.clone(),
             qualifier: label.cloned(),
             ty,
             fields,
             is_record: ty.oid == oid::RECORD,
-            value,
+            value: Datum::Null,
             constant: declaration.constant,
             not_null: declaration.not_null,
             alias_of: None,
             cursor: declaration.cursor.clone(),
         });
-        Ok(())
+        self.store(self.variables.len() - 1, value, given)
+    }
+
+    /// Resolves a type name, `name%TYPE` or `name%ROWTYPE`.
+    pub(crate) fn declared_type(&self, written: &str) -> SqlResult<Shape> {
+        let pieces = scan(written);
+        let [name @ .., percent, attribute] = pieces.as_slice() else {
+            return self.host.type_named(written);
+        };
+        if percent.text == "%" && attribute.text == "rowtype" {
+            return self.host.type_named(&written[..percent.start]);
+        }
+        let parts = name.split(|piece| piece.text == ".");
+        let path: Vec<String> =
+            parts.map(|part| part.iter().map(|piece| piece.text.as_str()).collect()).collect();
+        match self.type_of(&path).filter(|_| percent.text == "%" && attribute.text == "type") {
+            Some(ty) => Ok(Shape { ty, fields: self.host.fields_of(ty) }),
+            None => self.host.type_named(written),
+        }
+    }
+
+    /// The type of a variable or of one of its fields.
+    pub(crate) fn type_of(&self, path: &[String]) -> Option<SqlType> {
+        let (index, fields) = self.find(path)?;
+        fields.iter().try_fold(self.variables[index].ty, |ty, name| {
+            Some(self.host.fields_of(ty)?.into_iter().find(|field| field.0 == *name)?.1)
+        })
     }
 
     fn declare_alias(
@@ -104,28 +141,28 @@ impl Interpreter<'_> {
         limits::check();
         let mut bindings = Vec::new();
         // `$1` is the first parameter of every statement, and so on.
-        for (place, argument) in self.variables[..self.arguments].iter().enumerate() {
+        let whole = |named: &Variable, variable: &Variable| Binding {
+            qualifiers: named.qualifier.iter().cloned().collect(),
+            bare: true,
+            name: named.name.clone(),
+            ty: variable.ty,
+            value: variable.value.clone(),
+        };
+        bindings.extend(
+            self.variables[..self.arguments].iter().map(|argument| whole(argument, argument)),
+        );
+        if bindings.iter().all(|argument| argument.name != "found") {
             bindings.push(Binding {
-                qualifiers: Vec::new(),
-                bare: false,
-                name: format!("${}", place + 1),
-                ty: argument.ty,
-                value: argument.value.clone(),
-            });
-        }
-        let internal = [("found", oid::BOOL, Datum::Bool(self.found))];
-        for (name, ty, value) in internal {
-            bindings.push(Binding {
-                qualifiers: Vec::new(),
+                qualifiers: vec![self.signature.name.clone()],
                 bare: true,
-                name: name.to_owned(),
-                ty: SqlType::new(ty),
-                value,
+                name: "found".to_owned(),
+                ty: SqlType::new(oid::BOOL),
+                value: Datum::Bool(self.found),
             });
         }
-        for named in &self.variables {
+        for (position, named) in self.variables.iter().enumerate() {
             let variable = named.alias_of.map_or(named, |original| &self.variables[original]);
-            let qualifiers: Vec<String> = named.qualifier.iter().cloned().collect();
+
             if let Some(fields) = &variable.fields {
                 for (index, (name, ty)) in fields.iter().enumerate() {
                     let value = match &variable.value {
@@ -143,45 +180,34 @@ impl Interpreter<'_> {
                     });
                 }
             }
-            bindings.push(Binding {
-                qualifiers,
-                bare: true,
-                name: named.name.clone(),
-                ty: variable.ty,
-                value: variable.value.clone(),
-            });
+            if position >= self.arguments {
+                bindings.push(whole(named, variable));
+            }
         }
         bindings
     }
 
-    /// A variable, or a field of one.
-    pub(crate) fn find(&self, path: &[String]) -> Option<(usize, Option<usize>)> {
-        let original = |index: usize| self.variables[index].alias_of.unwrap_or(index);
-        let named =
-            |name: &str| self.variables.iter().rposition(|known| known.name == name).map(original);
-        match path {
-            [name] => match name.strip_prefix('$').and_then(|number| number.parse().ok()) {
-                Some(number) => {
-                    let place = usize::checked_sub(number, 1)?;
-                    (place < self.arguments).then_some((place, None))
-                }
-                None => named(name).map(|index| (index, None)),
-            },
-            [first, second] => {
-                let field = named(first).and_then(|index| {
-                    let fields = self.variables[index].fields.as_ref()?;
-                    let field = fields.iter().position(|field| field.0 == *second)?;
-                    Some((index, Some(field)))
-                });
-                field.or_else(|| {
-                    let index = self.variables.iter().rposition(|known| {
-                        known.name == *second && known.qualifier.as_ref() == Some(first)
-                    })?;
-                    Some((original(index), None))
-                })
-            }
-            _ => None,
+    /// The variable that a dotted name starts with, and the field names after it.
+    pub(crate) fn find<'p>(&self, path: &'p [String]) -> Option<(usize, &'p [String])> {
+        let (first, rest) = path.split_first()?;
+        if let Some(number @ 1..) =
+            first.strip_prefix('$').and_then(|number| number.parse::<usize>().ok())
+        {
+            return (number <= self.arguments).then_some((number - 1, rest));
         }
+        self.variables.iter().enumerate().rev().find_map(|(index, named)| {
+            let index = named.alias_of.unwrap_or(index);
+            if named.name == *first && (rest.is_empty() || self.is_row(index)) {
+                return Some((index, rest));
+            }
+            let (second, rest) = rest.split_first()?;
+            (named.name == *second && named.qualifier.as_ref() == Some(first))
+                .then_some((index, rest))
+        })
+    }
+
+    fn is_row(&self, index: usize) -> bool {
+        self.variables[index].is_record || self.variables[index].fields.is_some()
     }
 
     pub(crate) fn assign(
@@ -190,48 +216,101 @@ impl Interpreter<'_> {
         value: Datum,
         given: SqlType,
     ) -> SqlResult<()> {
-        let Some((index, field)) = self.find(path) else {
-            let name = path.join(".");
-            return Err(match path {
-                [record, field] if self.find(std::slice::from_ref(record)).is_some() => error(
-                    sqlstate::UNDEFINED_COLUMN,
-                    format!("record \"{record}\" has no field \"{field}\""),
-                ),
-                _ => error(sqlstate::SYNTAX_ERROR, format!("\"{name}\" is not a known variable")),
-            });
-        };
-        let variable = &self.variables[index];
-        if variable.constant {
-            return Err(error(
-                "22005",
-                format!("variable \"{}\" is declared CONSTANT", variable.name),
-            ));
-        }
-        let Some(field) = field else {
-            let ty = variable.ty;
-            let value = match variable.is_record {
-                true => value,
-                false => self.host.coerce(value, given.oid, ty)?,
-            };
-            if variable.not_null && value.is_null() {
-                return Err(self.null_refused(&variable.name));
+        self.assign_part(path, &[], value, given)
+    }
+
+    pub(crate) fn assign_part(
+        &mut self,
+        path: &[String],
+        parts: &[Part],
+        value: Datum,
+        given: SqlType,
+    ) -> SqlResult<()> {
+        let Some((index, names)) = self.find(path) else {
+            if path != ["found"] {
+                return Err(error(
+                    sqlstate::SYNTAX_ERROR,
+                    format!("\"{}\" is not a known variable", path.join(".")),
+                ));
             }
-            if variable.is_record {
-                let fields = self.host.fields_of(given.oid).or_else(|| nameless_fields(&value));
-                self.variables[index].fields = fields;
-            }
-            self.variables[index].value = value;
+            let found =
+                self.replaced(&Datum::Null, SqlType::new(oid::BOOL), parts, (value, given))?;
+            self.found = matches!(found, Datum::Bool(true));
             return Ok(());
         };
-        let fields = variable.fields.clone().unwrap_or_default();
-        let value = self.host.coerce(value, given.oid, fields[field].1)?;
-        let mut values: Vec<(Oid, Datum)> = match &variable.value {
-            Datum::Record(values) => values.to_vec(),
-            _ => fields.iter().map(|(_, ty)| (ty.oid, Datum::Null)).collect(),
+        let variable = &self.variables[index];
+        variable.require_assignable()?;
+        let parts: Vec<Part> =
+            names.iter().cloned().map(Part::Field).chain(parts.iter().cloned()).collect();
+        let changed = match parts.as_slice() {
+            [] => return self.store(index, value, given),
+            [Part::Field(name), rest @ ..] => {
+                let fields = variable.fields.as_ref().ok_or_else(|| variable.unassigned())?;
+                let position = fields
+                    .iter()
+                    .position(|field| field.0 == *name)
+                    .ok_or_else(|| variable.missing_field(name))?;
+                let row =
+                    self.with_field(&variable.value, fields, position, rest, (value, given))?;
+                self.host.coerce(row, self.host.base_type(variable.ty).oid, variable.ty)?
+            }
+            parts => self.replaced(&variable.value, variable.ty, parts, (value, given))?,
         };
-        values[field].1 = value;
-        self.variables[index].value = Datum::record(values);
+        self.variables[index].value = changed;
         Ok(())
+    }
+
+    /// Sets a whole variable. A record takes the type of its new value.
+    fn store(&mut self, index: usize, value: Datum, given: SqlType) -> SqlResult<()> {
+        if self.variables[index].not_null && value.is_null() {
+            return Err(self.null_refused(&self.variables[index].name));
+        }
+        let variable = &mut self.variables[index];
+        if !variable.is_record {
+            variable.value = self.host.coerce(value, given.oid, variable.ty)?;
+            return Ok(());
+        }
+        (variable.ty, variable.fields) = match (self.host.fields_of(given), nameless_fields(&value))
+        {
+            (Some(fields), _) => (given, Some(fields)),
+            (None, Some(fields)) => (self.host.record_type(&fields), Some(fields)),
+            (None, None) if value.is_null() => (SqlType::new(oid::RECORD), None),
+            (None, None) => {
+                let message = "cannot assign non-composite value to a record variable";
+                return Err(error(sqlstate::DATATYPE_MISMATCH, message));
+            }
+        };
+        variable.value = value;
+        Ok(())
+    }
+
+    /// FOREACH: several targets take the fields of a composite element.
+    pub(crate) fn assign_element(
+        &mut self,
+        targets: &[Vec<String>],
+        value: Datum,
+        given: SqlType,
+    ) -> SqlResult<()> {
+        match (targets, &value) {
+            ([target], _) => self.assign(target, value, given),
+            (_, Datum::Null) => self.assign_row(targets, &[], None),
+            (_, Datum::Record(fields)) => {
+                let row = fields.iter().map(|field| field.1.clone()).collect();
+                self.assign_row(targets, &nameless_fields(&value).unwrap_or_default(), Some(row))
+            }
+            _ => Err(error(
+                sqlstate::DATATYPE_MISMATCH,
+                "cannot assign non-composite value to a row variable",
+            )),
+        }
+    }
+
+    fn check_width(&self, columns: usize, targets: usize) -> SqlResult<()> {
+        if columns == targets || columns == 0 {
+            return Ok(());
+        }
+        let message = "number of source and target fields in assignment does not match";
+        self.extra_check("strict_multi_assignment", error(sqlstate::DATATYPE_MISMATCH, message))
     }
 
     /// Puts a row into targets: one record or row variable, or as many variables as there are columns.
@@ -243,25 +322,27 @@ impl Interpreter<'_> {
     ) -> SqlResult<()> {
         let row = row.unwrap_or_else(|| vec![Datum::Null; columns.len()]);
         if let [target] = targets
-            && let Some((index, None)) = self.find(target)
-            && (self.variables[index].is_record || self.variables[index].fields.is_some())
+            && let Some((index, [])) = self.find(target)
+            && self.is_row(index)
         {
-            if self.variables[index].is_record {
-                let values = columns.iter().map(|column| column.1.oid).zip(row).collect();
-                self.variables[index].fields = Some(columns.to_vec());
-                self.variables[index].value = Datum::Record(values);
-                return Ok(());
+            let value = Datum::record(
+                columns.iter().map(|column| column.1.oid).zip(row).collect::<Vec<_>>(),
+            );
+            let variable = &mut self.variables[index];
+            variable.require_assignable()?;
+            if !variable.is_record {
+                let width = variable.fields.as_ref().map_or(0, Vec::len);
+                self.check_width(columns.len(), width)?;
+                return self.store(index, value, SqlType::new(oid::RECORD));
             }
-            let fields = self.variables[index].fields.clone().unwrap_or_default();
-            let mut values = Vec::new();
-            for (position, (_, ty)) in fields.iter().enumerate() {
-                let value = row.get(position).cloned().unwrap_or_default();
-                let given = columns.get(position).map_or(ty.oid, |column| column.1.oid);
-                values.push((ty.oid, self.host.coerce(value, given, *ty)?));
+            if variable.fields.as_deref() != Some(columns) {
+                (variable.ty, variable.fields) =
+                    (self.host.record_type(columns), Some(columns.to_vec()));
             }
-            self.variables[index].value = Datum::record(values);
+            variable.value = value;
             return Ok(());
         }
+        self.check_width(columns.len(), targets.len())?;
         for (position, target) in targets.iter().enumerate() {
             let value = row.get(position).cloned().unwrap_or_default();
             let given = columns.get(position).map_or(SqlType::new(oid::UNKNOWN), |c| c.1);
@@ -272,7 +353,7 @@ impl Interpreter<'_> {
 }
 
 /// A row of no type that has a name has the fields `f1`, `f2` and so on.
-fn nameless_fields(value: &Datum) -> Option<Vec<(String, SqlType)>> {
+pub(crate) fn nameless_fields(value: &Datum) -> Option<Vec<(String, SqlType)>> {
     let Datum::Record(values) = value else { return None };
     let named = values.iter().zip(1..);
     let text_of = |ty| if ty == oid::UNKNOWN { oid::TEXT } else { ty };

@@ -27,6 +27,8 @@ pub fn row_type(relation: &Relation) -> Arc<UserType> {
         comment: None,
         grants: None,
         collations: Vec::new(),
+        unvalidated: Vec::new(),
+        part_comments: Vec::new(),
     })
 }
 

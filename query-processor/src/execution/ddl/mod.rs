@@ -1,5 +1,6 @@
 //! Applies evaluated DDL to a transaction: catalog writes, conflict checks and work on rows.
 
+mod composites;
 pub(crate) mod conflicts;
 pub(crate) mod context;
 pub(crate) mod conversion;

@@ -105,6 +105,7 @@ pub fn perform(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResul
             .filter(|relation| relation.kind == catalog::RelationKind::MaterializedView),
         // A rewrite switches roles itself. A domain's check is not chosen by the owners of the tables that use it.
         Work::Rewrite { .. }
+        | Work::RewriteComposites { .. }
         | Work::ValidateDomain { .. }
         | Work::SetSequence { .. }
         | Work::FillDatabase { .. }
@@ -123,7 +124,10 @@ fn perform_as(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResult
     match work {
         Work::Populate { table, query } => return populate(environment, *table, query).map(Some),
         Work::BuildIndex { table, index } => build_index(environment, *table, *index),
-        Work::Rewrite { old, table, columns } => rewrite(environment, old, *table, columns),
+        Work::Rewrite { old, table, columns } => rewrite(environment, old, *table, columns, None),
+        Work::RewriteComposites { old, sources } => {
+            rewrite(environment, old, old.oid, &[], Some(sources))
+        }
         Work::ValidateCheck { table, constraint } => {
             validate_check(environment, *table, *constraint)
         }
@@ -237,6 +241,7 @@ fn rewrite(
     old: &Relation,
     table: Oid,
     columns: &[Option<String>],
+    composites: Option<&definition::FieldSources>,
 ) -> SqlResult<()> {
     let old = &Arc::new(old.clone());
     let new = relation(environment, table)?;
@@ -248,8 +253,20 @@ fn rewrite(
             let target = owner.target(table)?;
             let copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
             each_row(environment, old, |stored| {
-                let rows =
-                    stored.iter().map(|row| conversion.convert(&row.key, &row.value, environment));
+                let rows = stored.iter().map(|row| {
+                    let (id, mut row) = conversion.convert(&row.key, &row.value, environment)?;
+                    if let Some(sources) = composites {
+                        for (value, column) in row.iter_mut().zip(&new.columns) {
+                            super::composites::convert(
+                                &environment.catalog,
+                                sources,
+                                column.type_oid,
+                                value,
+                            )?;
+                        }
+                    }
+                    Ok((id, row))
+                });
                 copier.insert(rows.collect::<SqlResult<_>>()?)
             })
         })
@@ -441,7 +458,7 @@ fn validate_domain(
         "SELECT 1 FROM (SELECT {} AS value FROM {}) AS v WHERE NOT ({}) LIMIT 1",
         catalog::quote_identifier(&column.name),
         qualified(environment, &relation),
-        check.unwrap_or("value IS NOT NULL"),
+        check.unwrap_or("pg_catalog.num_nulls(value) = 0"),
     );
     if query_all(environment, &text)?.is_empty() {
         return Ok(());

@@ -3,15 +3,21 @@
 //! A volatile function sees what the transaction has written up to now, and what it writes joins the transaction with
 //! each of its statements. A stable or immutable one may not write, and sees what its caller's statement sees.
 
+mod builtin_triggers;
+pub(crate) mod caller;
+mod conversions;
 pub(crate) mod session_requests;
+mod sql_functions;
 pub(crate) mod statements;
 pub(crate) mod triggers;
+mod utility;
 
 use std::sync::Arc;
 
 use catalog::Routine;
 use functions::RoutineCall;
-use procedures::{Argument, Binding, Host, Interpreter, Returns, Rows, Signature, Surroundings};
+use functions::type_catalog::{is_polymorphic, name_of};
+use procedures::{Argument, Interpreter, Returns, Signature, Surroundings, VariableConflict};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::{StatementEnvironment, StatementScope};
@@ -26,12 +32,13 @@ pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()
     let block = procedures::compile(body, &surroundings)?;
     let mut inner = environment.for_routine(None);
     inner.may_commit = environment.may_commit;
-    let call = Call::new(Arc::new(inner), true, true);
+    let frame = inner.push_frame("inline_code_block".to_owned());
+    let call = Call::for_block(inner, true, &block);
     let signature = Signature {
         name: String::new(),
-        described: "PL/pgSQL function inline_code_block".to_owned(),
+        frame,
         result: SqlType::new(oid::VOID),
-        columns: vec![SqlType::new(oid::VOID)],
+        fields: None,
         returns_set: false,
         procedure: false,
         routine: 0,
@@ -72,50 +79,73 @@ fn execute(
     declared: &Routine,
     called: &RoutineCall<'_>,
 ) -> SqlResult<Vec<Row>> {
-    let is_sql = declared.language == "sql";
     let role = declared.security_definer.then_some(declared.owner);
     let _settings = Settled::new(environment, declared)?;
-    let routine = &bound(declared, called);
+    let routine = &bound(environment, declared, called)?;
     let mut inner = environment.for_routine(role);
     inner.may_commit = environment.may_commit
         && declared.procedure
         && !declared.security_definer
         && declared.settings.is_empty();
-    let inner = Arc::new(inner);
-    let definition = catalog::routines::definition(&inner.catalog, routine);
-    let columns: Vec<SqlType> = match definition.columns {
-        [] if routine.result == oid::RECORD && !called.columns.is_empty() => {
-            called.columns.to_vec()
-        }
-        [] => vec![SqlType::new(routine.result)],
-        columns => columns.iter().map(|column| SqlType::new(column.1)).collect(),
+    // A column definition list, or the OUT parameters of a function in FROM.
+    let wants_fields = match called.columns {
+        [] => false,
+        [only] => only.oid != routine.result,
+        _ => true,
     };
-    let call = Call::new(inner, routine.volatility == 'v', !is_sql);
-    if is_sql {
-        return run_sql(&call, routine, &columns, definition.gives_row(), called.arguments);
+    let fields: Option<Vec<SqlType>> = match routine.outputs().count() {
+        _ if routine.result != oid::RECORD => fields_of(environment, routine.result)
+            .map(|fields| fields.into_iter().map(|field| field.1).collect()),
+        0 | 1 => wants_fields.then(|| called.columns.to_vec()),
+        _ => Some(routine.outputs().map(|output| SqlType::new(output.type_oid)).collect()),
+    };
+    let mut values = if routine.language == "sql" {
+        let call =
+            Call::new(Arc::new(inner), routine.volatility == 'v', VariableConflict::UseColumn);
+        sql_functions::run(&call, routine, fields.as_deref(), called.arguments)?
+    } else {
+        run_plpgsql(inner, declared, routine, fields, called.arguments)?
+    };
+    if !routine.returns_set {
+        values.resize(1, Datum::Null);
     }
-    let types: Vec<String> = routine
-        .input_types()
-        .iter()
-        .map(|ty| functions::type_catalog::name_of(&*environment.catalog, *ty))
-        .collect();
+    let row = |value| match value {
+        Datum::Record(fields) if wants_fields => {
+            fields.iter().map(|field| field.1.clone()).collect()
+        }
+        _ if wants_fields => vec![Datum::Null; called.columns.len()],
+        value => vec![value],
+    };
+    Ok(values.into_iter().map(row).collect())
+}
+
+/// `routine` is `declared` with the types of this call.
+fn run_plpgsql(
+    mut environment: StatementEnvironment,
+    declared: &Routine,
+    routine: &Routine,
+    fields: Option<Vec<SqlType>>,
+    arguments: &[Datum],
+) -> SqlResult<Vec<Datum>> {
+    let types: Vec<String> =
+        declared.inputs().map(|input| name_of(&*environment.catalog, input.type_oid)).collect();
     let signature = Signature {
         name: routine.name.clone(),
-        described: format!("PL/pgSQL function {}({})", routine.name, types.join(",")),
+        frame: environment.push_frame(format!("{}({})", routine.name, types.join(","))),
         result: SqlType::new(routine.result),
-        columns,
+        fields,
         returns_set: routine.returns_set,
         procedure: routine.procedure,
         routine: routine.oid,
     };
-    let mut given = called.arguments.iter();
-    let declared = routine
+    let mut given = arguments.iter();
+    let arguments = routine
         .arguments
         .iter()
         .map(|argument| Argument {
             name: argument.name.clone(),
             ty: SqlType::new(argument.type_oid),
-            fields: fields_of(environment, argument.type_oid),
+            fields: fields_of(&environment, argument.type_oid),
             value: match argument.mode {
                 't' => Datum::Null,
                 'o' => {
@@ -129,7 +159,12 @@ fn execute(
         })
         .collect();
     let block = parsed(&routine.body)?;
-    Interpreter::new(&call, &signature, declared).run(&block)
+    let call = Call::for_block(environment, routine.volatility == 'v', &block);
+    let mut interpreter = Interpreter::new(&call, &signature, arguments);
+    if is_polymorphic(declared.result) {
+        interpreter.declare_result();
+    }
+    interpreter.run(&block)
 }
 
 /// The statements of a function's body. Places in it are none in the client's statement.
@@ -141,38 +176,25 @@ pub fn parsed(body: &str) -> SqlResult<procedures::Block> {
     })
 }
 
-/// The fields of a composite value as columns.
-fn spread(row: Row, columns: usize) -> Row {
-    match row.into_iter().next() {
-        Some(Datum::Record(fields)) => fields.iter().map(|field| field.1.clone()).collect(),
-        _ => vec![Datum::Null; columns],
-    }
-}
-
 /// The routine with the types of this call in place of polymorphic ones.
-fn bound(routine: &Routine, called: &RoutineCall<'_>) -> Routine {
+fn bound(
+    environment: &StatementEnvironment,
+    routine: &Routine,
+    called: &RoutineCall<'_>,
+) -> SqlResult<Routine> {
+    let given = routine
+        .arguments
+        .iter()
+        .filter(|argument| routine.procedure || !matches!(argument.mode, 'o' | 't'));
+    let declared: Vec<Oid> = given.map(|argument| argument.type_oid).collect();
+    let bindings =
+        functions::polymorphism::bind(environment, called.argument_types, &declared, true)?;
     let mut routine = routine.clone();
-    let is_open = functions::type_catalog::is_polymorphic;
-    let types = called.argument_types.iter();
-    let inputs =
-        routine.arguments.iter_mut().filter(|argument| !matches!(argument.mode, 'o' | 't'));
-    for (argument, ty) in inputs.zip(types) {
-        if is_open(argument.type_oid) {
-            argument.type_oid = *ty;
-        }
+    let types = routine.arguments.iter_mut().map(|argument| &mut argument.type_oid);
+    for ty in types.chain([&mut routine.result]) {
+        *ty = bindings.resolve(environment, *ty)?;
     }
-    if is_open(routine.result) {
-        routine.result = match called.columns {
-            [only] => only.oid,
-            _ => called.result,
-        };
-        let result = routine.result;
-        let outputs = routine.arguments.iter_mut().filter(|argument| argument.mode == 'o');
-        for argument in outputs.filter(|argument| is_open(argument.type_oid)) {
-            argument.type_oid = result;
-        }
-    }
-    routine
+    Ok(routine)
 }
 
 /// The settings of a function's SET clauses, in force while this lives.
@@ -186,7 +208,9 @@ impl<'a> Settled<'a> {
         let session = &*environment.session;
         let mut settled = Settled { session, before: Vec::new() };
         for (name, value) in &routine.settings {
-            let superuser = session.is_superuser();
+            let superuser = environment.is_superuser()
+                || routine.security_definer
+                    && catalog::privileges::is_superuser(&environment.catalog, routine.owner);
             let value = session.with_settings(|settings| settings.completed(name, value));
             let (name, value) = crate::settings::Settings::check(name, &value, superuser)?;
             let before = session.put_setting(&name, Some(value));
@@ -204,90 +228,12 @@ impl Drop for Settled<'_> {
     }
 }
 
-/// The statements of a SQL function; the last one's rows are its result.
-fn run_sql(
-    call: &Call,
-    routine: &Routine,
-    columns: &[SqlType],
-    gives_row: bool,
-    arguments: &[Datum],
-) -> SqlResult<Vec<Row>> {
-    let given = routine.arguments.iter().filter(|argument| match argument.mode {
-        'o' => routine.procedure,
-        mode => mode != 't',
-    });
-    let bindings: Vec<Binding> = given
-        .zip(arguments)
-        .filter(|(argument, _)| argument.mode != 'o')
-        .map(|(argument, value)| Binding {
-            qualifiers: vec![routine.name.clone()],
-            bare: !argument.name.is_empty(),
-            name: argument.name.clone(),
-            ty: SqlType::new(argument.type_oid),
-            value: value.clone(),
-        })
-        .collect();
-    let parsed = syntax::parse(&routine.body)
-        .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
-    let mut last = Rows::default();
-    for (index, statement) in parsed.iter().enumerate() {
-        let operation =
-            if routine.returns_set || index + 1 < parsed.len() { usize::MAX } else { 1 };
-        let text = &routine.body[statement.text_range.clone()];
-        last = call.query(text, &bindings, operation).map_err(|failure| {
-            let own = format!("SQL function \"{}\" statement {}", routine.name, index + 1);
-            let context = match &failure.fields().context {
-                Some(inner) => format!("{inner}\n{own}"),
-                None => own,
-            };
-            failure.context(context)
-        })?;
-    }
-    if routine.result == oid::VOID {
-        return Ok(vec![vec![Datum::Null]]);
-    }
-    if let [only] = columns
-        && only.oid == oid::RECORD
-        && last.columns.first().is_none_or(|first| first.1.oid != oid::RECORD)
-    {
-        let row = |row: Row| {
-            let fields = last.columns.iter().map(|column| column.1.oid).zip(row);
-            vec![Datum::record(fields.collect::<Vec<_>>())]
-        };
-        return Ok(last.rows.into_iter().map(row).collect());
-    }
-    if let [(_, given)] = last.columns.as_slice()
-        && given.oid == routine.result
-        && gives_row
-    {
-        // One value of the composite type itself.
-        return Ok(last.rows.into_iter().map(|row| spread(row, columns.len())).collect());
-    }
-    if last.columns.len() != columns.len() {
-        let name = functions::type_catalog::name_of(&*call.environment().catalog, routine.result);
-        return Err(SqlError::new(
-            "42P13",
-            format!("return type mismatch in function declared to return {name}"),
-        ));
-    }
-    let mut rows = Vec::with_capacity(last.rows.len());
-    for row in last.rows {
-        let mut made = Vec::with_capacity(row.len());
-        for ((value, given), operation) in row.into_iter().zip(&last.columns).zip(columns) {
-            made.push(call.coerce(value, given.1.oid, *operation)?);
-        }
-        rows.push(made);
-    }
-    Ok(rows)
-}
-
 impl StatementEnvironment {
     /// The surroundings of a function's statements: this transaction, and the role it runs as.
     pub fn for_routine(&self, role: Option<Oid>) -> StatementEnvironment {
         let mut inner = self.again();
-        inner.current_role = role.unwrap_or(self.current_role);
-        if let Some(role) = role.and_then(|role| self.catalog.role(role)) {
-            inner.current_role_name = Arc::from(role.name.as_str());
+        if let Some(role) = role {
+            inner.fix_role(role);
         }
         inner.routine_depth = self.routine_depth + 1;
         inner.may_commit = false;
@@ -325,8 +271,7 @@ impl StatementEnvironment {
         inner.deadline = self.deadline;
         inner.transaction_timeout = self.transaction_timeout;
         inner.statement_time = self.statement_time;
-        inner.current_role = self.current_role;
-        inner.current_role_name = Arc::clone(&self.current_role_name);
+        inner.inherit_caller(self);
         inner.routine_depth = self.routine_depth;
         inner.trigger_depth = self.trigger_depth;
         inner.transitions.clone_from(&self.transitions);

@@ -32,6 +32,7 @@ pub struct Changed {
 pub enum Operation {
     Run {
         statement: Arc<Statement>,
+        text: Arc<str>,
         role: (Oid, Arc<str>),
     },
     Open(procedures::NewCursor),
@@ -64,7 +65,7 @@ pub fn channel() -> (Requester, Requests) {
     mpsc::channel(1)
 }
 
-/// Called on the function's thread. Only cursors answer with rows; OPEN with its name as their only column.
+/// Called on the function's thread. OPEN answers with the cursor's name as its only column.
 pub fn ask(environment: &StatementEnvironment, operation: Operation) -> SqlResult<Rows> {
     let gone = || {
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
@@ -101,13 +102,16 @@ pub fn check(statement: &Statement) -> SqlResult<()> {
         ))
     };
     match statement {
-        Statement::Set(set) if matches!(set.name.as_str(), "role" | "session_authorization") => {
-            Err(SqlError::new(
-                sqlstate::FEATURE_NOT_SUPPORTED,
-                format!("parameter \"{}\" cannot be set in functions", set.name),
-            ))
-        }
-        Statement::Set(_)
+        Statement::Vacuum(analyze) if !analyze.vacuum => Ok(()),
+        Statement::Discard(syntax::ast::DiscardTarget::All) => refused("DISCARD ALL"),
+        Statement::Discard(_)
+        | Statement::Show(_)
+        | Statement::Do(_)
+        | Statement::Declare(_)
+        | Statement::Fetch(_)
+        | Statement::Close(_)
+        | Statement::Deallocate(_)
+        | Statement::Set(_)
         | Statement::SetConstraints(_)
         | Statement::Listen(_)
         | Statement::Unlisten(_)

@@ -7,16 +7,20 @@ use executor::{Environment, Execution};
 use functions::{EvalContext, input_output};
 use parking_lot::Mutex;
 use planner::bind::Variable;
+use planner::expression::Expr;
 use planner::plan::StatementKind;
-use procedures::{Binding, Direction, Host, NewCursor, Rows, Shape};
-use syntax::ast::{self, FetchDirection, Statement, Transaction as Control};
-use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
+use procedures::{
+    Binding, Command, Direction, Host, NewCursor, Rows, Shape, SliceBounds, VariableConflict,
+};
+use syntax::ast::{self, FetchDirection, Statement};
+use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 
 use crate::execution::current_of::with_keys;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::prepared::is_planned;
 use crate::execution::routines::session_requests;
+use crate::transaction::nesting::Suspension;
 
 /// Bytes of the rows that one statement hands to its function.
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
@@ -25,12 +29,18 @@ const MAXIMUM_PLANS: usize = 1_000;
 /// Rows taken from a statement at a time.
 const BATCH_ROWS: usize = 1_000;
 
+/// Assignment casts by source and target type.
+type Casts = HashMap<(Oid, SqlType), Option<Arc<Expr>>>;
+
 /// The statements of one call.
 pub struct Call {
-    environment: Mutex<Arc<StatementEnvironment>>,
+    /// With the settings epoch at which it was created.
+    environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     volatile: bool,
-    /// In PL/pgSQL, a column named like a variable is a conflict; in SQL, the column is meant.
-    conflicts: bool,
+    conflicts: VariableConflict,
+    /// The caller's statement, from the first time that the function needs one of its own.
+    suspended: Mutex<Option<Suspension>>,
+    pub(super) casts: Mutex<Casts>,
     plans: Mutex<HashMap<String, Arc<planner::plan::Statement>>>,
     marks: Mutex<Vec<Place>>,
 }
@@ -48,46 +58,79 @@ pub fn refused(what: &str) -> SqlError {
 }
 
 impl Call {
-    pub fn new(environment: Arc<StatementEnvironment>, volatile: bool, conflicts: bool) -> Call {
-        let environment = Mutex::new(environment);
-        Call { environment, volatile, conflicts, plans: Mutex::default(), marks: Mutex::default() }
+    pub fn new(
+        environment: Arc<StatementEnvironment>,
+        volatile: bool,
+        conflicts: VariableConflict,
+    ) -> Call {
+        let epoch = environment.session.settings_epoch();
+        Call {
+            environment: Mutex::new((environment, epoch)),
+            volatile,
+            conflicts,
+            suspended: Mutex::default(),
+            casts: Mutex::default(),
+            plans: Mutex::default(),
+            marks: Mutex::default(),
+        }
     }
 
-    /// The surroundings of the next statement: those of now, if statements of functions changed them.
+    pub fn for_block(
+        environment: StatementEnvironment,
+        volatile: bool,
+        block: &procedures::Block,
+    ) -> Call {
+        let conflicts = block.variable_conflict.or_else(|| {
+            environment.session.with_settings(|settings| {
+                VariableConflict::named(settings.get("plpgsql.variable_conflict")?)
+            })
+        });
+        Call::new(Arc::new(environment), volatile, conflicts.unwrap_or(VariableConflict::Error))
+    }
+
+    /// The environment of the next statement, with the current catalog, transaction and settings.
     pub fn environment(&self) -> Arc<StatementEnvironment> {
-        let mut environment = self.environment.lock();
-        if environment.session.change_epoch() != environment.change_epoch {
-            let fresh = environment.again();
+        let (environment, settings_epoch) = &mut *self.environment.lock();
+        let epochs = (environment.session.change_epoch(), environment.session.settings_epoch());
+        if epochs != (environment.change_epoch, *settings_epoch) {
             self.plans.lock().clear();
-            *environment = Arc::new(fresh);
+            self.casts.lock().clear();
+            (*environment, *settings_epoch) = (Arc::new(environment.again()), epochs.1);
         }
-        Arc::clone(&environment)
+        Arc::clone(environment)
     }
 
-    /// A statement that only the session can run.
-    fn utility(&self, statement: Statement) -> SqlResult<Rows> {
-        session_requests::check(&statement)?;
+    pub(super) fn is_volatile(&self) -> bool {
+        self.volatile
+    }
+
+    pub(super) fn has_subtransaction(&self) -> bool {
+        !self.marks.lock().is_empty()
+    }
+
+    /// Starts a statement that sees all writes so far.
+    pub(super) fn begin_statement(&self) -> Arc<StatementEnvironment> {
         let environment = self.environment();
-        if !self.volatile {
-            let what = "utility statements are not allowed in a non-volatile function";
-            return Err(refused(what));
-        }
-        if let Statement::Transaction(control) = &statement {
-            let word =
-                if matches!(control, Control::Commit { .. }) { "commit" } else { "roll back" };
-            let invalid = |message: &str| Err(SqlError::new("2D000", message));
-            if !environment.may_commit {
-                return invalid("invalid transaction termination");
+        match &mut *self.suspended.lock() {
+            Some(caller) if caller.is_in(&environment.transaction) => {
+                environment.transaction.finish_statement()
             }
-            if !self.marks.lock().is_empty() {
-                return invalid(&format!("cannot {word} while a subtransaction is active"));
-            }
+            suspended => *suspended = Some(environment.transaction.suspend_statement()),
         }
-        environment.transaction.finish_statement();
-        let role = (environment.current_role, Arc::clone(&environment.current_role_name));
-        let operation = session_requests::Operation::Run { statement: Arc::new(statement), role };
-        session_requests::ask(&environment, operation)?;
-        Ok(Rows::default())
+        environment
+    }
+
+    /// A CALL or DO under an exception handler cannot end the transaction.
+    pub(super) fn for_nested_call(
+        &self,
+        environment: Arc<StatementEnvironment>,
+    ) -> Arc<StatementEnvironment> {
+        if !self.has_subtransaction() {
+            return environment;
+        }
+        let mut atomic = environment.again();
+        atomic.may_commit = false;
+        Arc::new(atomic)
     }
 
     /// The plan of a statement for variables of these types; made once per call.
@@ -96,17 +139,21 @@ impl Call {
         for variable in variables {
             key.push('\0');
             key.push_str(&variable.name);
-            key.push_str(&variable.ty.oid.to_string());
+            let mut digits = itoa::Buffer::new();
+            for number in [i64::from(variable.ty.oid), variable.ty.modifier.into()] {
+                key.push('\0');
+                key.push_str(digits.format(number));
+            }
+            key.extend(variable.qualifiers.iter().map(String::as_str));
         }
         // Forgets plans that rest on what a statement has changed since.
         self.environment();
         if let Some(known) = self.plans.lock().get(&key) {
             return Ok(Planned::Rows(Arc::clone(known)));
         }
-        let parsed = syntax::parse(sql)
-            .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
-        let Ok([one]) = <[syntax::ParsedStatement; 1]>::try_from(parsed) else {
-            return Err(refused("cannot run multiple commands as one statement of a function"));
+        let one = match <[syntax::ParsedStatement; 1]>::try_from(parse(sql)?) {
+            Ok([one]) => one,
+            Err(several) => return Ok(Planned::Script(several)),
         };
         match one.statement {
             Statement::Explain(explain) if is_planned(&explain.statement) => {
@@ -124,7 +171,7 @@ impl Call {
         }
     }
 
-    fn plan_parsed(
+    pub(super) fn plan_parsed(
         &self,
         statement: &Statement,
         variables: &[Binding],
@@ -138,18 +185,21 @@ impl Call {
                 bare: variable.bare,
                 name: variable.name.clone(),
                 parameter,
-                ty: SqlType::new(variable.ty.oid),
-                conflicts: self.conflicts,
+                ty: SqlType::with_modifier(variable.ty.oid, variable.ty.modifier),
+                conflicts: self.conflicts == VariableConflict::Error,
             })
             .collect();
         let options = planner::PlanOptions {
             parameter_types: &types,
             variables: &names,
+            prefers_variables: self.conflicts == VariableConflict::UseVariable,
+            without_parameters: names.is_empty(),
             ..planner::PlanOptions::default()
         };
         let environment = &*self.environment();
         let planned =
             planner::plan_statement(statement, environment, &options).map_err(without_place)?;
+
         crate::execution::privileges::check(&planned, environment)?;
         Ok(Arc::new(planned))
     }
@@ -160,8 +210,7 @@ impl Call {
             return Err(refused("EXPLAIN is not allowed in a non-volatile function"));
         }
         let options = explain::Options::read(&explain.options).map_err(without_place)?;
-        let environment = self.environment();
-        environment.transaction.finish_statement();
+        let environment = self.begin_statement();
         let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
         let _pinned = environment.catalog_pin.hold();
         let plan = || {
@@ -185,7 +234,10 @@ impl Call {
         parameters: Vec<Datum>,
         limit: usize,
     ) -> SqlResult<Rows> {
-        let environment = self.environment();
+        let mut environment = self.environment();
+        if plan.kind == StatementKind::Call {
+            environment = self.for_nested_call(environment);
+        }
         if environment.read_only {
             crate::execution::transaction_modes::check_read_only(&plan)?;
         }
@@ -203,6 +255,12 @@ impl Call {
         let mut execution = Execution::start(plan, parameters, context)?;
         let mut rows: Vec<Row> = Vec::new();
         let mut bytes = 0;
+        let mut discarded = 0;
+        while limit == 0
+            && let Some(batch) = execution.next_batch(BATCH_ROWS)?
+        {
+            discarded += batch.len();
+        }
         while rows.len() < limit {
             match execution.next_batch(BATCH_ROWS.min(limit - rows.len()))? {
                 Some(batch) => {
@@ -220,7 +278,7 @@ impl Call {
         }
         execution.finish()?;
         let count = match kind {
-            StatementKind::Select | StatementKind::Call => rows.len() as u64,
+            StatementKind::Select | StatementKind::Call => (rows.len() + discarded) as u64,
             _ => execution.affected_rows(),
         };
         Ok(Rows { columns, rows, count })
@@ -232,6 +290,12 @@ enum Planned {
     Rows(Arc<planner::plan::Statement>),
     Utility(Box<Statement>),
     Explain(Box<ast::Explain>),
+    /// The text of an EXECUTE may have several statements, or none.
+    Script(Vec<syntax::ParsedStatement>),
+}
+
+pub fn parse(sql: &str) -> SqlResult<Vec<syntax::ParsedStatement>> {
+    syntax::parse(sql).map_err(|failure| SqlError::new(failure.sqlstate, failure.message))
 }
 
 /// Places point into the function's text, not into the statement that the client sees.
@@ -241,34 +305,57 @@ fn without_place(mut failure: SqlError) -> SqlError {
 }
 
 impl Host for Call {
-    fn query(&self, sql: &str, variables: &[Binding], limit: usize) -> SqlResult<Rows> {
+    fn execute(
+        &self,
+        sql: &str,
+        variables: &[Binding],
+        limit: usize,
+    ) -> SqlResult<(Command, Rows)> {
         if self.volatile {
             self.environment().catch_up_with_locks()?;
         }
         let plan = match self.plan(sql, variables)? {
             Planned::Rows(plan) => plan,
-            Planned::Utility(statement) => return self.utility(*statement),
-            Planned::Explain(explain) => return self.explain(&explain, variables),
+            Planned::Utility(statement) => {
+                let rows = self.utility(*statement, sql, variables).map_err(without_place)?;
+                return Ok((Command::Utility, rows));
+            }
+            Planned::Explain(explain) => {
+                return Ok((Command::Query, self.explain(&explain, variables)?));
+            }
+            Planned::Script(statements) => {
+                let nothing = (Command::Utility, Rows::default());
+                return statements.into_iter().try_fold(nothing, |_, one| {
+                    self.execute(&sql[one.text_range], variables, limit)
+                });
+            }
         };
+        let command =
+            if plan.kind == StatementKind::Select { Command::Query } else { Command::Write };
         let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
         // An expression that reads no table needs no statement of its own.
         let is_plain = plan.kind == StatementKind::Select
             && plan.relations.is_empty()
             && plan.routines.is_empty();
         if is_plain || !self.volatile {
-            return self.run(plan, parameters, limit).map_err(without_place);
+            return Ok((command, self.run(plan, parameters, limit).map_err(without_place)?));
         }
-        let environment = self.environment();
+        let environment = self.begin_statement();
         let transaction = &environment.transaction;
-        // What the calling statement has written so far is seen, and kept however this statement ends.
-        transaction.do_not_wait();
-        transaction.finish_statement();
         let answered = self.run(plan, parameters, limit).map_err(without_place);
         match &answered {
             Ok(_) => transaction.finish_statement(),
             Err(_) => transaction.abandon_statement(),
         }
-        answered
+        Ok((command, answered?))
+    }
+
+    fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>> {
+        self.output_arguments(sql, variables)
+    }
+
+    fn setting(&self, name: &str) -> Option<String> {
+        self.environment().session.with_settings(|settings| settings.get(name).map(str::to_owned))
     }
 
     fn with_row_keys(&self, sql: &str, variables: &[Binding]) -> Option<(String, Vec<Oid>)> {
@@ -283,44 +370,7 @@ impl Host for Call {
     }
 
     fn coerce(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum> {
-        let same = from == to.oid && to.modifier == -1;
-        if same || value.is_null() || matches!(to.oid, oid::RECORD | oid::VOID) {
-            return Ok(value);
-        }
-        let environment = &*self.environment();
-        let mut value = value;
-        if from != to.oid {
-            let name = functions::type_catalog::name_of(&*environment.catalog, to.oid);
-            let given = Binding {
-                qualifiers: Vec::new(),
-                bare: false,
-                name: String::new(),
-                ty: SqlType::new(from),
-                value: value.clone(),
-            };
-            let by_cast = self
-                .plan(&format!("SELECT ($1)::{name}"), std::slice::from_ref(&given))
-                .and_then(|plan| match plan {
-                    Planned::Rows(plan) => self.run(plan, vec![given.value], 1),
-                    Planned::Utility(_) | Planned::Explain(_) => Ok(Rows::default()),
-                });
-            value = match by_cast {
-                Ok(rows) => {
-                    let first = rows.rows.into_iter().next();
-                    first.and_then(|row| row.into_iter().next()).unwrap_or_default()
-                }
-                Err(failure) if failure.sqlstate() == sqlstate::CANNOT_COERCE => {
-                    let text = input_output::output(environment, from, &value)?;
-                    input_output::input(environment, to.oid, &text, -1)?
-                }
-                Err(failure) => return Err(failure),
-            };
-        }
-        if to.modifier != -1 {
-            let text = input_output::output(environment, to.oid, &value)?;
-            value = input_output::input(environment, to.oid, &text, to.modifier)?;
-        }
-        Ok(value)
+        self.convert(value, from, to).map_err(without_place)
     }
 
     fn text(&self, value: &Datum, ty: Oid) -> SqlResult<String> {
@@ -329,22 +379,34 @@ impl Host for Call {
 
     fn type_named(&self, text: &str) -> SqlResult<Shape> {
         let environment = &*self.environment();
-        let plain = match text.len().checked_sub("%rowtype".len()) {
-            Some(at)
-                if text.is_char_boundary(at) && text[at..].eq_ignore_ascii_case("%rowtype") =>
-            {
-                &text[..at]
-            }
-            _ => text,
-        };
-        let name = syntax::parse_type_name(plain)
+        let name = syntax::parse_type_name(text)
             .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
         let ty = planner::resolve_type(&name, environment).map_err(without_place)?;
         Ok(Shape { ty, fields: fields_of(environment, ty.oid) })
     }
 
-    fn fields_of(&self, type_oid: Oid) -> Option<Vec<(String, SqlType)>> {
-        fields_of(&self.environment(), type_oid)
+    fn fields_of(&self, ty: SqlType) -> Option<Vec<(String, SqlType)>> {
+        fields_of(&self.environment(), ty.oid).or_else(|| functions::record_shapes::fields(ty))
+    }
+
+    fn record_type(&self, fields: &[(String, SqlType)]) -> SqlType {
+        functions::record_shapes::typed_row(fields.iter().cloned())
+    }
+
+    fn base_type(&self, ty: SqlType) -> SqlType {
+        let (base, modifier) =
+            catalog::user_values::under_domain(&self.environment().catalog, ty.oid, ty.modifier);
+        SqlType::with_modifier(base, modifier)
+    }
+
+    fn with_slice(
+        &self,
+        array: Datum,
+        ty: SqlType,
+        bounds: &[SliceBounds],
+        value: Datum,
+    ) -> SqlResult<Datum> {
+        self.assign_slice(array, ty, bounds, value)
     }
 
     fn element_type(&self, array: Oid) -> Oid {
@@ -383,11 +445,17 @@ impl Host for Call {
 
     fn mark(&self) -> procedures::Mark {
         let environment = self.environment();
-        environment.transaction.finish_statement();
+        // A stable function keeps the view of its caller's statement, but may call functions that write.
+        if self.volatile {
+            self.begin_statement();
+        } else {
+            drop(environment.transaction.suspend_statement());
+        }
+        let mark = environment.transaction.mark();
         let drops = environment.session.changed().1.map_or(0, |changed| changed.drops);
         let mut marks = self.marks.lock();
         marks.push(Place {
-            mark: environment.transaction.mark(),
+            mark,
             settings: environment.session.setting_mark(),
             catalog: Arc::clone(&environment.catalog),
             drops,
@@ -400,7 +468,9 @@ impl Host for Call {
         let mut marks = self.marks.lock();
         marks.truncate(mark + 1);
         let Some(place) = marks.last() else { return Ok(()) };
+        let caller = (!self.volatile).then(|| environment.transaction.suspend_statement());
         environment.transaction.roll_back_to(place.mark);
+        drop(caller);
         environment.session.undo_settings(place.settings);
         environment.forget_touched();
         if Arc::ptr_eq(&place.catalog, &environment.catalog) {
@@ -420,18 +490,24 @@ impl Host for Call {
     }
 
     fn check_interrupts(&self) -> SqlResult<()> {
-        self.environment.lock().check_interrupts()
+        self.environment.lock().0.check_interrupts()
     }
 }
 
 /// Runs a query that a built-in function was given as text, seeing what the statement around it sees.
 pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
-    let call = Call::new(Arc::new(environment.for_routine(None)), false, false);
+    let call =
+        Call::new(Arc::new(environment.for_routine(None)), false, VariableConflict::UseColumn);
     let answered = call.query(sql, &[], usize::MAX)?;
     Ok((answered.columns.iter().map(|column| column.1.oid).collect(), answered.rows))
 }
 
 pub fn fields_of(environment: &StatementEnvironment, ty: Oid) -> Option<Vec<(String, SqlType)>> {
     let fields = catalog::user_values::composite_fields(&environment.catalog, ty)?;
-    Some(fields.into_iter().map(|(name, ty, ..)| (name, SqlType::new(ty))).collect())
+    Some(
+        fields
+            .into_iter()
+            .map(|(name, ty, modifier)| (name, SqlType::with_modifier(ty, modifier)))
+            .collect(),
+    )
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
 use catalog::{Relation, RelationKind, Routine};
 use executor::modify::triggers::{Event, Firing};
-use procedures::{Argument, Binding, Host, Interpreter, Signature};
+use procedures::{Argument, Binding, Host, Interpreter, Signature, VariableConflict};
 use types::{Array, Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
@@ -32,6 +32,10 @@ fn transition(name: &str, relation: &Relation, oid: Oid, rows: &Arc<Vec<Row>>) -
     shown.triggers.clear();
     shown.referenced_by.clear();
     shown.grants = None;
+    shown.partitioning = None;
+    shown.partition = None;
+    shown.partitions.clear();
+    shown.inheritance = catalog::inheritance::Inheritance::default();
     for column in &mut shown.columns {
         column.grants = None;
     }
@@ -84,7 +88,11 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
     for (name, row) in [("old", firing.old), ("new", firing.new)] {
         let Datum::Record(values) = record(firing.relation, row) else { continue };
         let fields = fields_of(firing.relation);
-        for ((field, ty), value) in fields.into_iter().zip(values.iter()) {
+        let table = (
+            ("tableoid".to_owned(), SqlType::new(oid::OID)),
+            &(oid::OID, Datum::Oid(firing.relation.oid)),
+        );
+        for ((field, ty), value) in fields.into_iter().zip(values.iter()).chain([table]) {
             bindings.push(Binding {
                 qualifiers: vec![name.to_owned()],
                 bare: false,
@@ -110,10 +118,14 @@ pub fn fire(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResul
     let trigger = firing.trigger;
     let unchanged = || firing.new.or(firing.old).cloned();
     if let Some(condition) = &trigger.when {
-        let call = Call::new(Arc::new(environment.for_routine(None)), true, false);
+        let call =
+            Call::new(Arc::new(environment.for_routine(None)), true, VariableConflict::UseColumn);
         if !condition_holds(&call, firing, condition)? {
             return Ok(unchanged());
         }
+    }
+    if let Some(function) = functions::tables::function(trigger.function) {
+        return super::builtin_triggers::run(environment, function, firing);
     }
     let routine = environment.catalog.routine(trigger.function).cloned().ok_or_else(|| {
         SqlError::new(sqlstate::UNDEFINED_FUNCTION, "the trigger's function does not exist")
@@ -140,21 +152,19 @@ fn run(
             inner.transitions.push(transition(name, relation, oid, rows));
         }
     }
-    let call = Call::new(Arc::new(inner), routine.volatility == 'v', true);
+    let by_row = trigger.kind & ROW != 0;
+    let returns_row = by_row && trigger.kind & (BEFORE | INSTEAD) != 0;
     let signature = Signature {
         name: routine.name.clone(),
-        described: format!("PL/pgSQL function {}()", routine.name),
+        frame: inner.push_frame(format!("{}()", routine.name)),
         result: SqlType::new(oid::TRIGGER),
-        columns: fields_of(relation).into_iter().map(|field| field.1).collect(),
+        fields: returns_row.then(|| fields_of(relation).into_iter().map(|field| field.1).collect()),
         returns_set: false,
         procedure: false,
         routine: routine.oid,
     };
     let schema = environment.catalog.schema(relation.schema);
     let text = |value: &str| Datum::text(value.to_owned());
-    let before = trigger.kind & BEFORE != 0;
-    let instead = trigger.kind & INSTEAD != 0;
-    let by_row = trigger.kind & ROW != 0;
     let arguments: Vec<Datum> = trigger.arguments.iter().map(|value| text(value)).collect();
     let count = i32::try_from(arguments.len()).unwrap_or(i32::MAX);
     let given = match arguments.is_empty() {
@@ -186,13 +196,14 @@ fn run(
         ),
     ];
     let block = crate::execution::routines::parsed(&routine.body)?;
+    let call = Call::for_block(inner, routine.volatility == 'v', &block);
     let mut answered = Interpreter::new(&call, &signature, declared).run(&block)?;
-    if !((before || instead) && by_row) {
-        return Ok(None);
-    }
+
     Ok(match answered.pop() {
-        None => None,
-        Some(_) if firing.event == Event::Delete => firing.old.cloned(),
-        Some(fields) => Some(row_of(relation, fields)),
+        Some(Datum::Record(_)) if firing.event == Event::Delete => firing.old.cloned(),
+        Some(Datum::Record(fields)) => {
+            Some(row_of(relation, fields.iter().map(|field| field.1.clone()).collect()))
+        }
+        _ => None,
     })
 }

@@ -147,10 +147,11 @@ fn constraint(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Datum {
     }
     for user_type in scope.catalog.user_types() {
         let UserTypeKind::Domain { checks, base, .. } = &user_type.kind else { continue };
-        for ((_, sql), part) in checks.iter().zip(0..) {
+        for ((name, sql), part) in checks.iter().zip(0..) {
             if part_oid(user_type.oid, part) == oid {
                 let condition = definitions::domain_check(scope, *base, sql, pretty);
-                return text(&format!("CHECK ({condition})"));
+                let validity = if user_type.unvalidated.contains(name) { " NOT VALID" } else { "" };
+                return text(&format!("CHECK ({condition}){validity}"));
             }
         }
     }

@@ -206,7 +206,7 @@ pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
                 letter('c'),
                 Datum::Bool(false),
                 Datum::Bool(false),
-                Datum::Bool(true),
+                Datum::Bool(!user_type.unvalidated.contains(name)),
                 Datum::Oid(0),
                 Datum::Oid(user_type.oid),
                 Datum::Oid(0),
@@ -299,6 +299,18 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
     }
     for user_type in scope.catalog.user_types() {
         add(user_type.oid, TYPE_CATALOG, 0, &user_type.comment);
+        let comment = |name: &String| {
+            user_type.part_comments.iter().find(|one| one.0 == *name).map(|one| one.1.clone())
+        };
+        if let UserTypeKind::Domain { checks, .. } = &user_type.kind {
+            for (check, part) in checks.iter().zip(0..) {
+                add(part_oid(user_type.oid, part), CONSTRAINT_CATALOG, 0, &comment(&check.0));
+            }
+        } else if let UserTypeKind::Composite(fields) = &user_type.kind {
+            for (field, number) in fields.iter().zip(1..) {
+                add(part_oid(user_type.oid, 0), CLASS_CATALOG, number, &comment(&field.0));
+            }
+        }
     }
     for routine in scope.catalog.routines() {
         add(routine.oid, PROC_CATALOG, 0, &routine.comment);

@@ -7,7 +7,7 @@ use catalog::bound::{self, Stored, Style, Tree, Usage};
 use catalog::user_values::composite_fields;
 use catalog::{Descriptor, DescriptorChange};
 use planner::bind::stored::{Context, Input};
-use syntax::ast::{AlterEnumAction, Statement};
+use syntax::ast::{AlterEnumAction, AlterTableAction, Statement};
 use types::Oid;
 
 use super::{context_of, oid_of};
@@ -36,7 +36,7 @@ impl Run<'_> {
             let mut texts = Vec::new();
             for stored in bound::stored_in(&self.catalog, oid) {
                 let text = match before.get(stored.text) {
-                    Some(old) => self.regenerated(old, &stored, &effect),
+                    Some(old) => self.regenerated(old, &stored, &effect, statement),
                     None => self.newly_stored(&stored),
                 };
                 let text = text.filter(|text| text != stored.text);
@@ -98,7 +98,13 @@ impl Run<'_> {
     }
 
     /// An existing definition under the new names. One that is already broken must not block the statement.
-    fn regenerated(&self, old: &Stored<'_>, new: &Stored<'_>, effect: &Effect) -> Option<String> {
+    fn regenerated(
+        &self,
+        old: &Stored<'_>,
+        new: &Stored<'_>,
+        effect: &Effect,
+        statement: &Statement,
+    ) -> Option<String> {
         let (before, is_bound) = (self.context.catalog(), bound::is_bound(old.text));
         let has_ranges = matches!(old.usage, Usage::Query | Usage::Policy);
         if matches!(effect, Effect::Reshapes(objects) if objects.is_empty() || !is_bound && !has_ranges)
@@ -117,6 +123,18 @@ impl Run<'_> {
                 named
                     .chain(tree.fields.iter().map(|field| field.composite))
                     .find(|oid| objects.contains(oid))?;
+                // A later field of the same name must not get the value that a constant had for a dropped one.
+                for field in
+                    tree.fields.iter_mut().filter(|field| objects.contains(&field.composite))
+                {
+                    let mut current =
+                        composite_fields(&self.catalog, field.composite).into_iter().flatten();
+                    if !current.any(|one| one.0 == field.name)
+                        || drops_attribute(statement, &field.name)
+                    {
+                        field.name.clear();
+                    }
+                }
             }
             Effect::Renames => {
                 if !is_bound {
@@ -132,4 +150,11 @@ impl Run<'_> {
         };
         text.ok().filter(|text| Some(text) != unchanged.as_ref())
     }
+}
+
+fn drops_attribute(statement: &Statement, field: &str) -> bool {
+    let Statement::AlterTable(alter) = statement else { return false };
+    alter.actions.iter().any(
+        |action| matches!(action, AlterTableAction::DropAttribute { name, .. } if name == field),
+    )
 }

@@ -1,7 +1,7 @@
 //! What a new column type means beyond its table: for foreign keys, and for values of the table's row type.
 
 use catalog::{Column, ConstraintKind, Relation};
-use functions::type_catalog::{base_type, element_type};
+
 use syntax::ast::{AlterColumnAction, AlterTableAction, ColumnSelector, Expr};
 use types::{Oid, SqlResult, oid};
 
@@ -60,6 +60,7 @@ impl Run<'_> {
     pub fn before_rewrite(&self, oid: Oid) -> Option<&Relation> {
         self.done.work.iter().find_map(|work| match work {
             Work::Rewrite { old, table, .. } if *table == oid => Some(&**old),
+            Work::RewriteComposites { old, .. } if old.oid == oid => Some(&**old),
             _ => None,
         })
     }
@@ -79,10 +80,11 @@ impl Run<'_> {
     }
 
     /// Whether values of `outer` are or contain values of `inner`.
-    fn contains_type(&self, outer: Oid, inner: Oid) -> bool {
+    pub fn contains_type(&self, outer: Oid, inner: Oid) -> bool {
         let parts = |ty: Oid| {
             let fields = self.composite_fields(ty).into_iter().flatten().map(|field| field.1.oid);
-            let below = [base_type(&self.catalog, ty), element_type(&self.catalog, ty)];
+            let below = functions::TypeCatalog::facts(&self.catalog, ty)
+                .map_or([0; 2], |facts| [facts.base, facts.element]);
             let bounds = functions::TypeCatalog::range_row(&self.catalog, ty).map(|range| range.1);
             fields.chain(below).chain(bounds).filter(|ty| *ty >= oid::FIRST_USER_OID).collect()
         };

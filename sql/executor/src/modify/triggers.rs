@@ -53,6 +53,8 @@ pub struct Firing<'a> {
     pub relation: &'a Arc<Relation>,
     pub trigger: &'a Trigger,
     pub event: Event,
+    /// The columns that an UPDATE sets; for BEFORE triggers.
+    pub columns: &'a [i16],
     pub old: Option<&'a Row>,
     pub new: Option<&'a Row>,
     /// Transition tables, if the trigger names them.
@@ -62,6 +64,10 @@ pub struct Firing<'a> {
 
 /// A row that was changed.
 struct Waiting {
+    /// Its position among all rows that the statement changed.
+    sequence: usize,
+    /// The columns that were set. A cascade sets others than the statement itself.
+    columns: Vec<i16>,
     /// The row belongs to a descendant: it is in the transition tables, but fires no row trigger here.
     is_inherited: bool,
     old: Option<Row>,
@@ -77,6 +83,8 @@ struct Group {
     rows: Vec<Waiting>,
     /// The statement names this table. Statement triggers of its descendants do not fire.
     is_named: bool,
+    /// Its BEFORE STATEMENT triggers have fired.
+    has_begun: bool,
 }
 
 /// What waits for the end of the statement.
@@ -114,6 +122,11 @@ fn wanted<'r>(
     })
 }
 
+/// Whether the trigger is enabled for the current `session_replication_role`.
+fn fires(env: &dyn Environment, trigger: &Trigger) -> bool {
+    trigger.enabled == 'A' || trigger.enabled == if env.is_replica() { 'R' } else { 'O' }
+}
+
 fn none() -> Arc<Vec<Row>> {
     Arc::new(Vec::new())
 }
@@ -125,11 +138,12 @@ pub fn before_statement(
     event: Event,
     columns: &[i16],
 ) -> SqlResult<()> {
-    for trigger in wanted(relation, event, columns, true, false) {
+    for trigger in wanted(relation, event, columns, true, false).filter(|one| fires(env, one)) {
         let firing = Firing {
             relation,
             trigger,
             event,
+            columns,
             old: None,
             new: None,
             old_rows: none(),
@@ -150,7 +164,7 @@ pub fn before_row(
     new: Option<Row>,
 ) -> SqlResult<Option<Row>> {
     let triggers = wanted(relation, event, columns, true, true);
-    in_turn(env, relation, event, triggers, old, new)
+    in_turn(env, relation, event, columns, triggers, old, new)
 }
 
 /// INSTEAD OF: what the triggers say became of the row of a view; `None` if nothing did.
@@ -162,7 +176,7 @@ pub fn instead_of_row(
     new: Option<Row>,
 ) -> SqlResult<Option<Row>> {
     let triggers = relation.triggers.iter().filter(|trigger| trigger.is_instead(event.bit()));
-    in_turn(env, relation, event, triggers, old, new)
+    in_turn(env, relation, event, &[], triggers, old, new)
 }
 
 /// Each trigger gets the row that the one before it answered.
@@ -170,16 +184,18 @@ fn in_turn<'r>(
     env: &dyn Environment,
     relation: &Arc<Relation>,
     event: Event,
+    columns: &[i16],
     triggers: impl Iterator<Item = &'r Trigger>,
     old: Option<&Row>,
     new: Option<Row>,
 ) -> SqlResult<Option<Row>> {
     let mut current = new;
-    for trigger in triggers {
+    for trigger in triggers.filter(|one| fires(env, one)) {
         let firing = Firing {
             relation,
             trigger,
             event,
+            columns,
             old,
             new: current.as_ref(),
             old_rows: none(),
@@ -207,6 +223,7 @@ impl TriggerQueue {
                 columns: columns.to_vec(),
                 rows: Vec::new(),
                 is_named: false,
+                has_begun: false,
             });
             self.groups.len() - 1
         });
@@ -218,6 +235,13 @@ impl TriggerQueue {
         if any(relation, event) {
             self.group(relation, event, columns).is_named = true;
         }
+    }
+
+    /// As [`TriggerQueue::statement`]. Returns whether the BEFORE STATEMENT triggers are still to fire.
+    pub fn begin(&mut self, relation: &Arc<Relation>, event: Event, columns: &[i16]) -> bool {
+        let group = self.group(relation, event, columns);
+        group.is_named = true;
+        !std::mem::replace(&mut group.has_begun, true)
     }
 
     /// A row was changed.
@@ -235,8 +259,13 @@ impl TriggerQueue {
         if !after {
             return Ok(());
         }
-        let waiting =
-            Waiting { is_inherited: false, old: old.map(<[_]>::to_vec), new: new.cloned() };
+        let waiting = Waiting {
+            sequence: self.rows,
+            columns: columns.to_vec(),
+            is_inherited: false,
+            old: old.map(<[_]>::to_vec),
+            new: new.cloned(),
+        };
         self.rows += 1;
         self.bytes +=
             waiting.old.as_ref().map_or(0, row_bytes) + waiting.new.as_ref().map_or(0, row_bytes);
@@ -286,9 +315,9 @@ impl TriggerQueue {
 
 /// Fires all that waits.
 pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<()> {
-    let mut statements = Vec::new();
+    let (mut statements, mut changes) = (Vec::new(), Vec::new());
     for group in &queue.groups {
-        let Group { relation, event, columns, rows, is_named } = group;
+        let Group { relation, event, columns, rows, is_named, .. } = group;
         let all = |row: bool| wanted(relation, *event, columns, false, row);
         let gathered = |names: fn(&Trigger) -> bool, pick: fn(&Waiting) -> Option<&Row>| {
             let named = all(true).chain(all(false)).any(names);
@@ -301,23 +330,40 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
             relation,
             trigger,
             event: *event,
+            columns: &[],
             old: None,
             new: None,
             old_rows: Arc::clone(&old_rows),
             new_rows: Arc::clone(&new_rows),
         };
-        for waiting in rows.iter().filter(|waiting| !waiting.is_inherited) {
-            for trigger in all(true) {
-                env.check_interrupts()?;
-                let deferrable = trigger.constraint && trigger.deferrable;
-                if deferrable && env.is_deferred(trigger.oid, trigger.initially_deferred()) {
-                    env.defer(deferred(relation, trigger, *event, waiting))?;
-                    continue;
-                }
-                env.fire_trigger(&fired(firing(trigger), waiting))?;
+        let own = rows.iter().filter(|waiting| !waiting.is_inherited);
+        changes.extend(
+            own.map(|waiting| (waiting, group, Arc::clone(&old_rows), Arc::clone(&new_rows))),
+        );
+        statements.extend(all(false).filter(|one| *is_named && fires(env, one)).map(firing));
+    }
+    changes.sort_by_key(|change| change.0.sequence);
+    for (waiting, Group { relation, event, .. }, old_rows, new_rows) in changes {
+        for trigger in
+            wanted(relation, *event, &waiting.columns, false, true).filter(|one| fires(env, one))
+        {
+            env.check_interrupts()?;
+            let deferrable = trigger.constraint && trigger.deferrable;
+            if deferrable && env.is_deferred(trigger.oid, trigger.initially_deferred()) {
+                env.defer(deferred(relation, trigger, *event, waiting))?;
+                continue;
             }
+            env.fire_trigger(&Firing {
+                relation,
+                trigger,
+                event: *event,
+                columns: &[],
+                old: waiting.old.as_ref(),
+                new: waiting.new.as_ref(),
+                old_rows: Arc::clone(&old_rows),
+                new_rows: Arc::clone(&new_rows),
+            })?;
         }
-        statements.extend(all(false).filter(|_| *is_named).map(firing));
     }
     // Those of the statement come after those of all its rows.
     for firing in &statements {
@@ -360,6 +406,7 @@ pub fn run_deferred(
         relation,
         trigger,
         event: waiting.event,
+        columns: &[],
         old: waiting.old.as_ref(),
         new: waiting.new.as_ref(),
         old_rows: none(),
@@ -368,6 +415,14 @@ pub fn run_deferred(
     Ok(())
 }
 
-fn fired<'a>(firing: Firing<'a>, waiting: &'a Waiting) -> Firing<'a> {
-    Firing { old: waiting.old.as_ref(), new: waiting.new.as_ref(), ..firing }
+pub(super) fn already_modified(verb: &str) -> SqlError {
+    let cause = "an operation triggered by the current command";
+    let hint = "Consider using an AFTER trigger instead of a BEFORE trigger to propagate changes to other rows.";
+    SqlError::new("27000", format!("tuple to be {verb} was already modified by {cause}")).hint(hint)
+}
+
+pub(super) fn moved_to_another_partition() -> SqlError {
+    let message =
+        "moving row to another partition during a BEFORE FOR EACH ROW trigger is not supported";
+    SqlError::new(types::sqlstate::FEATURE_NOT_SUPPORTED, message)
 }

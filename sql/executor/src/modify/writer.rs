@@ -102,6 +102,7 @@ impl<'a> TableWriter<'a> {
                 }
             }
         }
+        let enforces_keys = || !target.relation.foreign_keys_disabled && !env.is_replica();
         Ok(TableWriter {
             env,
             scope,
@@ -110,14 +111,14 @@ impl<'a> TableWriter<'a> {
             outgoing: target
                 .outgoing
                 .iter()
-                .filter(|_| !env.is_replica())
+                .filter(|_| enforces_keys())
                 .cloned()
                 .map(Arc::new)
                 .collect(),
             incoming: target
                 .incoming
                 .iter()
-                .filter(|_| !env.is_replica())
+                .filter(|_| enforces_keys())
                 .cloned()
                 .map(Arc::new)
                 .collect(),
@@ -147,7 +148,9 @@ impl<'a> TableWriter<'a> {
         if !triggers::any(relation, event) {
             return Ok(());
         }
-        self.events.borrow_mut().triggers.statement(relation, event, columns);
+        if !self.events.borrow_mut().triggers.begin(relation, event, columns) {
+            return Ok(());
+        }
         triggers::before_statement(self.env, relation, event, columns)
     }
 
@@ -161,7 +164,30 @@ impl<'a> TableWriter<'a> {
         if self.target.relation.triggers.is_empty() {
             return Ok(Some(row));
         }
-        triggers::before_row(self.env, &self.target.relation, Event::Insert, &[], None, Some(row))
+        let relation = self.relation();
+        let is_inherited =
+            relation.triggers.iter().any(|one| relation.parent_object(one.oid).is_some());
+        let must_stay = is_inherited && self.belongs(&row)?;
+        match triggers::before_row(self.env, relation, Event::Insert, &[], None, Some(row))? {
+            Some(row) if must_stay && !self.belongs(&row)? => {
+                Err(triggers::moved_to_another_partition())
+            }
+            row => Ok(row),
+        }
+    }
+
+    /// Fails if a trigger or function has changed the row since it was read as `old`: that change would be lost, and its index
+    /// entries would stay.
+    fn check_unmodified(&self, key: &[u8], old: &[Datum], verb: &str) -> SqlResult<()> {
+        if !self.env.written_by_nested_statement(key) {
+            return Ok(());
+        }
+        let latest =
+            self.env.get_latest(key)?.map(|value| self.codec.decode(&value)).transpose()?;
+        match latest {
+            Some(row) if self.codec.row_value(&row)? == self.codec.row_value(old)? => Ok(()),
+            _ => Err(triggers::already_modified(verb)),
+        }
     }
 
     pub fn before_update(&self, old: &[Datum], mut new: Row) -> SqlResult<Option<Row>> {
@@ -299,6 +325,7 @@ impl<'a> TableWriter<'a> {
     /// Writes the new version of a row that is there; answers with its key, which is new if the
     /// primary key changed.
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {
+        self.check_unmodified(key, old, "updated")?;
         self.count(Event::Update);
         let changed: Vec<bool> =
             old.iter().zip(new).map(|(old, new)| !identical(old, new)).collect();
@@ -351,6 +378,7 @@ impl<'a> TableWriter<'a> {
         if counters.is_empty() {
             return Ok(false);
         }
+        self.check_unmodified(key, old, "updated")?;
         let mut deltas = Vec::with_capacity(counters.len());
         for &position in counters {
             let (Datum::Int8(before), Datum::Int8(after)) = (&old[position], &new[position]) else {
@@ -398,6 +426,7 @@ impl<'a> TableWriter<'a> {
     }
 
     fn remove(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
+        self.check_unmodified(key, old, "deleted")?;
         self.count(Event::Delete);
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
         for &position in &self.secondary {

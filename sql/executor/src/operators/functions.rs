@@ -46,7 +46,9 @@ fn call(
             }
             Ok(())
         }
-        FunctionBody::Routine { set: true, .. } => {
+        FunctionBody::Routine { .. }
+            if !set.function.strict || !arguments.iter().any(Datum::is_null) =>
+        {
             let columns: Vec<types::SqlType> = set.columns.clone();
             let call = functions::RoutineCall {
                 routine: set.function.oid,

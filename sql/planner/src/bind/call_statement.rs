@@ -34,8 +34,9 @@ impl Binder<'_> {
             }
             failure
         })?;
-        let called = self.columns.routines.last().copied();
-        let definition = known.iter().copied().find(|definition| Some(definition.oid) == called);
+        let mut called = self.columns.routines.iter().rev();
+        let definition =
+            called.find_map(|oid| known.iter().copied().find(|known| known.oid == *oid));
         let Some(definition) = definition.filter(|found| found.kind == FunctionKind::Procedure)
         else {
             let built_in = functions::tables::functions_named(name);

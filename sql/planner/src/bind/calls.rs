@@ -203,6 +203,14 @@ impl Binder<'_> {
         let mut names = Vec::new();
         for argument in &call.arguments {
             match &argument.name {
+                Some(name) if names.contains(name) => {
+                    let message = format!("argument name \"{name}\" used more than once");
+                    return Err(error(
+                        sqlstate::SYNTAX_ERROR,
+                        message,
+                        location_of(&argument.value),
+                    ));
+                }
                 Some(name) => names.push(name.clone()),
                 None if !names.is_empty() => {
                     return Err(error(
@@ -279,7 +287,8 @@ impl Binder<'_> {
                 }
                 ArgumentSource::Default(text) => {
                     let parsed = parse_expression(text)?;
-                    self.stored_text(|binder| binder.expr(&parsed))?
+                    let default = self.stored_text(|binder| binder.expr(&parsed))?;
+                    self.assign(default, SqlType::new(wanted), name, location)?
                 }
             };
             fitted.push(self.coerce(value, wanted, place)?);

@@ -77,7 +77,9 @@ impl Binder<'_> {
                 }
             }
             return Ok(Some(Expr::Row { fields: cast, ty: target }));
-        } else if target.oid == oid::RECORD && self.composite_fields(source.oid).is_some() {
+        } else if target.oid == oid::RECORD
+            && self.composite_fields(self.under_domains(source).oid).is_some()
+        {
             return Ok(Some(expr));
         }
         let Some(path) = find_cast(self.catalog.types(), source.oid, target.oid, context) else {
@@ -158,6 +160,16 @@ impl Binder<'_> {
         matches!(user.kind, catalog::UserTypeKind::Domain { .. }).then_some(user)
     }
 
+    /// The base type of a domain with its modifier; any other type itself.
+    pub(super) fn under_domains(&self, mut ty: SqlType) -> SqlType {
+        while let Some(domain) = self.domain(ty.oid)
+            && let catalog::UserTypeKind::Domain { base, modifier, .. } = domain.kind
+        {
+            (ty.oid, ty.modifier) = (base, modifier);
+        }
+        ty
+    }
+
     fn coerce_to_domain(
         &mut self,
         expr: Expr,
@@ -185,6 +197,7 @@ impl Binder<'_> {
             base_ty = SqlType::with_modifier(*base, *modifier);
             not_null |= *refuses;
             checks.splice(0..0, own.iter().cloned());
+            checks[..own.len()].sort();
             next = self.domain(*base);
         }
         let Some(operand) = self.try_coerce(expr, base_ty, context, location)? else {

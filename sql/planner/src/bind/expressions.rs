@@ -153,7 +153,8 @@ impl Binder<'_> {
     }
 
     fn parameter(&mut self, number: u32, location: u32) -> SqlResult<Expr> {
-        if number == 0 || number > 65_535 || self.without_parameters {
+        let last = if self.variables.is_empty() { 65_535 } else { self.parameters.len() };
+        if number == 0 || number as usize > last || self.without_parameters {
             return Err(error(
                 sqlstate::UNDEFINED_PARAMETER,
                 format!("there is no parameter ${number}"),
@@ -195,7 +196,13 @@ impl Binder<'_> {
         if let ast::Expr::Array { elements, .. } = &cast.expr
             && element_type(self.catalog.types(), target.oid) != 0
         {
-            return self.array_of(elements, target, cast.location);
+            let base = self.under_domains(target);
+            let array = self.array_of(elements, base, cast.location)?;
+            return if base.oid == target.oid {
+                Ok(array)
+            } else {
+                self.explicit_cast(array, target, cast.location)
+            };
         }
         let location = location_of(&cast.expr);
         let operand = self.expr(&cast.expr)?;
@@ -254,7 +261,10 @@ impl Binder<'_> {
             bound.push(self.expr(element)?);
         }
         let nested = elements.iter().all(|element| matches!(element, ast::Expr::Array { .. }))
-            || bound.iter().all(|element| self.element_of(type_of(element).oid) != 0);
+            || bound
+                .iter()
+                .map(type_of)
+                .all(|ty| self.element_of(ty.oid) != 0 && self.under_domains(ty).oid == ty.oid);
         let (bound, ty) = self.unify(bound, "ARRAY", &locations)?;
         if nested {
             let element = self.element_of(ty.oid);
@@ -581,7 +591,7 @@ impl Binder<'_> {
             return Ok(operand);
         }
         let bounds = std::mem::take(bounds);
-        let ty = type_of(&operand);
+        let ty = self.under_domains(type_of(&operand));
         if ty.oid == oid::NAME {
             if !matches!(bounds[..], [SubscriptBounds::Index(_)]) {
                 return Err(unsupported("slices of type name are not supported", location));
@@ -598,7 +608,7 @@ impl Binder<'_> {
     }
 
     fn check_subscripted(&self, operand: &Expr, location: u32) -> SqlResult<()> {
-        let ty = type_of(operand).oid;
+        let ty = self.under_domains(type_of(operand)).oid;
         if ty == oid::NAME || self.element_of(ty) != 0 {
             return Ok(());
         }

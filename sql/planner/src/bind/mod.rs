@@ -99,6 +99,7 @@ pub struct Binder<'a> {
     notes: Option<Box<stored::Notes>>,
     /// What names mean that no table explains: the variables of a function.
     pub variables: &'a [Variable],
+    pub prefers_variables: bool,
     /// The statement is CALL: its function is a procedure.
     pub calls_procedure: bool,
     /// The column that MERGE_ACTION() reads.
@@ -191,6 +192,7 @@ impl<'a> Binder<'a> {
             pin: None,
             notes: None,
             variables: &[],
+            prefers_variables: false,
             calls_procedure: false,
             merge_action: None,
             fills: false,

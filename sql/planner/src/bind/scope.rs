@@ -316,12 +316,15 @@ impl Binder<'_> {
     }
 
     pub fn column_ref(&mut self, reference: &ast::ColumnRef) -> SqlResult<Expr> {
-        if self.variables.is_empty() {
+        if self.variables.is_empty() || self.of_table {
             return self.table_column(reference);
         }
         let mut variable = self.variable(&reference.fields);
         if variable.is_none() {
             variable = self.field_of_variable(reference)?;
+        }
+        if let Some((variable, _)) = variable.take_if(|_| self.prefers_variables) {
+            return Ok(variable);
         }
         match (self.table_column(reference), variable) {
             (Ok(column), Some((_, false))) | (Ok(column), None) => Ok(column),
@@ -351,7 +354,7 @@ impl Binder<'_> {
     fn field_of_variable(&mut self, reference: &ast::ColumnRef) -> SqlResult<Option<(Expr, bool)>> {
         let [rest @ .., field] = reference.fields.as_slice() else { return Ok(None) };
         let Some((record, conflicts)) = self.variable(rest) else { return Ok(None) };
-        let known = self.composite_fields(crate::walk::type_of(&record).oid);
+        let known = self.fields_of(&record);
         if !known.is_some_and(|known| known.iter().any(|known| known.0 == *field)) {
             return Ok(None);
         }

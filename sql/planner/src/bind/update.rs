@@ -194,6 +194,14 @@ impl Binder<'_> {
         let Some(first) = steps.first() else {
             return self.assign(value, ty, column, location);
         };
+        let container = self.under_domains(ty);
+        if container.oid != ty.oid {
+            // Of several assignments to one column, only the final result has to satisfy the domain.
+            let base =
+                if let Expr::DomainCheck(earlier) = &base { earlier.operand.clone() } else { base };
+            let changed = self.part(base, container, steps, value, column, location)?;
+            return self.assign(changed, ty, column, location);
+        }
         if let ast::IndirectionStep::Field { name, location: at } = first {
             let Some(fields) = self.composite_fields(ty.oid) else {
                 return Err(error(

@@ -1,0 +1,89 @@
+//! The built-in trigger functions.
+
+use catalog::triggers::{BEFORE, ROW};
+use executor::RowCodec;
+use executor::modify::triggers::{Event, Firing};
+use functions::tables::trigger_rows::{SUPPRESS_REDUNDANT_UPDATES, TSVECTOR_UPDATE_COLUMN};
+use functions::{FunctionDef, input_output};
+use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
+
+use crate::execution::environment::StatementEnvironment;
+
+const TRIGGER_PROTOCOL_VIOLATED: &str = "39P01";
+/// `to_tsvector(regconfig, text)`.
+const TO_TSVECTOR: Oid = 3_745;
+
+/// Returns the row to store; `None` skips it.
+pub fn run(
+    environment: &StatementEnvironment,
+    function: &FunctionDef,
+    firing: &Firing<'_>,
+) -> SqlResult<Option<Row>> {
+    let misuse =
+        |rule: &str| SqlError::new(TRIGGER_PROTOCOL_VIOLATED, format!("{}: {rule}", function.name));
+    let new = firing.new.filter(|_| firing.trigger.kind & (BEFORE | ROW) == BEFORE | ROW);
+    let new = new.ok_or_else(|| misuse("must be called before each row is written"))?;
+    if function.oid == SUPPRESS_REDUNDANT_UPDATES {
+        let old = firing.old.ok_or_else(|| misuse("must be called on update"))?;
+        let codec = RowCodec::cached(firing.relation)?;
+        return Ok((codec.row_value(old)? != codec.row_value(new)?).then(|| new.clone()));
+    }
+    let [target, configuration, sources @ ..] = firing.trigger.arguments.as_slice() else {
+        return Err(misuse("needs a tsvector column, a configuration and text columns"));
+    };
+    let column = |name: &String, types: &[Oid]| position(environment, firing, name, types);
+    let target = column(target, &[oid::TSVECTOR])?;
+    let configuration = if function.oid == TSVECTOR_UPDATE_COLUMN {
+        let value = &new[column(configuration, &[oid::REGCONFIG])?];
+        if value.is_null() {
+            let message = format!("configuration column \"{configuration}\" must not be null");
+            return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        value.clone()
+    } else if configuration.contains('.') {
+        input_output::input(environment, oid::REGCONFIG, configuration, -1)?
+    } else {
+        let message =
+            format!("text search configuration name \"{configuration}\" must be schema-qualified");
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+    };
+    let (mut texts, mut is_outdated) = (Vec::new(), firing.event == Event::Insert);
+    for source in sources {
+        let position = column(source, &[oid::TEXT, oid::VARCHAR, oid::CITEXT])?;
+        is_outdated |= firing.columns.contains(&firing.relation.columns[position].number);
+        if let Datum::Text(text) | Datum::Citext(text) = &new[position] {
+            texts.push(&**text);
+        }
+    }
+    let mut row = new.clone();
+    if is_outdated {
+        let parse = functions::tables::function(TO_TSVECTOR).expect("to_tsvector is built in");
+        let arguments = [configuration, Datum::text(texts.join("\n"))];
+        row[target] =
+            functions::invoke(parse, &arguments, parse.arguments, oid::TSVECTOR, environment)?;
+    }
+    Ok(Some(row))
+}
+
+/// The position of a column that must have one of these types.
+fn position(
+    environment: &StatementEnvironment,
+    firing: &Firing<'_>,
+    name: &str,
+    types: &[Oid],
+) -> SqlResult<usize> {
+    let Some(column) = firing.relation.column(name) else {
+        return Err(SqlError::new(
+            sqlstate::UNDEFINED_COLUMN,
+            format!("column \"{name}\" does not exist"),
+        ));
+    };
+    if !types.contains(&functions::type_catalog::base_type(environment, column.type_oid)) {
+        let wanted = functions::type_catalog::name_of(environment, types[0]);
+        return Err(SqlError::new(
+            sqlstate::DATATYPE_MISMATCH,
+            format!("column \"{name}\" is not of {wanted} type"),
+        ));
+    }
+    Ok(column.number as usize - 1)
+}

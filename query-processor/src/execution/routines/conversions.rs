@@ -1,0 +1,90 @@
+//! Converts values that are assigned to a function's variables or returned from it.
+
+use std::sync::Arc;
+
+use functions::{CastContext, EvalContext, input_output};
+use planner::bind::Binder;
+use planner::expression::{AssignmentTarget, ElementAssignment, Expr, SubscriptBounds};
+use procedures::{Host, SliceBounds};
+use types::{Datum, Oid, SqlResult, SqlType, oid};
+
+use crate::execution::expressions;
+use crate::execution::routines::statements::Call;
+
+impl Call {
+    /// Uses the assignment cast if there is one, and the text form otherwise. Rows are converted field by field.
+    pub(super) fn convert(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum> {
+        limits::check();
+        if from == to.oid && to.modifier == -1
+            || matches!(to.oid, oid::RECORD | oid::RECORD_ARRAY | oid::VOID)
+        {
+            return Ok(value);
+        }
+        let environment = &*self.environment();
+        let converted = if value.is_null() {
+            value
+        } else if let Some(cast) = self.assignment_cast(from, to)? {
+            return expressions::value(&cast, &[value], environment);
+        } else if let (Datum::Record(values), Some(fields)) = (&value, self.fields_of(to)) {
+            self.coerce_fields(
+                values,
+                &fields.into_iter().map(|field| field.1).collect::<Vec<_>>(),
+            )?
+        } else {
+            let text = input_output::output(environment, from, &value)?;
+            return input_output::input(environment, to.oid, &text, to.modifier);
+        };
+        if self.base_type(to).oid != to.oid {
+            environment.check_domain(to.oid, &converted)?;
+        }
+        Ok(converted)
+    }
+
+    /// Missing fields are NULL, and surplus ones are dropped.
+    pub(super) fn coerce_fields(
+        &self,
+        values: &[(Oid, Datum)],
+        types: &[SqlType],
+    ) -> SqlResult<Datum> {
+        let values = values.iter().cloned().chain(std::iter::repeat((oid::UNKNOWN, Datum::Null)));
+        let fields = values
+            .zip(types)
+            .map(|((from, value), to)| Ok((to.oid, self.convert(value, from, *to)?)));
+        Ok(Datum::record(fields.collect::<SqlResult<Vec<_>>>()?))
+    }
+
+    fn assignment_cast(&self, from: Oid, to: SqlType) -> SqlResult<Option<Arc<Expr>>> {
+        let environment = self.environment();
+        if let Some(known) = self.casts.lock().get(&(from, to)) {
+            return Ok(known.clone());
+        }
+        let value = Expr::Column { index: 0, ty: SqlType::new(from) };
+        let cast = Binder::new(&*environment, &[])
+            .try_coerce(value, to, CastContext::Assignment, 0)?
+            .map(Arc::new);
+        self.casts.lock().insert((from, to), cast.clone());
+        Ok(cast)
+    }
+
+    pub(super) fn assign_slice(
+        &self,
+        array: Datum,
+        ty: SqlType,
+        bounds: &[SliceBounds],
+        value: Datum,
+    ) -> SqlResult<Datum> {
+        let integer =
+            |value| Expr::Constant { value: Datum::Int4(value), ty: SqlType::new(oid::INT4) };
+        let slice = |[lower, upper]: &SliceBounds| SubscriptBounds::Slice {
+            lower: lower.map(integer),
+            upper: upper.map(integer),
+        };
+        let target = AssignmentTarget::Subscripts {
+            element: self.element_type(ty.oid),
+            subscripts: bounds.iter().map(slice).collect(),
+        };
+        let [base, value] = [array, value].map(|value| Expr::Constant { value, ty });
+        let assignment = Expr::Assign(Box::new(ElementAssignment { base, target, value, ty }));
+        expressions::value(&assignment, &[], &*self.environment())
+    }
+}

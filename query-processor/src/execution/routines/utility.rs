@@ -1,0 +1,157 @@
+//! Utility statements in functions. Most of them are passed on to the session.
+
+use std::sync::Arc;
+
+use catalog::quote_identifier;
+
+use planner::CatalogView;
+use procedures::{Binding, Host, Rows};
+use syntax::ast::{self, CreateTableAs, Statement, Transaction as Control};
+use types::{Datum, SqlError, SqlResult, oid, sqlstate};
+
+use crate::execution::routines::session_requests::{self, Operation};
+use crate::execution::routines::statements::{Call, parse, refused};
+use crate::execution::routines::{run_block, with_stack};
+
+impl Call {
+    pub(super) fn utility(
+        &self,
+        statement: Statement,
+        sql: &str,
+        variables: &[Binding],
+    ) -> SqlResult<Rows> {
+        session_requests::check(&statement)?;
+        if !self.is_volatile() {
+            return Err(refused("utility statements are not allowed in a non-volatile function"));
+        }
+        let environment = self.begin_statement();
+        let restricted = |action: &str| {
+            let message = format!("cannot {action} within security-definer function");
+            Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message))
+        };
+        match &statement {
+            Statement::Transaction(_) if !environment.may_commit => {
+                Err(SqlError::new("2D000", "invalid transaction termination"))
+            }
+            Statement::Transaction(control) if self.has_subtransaction() => {
+                let verb =
+                    if matches!(control, Control::Commit { .. }) { "commit" } else { "roll back" };
+                Err(SqlError::new(
+                    "2D000",
+                    format!("cannot {verb} while a subtransaction is active"),
+                ))
+            }
+            Statement::Set(set)
+                if environment.is_role_fixed()
+                    && matches!(set.name.as_str(), "role" | "session_authorization") =>
+            {
+                restricted(&format!("set parameter \"{}\"", set.name))
+            }
+            // Its query could run later, with the rights of whoever fetches from it.
+            Statement::Declare(_) if environment.is_role_fixed() => restricted("declare a cursor"),
+            Statement::Do(block)
+                if block.language.as_deref().is_none_or(|name| name == "plpgsql") =>
+            {
+                let environment = self.for_nested_call(environment);
+                with_stack(&environment, || run_block(&environment, &block.body))
+                    .map(|()| Rows::default())
+            }
+            Statement::CreateTableAs(create) if self.needs_variables(create, variables) => {
+                self.create_table_as(create, variables)
+            }
+            _ => self.in_session(statement, sql),
+        }
+    }
+
+    fn in_session(&self, statement: Statement, sql: &str) -> SqlResult<Rows> {
+        let environment = self.environment();
+        let role = (environment.current_role, Arc::clone(&environment.current_role_name));
+        session_requests::ask(
+            &environment,
+            Operation::Run { statement: Arc::new(statement), text: sql.into(), role },
+        )
+    }
+
+    fn needs_variables(&self, create: &CreateTableAs, variables: &[Binding]) -> bool {
+        !create.materialized_view
+            && matches!(*create.source, Statement::Query(_))
+            && !variables.is_empty()
+            && self.plan_parsed(&create.source, &[]).is_err()
+    }
+
+    /// DDL has no parameters, so the table is created empty and then filled by an INSERT.
+    fn create_table_as(&self, create: &CreateTableAs, variables: &[Binding]) -> SqlResult<Rows> {
+        let (before, name) = (self.environment(), create.name.name());
+        let plan = self.plan_parsed(&create.source, variables)?;
+        let format_type = functions::tables::functions_named("format_type")[0];
+        let mut columns = Vec::new();
+        for column in plan.root.columns.iter() {
+            let arguments = [Datum::Oid(column.ty.oid), Datum::Int4(column.ty.modifier)];
+            let ty = functions::invoke(format_type, &arguments, &[], oid::TEXT, &*before)?;
+            columns.push(format!(
+                "NULL::{} AS {}",
+                self.text(&ty, oid::TEXT)?,
+                quote_identifier(&column.name)
+            ));
+        }
+        let source =
+            Box::new(parse(&format!("SELECT {}", columns.join(", ")))?.swap_remove(0).statement);
+        let empty = CreateTableAs { source, with_data: false, ..create.clone() };
+        self.in_session(Statement::CreateTableAs(Box::new(empty)), "")?;
+        let after = self.environment();
+        let created = after
+            .catalog
+            .relations()
+            .find(|table| table.name == name && before.catalog.relation(table.oid).is_none());
+        let Some(table) = created.filter(|_| create.with_data) else { return Ok(Rows::default()) };
+        if self
+            .plan_parsed(&create.source, variables)?
+            .relations
+            .iter()
+            .any(|used| used.relation.oid == table.oid)
+        {
+            return Err(refused(
+                "CREATE TABLE AS with variables cannot hide a table that it reads",
+            )
+            .hint("Qualify that table with its schema."));
+        }
+        let target = catalog::qualified(&after.schema_name(table.schema).unwrap_or_default(), name);
+        let query = syntax::deparse(&create.source).unwrap_or_default();
+        self.query(&format!("INSERT INTO {target} {query}"), variables, 0)
+    }
+
+    /// The variables that stand in a CALL for the procedure's output parameters.
+    pub(super) fn output_arguments(
+        &self,
+        sql: &str,
+        variables: &[Binding],
+    ) -> SqlResult<Vec<Vec<String>>> {
+        let statement = parse(sql)?.swap_remove(0).statement;
+        let Statement::Call(call) = &statement else { return Ok(Vec::new()) };
+        let (plan, environment) = (self.plan_parsed(&statement, variables)?, self.environment());
+        let procedure = plan
+            .routines
+            .iter()
+            .filter_map(|oid| environment.catalog.routine(*oid))
+            .find(|routine| routine.procedure);
+        let parameters =
+            procedure.into_iter().flat_map(|procedure| &procedure.arguments).enumerate();
+        let outputs = parameters.filter(|(_, parameter)| matches!(parameter.mode, 'o' | 'b'));
+        let targets = outputs.map(|(position, parameter)| {
+            let named =
+                call.arguments.iter().find(|given| given.name.as_ref() == Some(&parameter.name));
+            let given = named.or(call.arguments.get(position).filter(|given| given.name.is_none()));
+            match given.map(|given| &given.value) {
+                Some(ast::Expr::ColumnRef(variable)) => Ok(variable.fields.clone()),
+                Some(ast::Expr::Parameter { number, .. }) => Ok(vec![format!("${number}")]),
+                _ => {
+                    let problem =
+                        "is an output parameter but corresponding argument is not writable";
+                    let message = format!("procedure parameter \"{}\" {problem}", parameter.name);
+                    Err(SqlError::new(sqlstate::SYNTAX_ERROR, message))
+                }
+            }
+        });
+        targets.collect()
+    }
+}
