@@ -13,7 +13,7 @@ use types::{Datum, Oid, Row, SqlResult, sqlstate};
 use crate::check::table::Table;
 use crate::check::{ProblemKind, Reporter};
 
-const FIX_ROWS: &str = "update or delete these rows";
+pub const FIX_ROWS: &str = "update or delete these rows";
 
 /// How a constraint is named in the report.
 pub fn object(constraint: &str, table: &str) -> String {

@@ -13,6 +13,7 @@
 //! | `report` | what is sent to the client |
 
 mod constraints;
+mod domains;
 mod indexes;
 mod references;
 mod report;

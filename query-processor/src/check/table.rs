@@ -21,6 +21,7 @@ use protocol::key::{PREFIX_BYTES, prefix_end};
 use protocol::storage::{Direction, HoldGuard, StoredRow};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
+use crate::check::domains::DomainCheck;
 use crate::check::indexes::IndexCheck;
 use crate::check::{ProblemKind, Reporter, constraints, qualified};
 use crate::errors::{self, guarded};
@@ -152,6 +153,7 @@ impl Scanner<'_> {
             .collect();
         let rows = RowCodec::new(&relation)?.row_prefix();
         let object = format!("table {}", self.name);
+        let mut domains = DomainCheck::default();
         self.scan(&rows, &object, reporter, |table, stored, reporter| {
             reporter.totals().rows += 1;
             let row = table.codec.decode(&stored.value).ok();
@@ -162,6 +164,7 @@ impl Scanner<'_> {
                 return Ok(());
             };
             constraints::check(table, &stored.key, &row, reporter)?;
+            domains.check_row(table, &row, reporter)?;
             indexes.iter_mut().try_for_each(|one| one.add_row(table, &stored.key, &row, reporter))
         })?;
         for index in &mut indexes {

@@ -125,3 +125,37 @@ async fn expressions_run_as_the_owner_of_the_table() {
     rows(&connect(&server).await, setup).await;
     assert_eq!(assert_intact(&server)["checked"]["index_entries"], 1);
 }
+
+#[tokio::test]
+async fn domain_constraints_are_checked_at_any_depth() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create function f(int) returns int immutable language plpgsql as
+            'begin return $1; end';
+        create domain d as int constraint same check (f(value) = value);
+        create domain derived as d;
+        create domain required as int not null;
+        create type pair as (n int, many d[]);
+        create type drange as range (subtype = d);
+        create table t (plain d, derived derived, list d[], pairs pair[], span drange,
+            spans dmultirange, required required default 1);
+        insert into t values (1, 1, '{1}', array[(2, '{1}')::pair], '[1,)', '{[1,3)}'),
+            (2, 2, '{2,2}', array[(1, '{1,2}')::pair], '[1,2]', '{[0,1),[2,3)}'),
+            (null, null, '{null}', '{null}', 'empty', '{}');
+        alter domain d add constraint unproven check (value > 9) not valid";
+    rows(&client, setup).await;
+    assert_intact(&server);
+    // As in PostgreSQL, an empty subquery yields a NULL that already has the domain's type.
+    rows(&client, "insert into t (required) values ((select required from t where false))").await;
+    rows(&client, DAMAGE[1]).await;
+    let violation = |column| {
+        format!("constraint same of domain public.d in column public.t.{column}: check_violation 1")
+    };
+    let mut expected =
+        ["derived", "list", "pairs", "plain", "span", "spans"].map(violation).to_vec();
+    expected
+        .push("domain public.required in column public.t.required: not_null_violation 1".into());
+    assert_eq!(summary(&check(&server, &[])), expected);
+    rows(&client, "delete from t where plain = 2 or required is null").await;
+    assert_intact(&server);
+}

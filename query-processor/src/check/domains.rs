@@ -1,0 +1,141 @@
+//! Checks stored values against the validated constraints of their domains, also inside arrays, composites and ranges.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use catalog::user_values::{composite_fields, range_element};
+use catalog::{Generated, UserType, UserTypeKind, quote_identifier};
+use functions::type_catalog::element_type;
+use planner::bind::Binder;
+use planner::bind::scope::Clause;
+use planner::expression::Expr;
+use types::{Datum, Oid, Row, SqlResult, SqlType, oid};
+
+use crate::check::constraints::FIX_ROWS;
+use crate::check::table::Table;
+use crate::check::{ProblemKind, Reporter, qualified};
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::expressions;
+
+/// The domain constraints that one table's values have needed so far.
+#[derive(Default)]
+pub struct DomainCheck {
+    /// By domain and text, which DDL may change between two snapshots.
+    bound: HashMap<(Oid, String), Expr>,
+}
+
+/// The constraints that a value fails, each once: the name in the report, and how it fails.
+type Failures = HashMap<String, SqlResult<ProblemKind>>;
+
+impl DomainCheck {
+    pub fn check_row(
+        &mut self,
+        table: &Table<'_>,
+        row: &Row,
+        reporter: &mut Reporter,
+    ) -> SqlResult<()> {
+        let columns = table.target.relation.columns.iter().zip(row);
+        for (column, value) in
+            columns.filter(|(column, _)| !column.dropped && column.generated != Generated::Virtual)
+        {
+            let mut failures = Failures::new();
+            self.visit(table.environment, column.type_oid, value, &mut failures);
+            for (constraint, failure) in failures {
+                let object = format!(
+                    "{constraint} in column {}.{}",
+                    table.name,
+                    quote_identifier(&column.name)
+                );
+                match failure {
+                    Ok(kind) => {
+                        reporter.violation(&object, kind, FIX_ROWS, &table.describe_row(row))
+                    }
+                    Err(error) => {
+                        reporter.expression_error(&object, &table.describe_row(row), error)?
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn visit(
+        &mut self,
+        environment: &StatementEnvironment,
+        ty: Oid,
+        value: &Datum,
+        failures: &mut Failures,
+    ) {
+        if ty < oid::FIRST_USER_OID {
+            return;
+        }
+        limits::check();
+        let catalog = &*environment.catalog;
+        if let Some(domain) = catalog.user_type(ty)
+            && let UserTypeKind::Domain { base, .. } = domain.kind
+        {
+            self.check_value(environment, domain, value, failures);
+            return self.visit(environment, base, value, failures);
+        }
+        let mut visit = |ty: Oid, part: &Datum| self.visit(environment, ty, part, failures);
+        let ranges = match value {
+            Datum::Array(array) => {
+                let element = element_type(catalog, ty);
+                return array.elements.iter().for_each(|item| visit(element, item));
+            }
+            Datum::Record(values) => {
+                let fields = composite_fields(catalog, ty).into_iter().flatten();
+                return fields
+                    .zip(values.iter())
+                    .for_each(|(field, value)| visit(field.1, &value.1));
+            }
+            Datum::Range(range) => std::slice::from_ref(&**range),
+            Datum::Multirange(multirange) => &multirange.ranges,
+            _ => return,
+        };
+        let element = range_element(catalog, ty).unwrap_or_default();
+        let bounds = ranges.iter().flat_map(|range| [&range.lower.value, &range.upper.value]);
+        bounds.flatten().for_each(|bound| visit(element, bound));
+    }
+
+    /// The domain's own constraints, without those of its base type.
+    fn check_value(
+        &mut self,
+        environment: &StatementEnvironment,
+        domain: &UserType,
+        value: &Datum,
+        failures: &mut Failures,
+    ) {
+        let UserTypeKind::Domain { base, modifier, not_null, checks, .. } = &domain.kind else {
+            return;
+        };
+        let shown =
+            || format!("domain {}", qualified(&environment.catalog, domain.schema, &domain.name));
+        if *not_null && value.is_null() {
+            failures.insert(shown(), Ok(ProblemKind::NotNullViolation));
+        }
+        for (name, text) in checks.iter().filter(|check| !domain.unvalidated.contains(&check.0)) {
+            let condition = match self.bound.entry((domain.oid, text.clone())) {
+                Entry::Occupied(known) => Ok(known.into_mut()),
+                Entry::Vacant(free) => {
+                    bind(environment, SqlType::with_modifier(*base, *modifier), text)
+                        .map(|bound| free.insert(bound))
+                }
+            };
+            let result = condition.and_then(|condition| {
+                expressions::value(condition, std::slice::from_ref(value), environment)
+            });
+            if matches!(result, Ok(Datum::Bool(false)) | Err(_)) {
+                let object = format!("constraint {} of {}", quote_identifier(name), shown());
+                failures.insert(object, result.map(|_| ProblemKind::CheckViolation));
+            }
+        }
+    }
+}
+
+fn bind(environment: &StatementEnvironment, ty: SqlType, text: &str) -> SqlResult<Expr> {
+    let mut binder = Binder::new(environment, &[]);
+    binder.domain_value = Some(Expr::Column { index: 0, ty });
+    let condition = binder.stored_expression(text, Clause::Check)?;
+    binder.boolean(condition, "CHECK", 0)
+}
