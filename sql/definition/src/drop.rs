@@ -351,15 +351,18 @@ impl Run<'_> {
             .iter()
             .map(|(object, on)| {
                 let on = match on {
-                    // A key is known by its index.
-                    Object::Constraint(table, constraint) => self
-                        .catalog
-                        .relation(*table)
-                        .and_then(|table| {
-                            table.constraints.iter().find(|known| known.oid == *constraint)
-                        })
-                        .and_then(constraint_index)
-                        .map_or(*on, |index| Object::Index(*table, index)),
+                    // A foreign key depends on the index of the referenced key.
+                    Object::Constraint(table, constraint)
+                        if matches!(object, Object::Constraint(..)) =>
+                    {
+                        self.catalog
+                            .relation(*table)
+                            .and_then(|table| {
+                                table.constraints.iter().find(|known| known.oid == *constraint)
+                            })
+                            .and_then(constraint_index)
+                            .map_or(*on, |index| Object::Index(*table, index))
+                    }
                     other => *other,
                 };
                 format!("{} depends on {}", self.described(*object), self.described(on))

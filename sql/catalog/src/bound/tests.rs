@@ -1,4 +1,4 @@
-//! The envelope and the recorded Unicode version. `tests/golden` pins the encoding of the tree.
+//! The envelope, the encoding of trees and the recorded Unicode version.
 
 use types::oid;
 

@@ -150,7 +150,7 @@ pub enum Node {
     },
     /// A 0-based position in the select list, as a sort or grouping key.
     Output(usize),
-    /// A column without a range: of a VALUES list that is being sorted, or of a SEARCH or CYCLE clause.
+    /// A column of the VALUES list that is being sorted.
     BareColumn(String),
     /// A 0-based function argument.
     Parameter(usize),
@@ -160,6 +160,7 @@ pub enum Node {
         operand: Box<Node>,
         ty: Type,
         by_function: bool,
+        implicit: bool,
     },
     Operator {
         operator: Callee,
@@ -222,6 +223,8 @@ pub enum Node {
         collation: Collation,
     },
     Json(Box<Json>),
+    /// A value that its context converts, such as a default that is assigned to its column.
+    Assigned(Box<Node>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -319,6 +322,8 @@ pub struct SortKey {
     pub key: Node,
     pub descending: bool,
     pub nulls_first: bool,
+    /// The operator of USING, unless it is `<` or `>`.
+    pub using: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -184,7 +184,13 @@ impl<'a> Aliases<'a> {
             Source::Table { .. } | Source::Join(_) => false,
         };
         if always_lists || named != natural {
-            self.lists.insert(item.range, named.iter().map(|column| column.1.clone()).collect());
+            // PostgreSQL omits the columns that a function's result type gained later.
+            let omits_added =
+                !self.is_executable && matches!(item.source, Source::Functions { .. });
+            let last =
+                range.columns.last().filter(|_| omits_added).map_or(ORDINALITY, |last| last.number);
+            let listed = named.iter().filter(|column| column.0 <= last);
+            self.lists.insert(item.range, listed.map(|column| column.1.clone()).collect());
         }
         let known = named.iter().filter(|column| column.0 != 0);
         self.columns.extend(known.map(|(number, name)| ((item.range, *number), name.clone())));

@@ -53,7 +53,12 @@ impl<'a> Printer<'a> {
             && !matches!(self.style, Style::Executable)
             && let Callee::Builtin { name, .. } = &call.function
         {
-            let arguments: Vec<&Node> = call.arguments.iter().map(|(_, value)| value).collect();
+            // This syntax hides implicit casts.
+            let arguments = call.arguments.iter().map(|(_, value)| match value {
+                Node::Cast { operand, implicit: true, .. } => &**operand,
+                value => value,
+            });
+            let arguments: Vec<&Node> = arguments.collect();
             if let ("timezone", [zone, value]) = (name.as_str(), arguments.as_slice()) {
                 return self.parenthesized(true, |printer| {
                     printer.operand(value, Parent::Other)?;
@@ -178,6 +183,10 @@ impl<'a> Printer<'a> {
     }
 
     pub(super) fn direction(&mut self, key: &SortKey) {
+        if let Some(operator) = &key.using {
+            let nulls = if key.nulls_first { "FIRST" } else { "LAST" };
+            return self.push(&format!(" USING {operator} NULLS {nulls}"));
+        }
         self.push(match (key.descending, key.nulls_first) {
             (false, false) => "",
             (false, true) => " NULLS FIRST",

@@ -62,7 +62,11 @@ impl<'a> Printer<'a> {
                 | Node::Quantified { .. }
                 | Node::Collate { .. }
         );
-        self.parenthesized(is_open && !self.is_pretty(), |printer| printer.bare(node))
+        let compares_row_with_query = matches!(node, Node::Operator { left: Some(left), right, .. }
+            if matches!((&**left, &**right), (Node::Row(_), Node::Subquery { .. })));
+        self.parenthesized(compares_row_with_query || is_open && !self.is_pretty(), |printer| {
+            printer.bare(node)
+        })
     }
 
     pub(super) fn operand(&mut self, node: &'a Node, parent: Parent) -> Option<()> {
@@ -103,11 +107,7 @@ impl<'a> Printer<'a> {
             Node::BareColumn(name) => self.identifier(name),
             Node::Parameter(number) => self.parameter(*number)?,
             Node::Keyword(keyword) => self.push(keyword),
-            Node::Cast { operand, ty, .. } => {
-                let wraps = !self.is_pretty() && !self.is_executable();
-                self.parenthesized(wraps, |printer| printer.operand(operand, Parent::Other))?;
-                self.cast_to(*ty)?;
-            }
+            Node::Cast { operand, ty, .. } => self.cast(operand, *ty)?,
             Node::Operator { operator, left, right } => {
                 self.operator(operator, left.as_deref(), right, precedence(node))?;
             }
@@ -172,8 +172,27 @@ impl<'a> Printer<'a> {
                 self.push(&format!(" COLLATE {}", self.collation_name(collation)?));
             }
             Node::Json(json) => self.json(json)?,
+            Node::Assigned(value) => self.operand(value, Parent::Other)?,
         }
         Some(())
+    }
+
+    fn cast(&mut self, operand: &'a Node, ty: Type) -> Option<()> {
+        limits::check();
+        let wraps = !self.is_pretty() && !self.is_executable();
+        // PostgreSQL applies a cast between string types below COLLATE.
+        if let Node::Collate { operand, collation } = operand
+            && !self.is_executable()
+            && functions::type_catalog::category(self.catalog, ty.oid) == 'S'
+        {
+            return self.parenthesized(wraps, |printer| {
+                printer.cast(operand, ty)?;
+                printer.push(&format!(" COLLATE {}", printer.collation_name(collation)?));
+                Some(())
+            });
+        }
+        self.parenthesized(wraps, |printer| printer.operand(operand, Parent::Other))?;
+        self.cast_to(ty)
     }
 
     fn column(&mut self, range: usize, name: &str) {
@@ -245,9 +264,12 @@ impl<'a> Printer<'a> {
                 }
                 _ => false,
             };
-            match continues_chain {
-                true => self.bare(left)?,
-                false => self.operand(left, parent(true))?,
+            match (left, right) {
+                _ if continues_chain => self.bare(left)?,
+                (Node::Row(fields), Node::Subquery { .. }) if fields.len() > 1 => {
+                    self.list("(", fields, ")")?
+                }
+                _ => self.operand(left, parent(true))?,
             }
             self.push(" ");
         }
@@ -382,10 +404,14 @@ impl<'a> Printer<'a> {
         let is_name =
             matches!(operand, Node::Column { .. } | Node::OwnColumn { .. } | Node::Field { .. });
         self.parenthesized(!is_name, |printer| printer.node(operand))?;
+        let slices = subscripts.iter().any(|one| matches!(one, Subscript::Slice(..)));
         for subscript in subscripts {
             self.push("[");
             match subscript {
-                Subscript::Index(index) => self.node(index)?,
+                Subscript::Index(index) => {
+                    self.push_if(slices && !self.is_executable(), "1:");
+                    self.node(index)?;
+                }
                 Subscript::Slice(lower, upper) => {
                     self.list("", lower.as_slice(), ":")?;
                     self.list("", upper.as_slice(), "")?;

@@ -33,12 +33,7 @@ impl<'a> Printer<'a> {
         }
         match &query.body {
             Body::Select(select) => self.select(select, names, exposes_names)?,
-            Body::Values(rows) => {
-                self.open("VALUES ");
-                self.join(rows, ", ", |printer, row| {
-                    printer.parenthesized(true, |printer| printer.join(row, ",", Self::unexpanded))
-                })?;
-            }
+            Body::Values(rows) => self.values(rows, names, outer.is_nested)?,
             Body::SetOperation { first, rest } => {
                 self.set_operation(first, rest, names, exposes_names)?;
             }
@@ -56,6 +51,35 @@ impl<'a> Printer<'a> {
         self.level.indent += QUERY_INDENT;
         self.push_if(self.breaks_lines(), " ");
         self.push(keyword);
+    }
+
+    /// VALUES cannot name its columns, so other names need a SELECT around it.
+    fn values(&mut self, rows: &'a [Vec<Node>], names: &[&str], is_nested: bool) -> Option<()> {
+        let columns =
+            names.iter().zip(1..).map(|(name, number)| (format!("column{number}"), *name));
+        let is_renamed = columns.clone().any(|(own, name)| own != name);
+        if is_renamed {
+            self.open("SELECT ");
+            let prefix = if is_nested { "\"*VALUES*\"." } else { "" };
+            for (position, (own, name)) in columns.enumerate() {
+                let alias = if own == name {
+                    String::new()
+                } else {
+                    format!(" AS {}", quote_identifier(name))
+                };
+                let text = format!("{prefix}{own}{alias}");
+                self.push_if(position > 0, ", ");
+                self.place(&text, position > 0 && self.overflows(&text));
+            }
+            self.clause("   FROM (VALUES ");
+        } else {
+            self.open("VALUES ");
+        }
+        self.join(rows, ", ", |printer, row| {
+            printer.parenthesized(true, |printer| printer.join(row, ",", Self::unexpanded))
+        })?;
+        self.push_if(is_renamed, ") \"*VALUES*\"");
+        Some(())
     }
 
     fn cte(&mut self, cte: &'a Cte) -> Option<()> {

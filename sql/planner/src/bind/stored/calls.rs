@@ -51,7 +51,13 @@ pub(super) fn sort_key(key: Node, item: &ast::OrderBy) -> SortKey {
         ast::NullsOrder::First => true,
         ast::NullsOrder::Last => false,
     };
-    SortKey { key, descending, nulls_first }
+    let using = match &item.direction {
+        ast::SortDirection::Using(operator) if operator.name().len() > 1 => {
+            Some(operator.name().to_owned())
+        }
+        _ => None,
+    };
+    SortKey { key, descending, nulls_first, using }
 }
 
 impl Builder<'_> {
@@ -72,6 +78,26 @@ impl Builder<'_> {
         let (aggregated, sorted) =
             call.order_by.split_at(if call.within_group { call.order_by.len() } else { 0 });
         values.extend(self.each(aggregated, |builder, item| builder.settled(&item.expr))?);
+        if call.within_group
+            && function.definition.variadic == oid::ANY
+            && aggregated.len() == call.arguments.len()
+        {
+            // A hypothetical row has the types of the sorted rows.
+            let mut types = Vec::new();
+            for (direct, sorted) in values.iter().zip(&values[call.arguments.len()..]) {
+                types.push(functions::common_type(
+                    self.context.catalog,
+                    &[sorted.ty.oid, direct.ty.oid],
+                    "WITHIN GROUP",
+                )?);
+            }
+            values = self
+                .each(values.into_iter().zip(types.repeat(2)), |builder, (value, ty)| {
+                    builder.cast(value, SqlType::new(ty))
+                })?;
+        } else if call.distinct && function.definition.arguments == [oid::ANY] {
+            values = self.each(values, Self::settle)?;
+        }
         let mut built = self.call(&function, values)?;
         built.clauses = CallClauses {
             star: call.star,

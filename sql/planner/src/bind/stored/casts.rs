@@ -57,7 +57,12 @@ impl Builder<'_> {
         if is_pseudo(to) {
             return Ok(value.node);
         }
-        Ok(self.cast(value, SqlType::new(to))?.node)
+        let converts = value.ty.oid != to;
+        let mut node = self.cast(value, SqlType::new(to))?.node;
+        if let Node::Cast { implicit, .. } = &mut node {
+            *implicit |= converts;
+        }
+        Ok(node)
     }
 
     /// A coercion that the context applies by itself: literals get their type, but no cast is stored.
@@ -78,7 +83,14 @@ impl Builder<'_> {
             }
             (_, source) => {
                 self.depends_on_cast(source, base);
-                Ok(value.node)
+                let converts =
+                    source != to.oid || to.modifier >= 0 && to.modifier != value.ty.modifier;
+                let is_constant = matches!(value.node, Node::Constant { .. });
+                Ok(if converts && source != 0 && !is_constant {
+                    Node::Assigned(Box::new(value.node))
+                } else {
+                    value.node
+                })
             }
         }
     }
@@ -116,7 +128,10 @@ impl Builder<'_> {
         let calls = matches!(path, Some(CastPath::Function { cast }) if cast.function != 0)
             || to.modifier >= 0 && element_type(catalog, to.oid) == 0;
         let (operand, by_function) = (Box::new(value.node), calls && base == to.oid);
-        Ok(Typed { node: Node::Cast { operand, ty: to.into(), by_function }, ty: to })
+        Ok(Typed {
+            node: Node::Cast { operand, ty: to.into(), by_function, implicit: false },
+            ty: to,
+        })
     }
 
     /// A row constructor as a value of a composite type. A field of type 0 is left to the row's own cast.

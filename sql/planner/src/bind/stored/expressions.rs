@@ -355,7 +355,11 @@ impl Builder<'_> {
                 let kind = kind.iter().map(|kind| kind.to_uppercase()).find(|kind| kind != "VALUE");
                 let kind = kind.map_or(String::new(), |kind| format!(" {kind}"));
                 let unique = if *unique_keys { " WITH UNIQUE KEYS" } else { "" };
-                let operand = Box::new(self.expr_as(&test.expr, oid::TEXT)?);
+                let value = self.settled(&test.expr)?;
+                let is_string =
+                    functions::type_catalog::category(self.context.catalog, value.ty.oid) == 'S';
+                let operand =
+                    Box::new(self.coerce(value, if is_string { oid::TEXT } else { oid::ANY })?);
                 let node = Node::Test { operand, test: format!("JSON{kind}{unique}") };
                 return Ok(negated_if(test.negated, node));
             }

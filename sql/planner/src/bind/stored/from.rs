@@ -126,11 +126,13 @@ impl Builder<'_> {
             }
             // FROM accepts only what looks like a call, so a cast stays even if it does nothing.
             let node = match value.node {
-                node @ Node::Cast { .. } => node,
                 node if catalog::bound::looks_like_call(&node) => node,
-                node => {
-                    Node::Cast { operand: Box::new(node), ty: value.ty.into(), by_function: false }
-                }
+                node => Node::Cast {
+                    operand: Box::new(node),
+                    ty: value.ty.into(),
+                    by_function: false,
+                    implicit: false,
+                },
             };
             Ok((node, definitions))
         })?;

@@ -217,7 +217,13 @@ impl Binder<'_> {
             let position = columns.iter().position(|column| column.name == *name)?;
             Some(notes.origin(&columns[position]).unwrap_or(Origin::Bare))
         };
-        let attribute = |item: &Item| Some(Origin::Attribute(notes.provider(item)?, item.row_type));
+        let attribute = |item: &Item| {
+            // The first release wrote the value of a function in FROM as `alias.alias`.
+            if item.name == *name && item.stored.is_none() && (item.scalar || item.row_type != 0) {
+                return Some(notes.whole_row(item));
+            }
+            Some(Origin::Attribute(notes.provider(item)?, item.row_type))
+        };
         let whole_row = || item(&reference.fields).map(|item| notes.whole_row(item));
         if reference.star {
             return whole_row();
@@ -230,10 +236,11 @@ impl Binder<'_> {
         let is_system = crate::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name);
         let found = self.levels.iter().rev().filter(|level| !level.hidden).find_map(|level| {
             let table = || level.items.iter().find(|item| is_system && item.stored.is_some());
-            let unlisted = || level.unlisted.iter().position(|one| one.1.name == *name);
-            column(&level.columns)
-                .or_else(|| unlisted().map(|_| Origin::Bare))
-                .or_else(|| attribute(table()?))
+            let unlisted = || {
+                let (of, _) = level.unlisted.iter().find(|one| one.1.name == *name)?;
+                attribute(level.items.iter().find(|item| item.name == *of)?)
+            };
+            column(&level.columns).or_else(unlisted).or_else(|| attribute(table()?))
         });
         found.or_else(whole_row)
     }

@@ -69,6 +69,14 @@ impl Builder<'_> {
             (true, false) => built.body = inner.body,
             (true, true) => built.body = Body::Parenthesized(Box::new(inner)),
         }
+        // PostgreSQL lists the keys of DISTINCT ON in sort order.
+        if let Body::Select(select) = &mut built.body
+            && let Some(keys) = &mut select.distinct
+        {
+            keys.sort_by_cached_key(|key| {
+                built.order_by.iter().take_while(|one| one.key != *key).count()
+            });
+        }
         Ok((built, outputs))
     }
 
@@ -124,7 +132,12 @@ impl Builder<'_> {
         }
         let (first, mut outputs) = self.body(&operation.left)?;
         let mut whole = Query::new(Body::SetOperation { first: Box::new(first), rest: Vec::new() });
-        for operation in chain.into_iter().rev() {
+        let is_append =
+            |step: &ast::SetOperation| step.all && step.operator == ast::SetOperator::Union;
+        while let Some(operation) = chain.pop() {
+            // The binder finds one type for all operands of a UNION ALL chain.
+            let may_stay_untyped =
+                is_append(operation) && chain.last().copied().is_some_and(is_append);
             let keyword = match operation.operator {
                 ast::SetOperator::Union => "UNION",
                 ast::SetOperator::Intersect => "INTERSECT",
@@ -132,7 +145,7 @@ impl Builder<'_> {
             };
             let (mut operand, columns) = self.body(&operation.right)?;
             for (position, ((_, left), (_, right))) in outputs.iter_mut().zip(columns).enumerate() {
-                if *left != right {
+                if *left != right || right == oid::UNKNOWN && !may_stay_untyped {
                     let common = self.common_type(&[*left, right], keyword)?;
                     for (query, ty) in [(&mut whole, *left), (&mut operand, right)] {
                         if ty == oid::UNKNOWN {
