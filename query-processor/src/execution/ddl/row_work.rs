@@ -544,10 +544,20 @@ fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> 
     let text = format!("INSERT INTO {} {text}", qualified(environment, &relation));
     let parsed = syntax::parse(&text).map_err(|error| errors::from_syntax(error, &text))?;
     let mut rows = 0;
-    for one in parsed {
+    for mut one in parsed {
+        // A WITH clause that modifies data must be at the top level.
+        if let syntax::ast::Statement::Insert(insert) = &mut one.statement
+            && let syntax::ast::InsertSource::Query(query) = &mut insert.source
+        {
+            insert.with = query.with.take();
+        }
         let options = planner::PlanOptions { fills: true, ..planner::PlanOptions::default() };
-        let plan = planner::plan_statement(&one.statement, &**environment, &options)?;
+        let mut plan = planner::plan_statement(&one.statement, &**environment, &options)?;
+        // Filling a relation needs no INSERT privilege on it.
+        let all = plan.relations.clone();
+        plan.relations.retain(|used| used.relation.oid != table);
         crate::execution::privileges::check(&plan, environment)?;
+        plan.relations = all;
         rows += execute(environment, plan, drop)?;
     }
     Ok(rows)
