@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use catalog::bound::{Owner, Tree, Usage};
 use catalog::system::Server;
 use catalog::{
     AdvisoryKey, AdvisoryLock, AdvisoryRequest, Catalog, CursorRow, PreparedRow, SessionActivity,
     SettingRow, SystemContext,
 };
+use planner::bind::stored::{Context, Input};
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, ScanRequest};
@@ -284,9 +286,16 @@ impl SystemContext for StatementEnvironment {
         self.services.node.reload_configuration()
     }
 
+    fn bind_stored(&self, owner: Owner<'_>, usage: Usage, text: &str) -> Option<Tree> {
+        let context =
+            Context { view: self, catalog: &self.catalog, owner, usage, input: Input::Stored };
+        Some(context.text(text).ok()?.tree)
+    }
+
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
         match relation {
             "jobs" => Some(job_record::rows(self)),
+            "stale_indexes" => Some(super::ddl::context::stale_index_rows(self)),
             "transactions"
             | "conflicts"
             | "pg_stat_statements"

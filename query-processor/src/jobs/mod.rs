@@ -28,6 +28,7 @@
 pub mod automatic_analyze;
 mod backfill;
 pub mod bootstrap;
+mod catalog_migration;
 pub mod garbage;
 pub mod restored;
 mod rewrite;
@@ -53,6 +54,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 
 /// Runs until the services are gone.
 pub fn start(services: &Arc<Services>) {
+    catalog_migration::start(services);
     let weak: Weak<Services> = Arc::downgrade(services);
     services.spawn(async move {
         let mut worker = Worker::default();

@@ -244,6 +244,7 @@ pub struct Relation {
     pub index_statistics: Vec<(Oid, AttributeNumber, i32)>,
     /// `DISABLE TRIGGER ALL`: writes to this table neither check foreign keys nor run their actions.
     pub foreign_keys_disabled: bool,
+    pub index_builds: Vec<crate::bound::IndexBuild>,
 }
 
 /// What is said of a relation and changes nothing about how its rows are kept.
@@ -286,7 +287,7 @@ pub struct Column {
     pub modifier: i32,
     pub not_null: bool,
     pub dropped: bool,
-    /// SQL text of the default or of the generation expression, with names qualified.
+    /// The default or generation expression. All stored expressions have the format of [`crate::bound`].
     pub default: Option<String>,
     /// What rows written before this column was added have: encoded by `encoding::spill`.
     pub missing: Option<Vec<u8>>,
@@ -341,7 +342,7 @@ pub struct Index {
     pub nulls_not_distinct: bool,
     /// The rows are stored in this index's order: its key is the row's key.
     pub primary: bool,
-    /// SQL text of a partial index's condition.
+    /// A partial index's condition.
     pub predicate: Option<String>,
     pub state: IndexState,
     pub method: String,
@@ -427,7 +428,7 @@ pub enum ReferentialAction {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// The query as deparsed SQL text, with names qualified.
+    /// See [`crate::bound`].
     pub query: String,
     pub check_option: Option<String>,
     pub security_barrier: bool,

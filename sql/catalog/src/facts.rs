@@ -89,6 +89,7 @@ fn parse_relation(line: &str, schema: Oid) -> Option<Relation> {
         inheritance: crate::inheritance::Inheritance::default(),
         of_type: 0,
         index_statistics: Vec::new(),
+        index_builds: Vec::new(),
         foreign_keys_disabled: false,
     })
 }

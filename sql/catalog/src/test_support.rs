@@ -57,6 +57,7 @@ pub fn table(oid: Oid, name: &str, columns: Vec<Column>) -> Relation {
         inheritance: crate::inheritance::Inheritance::default(),
         of_type: 0,
         index_statistics: Vec::new(),
+        index_builds: Vec::new(),
         foreign_keys_disabled: false,
     }
 }

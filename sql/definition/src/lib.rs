@@ -13,6 +13,8 @@ use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult};
 
+pub use stored::{Migration, StaleIndex, migrate, stale_indexes, unmigrated};
+
 /// What a definition needs from its session beyond the catalog.
 pub trait DefinitionContext: CatalogView {
     fn catalog(&self) -> &Catalog;

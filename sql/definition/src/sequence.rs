@@ -453,6 +453,7 @@ pub(crate) fn new_relation(
         inheritance: catalog::inheritance::Inheritance::default(),
         of_type: 0,
         index_statistics: Vec::new(),
+        index_builds: Vec::new(),
         foreign_keys_disabled: false,
     }
 }

@@ -3,6 +3,7 @@
 mod check;
 mod clocks;
 mod crash;
+mod definitions;
 mod disk;
 mod fake_kernel;
 mod formats;

@@ -100,3 +100,14 @@ impl DefinitionContext for StatementEnvironment {
         tokio::task::block_in_place(|| crate::services::scram::verifier_with(password, iterations))
     }
 }
+
+/// The rows of `sys.stale_indexes`.
+pub fn stale_index_rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
+    let catalog = &environment.catalog;
+    let rows = definition::stale_indexes(environment).into_iter().filter_map(|stale| {
+        let table = catalog.relation(stale.table)?;
+        let row = [&catalog.schema(table.schema)?.name, &table.name, &stale.index, &stale.reason];
+        Some(row.map(|text| Datum::text(text.as_str())).to_vec())
+    });
+    rows.collect()
+}

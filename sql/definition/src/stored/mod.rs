@@ -5,6 +5,8 @@
 
 mod expressions;
 mod immutability;
+mod indexes;
+mod migration;
 mod refresh;
 
 use catalog::bound::{self, Owner, Reference, Stored, Style, Tree, Usage};
@@ -13,6 +15,9 @@ use planner::bind::stored::{BoundDefinition, Context, Input};
 use protocol::ClusterVersion;
 use syntax::ast::Expr;
 use types::{Oid, SqlResult, sqlstate};
+
+pub use indexes::{StaleIndex, stale_indexes};
+pub use migration::{Migration, migrate, unmigrated};
 
 use crate::DefinitionContext;
 use crate::run::{Run, error};

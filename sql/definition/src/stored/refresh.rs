@@ -53,6 +53,9 @@ impl Run<'_> {
             for (place, text) in bound::texts_mut(&mut new).into_iter().zip(texts) {
                 *place = text.unwrap_or_else(|| std::mem::take(place));
             }
+            if let (Descriptor::Relation(table), true) = (&mut new, self.stores_trees()) {
+                self.record_index_builds(table);
+            }
             changes.extend((new != old).then_some(DescriptorChange::Put(new)));
         }
         tables.into_iter().for_each(|table| self.changes_definition(table, false));

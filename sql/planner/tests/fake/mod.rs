@@ -116,6 +116,7 @@ fn table(
         inheritance: catalog::inheritance::Inheritance::default(),
         of_type: 0,
         index_statistics: Vec::new(),
+        index_builds: Vec::new(),
         foreign_keys_disabled: false,
     }
 }

@@ -1,0 +1,150 @@
+//! Binds the definitions of cluster version 1 once the upgrade is finalized, and logs the indexes that need REINDEX.
+//!
+//! Every node runs this. Each batch is an ordinary transaction, so of two nodes one wins and the other finds nothing left to
+//! do. Unbound definitions keep working, so it may stop at any point. It takes no table locks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::Catalog;
+use functions::EvalContext;
+use protocol::ClusterVersion;
+use types::{Oid, SqlResult};
+
+use super::system_session::SystemSession;
+use crate::execution::ddl::job_record::{self, State};
+use crate::execution::ddl::row_work::write_descriptors;
+use crate::services::Services;
+
+const RETRY: Duration = Duration::from_secs(1);
+/// A transaction that began before finalization may still commit text, so the catalog is checked again now and then.
+const RECHECK: Duration = Duration::from_secs(600);
+const BATCH_DESCRIPTORS: usize = 100;
+/// The settings that decide what unbound text means.
+const SETTINGS: [&str; 4] = ["timezone", "datestyle", "intervalstyle", "search_path"];
+
+/// Runs until the services are gone.
+pub(super) fn start(services: &Arc<Services>) {
+    let weak = Arc::downgrade(services);
+    services.spawn(async move {
+        let (mut migrator, mut pause) = (Migrator::default(), RETRY);
+        loop {
+            tokio::time::sleep(pause).await;
+            let Some(services) = weak.upgrade() else { return };
+            pause = match migrator.round(&services).await {
+                Ok(true) => RECHECK,
+                Ok(false) => RETRY,
+                Err(error) => {
+                    migrator.warn(format!("catalog migration failed and will be retried: {error}"));
+                    RECHECK.min(pause * 2)
+                }
+            };
+        }
+    });
+}
+
+#[derive(Default)]
+struct Migrator {
+    logged: BTreeSet<String>,
+}
+
+impl Migrator {
+    fn warn(&mut self, message: String) {
+        if !self.logged.contains(&message) {
+            tracing::warn!("{message}");
+            self.logged.insert(message);
+        }
+    }
+
+    /// Returns whether nothing was left to do.
+    async fn round(&mut self, services: &Arc<Services>) -> SqlResult<bool> {
+        // An online schema change holds a copy of its table's descriptor.
+        if !services.allows(ClusterVersion::V2)
+            || job_record::all(services)?.iter().any(|job| job.state == State::Running)
+        {
+            return Ok(false);
+        }
+        let mut is_done = true;
+        for catalog in services.all_catalogs(services.storage.watermark())? {
+            let database = catalog.own_database().map_or("", |database| &database.name);
+            for (role, descriptors) in definition::unmigrated(&catalog) {
+                let session = owner_session(services, &catalog, role).await?;
+                for batch in Vec::from_iter(descriptors).chunks(BATCH_DESCRIPTORS) {
+                    is_done &= self.migrate(&session, database, batch.to_vec()).await?;
+                }
+            }
+            for table in catalog.relations() {
+                for build in &table.index_builds {
+                    if let Some((index, reason)) =
+                        table.index_by_oid(build.index).zip(build.reindex_reason())
+                    {
+                        let index = &index.name;
+                        self.warn(format!(
+                            "index {index:?} in database {database:?} needs REINDEX: {reason}"
+                        ));
+                    }
+                }
+            }
+        }
+        Ok(is_done)
+    }
+
+    /// Returns whether the batch needed no change.
+    async fn migrate(
+        &mut self,
+        session: &SystemSession,
+        database: &str,
+        mut batch: Vec<Oid>,
+    ) -> SqlResult<bool> {
+        let environment = session.begin().await?;
+        let context = Arc::clone(&environment);
+        let work = move || {
+            let catalog = &context.catalog;
+            batch.retain(|oid| {
+                catalog.check_writable(*oid, catalog.descriptor(*oid).as_ref()).is_ok()
+            });
+            let migration = definition::migrate(&*context, &batch);
+            write_descriptors(&context, &migration.changes).map(|()| migration)
+        };
+        let migration = session.run(work).await?;
+        for (object, error) in migration.failures {
+            self.warn(format!(
+                "cannot bind a definition of object {object} in database {database:?}: {error}"
+            ));
+        }
+        let objects = migration.changes.len();
+        // After a conflict or an unknown outcome, the next round sees what is left.
+        if objects > 0 && session.commit(&environment).await.is_ok() {
+            tracing::info!(database, objects, "migrated stored definitions");
+        }
+        Ok(objects == 0)
+    }
+}
+
+/// A session of an object's owner, with the settings that a new connection of that role would have. Reading a constant may
+/// run a domain's check, which must not get other privileges.
+async fn owner_session(
+    services: &Arc<Services>,
+    catalog: &Catalog,
+    role: Oid,
+) -> SqlResult<SystemSession> {
+    let session = SystemSession::with_role(services, catalog, role)?;
+    let environment = session.begin().await?;
+    let database = catalog.own_database().into_iter();
+    let in_database =
+        database.clone().flat_map(|one| &one.role_settings).filter(|one| one.0 == role);
+    let settings = services
+        .config
+        .settings
+        .iter()
+        .chain(database.flat_map(|database| &database.settings))
+        .chain(catalog.role(role).into_iter().flat_map(|role| &role.settings))
+        .chain(in_database.flat_map(|one| &one.1));
+    for (name, value) in
+        settings.filter(|(name, _)| SETTINGS.contains(&name.to_lowercase().as_str()))
+    {
+        environment.set_setting(name, value, false)?;
+    }
+    Ok(session)
+}

@@ -1,0 +1,140 @@
+//! Tells which indexes may no longer match their definition.
+
+use catalog::bound::{self, IndexBuild, Site, Stored, Tree};
+use catalog::{Catalog, Index, IndexKey, Relation};
+use functions::FunctionDef;
+use functions::type_catalog::base_type;
+use planner::bind::stored::{BoundDefinition, Input};
+use types::{Oid, oid};
+
+use super::context_of;
+use crate::DefinitionContext;
+use crate::run::Run;
+
+/// An index whose entries may differ from what its definition computes today.
+pub struct StaleIndex {
+    pub table: Oid,
+    pub index: String,
+    pub reason: String,
+}
+
+pub fn stale_indexes(session: &dyn DefinitionContext) -> Vec<StaleIndex> {
+    let run = Run::new(session);
+    let mut stale = Vec::new();
+    for table in session.catalog().relations() {
+        for index in &table.indexes {
+            let recorded = table.index_builds.iter().find(|build| build.index == index.oid);
+            let reason = recorded
+                .and_then(IndexBuild::reindex_reason)
+                .or_else(|| run.suspicion(table, index));
+            stale.extend(reason.map(|reason| StaleIndex {
+                table: table.oid,
+                index: index.name.clone(),
+                reason,
+            }));
+        }
+    }
+    stale
+}
+
+fn expressions<'a>(table: &'a Relation, index: &Index) -> impl Iterator<Item = Stored<'a>> {
+    bound::stored_in_relation(table)
+        .into_iter()
+        .filter(|stored| stored.site == Site::Index(index.oid))
+}
+
+/// Whether the entries of an index depend on Unicode data. Collations do not order entries, so they matter only in expressions.
+pub(super) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -> bool {
+    let folds_case = index.columns.iter().any(|part| {
+        let ty = match part.key {
+            IndexKey::Column(number) => {
+                table.column_by_number(number).map_or(0, |one| one.type_oid)
+            }
+            IndexKey::Expression { type_oid, .. } => type_oid,
+        };
+        matches!(base_type(catalog, ty), oid::CITEXT | oid::CITEXT_ARRAY)
+            || part.operator_class.as_ref().is_some_and(|class| class.ends_with("trgm_ops"))
+    });
+    let mut trees = expressions(table, index).filter_map(|stored| Tree::decode(stored.text));
+    !table.is_partitioned() && (folds_case || trees.any(|tree| tree.uses_unicode))
+}
+
+/// Whether the first release gave other results for some arguments.
+fn has_changed(function: &FunctionDef) -> bool {
+    const NAME_PARTS: [&str; 7] =
+        ["regex", "to_ts", "tsquery", "ts_match", "ts_rank_cd", "ts_headline", "jsonb_path"];
+    match (function.name, function.arguments) {
+        ("substring", [_, oid::TEXT, ..])
+        | ("sqrt" | "gcd" | "lcm", [oid::NUMERIC, ..])
+        | ("width_bucket", [oid::FLOAT8, ..])
+        | ("timezone" | "cosd" | "tand" | "ts_rewrite", _) => true,
+        (name, _) => {
+            function.oid < oid::FIRST_USER_OID && NAME_PARTS.iter().any(|part| name.contains(part))
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Why an index with unbound expressions may have been maintained inconsistently.
+    pub(super) fn suspicion(&self, table: &Relation, index: &Index) -> Option<String> {
+        let mut unbound = expressions(table, index)
+            .filter(|one| !table.is_partitioned() && !bound::is_bound(one.text));
+        unbound.find_map(|stored| {
+            match context_of(self.context, &stored, Input::Stored).text(stored.text) {
+                Ok(bound) => self.doubt(&bound, index.oid),
+                Err(failure) => Some(format!("its expression is invalid: {}", failure.message())),
+            }
+        })
+    }
+
+    fn doubt(&self, bound: &BoundDefinition, index: Oid) -> Option<String> {
+        if bound.properties.has_ambiguous_constant {
+            return Some(
+                "a constant was read with each session's TimeZone, DateStyle or IntervalStyle"
+                    .to_owned(),
+            );
+        } else if !self.is_immutable(bound) {
+            return Some("its expression is not immutable; replace the index".to_owned());
+        }
+        let operators = self.catalog.operators();
+        let mut operators = operators
+            .filter(|one| bound.tree.references.contains(&bound::Reference::Operator(one.oid)));
+        if let Some(operator) = operators.find(|operator| operator.oid > index) {
+            return Some(format!("operator {} may be newer than the index", operator.name));
+        }
+        bound.properties.functions.iter().find_map(|function| {
+            let name = function.name;
+            let overloads = self.catalog.routine(function.oid).map_or(0, |routine| {
+                self.catalog.routines_named(routine.schema, name).len()
+                    + functions::tables::functions_named(name).len()
+            });
+            match (overloads > 1, has_changed(function)) {
+                (true, _) => {
+                    Some(format!("another overload of {name} may have computed its entries"))
+                }
+                (_, true) => Some(format!("some results of {name} changed in this release")),
+                (false, false) => None,
+            }
+        })
+    }
+
+    /// Records the Unicode version of the indexes that this statement builds, and forgets what it knew of their old entries.
+    pub(super) fn record_index_builds(&self, table: &mut Relation) {
+        let old =
+            self.context.catalog().relation(table.oid).filter(|old| old.table_id == table.table_id);
+        let builds = table.indexes.iter().filter_map(|index| {
+            if old
+                .and_then(|old| old.index_by_oid(index.oid))
+                .is_some_and(|old| old.number == index.number)
+            {
+                return table.index_builds.iter().find(|build| build.index == index.oid).cloned();
+            }
+            uses_unicode(&self.catalog, table, index).then(|| IndexBuild {
+                index: index.oid,
+                unicode_version: Some(bound::unicode_version()),
+                suspicion: None,
+            })
+        });
+        table.index_builds = builds.collect();
+    }
+}

@@ -1,0 +1,91 @@
+//! Converts the definitions that were stored as text under cluster version 1.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::bound::{self, IndexBuild, Owner};
+use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
+use planner::bind::stored::Input;
+use types::{Oid, SqlError, sqlstate};
+
+use super::indexes::uses_unicode;
+use super::{checked_text, context_of};
+use crate::DefinitionContext;
+use crate::run::Run;
+
+#[derive(Default)]
+pub struct Migration {
+    pub changes: Vec<DescriptorChange>,
+    /// Definitions that do not bind, by descriptor. They stay text.
+    pub failures: Vec<(Oid, SqlError)>,
+}
+
+/// The descriptors that may need migration, by the role that owns them.
+pub fn unmigrated(catalog: &Catalog) -> BTreeMap<Oid, BTreeSet<Oid>> {
+    let mut pending: BTreeMap<Oid, BTreeSet<Oid>> = BTreeMap::new();
+    for stored in bound::all_stored(catalog).filter(|stored| !bound::is_bound(stored.text)) {
+        let role = stored.owner.relation().map(|table| table.owner);
+        let role = role.or(catalog.user_type(stored.descriptor).map(|domain| domain.owner));
+        if let Some(role) = role.or(catalog.routine(stored.descriptor).map(|routine| routine.owner))
+        {
+            pending.entry(role).or_default().insert(stored.descriptor);
+        }
+    }
+    for table in catalog.relations() {
+        let mut unrecorded = table
+            .indexes
+            .iter()
+            .filter(|index| table.index_builds.iter().all(|build| build.index != index.oid));
+        if unrecorded.any(|index| uses_unicode(catalog, table, index)) {
+            pending.entry(table.owner).or_default().insert(table.oid);
+        }
+    }
+    pending
+}
+
+/// Binds the definitions of some descriptors. Ambiguous constants are read with the session's settings.
+pub fn migrate(session: &dyn DefinitionContext, descriptors: &[Oid]) -> Migration {
+    let (run, catalog) = (Run::new(session), session.catalog());
+    let mut migration = Migration::default();
+    for old in descriptors.iter().filter_map(|oid| catalog.descriptor(*oid)) {
+        let mut new = old.clone();
+        let definitions =
+            bound::stored_in(catalog, old.oid()).into_iter().zip(bound::texts_mut(&mut new));
+        for (stored, text) in definitions.filter(|(stored, _)| !bound::is_bound(stored.text)) {
+            let context = context_of(session, &stored, Input::Migration);
+            match limits::catch(|| checked_text(context, &context.text(stored.text)?, true)) {
+                Ok(bound) => *text = bound,
+                // A function body with DML is always text.
+                Err(failure)
+                    if matches!(stored.owner, Owner::Routine(_))
+                        && failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => {}
+                Err(failure) => migration.failures.push((old.oid(), failure)),
+            }
+        }
+        if let (Descriptor::Relation(old), Descriptor::Relation(new)) = (&old, &mut new) {
+            new.index_builds = run.migrated_builds(old, new);
+        }
+        migration.changes.extend((new != old).then_some(DescriptorChange::Put(new)));
+    }
+    migration
+}
+
+impl Run<'_> {
+    /// The first release recorded no Unicode version; its indexes are taken to have the current one.
+    fn migrated_builds(&self, old: &Relation, new: &Relation) -> Vec<IndexBuild> {
+        let builds = old.indexes.iter().map(|index| {
+            let known = old.index_builds.iter().find(|build| build.index == index.oid).cloned();
+            let (version, suspicion) =
+                known.map_or((None, None), |known| (known.unicode_version, known.suspicion));
+            IndexBuild {
+                index: index.oid,
+                unicode_version: version.or_else(|| {
+                    uses_unicode(&self.catalog, new, index).then(bound::unicode_version)
+                }),
+                suspicion: suspicion.or_else(|| self.suspicion(old, index)),
+            }
+        });
+        builds
+            .filter(|build| build.unicode_version.is_some() || build.suspicion.is_some())
+            .collect()
+    }
+}

@@ -1,0 +1,73 @@
+//! Definitions that the first release stored as text: how they behave before and after their migration.
+
+use tests::command::{self, assert_intact};
+use tests::connect::{connect, rows};
+use tests::wait::poll;
+use tests::{Options, Server, golden};
+
+use crate::LIMIT;
+
+const STALE: &str = "SELECT index_name FROM sys.stale_indexes ORDER BY 1";
+const UNBOUND: &str = "SELECT DISTINCT adbin::text NOT LIKE '/*bound:%' FROM pg_attrdef";
+
+fn migrate(server: &Server) {
+    let finished = command::run(&server.data_directory(), &["cluster", "finalize"]);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+    let logged = poll(LIMIT, || server.log().contains("needs REINDEX").then_some(()));
+    assert!(logged.is_some(), "{}", server.log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn before_finalization_ddl_tracks_text_and_stores_no_tree() {
+    let server = golden::open("format-3-definitions", Options::default());
+    let client = connect(&server).await;
+    let ddl = "ALTER TYPE mood RENAME VALUE 'calm' TO 'quiet';
+        ALTER FUNCTION weight RENAME TO mass;
+        ALTER TABLE event ADD country char(2) DEFAULT 'NZ';
+        CREATE TABLE odd (n int, v varchar(5), CONSTRAINT sane CHECK (n BETWEEN 0 AND 99 AND v IN ('a', 'b')));
+        CREATE INDEX ON odd ((n + 1));
+        ALTER TABLE reading ATTACH PARTITION odd FOR VALUES IN (1)";
+    client.batch_execute(ddl).await.expect("the DDL runs");
+    let insert = "INSERT INTO event (name) VALUES ('second') RETURNING name, m, country";
+    assert_eq!(rows(&client, insert).await, ["SECOND|quiet|NZ"]);
+    assert_eq!(rows(&client, "SELECT sum(weight) FROM calm").await, ["20"]);
+    assert_eq!(
+        rows(&client, "SELECT count(*) FROM pg_indexes WHERE tablename = 'odd'").await,
+        ["1"]
+    );
+    let check =
+        "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'event_m_check'";
+    assert_eq!(rows(&client, check).await, ["CHECK ((m <> 'tense'::mood))"]);
+    let refused = client.batch_execute("DROP FUNCTION mass").await.expect_err("a view uses it");
+    assert_eq!(refused.code().map(|code| code.code()), Some("2BP01"));
+    assert_eq!(rows(&client, STALE).await, ["by_overload", "by_zone"]);
+    assert_eq!(rows(&client, UNBOUND).await, ["t"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn finalization_binds_every_definition_and_names_stale_indexes() {
+    let mut server = golden::open("format-3-definitions", Options::default());
+    migrate(&server);
+    assert!(server.log().contains("cannot bind a definition"), "the broken view is logged");
+    server.kill();
+    server.restart();
+    let client = connect(&server).await;
+    assert_eq!(rows(&client, UNBOUND).await, ["f"]);
+    assert_eq!(rows(&client, STALE).await, ["by_overload", "by_zone"]);
+    let ddl = "SET timezone = 'UTC';
+        REINDEX INDEX by_zone;
+        REINDEX INDEX by_overload;
+        DROP VIEW broken;
+        ALTER TYPE mood RENAME VALUE 'calm' TO 'quiet';
+        CREATE FUNCTION weight(int) RETURNS int LANGUAGE sql RETURN 0";
+    client.batch_execute(ddl).await.expect("the DDL runs");
+    assert!(rows(&client, STALE).await.is_empty());
+    let predicate = "SELECT pg_get_expr(indpred, indrelid) FROM pg_index WHERE indexrelid = 'by_zone'::regclass";
+    let in_berlin = "(at >= '2024-12-31 23:00:00+00'::timestamp with time zone)";
+    assert_eq!(rows(&client, predicate).await, [in_berlin]);
+    let insert =
+        "INSERT INTO event (name) VALUES ('second') RETURNING name, currency, c, m, seen = now()";
+    assert_eq!(rows(&client, insert).await, ["SECOND|USD|abc|quiet|t"]);
+    assert_eq!(rows(&client, "SELECT sum(weight) FROM calm").await, ["20"]);
+    assert_intact(&server);
+}
