@@ -208,6 +208,9 @@ fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
         Descriptor::Statistics(one) => in_schema("statistics", one.schema, &one.name)
             .needs(Role, [one.owner])
             .columns(one.table, one.columns.iter().copied()),
+        Descriptor::Collation(one) => {
+            in_schema("collation", one.schema, &one.name).needs(Role, [one.owner])
+        }
         Descriptor::TextSearch(one) => in_schema(one.class().word(), one.schema, &one.name)
             .needs(Role, [one.owner])
             .needs(Object, one.needs().into_iter().filter(|needed| *needed >= oid::FIRST_USER_OID)),

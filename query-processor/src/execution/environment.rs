@@ -462,6 +462,18 @@ impl TypeCatalog for StatementEnvironment {
 }
 
 impl CatalogView for StatementEnvironment {
+    fn find_collation(&self, schema: Option<&str>, name: &str) -> Option<Oid> {
+        self.catalog.find_collation(&self.search_path, schema, name)
+    }
+
+    fn collation(&self, oid: Oid) -> Option<&catalog::collations::Collation> {
+        self.catalog.collation(oid).map(|found| &**found)
+    }
+
+    fn extended_statistics(&self, oid: Oid) -> Option<&catalog::statistics::ExtendedStatistics> {
+        self.catalog.statistics(oid).map(|found| &**found)
+    }
+
     fn types(&self) -> &dyn TypeCatalog {
         self
     }

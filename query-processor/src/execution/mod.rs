@@ -5,6 +5,7 @@ pub(crate) mod ddl;
 mod domains;
 pub(crate) mod environment;
 pub(crate) mod explain;
+pub(crate) mod expression_statistics;
 pub(crate) mod expressions;
 pub(crate) mod identity;
 pub(crate) mod lock_visibility;

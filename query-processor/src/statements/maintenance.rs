@@ -15,6 +15,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
+use crate::execution::expression_statistics::with_expressions;
 use crate::session::Session;
 use crate::statements::{Answer, find_relation, tag};
 use crate::statistics::analyzed::Analyzed;
@@ -68,7 +69,8 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
                 .run_blocking(move || {
                     let before = before.as_ref().map(|before| &*before.statistics);
                     let sample = sample(&context, &relation)?;
-                    Ok(sample.statistics(&relation, &context.catalog, before))
+                    let of_columns = sample.statistics(&relation, &context.catalog, before);
+                    with_expressions(&context, &relation, &sample, of_columns)
                 })
                 .await?;
             if is_temporary {

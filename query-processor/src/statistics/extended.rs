@@ -111,6 +111,25 @@ fn most_common(
     order.into_iter().map(combination).collect()
 }
 
+/// Distinct and common values of the object's expression at `position`. Each row is one value of it.
+pub fn gather_expression(
+    statistics: &ExtendedStatistics,
+    position: usize,
+    rows: &[&Row],
+    total: u64,
+) -> GroupStatistics {
+    let target = if statistics.target < 0 { TARGET } else { statistics.target };
+    let (columns, total) = (vec![-1 - position as AttributeNumber], total as f64);
+    let groups = [Groups::of_column(&[], 0), Groups::of_column(rows, 0)];
+    GroupStatistics {
+        object: statistics.oid,
+        distinct: vec![(columns.clone(), groups[1].estimated(total))],
+        columns,
+        dependencies: Vec::new(),
+        most_common: most_common(rows, &[0], &groups, total, target as usize),
+    }
+}
+
 /// The statistics of one object, from a sample of a table with `total` rows; `None` if its target is zero.
 pub fn gather(
     statistics: &ExtendedStatistics,
@@ -121,7 +140,7 @@ pub fn gather(
     let columns = statistics.columns.iter().filter_map(|n| relation.column_by_number(*n));
     let of_columns = columns.map(|column| column.statistics_target.unwrap_or(TARGET)).max()?;
     let target = if statistics.target < 0 { of_columns } else { statistics.target };
-    if target <= 0 || rows.is_empty() {
+    if target <= 0 || rows.is_empty() || statistics.columns.len() < 2 {
         return None;
     }
     let positions: Vec<usize> =

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use catalog::statistics::{ExtendedStatistics, GroupStatistics};
 use catalog::{Catalog, Generated, Relation};
 use executor::RowCodec;
 use planner::{ColumnStatistics, Statistics};
@@ -67,6 +68,20 @@ impl Sample {
         Ok(visited.map_err(errors::from_read)?.more)
     }
 
+    /// Of one expression of a statistics object; `None` for an empty table.
+    pub fn of_expression(
+        &self,
+        object: &ExtendedStatistics,
+        position: usize,
+        evaluate: impl Fn(&Row) -> SqlResult<Datum>,
+    ) -> SqlResult<Option<GroupStatistics>> {
+        let values = self.rows.iter().map(|(_, row)| Ok(vec![evaluate(row)?]));
+        let values = values.collect::<SqlResult<Vec<Row>>>()?;
+        let rows: Vec<&Row> = values.iter().collect();
+        Ok((!rows.is_empty())
+            .then(|| extended::gather_expression(object, position, &rows, self.seen)))
+    }
+
     /// Of the columns, and of the groups of columns that CREATE STATISTICS has named. A group whose target is zero
     /// stays as it was before.
     pub fn statistics(
@@ -76,13 +91,25 @@ impl Sample {
         before: Option<&Statistics>,
     ) -> Statistics {
         let rows: Vec<&Row> = self.rows.iter().map(|(_, row)| row).collect();
-        let kept = |oid: Oid| before?.groups.iter().find(|group| group.object == oid).cloned();
+        let kept = |oid: Oid| {
+            before?
+                .groups
+                .iter()
+                .find(|group| group.object == oid && group.expression().is_none())
+                .cloned()
+        };
+        // Only a session can evaluate expressions.
+        let earlier = before.iter().flat_map(|before| &before.groups);
+        let of_expressions = earlier.filter(|group| {
+            group.expression().is_some() && catalog.statistics(group.object).is_some()
+        });
         let groups = catalog
             .extended_statistics()
             .filter(|statistics| statistics.table == relation.oid)
             .filter_map(|asked| {
                 extended::gather(asked, relation, &rows, self.seen).or_else(|| kept(asked.oid))
             })
+            .chain(of_expressions.cloned())
             .collect();
         let columns = relation
             .live_columns()

@@ -155,8 +155,11 @@ fn column_options(
             }
         };
         if own.as_ref() != Some(collation) {
-            let name = collation.rsplit('.').next().unwrap_or(collation);
-            out.push_str(&format!(" COLLATE {}", quote_identifier(name.trim_matches('"'))));
+            let oid = crate::scope::collation_oid(collation);
+            out.push_str(&format!(
+                " COLLATE {}",
+                crate::collations::shown(scope.catalog, scope.context, oid)
+            ));
         }
     }
     if let Some(class) = &column.operator_class {

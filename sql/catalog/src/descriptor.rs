@@ -24,6 +24,7 @@ pub enum Descriptor {
     Operator(crate::operators::Operator),
     Cast(crate::operators::Cast),
     TextSearch(crate::pg_catalog::text_search::TextSearchObject),
+    Collation(crate::collations::Collation),
 }
 
 /// Who may do what: PostgreSQL's aclitem.

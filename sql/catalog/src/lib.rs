@@ -6,6 +6,7 @@
 
 pub mod bound;
 mod calls;
+pub mod collations;
 pub mod databases;
 pub mod definitions;
 pub mod descriptor;

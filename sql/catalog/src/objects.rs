@@ -625,12 +625,9 @@ pub fn object_by_name(
         oid::REGCOLLATION => {
             let names = parts()?;
             let name = names.last().map_or("", String::as_str);
-            collation_by_name(name).ok_or_else(|| {
-                undefined(
-                    sqlstate::UNDEFINED_OBJECT,
-                    format!("collation \"{name}\" for encoding \"UTF8\" does not exist"),
-                )
-            })
+            let schema = names.iter().rev().nth(1).map(String::as_str);
+            let found = catalog.find_collation(&search_path(catalog, context), schema, name);
+            found.ok_or_else(|| crate::collations::undefined(&names.join(".")))
         }
         _ => text_search::find(
             catalog,
@@ -648,10 +645,6 @@ fn collations() -> impl Iterator<Item = (Oid, &'static str)> {
         [Datum::Oid(number), Datum::Text(name), ..] => Some((*number, &**name)),
         _ => None,
     })
-}
-
-fn collation_by_name(name: &str) -> Option<Oid> {
-    collations().find(|(_, candidate)| *candidate == name).map(|(number, _)| number)
 }
 
 pub fn operator_class_name(class: Oid) -> Option<&'static str> {
@@ -703,6 +696,9 @@ pub fn object_name(
             .or_else(|| operator_name(catalog, context, object, true)),
         oid::REGNAMESPACE => catalog.schema(object).map(|schema| quote_identifier(&schema.name)),
         oid::REGROLE => catalog.role(object).map(|role| quote_identifier(&role.name)),
+        oid::REGCOLLATION if catalog.collation(object).is_some() => {
+            Some(crate::collations::shown(catalog, context, object))
+        }
         oid::REGCOLLATION => collations()
             .find(|(number, _)| *number == object)
             .map(|(_, name)| quote_identifier(name)),

@@ -109,6 +109,7 @@ fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
             | Descriptor::RowSecurity(_)
             | Descriptor::Extension(_)
             | Descriptor::Statistics(_)
+            | Descriptor::Collation(_)
             | Descriptor::TextSearch(_)
             | Descriptor::Operator(_)
             | Descriptor::Cast(_),

@@ -138,7 +138,12 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
     }
 
     fn serialize_str(self, value: &str) -> Done {
-        self.serialize_bytes(value.as_bytes())
+        // Columns refer to a user's collation by an OID in a string.
+        let collation = functions::collations::user_oid(value);
+        self.seen.extend(collation);
+        let new =
+            collation.and_then(|old| functions::collations::stored_name(*self.new.get(&old)?));
+        self.serialize_bytes(new.as_deref().unwrap_or(value).as_bytes())
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Done {

@@ -12,6 +12,7 @@ use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::{TableId, Timestamp};
 use types::{Oid, oid};
 
+use crate::collations::Collation;
 use crate::databases::DATABASE_OWNER;
 use crate::descriptor::{
     Database, Descriptor, Extension, Relation, RelationKind, Role, Routine, Schema, UserType,
@@ -77,6 +78,7 @@ pub struct Catalog {
     /// Source and target type → cast.
     cast_types: HashMap<(Oid, Oid), Oid>,
     statistics: BTreeMap<Oid, Arc<ExtendedStatistics>>,
+    collations: BTreeMap<Oid, Arc<Collation>>,
     text_search: BTreeMap<Oid, Arc<TextSearchObject>>,
     row_security: BTreeMap<Oid, Arc<RowSecurity>>,
     /// Table → its row-level security.
@@ -110,6 +112,7 @@ impl Descriptor {
             Descriptor::Extension(extension) => Some(extension.schema),
             Descriptor::Routine(routine) => Some(routine.schema),
             Descriptor::Statistics(statistics) => Some(statistics.schema),
+            Descriptor::Collation(collation) => Some(collation.schema),
             Descriptor::TextSearch(object) => Some(object.schema),
             Descriptor::Operator(operator) => Some(operator.schema),
             Descriptor::Database(_)
@@ -135,6 +138,7 @@ impl Descriptor {
             Descriptor::Extension(extension) => extension.oid,
             Descriptor::Routine(routine) => routine.oid,
             Descriptor::Statistics(statistics) => statistics.oid,
+            Descriptor::Collation(collation) => collation.oid,
             Descriptor::TextSearch(object) => object.oid,
             Descriptor::RowSecurity(security) => security.oid,
             Descriptor::Operator(operator) => operator.oid,
@@ -148,6 +152,7 @@ impl Descriptor {
         match self {
             Descriptor::Database(database) => vec![key(b'd', 0, &database.name)],
             Descriptor::Schema(schema) => vec![key(b'n', 0, &schema.name)],
+            Descriptor::Collation(collation) => vec![key(b'l', collation.schema, &collation.name)],
             Descriptor::TextSearch(object) => vec![key(
                 b'x',
                 object.schema,
@@ -297,6 +302,9 @@ impl Catalog {
         if let Some(operator) = self.operators.get(&oid) {
             return Some(Descriptor::Operator((**operator).clone()));
         }
+        if let Some(collation) = self.collations.get(&oid) {
+            return Some(Descriptor::Collation((**collation).clone()));
+        }
         if let Some(object) = self.text_search.get(&oid) {
             return Some(Descriptor::TextSearch((**object).clone()));
         }
@@ -339,6 +347,7 @@ impl Catalog {
         }
         self.extensions.remove(&oid);
         self.statistics.remove(&oid);
+        self.collations.remove(&oid);
         self.text_search.remove(&oid);
         self.operators.remove(&oid);
         if let Some(cast) = self.casts.remove(&oid) {
@@ -385,6 +394,9 @@ impl Catalog {
             }
             Descriptor::Operator(operator) => {
                 self.operators.insert(operator.oid, Arc::new(operator));
+            }
+            Descriptor::Collation(collation) => {
+                self.collations.insert(collation.oid, Arc::new(collation));
             }
             Descriptor::TextSearch(object) => {
                 self.text_search.insert(object.oid, Arc::new(object));
@@ -464,6 +476,15 @@ impl Catalog {
 
     pub fn cast_between(&self, source: Oid, target: Oid) -> Option<&Arc<Cast>> {
         self.casts.get(self.cast_types.get(&(source, target))?)
+    }
+
+    /// What CREATE COLLATION made.
+    pub fn collations(&self) -> impl Iterator<Item = &Arc<Collation>> {
+        self.collations.values()
+    }
+
+    pub fn collation(&self, oid: Oid) -> Option<&Arc<Collation>> {
+        self.collations.get(&oid)
     }
 
     /// What CREATE STATISTICS made.

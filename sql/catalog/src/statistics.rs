@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use types::{Array, ArrayDimension, Datum, Oid, Row, oid};
 
-use crate::descriptor::{AttributeNumber, Column, Relation};
+use crate::descriptor::{AttributeNumber, Column};
 use crate::facts::text;
 use crate::names::{qualified, quote_identifier};
 use crate::objects;
@@ -21,13 +21,15 @@ pub struct ExtendedStatistics {
     pub schema: Oid,
     pub owner: Oid,
     pub table: Oid,
-    /// Two to eight, ascending.
+    /// Ascending.
     pub columns: Vec<AttributeNumber>,
-    /// As in `pg_statistic_ext.stxkind`: `d`, `f`, `m`, in this order.
+    /// As in `pg_statistic_ext.stxkind`: `d`, `f`, `m`, `e`, in this order.
     pub kinds: String,
     /// −1: the largest target of the columns or the default; 0: nothing is gathered; at most 10,000.
     pub target: i32,
     pub comment: Option<String>,
+    /// Each is analyzed on its own, not in combination with others.
+    pub expressions: Vec<String>,
 }
 
 /// What ANALYZE knows about several columns together.
@@ -56,6 +58,11 @@ pub struct CommonCombination {
 }
 
 impl GroupStatistics {
+    /// The position of the expression that the group describes. Expressions are the columns −1, −2, ….
+    pub fn expression(&self) -> Option<usize> {
+        usize::try_from(-1 - *self.columns.first()?).ok()
+    }
+
     /// As `pg_ndistinct` is written; `None` if it was not asked for.
     fn shown_distinct(&self) -> Datum {
         let mut sorted: Vec<_> = self.distinct.iter().collect();
@@ -91,7 +98,10 @@ fn gathered<'s>(
 ) -> impl Iterator<Item = (&'s Arc<ExtendedStatistics>, GroupStatistics)> {
     scope.catalog.extended_statistics().filter_map(|statistics| {
         let found = scope.context.relation_statistics(statistics.table)?;
-        let group = found.groups.into_iter().find(|group| group.object == statistics.oid)?;
+        let group = found
+            .groups
+            .into_iter()
+            .find(|group| group.object == statistics.oid && group.expression().is_none())?;
         Some((statistics, group))
     })
 }
@@ -189,22 +199,48 @@ pub fn pg_statistic_ext(scope: &Scope<'_>) -> Vec<Row> {
             Datum::Int4(statistics.target),
             int2_vector(statistics.columns.iter().copied()),
             array(oid::CHAR, statistics.kinds.chars().map(letter).collect()),
-            Datum::Null,
+            if statistics.expressions.is_empty() {
+                Datum::Null
+            } else {
+                text(&statistics.expressions.join(", "))
+            },
         ]
     });
     shown.collect()
 }
 
-/// The columns' names, as `ON` lists them.
-pub fn columns(relation: &Relation, statistics: &ExtendedStatistics) -> String {
-    let names = statistics.columns.iter().filter_map(|number| relation.column_by_number(*number));
-    names.map(|column| quote_identifier(&column.name)).collect::<Vec<_>>().join(", ")
+/// What `pg_get_statisticsobjdef_expressions` answers.
+pub fn shown_expressions(scope: &Scope<'_>, oid: Oid) -> Option<Datum> {
+    let statistics = scope.catalog.statistics(oid).filter(|one| !one.expressions.is_empty())?;
+    let table = &**scope.catalog.relation(statistics.table)?;
+    let shown =
+        |sql: &String| text(&crate::definitions::expression(scope, Some(table), sql, false));
+    Some(array(oid::TEXT, statistics.expressions.iter().map(shown).collect()))
 }
 
 /// What `pg_get_statisticsobjdef_columns` answers.
 pub fn shown_columns(scope: &Scope<'_>, oid: Oid) -> Option<String> {
     let statistics = scope.catalog.statistics(oid)?;
-    Some(columns(scope.catalog.relation(statistics.table)?, statistics))
+    let table = &**scope.catalog.relation(statistics.table)?;
+    let columns = statistics.columns.iter().filter_map(|number| table.column_by_number(*number));
+    let expressions = statistics.expressions.iter().map(|sql| {
+        let key = crate::IndexKey::Expression { sql: sql.clone(), type_oid: 0, modifier: -1 };
+        let key = crate::IndexColumn {
+            key,
+            descending: false,
+            nulls_first: false,
+            collation: None,
+            operator_class: None,
+        };
+        crate::definitions::key(scope, table, &key, true)
+    });
+    Some(
+        columns
+            .map(|column| quote_identifier(&column.name))
+            .chain(expressions)
+            .collect::<Vec<_>>()
+            .join(", "),
+    )
 }
 
 /// What `pg_get_statisticsobjdef` answers.
@@ -217,7 +253,7 @@ pub fn definition(scope: &Scope<'_>, oid: Oid) -> Option<String> {
         .map(|(_, word)| *word)
         .collect();
     let kinds = match kinds.len() {
-        3 => String::new(),
+        0 | 3 => String::new(),
         _ => format!(" ({})", kinds.join(", ")),
     };
     Some(format!(

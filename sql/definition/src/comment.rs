@@ -93,6 +93,9 @@ impl Run<'_> {
                 })
             }
             ObjectType::Operator => self.comment_operator(&comment.object, text),
+            ObjectType::Collation => {
+                self.alter_collation(&comment.object, |one| one.comment = text)
+            }
             ObjectType::Cast => self.comment_cast(&comment.object, text),
             ObjectType::Function
             | ObjectType::Procedure

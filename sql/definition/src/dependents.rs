@@ -26,6 +26,7 @@ pub(crate) enum Object {
     Policy(Oid, Oid),
     Statistics(Oid),
     Operator(Oid),
+    Collation(Oid),
     Cast(Oid),
     TextSearch(Oid),
 }
@@ -67,6 +68,7 @@ impl Object {
             | Object::Routine(oid)
             | Object::Statistics(oid)
             | Object::Operator(oid)
+            | Object::Collation(oid)
             | Object::Cast(oid)
             | Object::TextSearch(oid)
             | Object::Index(_, oid)
@@ -200,6 +202,10 @@ impl Run<'_> {
                     format!("cast from {} to {}", self.type_name(source), self.type_name(target))
                 },
             ),
+            Object::Collation(oid) => {
+                let (schema, name) = self.catalog.collation_parts(oid);
+                format!("collation {}", self.shown(schema, name))
+            }
             Object::TextSearch(oid) => self.text_search_described(oid),
             Object::Type(oid) => format!("type {}", self.type_name(oid)),
             Object::DomainCheck(oid, position) => {
@@ -229,12 +235,16 @@ impl Run<'_> {
         match object {
             Object::Schema(schema) => Ok(self.in_schema(schema)),
             Object::Extension(oid) => {
-                Ok(self.extension_members(oid).into_iter().map(|member| (member, true)).collect())
+                let members = self.extension_members(oid).into_iter().map(|member| (member, true));
+                Ok(members
+                    .chain(self.indexes_of_extension(oid).into_iter().map(|index| (index, false)))
+                    .collect())
             }
             Object::TextSearch(oid) => Ok(self
                 .text_search_where(|known| known.needs().contains(&oid))
                 .map(|found| (found, false))
                 .collect()),
+            Object::Collation(oid) => Ok(self.on_collation(oid)),
             Object::Relation(oid) => self.on_relation(oid),
             Object::Column(table, number) => self.on_column(table, number),
             Object::Type(oid) => self.on_type(oid),
@@ -271,6 +281,9 @@ impl Run<'_> {
         }
         for routine in self.catalog.routines().filter(|known| known.schema == schema) {
             found.push((Object::Routine(routine.oid), false));
+        }
+        for collation in self.catalog.collations().filter(|known| known.schema == schema) {
+            found.push((Object::Collation(collation.oid), false));
         }
         for operator in self.catalog.operators().filter(|known| known.schema == schema) {
             found.push((Object::Operator(operator.oid), false));

@@ -79,7 +79,7 @@ fn unsupported_name(statement: &Statement) -> Option<&'static str> {
         Statement::CreateRule(_) => "CREATE RULE",
         Statement::CreateDefinition(create) => match create.object_type {
             ObjectType::Aggregate | ObjectType::Operator => return None,
-            ObjectType::Collation => "CREATE COLLATION",
+            ObjectType::Collation => return None,
             ObjectType::TextSearchConfiguration | ObjectType::TextSearchDictionary => return None,
             ObjectType::TextSearchParser => "CREATE TEXT SEARCH PARSER",
             ObjectType::TextSearchTemplate => "CREATE TEXT SEARCH TEMPLATE",
@@ -140,6 +140,9 @@ pub(crate) fn run(run: &mut Run<'_>, statement: &Statement) -> SqlResult<()> {
         }
         Statement::CreateDefinition(create) if create.object_type == ObjectType::Operator => {
             run.create_operator(create)
+        }
+        Statement::CreateDefinition(create) if create.object_type == ObjectType::Collation => {
+            run.create_collation(create)
         }
         Statement::AlterOperator(alter) => run.alter_operator(alter),
         Statement::CreateCast(create) => run.create_cast(create),

@@ -39,6 +39,7 @@ impl Run<'_> {
                 | ObjectType::Routine
                 | ObjectType::Aggregate => self.if_exists(drop, object, Self::routine_target)?,
                 ObjectType::Operator => self.if_exists(drop, object, Self::operator_target)?,
+                ObjectType::Collation => self.if_exists(drop, object, Self::collation_target)?,
                 ObjectType::Cast => self.if_exists(drop, object, Self::cast_target)?,
                 ObjectType::TextSearchConfiguration | ObjectType::TextSearchDictionary => {
                     self.if_exists(drop, object, Self::text_search_target)?
@@ -420,6 +421,7 @@ impl Run<'_> {
                 | Object::Schema(oid)
                 | Object::Extension(oid)
                 | Object::Statistics(oid)
+                | Object::Collation(oid)
                 | Object::Cast(oid)
                 | Object::TextSearch(oid)
                 | Object::Routine(oid) => {

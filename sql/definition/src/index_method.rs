@@ -7,6 +7,7 @@ use protocol::ClusterVersion;
 use syntax::ast::{CreateIndex, OptionItem};
 use types::{Oid, SqlResult, sqlstate};
 
+use crate::dependents::Object;
 use crate::index::known_options;
 use crate::run::{Run, error, unsupported};
 use crate::sequence::option_text;
@@ -125,6 +126,32 @@ impl Run<'_> {
             self.context.require_version(ClusterVersion::V2, &shown)?;
         }
         Ok(class.name.clone())
+    }
+
+    /// The matching indexes, each as its constraint if it has one.
+    pub fn indexes_where(&self, matches: impl Fn(&Index) -> bool) -> Vec<Object> {
+        let mut found = Vec::new();
+        for table in self.catalog.relations() {
+            found.extend(table.indexes.iter().filter(|index| matches(index)).map(|index| {
+                let owner =
+                    table.constraints.iter().find(|one| constraint_index(one) == Some(index.oid));
+                owner.map_or(Object::Index(table.oid, index.oid), |one| {
+                    Object::Constraint(table.oid, one.oid)
+                })
+            }));
+        }
+        found
+    }
+
+    /// The indexes that use one of the extension's operator classes.
+    pub fn indexes_of_extension(&self, extension: Oid) -> Vec<Object> {
+        let Some(extension) = self.catalog.extensions().find(|known| known.oid == extension) else {
+            return Vec::new();
+        };
+        self.indexes_where(|index| {
+            let mut classes = index.columns.iter().filter_map(|column| index.listed_class(column));
+            classes.any(|class| class.extension == Some(extension.name.as_str()))
+        })
     }
 
     /// After a change of column types: every index needs an operator class for each of its keys.

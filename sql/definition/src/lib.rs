@@ -159,6 +159,7 @@ mod alter_index;
 mod attribute;
 mod attributes;
 mod cast;
+mod collation;
 mod column_options;
 mod comment;
 mod database;

@@ -102,6 +102,12 @@ impl Run<'_> {
             .chain(routines.map(|known| Object::Routine(known.oid)))
             .chain(operators.map(|known| Object::Operator(known.oid)))
             .chain(self.text_search_where(|known| roles.contains(&known.owner)))
+            .chain(
+                catalog
+                    .collations()
+                    .filter(|known| roles.contains(&known.owner))
+                    .map(|known| Object::Collation(known.oid)),
+            )
             .chain(statistics.map(|known| Object::Statistics(known.oid)))
             .collect()
     }
@@ -202,6 +208,10 @@ impl Run<'_> {
                     ..(**known).clone()
                 },
             ));
+        }
+        for known in catalog.collations().filter(|known| known.owner == old) {
+            let collation = catalog::collations::Collation { owner: new, ..(**known).clone() };
+            changed.push(Descriptor::Collation(collation));
         }
         for known in catalog.operators().filter(|known| known.owner == old) {
             let operator = catalog::operators::Operator { owner: new, ..(**known).clone() };

@@ -170,6 +170,9 @@ impl Run<'_> {
                 Ok(())
             }
             routine if is_routine(routine) => self.rename_routine(rename),
+            ObjectType::Collation => {
+                self.alter_collation(&rename.object, |one| one.name.clone_from(new))
+            }
             ObjectType::Trigger => self.rename_trigger(rename),
             ObjectType::Policy => self.rename_policy(rename),
             ObjectType::Statistics => self.rename_statistics(&name_in(&rename.object)?, new),
@@ -452,6 +455,7 @@ impl Run<'_> {
                 self.require_relation_owner(&relation)?;
                 self.set_relation_owner(relation.oid, owner)
             }
+            ObjectType::Collation => self.alter_collation(&alter.object, |one| one.owner = owner),
             ObjectType::Statistics => self.set_statistics_owner(&name, owner),
             _ => Err(unsupported("objects of this kind have no owner to change")),
         }
@@ -478,6 +482,10 @@ impl Run<'_> {
         }
         if alter.object_type == ObjectType::Extension {
             return self.set_extension_schema(name.name(), &alter.schema);
+        }
+        if alter.object_type == ObjectType::Collation {
+            let schema = self.schema_named(&alter.schema)?.oid;
+            return self.alter_collation(&alter.object, |one| one.schema = schema);
         }
         if alter.object_type == ObjectType::Statistics {
             return self.set_statistics_schema(&name, &alter.schema);

@@ -412,6 +412,13 @@ impl Run<'_> {
             let shown = self.routine_text(routine);
             note(routine.owner, &routine.grants, format!("{kind} {shown}"));
         }
+        for collation in self.catalog.collations() {
+            note(
+                collation.owner,
+                &None,
+                format!("collation {}", self.shown(collation.schema, &collation.name)),
+            );
+        }
         for object in self.catalog.text_search_objects() {
             note(object.owner, &None, self.text_search_described(object.oid));
         }

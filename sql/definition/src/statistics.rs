@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use catalog::bound::{Owner, Usage};
 use catalog::statistics::ExtendedStatistics;
 use catalog::{AttributeNumber, Descriptor, Relation, RelationKind};
+use protocol::ClusterVersion;
 use syntax::ast::{AlterStatistics, CreateStatistics, DropObjects, Expr, FromItem, ObjectName};
 use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
@@ -75,10 +77,20 @@ impl Run<'_> {
             return Err(error(sqlstate::DUPLICATE_OBJECT, message));
         }
         let columns = self.statistics_columns(create, &relation)?;
-        let kinds = kinds_of(&create.kinds)?;
+        let expressions = self.statistics_expressions(create, &relation)?;
+        let kinds = match (columns.len(), expressions.len()) {
+            (0, 1) if !create.kinds.is_empty() => {
+                return Err(unsupported(
+                    "when building statistics on a single expression, statistics kinds may not be specified",
+                ));
+            }
+            (0, 1) => "e".to_owned(),
+            (_, 0) => kinds_of(&create.kinds)?,
+            _ => kinds_of(&create.kinds)? + "e",
+        };
         let mut sorted = columns;
         sorted.sort_unstable();
-        if sorted.len() < 2 {
+        if sorted.len() < 2 && expressions.is_empty() {
             return Err(error(
                 sqlstate::INVALID_OBJECT_DEFINITION,
                 "extended statistics require at least 2 columns",
@@ -100,6 +112,7 @@ impl Run<'_> {
             kinds,
             target: -1,
             comment: None,
+            expressions,
         };
         self.put(Descriptor::Statistics(statistics));
         self.changes_definition(relation.oid, false);
@@ -118,7 +131,10 @@ impl Run<'_> {
             copied.columns.iter().filter_map(|number| numbers.get(number)).copied().collect();
         columns.sort_unstable();
         let named = columns.iter().filter_map(|number| table.column_by_number(*number));
-        let names: Vec<String> = named.map(|column| column.name.clone()).collect();
+        let names: Vec<String> = named
+            .map(|column| column.name.clone())
+            .chain(copied.expressions.iter().map(|_| "expr".to_owned()))
+            .collect();
         let statistics = ExtendedStatistics {
             oid: self.allocate()?,
             name: self.choose_statistics_name(table, &joined(&names)),
@@ -129,6 +145,7 @@ impl Run<'_> {
             kinds: copied.kinds.clone(),
             target: -1,
             comment: copied.comment.clone().filter(|_| with_comment),
+            expressions: copied.expressions.clone(),
         };
         self.put(Descriptor::Statistics(statistics));
         Ok(())
@@ -158,13 +175,7 @@ impl Run<'_> {
                 format!("cannot have more than {COLUMNS_MAX} columns in statistics"),
             ));
         }
-        let one = |expression: &Expr| {
-            let Expr::ColumnRef(reference) = expression else {
-                return Err(unsupported("statistics on expressions are not supported"));
-            };
-            let [name] = reference.fields.as_slice() else {
-                return Err(unsupported("statistics on expressions are not supported"));
-            };
+        let one = |name: &String| {
             let Some(column) = relation.column(name) else {
                 if SYSTEM_COLUMNS.contains(&name.as_str()) {
                     return Err(unsupported(
@@ -183,7 +194,45 @@ impl Run<'_> {
             }
             Ok(column.number)
         };
-        create.expressions.iter().map(one).collect()
+        create.expressions.iter().filter_map(plain_column).map(one).collect()
+    }
+
+    fn statistics_expressions(
+        &self,
+        create: &CreateStatistics,
+        table: &Relation,
+    ) -> SqlResult<Vec<String>> {
+        let mut texts = Vec::new();
+        for expr in create.expressions.iter().filter(|expr| plain_column(expr).is_none()) {
+            self.context
+                .require_version(ClusterVersion::V2, "CREATE STATISTICS on an expression")?;
+            let text = self.bind(Owner::Relation(table), Usage::IndexKey, expr)?.0;
+            if texts.contains(&text) {
+                let message = "duplicate expression in statistics definition";
+                return Err(error(sqlstate::DUPLICATE_COLUMN, message));
+            }
+            texts.push(text);
+        }
+        Ok(texts)
+    }
+
+    /// Binds the table's statistics expressions again after a change of column types.
+    pub fn rebind_statistics(&mut self, table: &Relation) -> SqlResult<()> {
+        let objects = self.catalog.extended_statistics();
+        let objects = objects.filter(|one| one.table == table.oid && !one.expressions.is_empty());
+        for old in objects.cloned().collect::<Vec<_>>() {
+            let mut new = (*old).clone();
+            for text in &mut new.expressions {
+                let expr = self.stored_expression(text)?;
+                let bound =
+                    self.stored_text(|| self.bind(Owner::Relation(table), Usage::IndexKey, &expr));
+                *text = bound.map_err(crate::run::without_place)?.0;
+            }
+            if new != *old {
+                self.put(Descriptor::Statistics(new));
+            }
+        }
+        Ok(())
     }
 
     /// The object by name, along the search path if no schema is given; it must be the role's own.
@@ -294,6 +343,11 @@ impl Run<'_> {
             found => Ok(Some(Object::Statistics(found?.oid))),
         }
     }
+}
+
+fn plain_column(expression: &Expr) -> Option<&String> {
+    let Expr::ColumnRef(reference) = expression else { return None };
+    reference.fields.last()
 }
 
 /// As it goes into a name that nobody chose.

@@ -49,8 +49,7 @@ impl Run<'_> {
         type_oid: Oid,
     ) -> SqlResult<Option<String>> {
         let name = self.collation(collation, type_oid)?;
-        let known = name.as_deref().and_then(functions::collations::by_name);
-        if known.is_some_and(|known| functions::collations::of_icu(known).is_some()) {
+        if self.orders_by_language(name.as_deref()) {
             return Err(unsupported(
                 "ICU collations are not supported for domains or composite types",
             )

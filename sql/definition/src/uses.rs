@@ -35,6 +35,7 @@ fn holder(stored: &Stored<'_>) -> Object {
         Site::Policy(policy) => Object::Policy(oid, policy),
         Site::DomainDefault => Object::Type(oid),
         Site::DomainCheck(position) => Object::DomainCheck(oid, position),
+        Site::Statistics => Object::Statistics(stored.descriptor),
         Site::Routine => Object::Routine(oid),
     }
 }
@@ -53,8 +54,8 @@ fn all_uses(context: Context<'_>) -> Uses {
             if reference != Reference::Relation(own)
                 && !(is_own_column && stored.site == Site::PartitionKey)
             {
-                let is_automatic =
-                    is_own_column && matches!(stored.site, Site::Check(_) | Site::Index(_));
+                let is_automatic = is_own_column
+                    && matches!(stored.site, Site::Check(_) | Site::Index(_) | Site::Statistics);
                 uses.entry(reference).or_default().push((holder(&stored), is_automatic));
             }
         }
@@ -81,6 +82,7 @@ impl Run<'_> {
             Object::Type(oid) => Reference::Type(oid),
             Object::Routine(oid) => Reference::Routine(oid),
             Object::Operator(oid) => Reference::Operator(oid),
+            Object::Collation(oid) => Reference::Collation(oid),
             Object::Cast(oid) => Reference::Cast(oid),
             Object::Schema(oid) | Object::Extension(oid) | Object::TextSearch(oid) => {
                 Reference::Object(oid)

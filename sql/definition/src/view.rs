@@ -98,11 +98,9 @@ impl Run<'_> {
             }
             self.require_storable(ty.oid, name)?;
             self.require_usage(ty.oid)?;
-            let collation =
-                ty.collation.applied().filter(|known| ![0, collations::DEFAULT].contains(known));
             let stored = catalog::bound::tree::Type::from(*ty);
             columns.push(Column {
-                collation: collation.map(|known| collations::name_of(known).to_owned()),
+                collation: ty.collation.applied().and_then(collations::stored_name),
                 ..new_column(number, name, SqlType::with_modifier(stored.oid, stored.modifier))
             });
         }
@@ -231,8 +229,10 @@ impl Run<'_> {
                 ));
             }
             if new.collation != known.collation {
-                let [old, new] =
-                    [known, new].map(|column| column.collation.as_deref().unwrap_or("default"));
+                let [old, new] = [known, new].map(|column| {
+                    let oid = column.collation.as_deref().and_then(collations::by_name);
+                    self.catalog.collation_parts(oid.unwrap_or(collations::DEFAULT)).1
+                });
                 return invalid(format!(
                     "cannot change collation of view column \"{}\" from \"{old}\" to \"{new}\"",
                     known.name

@@ -11,14 +11,17 @@
 //! key: sort key of the locale (holds no zero byte), 0x00, the string's own bytes
 //! ```
 
+mod locales;
+
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, RwLock};
 
 use icu_casemap::CaseMapper;
-use icu_collator::options::CollatorOptions;
 use icu_collator::{Collator, CollatorBorrowed, CollatorPreferences};
 use icu_locale_core::Locale;
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
+
+pub use locales::language_tag;
 
 use crate::bodies::aggregates;
 use crate::bodies::arguments::{bytes, text};
@@ -62,7 +65,21 @@ pub fn icu() -> &'static [IcuCollation] {
     })
 }
 
-/// The number of a collation, by its name without a schema.
+/// How descriptors refer to a collation; `None` is the default. A user's is a NUL, which no name contains, and its OID.
+pub fn stored_name(collation: Oid) -> Option<String> {
+    match collation {
+        0 | DEFAULT => None,
+        oid::FIRST_USER_OID.. => Some(format!("\0{collation}")),
+        _ => Some(name_of(collation).to_owned()),
+    }
+}
+
+/// The user's collation that a [`stored_name`] refers to.
+pub fn user_oid(stored: &str) -> Option<Oid> {
+    stored.strip_prefix('\0')?.parse().ok()
+}
+
+/// The number of a collation, by its built-in name or its [`stored_name`].
 pub fn by_name(name: &str) -> Option<Oid> {
     static NAMES: OnceLock<HashMap<&'static str, Oid>> = OnceLock::new();
     match name {
@@ -73,7 +90,8 @@ pub fn by_name(name: &str) -> Option<Oid> {
         _ => NAMES
             .get_or_init(|| icu().iter().map(|known| (known.name.as_str(), known.oid)).collect())
             .get(name)
-            .copied(),
+            .copied()
+            .or_else(|| user_oid(name)),
     }
 }
 
@@ -98,7 +116,7 @@ pub fn of_icu(collation: Oid) -> Option<&'static IcuCollation> {
     }
 }
 
-/// A locale ready to compare; made once each, of at most as many as [`icu`] lists.
+/// A locale ready to compare; made once each for the collations in use.
 fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
     static MADE: OnceLock<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
         OnceLock::new();
@@ -109,7 +127,7 @@ fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
         return Ok(known.clone());
     }
     let preferences = CollatorPreferences::from(&parsed(locale)?);
-    let collator = Collator::try_new(preferences, CollatorOptions::default())
+    let collator = Collator::try_new(preferences, locales::options(locale)?)
         .map_err(|failure| unusable(locale, &failure.to_string()))?;
     let collator = Arc::new(collator);
     if let Ok(mut made) = made.write() {

@@ -68,6 +68,21 @@ pub trait CatalogView {
     /// As [`CatalogView::user_type`]; array types of user types answer `None` (their facts are in `types`).
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>>;
 
+    /// A collation by name, along the search path if no schema is given.
+    fn find_collation(&self, schema: Option<&str>, name: &str) -> Option<Oid> {
+        functions::collations::by_name(name)
+            .filter(|_| schema.is_none_or(|schema| schema == "pg_catalog"))
+    }
+
+    /// A collation that a user made.
+    fn collation(&self, _oid: Oid) -> Option<&catalog::collations::Collation> {
+        None
+    }
+
+    fn extended_statistics(&self, _oid: Oid) -> Option<&catalog::statistics::ExtendedStatistics> {
+        None
+    }
+
     /// What ANALYZE found; `None` if it never ran.
     fn statistics(&self, _relation: Oid) -> Option<Arc<Statistics>> {
         None

@@ -24,6 +24,27 @@ async fn words(client: &Client) {
 }
 
 #[tokio::test]
+async fn created_collations_apply_their_settings() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    for (options, sorted) in [
+        ("provider = icu, locale = '@colNumeric=yes;colCaseFirst=upper'", "A9,a9,a10"),
+        ("provider = icu, locale = 'de-u-co-phonebk'", "ad,äb,af"),
+        ("provider = icu, locale = 'en-u-ka-shifted'", "ab,a-c,ad"),
+        ("locale = 'sv_SE.utf8'", "a,Z,ä"),
+    ] {
+        let create = format!(
+            "create collation mine ({options}); create table w (t text collate mine);
+             insert into w select string_to_table('{sorted}', ',')"
+        );
+        run(&client, &create).await;
+        let found = rows(&client, "select t from w order by t").await;
+        assert_eq!(found.join(","), sorted, "{options}");
+        run(&client, "drop table w; drop collation mine").await;
+    }
+}
+
+#[tokio::test]
 async fn columns_and_expressions_order_as_their_language_after_a_restart_too() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
@@ -90,7 +111,7 @@ async fn what_has_no_one_collation_is_refused_and_indexes_stay_those_of_bytes() 
         ("select * from words where d > any (array['a'])", "0A000"),
         ("select * from words order by array[d]", "0A000"),
         ("select percentile_disc(0.5) within group (order by d) from words", "0A000"),
-        ("create collation mine (provider = icu, locale = 'de')", "0A000"),
+        ("create collation mine (provider = icu, locale = 'de', deterministic = false)", "0A000"),
         ("create table lost as select d || 'x' as x from words", "0A000"),
         ("insert into words values (100, 'x', 'o')", "23505"),
     ] {

@@ -306,7 +306,7 @@ async fn inverted_indexes_are_shown_and_refused_as_postgresql_does() {
         ("create index on g using gin (a) with (fillfactor = 70)", "22023"),
         ("create unique index on g using hash (id)", "0A000"),
         ("create index on g using hash (id, t)", "0A000"),
-        ("create index on g using gist (id)", "0A000"),
+        ("create index on g using gist (id)", "42704"),
         ("create index on g using nothing (id)", "42704"),
     ] {
         assert_eq!(failure(&client, sql).await, code, "{sql}");

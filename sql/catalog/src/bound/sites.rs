@@ -22,6 +22,7 @@ pub enum Site {
     DomainDefault,
     /// By its position among the domain's checks.
     DomainCheck(usize),
+    Statistics,
     Routine,
 }
 
@@ -76,6 +77,7 @@ pub fn all_stored(catalog: &Catalog) -> impl Iterator<Item = Stored<'_>> {
     let relations = catalog.relations().filter(|one| !one.is_virtual()).map(|one| one.oid);
     relations
         .chain(catalog.all_row_security().map(|one| one.oid))
+        .chain(catalog.extended_statistics().map(|one| one.oid))
         .chain(catalog.user_types().map(|one| one.oid))
         .chain(catalog.routines().map(|one| one.oid))
         .flat_map(|descriptor| stored_in(catalog, descriptor))
@@ -101,6 +103,12 @@ pub fn stored_in<'a>(catalog: &'a Catalog, descriptor: Oid) -> Vec<Stored<'a>> {
                     Some(check),
                 );
             }
+        }
+    } else if let Some(statistics) = catalog.statistics(descriptor)
+        && let Some(table) = catalog.relation(statistics.table)
+    {
+        for text in &statistics.expressions {
+            add(Site::Statistics, Usage::IndexKey, Owner::Relation(table), Some(text));
         }
     } else if let Some(routine) = catalog.routine(descriptor) {
         for argument in &routine.arguments {
@@ -168,6 +176,8 @@ pub fn texts_mut(descriptor: &mut Descriptor) -> Vec<&mut String> {
         if let UserTypeKind::Domain { default, checks, .. } = &mut user_type.kind {
             texts.extend(default.iter_mut().chain(checks.iter_mut().map(|check| &mut check.1)));
         }
+    } else if let Descriptor::Statistics(statistics) = descriptor {
+        texts.extend(&mut statistics.expressions);
     } else if let Descriptor::Routine(routine) = descriptor {
         texts.extend(routine.arguments.iter_mut().filter_map(|one| one.default.as_mut()));
         texts.extend(routine.standard_body.and(Some(&mut routine.body)));

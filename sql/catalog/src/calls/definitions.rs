@@ -49,7 +49,6 @@ pub(super) fn call(
         "pg_get_function_result" => function_result(scope, arguments.oid(0)),
         "pg_get_function_arg_default"
         | "pg_get_function_sqlbody"
-        | "pg_get_statisticsobjdef_expressions"
         | "pg_get_replica_identity_index" => Datum::Null,
         "pg_get_partkeydef" => opt_text(
             catalog
@@ -63,6 +62,9 @@ pub(super) fn call(
                 .and_then(|relation| partitions::constraint_text(scope, relation))
                 .as_deref(),
         ),
+        "pg_get_statisticsobjdef_expressions" => {
+            crate::statistics::shown_expressions(scope, arguments.oid(0)).unwrap_or_default()
+        }
         "pg_get_statisticsobjdef" => {
             let sql = crate::statistics::definition(scope, arguments.oid(0));
             sql.map_or(Datum::Null, |sql| text(&sql))

@@ -49,6 +49,9 @@ pub(super) fn call(
         ),
         "pg_opclass_is_visible" => is_fixed("pg_opclass", object),
         "pg_opfamily_is_visible" => is_fixed("pg_opfamily", object),
+        "pg_collation_is_visible" if catalog.collation(object).is_some() => {
+            Datum::Bool(crate::collations::is_visible(catalog, context, object))
+        }
         "pg_collation_is_visible" => is_fixed("pg_collation", object),
         "pg_ts_parser_is_visible" => is_fixed("pg_ts_parser", object),
         "pg_ts_dict_is_visible" | "pg_ts_config_is_visible" | "pg_ts_template_is_visible" => {
@@ -108,7 +111,7 @@ pub(super) fn call(
         "pg_tablespace_location" => text(""),
         "pg_encoding_max_length" => Charset::by_id(arguments.integer(0) as i32)
             .map_or(Datum::Null, |charset| Datum::Int4(charset.maximum_character_bytes().into())),
-        "pg_collation_actual_version" => match functions::collations::of_icu(object) {
+        "pg_collation_actual_version" => match catalog.collation_locale(object) {
             Some(_) => text(functions::collations::VERSION),
             None => Datum::Null,
         },

@@ -112,14 +112,13 @@ fn measures(scope: &Scope<'_>, type_oid: Oid, modifier: i32) -> Vec<(&'static st
 }
 
 fn collation(builder: &Builder<'_>, column: &Column) -> Vec<(&'static str, Datum)> {
-    match &column.collation {
-        Some(name) if name != "default" => vec![
-            ("collation_catalog", builder.database()),
-            ("collation_schema", text("pg_catalog")),
-            ("collation_name", text(name.rsplit('.').next().unwrap_or(name).trim_matches('"'))),
-        ],
-        _ => Vec::new(),
-    }
+    let Some(stored) = &column.collation else { return Vec::new() };
+    let (schema, name) = builder.scope.catalog.collation_parts(crate::scope::collation_oid(stored));
+    vec![
+        ("collation_catalog", builder.database()),
+        ("collation_schema", text(&builder.scope.schema_name(schema))),
+        ("collation_name", text(name)),
+    ]
 }
 
 pub(super) fn columns(builder: &mut Builder<'_>) {

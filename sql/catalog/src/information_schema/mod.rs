@@ -133,11 +133,14 @@ pub fn rows(scope: &Scope<'_>) -> Vec<Row> {
             ]);
         }
         "collations" => {
-            for name in ["default", "C", "POSIX", "ucs_basic"] {
+            let fixed =
+                ["default", "C", "POSIX", "ucs_basic"].map(|name| (crate::PG_CATALOG, name));
+            let own = scope.catalog.collations().map(|one| (one.schema, one.name.as_str()));
+            for (schema, name) in fixed.into_iter().chain(own) {
                 let database = builder.database();
                 builder.row(&[
                     ("collation_catalog", database),
-                    ("collation_schema", text("pg_catalog")),
+                    ("collation_schema", text(&scope.schema_name(schema))),
                     ("collation_name", text(name)),
                     ("pad_attribute", text("NO PAD")),
                 ]);

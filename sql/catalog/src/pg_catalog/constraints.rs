@@ -321,6 +321,9 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
     for extension in scope.catalog.extensions() {
         add(extension.oid, EXTENSION_CATALOG, 0, &extension.comment);
     }
+    for collation in scope.catalog.collations() {
+        add(collation.oid, crate::collations::COLLATION_CATALOG, 0, &collation.comment);
+    }
     for object in scope.catalog.text_search_objects() {
         add(object.oid, object.class() as Oid, 0, &object.comment);
     }

@@ -9,6 +9,7 @@ use super::constraints::{
 };
 use super::routines::PLPGSQL_EXTENSION;
 use crate::bound::{self, Reference, Site, Stored};
+use crate::collations::COLLATION_CATALOG;
 use crate::descriptor::{
     Constraint, ConstraintKind, Exclusion, Generated, IndexKey, Relation, Routine, UserType,
     UserTypeKind,
@@ -54,6 +55,7 @@ fn of_definition(scope: &Scope<'_>, stored: &Stored<'_>) -> Vec<(Object, Object,
         Site::Policy(oid) => (POLICY_CATALOG, oid, 0),
         Site::DomainDefault => (TYPE_CATALOG, owner, 0),
         Site::DomainCheck(position) => (CONSTRAINT_CATALOG, part_oid(owner, position as u32), 0),
+        Site::Statistics => (STATISTICS_CATALOG, owner, 0),
         Site::Routine => (PROC_CATALOG, owner, 0),
     };
     let references = crate::definitions::dependencies(scope, stored);
@@ -81,10 +83,8 @@ fn of_definition(scope: &Scope<'_>, stored: &Stored<'_>) -> Vec<(Object, Object,
                 crate::Descriptor::TextSearch(object) => (object.class() as Oid, oid, 0),
                 _ => return None,
             },
-            Reference::Relation(_)
-            | Reference::Field(_)
-            | Reference::WholeRow
-            | Reference::Collation(_) => return None,
+            Reference::Relation(_) | Reference::Field(_) | Reference::WholeRow => return None,
+            Reference::Collation(oid) => (COLLATION_CATALOG, oid, 0),
         };
         (on.1 >= oid::FIRST_USER_OID).then_some(match stored.site {
             Site::Index(_) if on.1 == owner => (object, on, 'a'),
@@ -105,6 +105,10 @@ pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
     }
     for relation in scope.user_relations() {
         of_relation(scope, relation, &mut rows);
+    }
+    for collation in scope.catalog.collations() {
+        let on = (NAMESPACE_CATALOG, collation.schema, 0);
+        rows.push(dependency((COLLATION_CATALOG, collation.oid, 0), on, 'n'));
     }
     for statistics in scope.catalog.extended_statistics() {
         let object = (STATISTICS_CATALOG, statistics.oid, 0);
@@ -203,6 +207,8 @@ fn of_relation(scope: &Scope<'_>, relation: &Relation, rows: &mut Vec<Row>) {
     for column in relation.live_columns() {
         let own = (CLASS_CATALOG, relation.oid, i32::from(column.number));
         on_type(own, column.type_oid, rows);
+        let collation = column.collation.as_deref().and_then(functions::collations::user_oid);
+        rows.extend(collation.map(|oid| dependency(own, (COLLATION_CATALOG, oid, 0), 'n')));
         if column.default.is_none() {
             continue;
         }

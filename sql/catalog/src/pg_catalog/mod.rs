@@ -62,6 +62,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_stats_ext" => crate::statistics::pg_stats_ext(scope),
         "pg_statistic_ext" => crate::statistics::pg_statistic_ext(scope),
         "pg_operator" => operators::pg_operator(scope),
+        "pg_collation" => crate::collations::pg_collation(scope.catalog),
         "pg_cast" => operators::pg_cast(scope),
         "pg_aggregate" => operators::pg_aggregate(scope),
         name @ ("pg_ts_config" | "pg_ts_config_map" | "pg_ts_dict" | "pg_ts_template") => {

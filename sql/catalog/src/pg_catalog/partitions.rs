@@ -7,7 +7,7 @@ use super::classes::{column_collation, default_class_of};
 use crate::definitions;
 use crate::descriptor::{IndexKey, Relation};
 use crate::facts::text;
-use crate::names::{quote_identifier, quote_literal};
+use crate::names::quote_literal;
 use crate::partitions::{Bound, End, Members, Strategy};
 use crate::scope::{Scope, collation_oid, int2_vector, letter, oid_vector, type_collation};
 
@@ -100,7 +100,14 @@ pub fn key_definition(scope: &Scope<'_>, relation: &Relation) -> Option<String> 
                 IndexKey::Expression { .. } => None,
             };
             if let Some(collation) = part.collation.as_ref().filter(|named| Some(*named) != own) {
-                shown.push_str(&format!(" COLLATE {}", quote_identifier(collation)));
+                shown.push_str(&format!(
+                    " COLLATE {}",
+                    crate::collations::shown(
+                        scope.catalog,
+                        scope.context,
+                        collation_oid(collation)
+                    )
+                ));
             }
             if let Some(class) = &part.operator_class {
                 shown.push_str(&format!(" {class}"));

@@ -56,6 +56,11 @@ fn needs(relation: &Relation) -> impl Iterator<Item = Oid> {
         .chain(
             relation.columns.iter().filter(|column| !column.dropped).map(|column| column.type_oid),
         )
+        .chain(
+            relation
+                .live_columns()
+                .filter_map(|column| functions::collations::user_oid(column.collation.as_ref()?)),
+        )
         .chain(relation.triggers.iter().map(|trigger| trigger.function))
 }
 

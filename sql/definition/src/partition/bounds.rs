@@ -85,7 +85,7 @@ impl Run<'_> {
         self.require_partition_type(ty, strategy)?;
         let own = self.collation(element.collation.as_ref(), ty)?;
         let collation = own.or(collation);
-        if strategy != Strategy::Hash && collation.as_deref().is_some_and(orders_by_language) {
+        if strategy != Strategy::Hash && self.orders_by_language(collation.as_deref()) {
             return Err(unsupported(
                 "a partition key with a collation that does not order by bytes is not supported",
             ));
@@ -378,12 +378,6 @@ impl Run<'_> {
         let types: Vec<Oid> = parts.iter().flatten().map(|(_, ty)| ty.oid).collect();
         ends_text(ends, &types, self.context.evaluation())
     }
-}
-
-/// Whether the collation is one that compares otherwise than by bytes.
-fn orders_by_language(collation: &str) -> bool {
-    functions::collations::by_name(collation)
-        .is_some_and(|collation| functions::collations::of_icu(collation).is_some())
 }
 
 /// A row does not belong to a partition that it is in already.

@@ -257,29 +257,12 @@ impl Run<'_> {
             )
             .at(collation.location));
         }
-        let name = collation.name();
-        let in_catalog = collation.schema().is_none_or(|schema| schema == "pg_catalog");
-        match functions::collations::by_name(name).filter(|_| in_catalog) {
-            Some(functions::collations::DEFAULT) => Ok(None),
-            Some(known)
-                if base == types::oid::CITEXT && functions::collations::of_icu(known).is_some() =>
-            {
-                Err(error(
-                    sqlstate::FEATURE_NOT_SUPPORTED,
-                    "ICU collations are not supported by type citext",
-                )
-                .at(collation.location))
-            }
-            Some(_) => Ok(Some(name.to_owned())),
-            None => Err(error(
-                sqlstate::UNDEFINED_OBJECT,
-                format!(
-                    "collation \"{}\" for encoding \"UTF8\" does not exist",
-                    crate::names::written(collation)
-                ),
-            )
-            .at(collation.location)),
+        let found = self.find_collation(collation)?;
+        if base == oid::CITEXT && self.catalog.collation_locale(found).is_some() {
+            return Err(unsupported("ICU collations are not supported by type citext")
+                .at(collation.location));
         }
+        Ok(functions::collations::stored_name(found))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::inheritance::invalid_table;
 use crate::run::{Run, unsupported};
 
 impl Run<'_> {
-    /// Checks the foreign keys from and to a column that `action` has retyped. It runs after all actions of the
+    /// Checks the foreign keys and statistics of a column that `action` has retyped. It runs after all actions of the
     /// statement, so that every table of a hierarchy has been rewritten by the time its rows are read.
     pub fn recheck_foreign_keys(&mut self, root: Oid, action: &AlterTableAction) -> SqlResult<()> {
         let AlterTableAction::AlterColumn {
@@ -23,6 +23,7 @@ impl Run<'_> {
         for oid in self.catalog.with_descendants(root) {
             let table = self.known_relation(oid)?;
             let Some(column) = table.column(&name.name) else { continue };
+            self.rebind_statistics(&table)?;
             let old = self.before_rewrite(oid).and_then(|old| old.column_by_number(column.number));
             let is_rewritten = old.is_some();
             let changes_values =

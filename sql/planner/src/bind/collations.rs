@@ -15,11 +15,26 @@ use super::{Binder, error, unsupported};
 use crate::expression::{Call, Cast, Expr, SortKey};
 use crate::walk::{self, type_of};
 
-impl Binder<'_> {
+/// A collation that does not order by bytes.
+struct Linguistic<'a> {
+    name: &'a str,
+    locale: &'a str,
+}
+
+impl<'a> Binder<'a> {
+    fn linguistic(&self, collation: Oid) -> Option<Linguistic<'a>> {
+        match self.catalog.collation(collation) {
+            Some(own) => Some(Linguistic { name: &own.name, locale: own.locale.as_deref()? }),
+            None => collations::of_icu(collation)
+                .map(|known| Linguistic { name: &known.name, locale: known.locale }),
+        }
+    }
+
     pub fn collate(&mut self, collate: &ast::CollateExpr) -> SqlResult<Expr> {
         let name = collate.collation.name();
-        let known = collations::by_name(name)
-            .filter(|_| collate.collation.schema().is_none_or(|schema| schema == "pg_catalog"));
+        let schema = collate.collation.schema();
+        self.check_schema_usage(schema, collate.location)?;
+        let known = self.catalog.find_collation(schema, name);
         let Some(collation) = known else {
             return Err(error(
                 sqlstate::UNDEFINED_OBJECT,
@@ -41,7 +56,7 @@ impl Binder<'_> {
             ));
         }
         let base = functions::type_catalog::base_type(self.catalog.types(), ty);
-        if base == oid::CITEXT && collations::of_icu(collation).is_some() {
+        if base == oid::CITEXT && self.linguistic(collation).is_some() {
             return Err(unsupported(
                 "ICU collations are not supported by type citext",
                 collate.location,
@@ -98,7 +113,7 @@ impl Binder<'_> {
             return Ok(expr);
         }
         let applied = collation.applied().ok_or_else(|| undetermined("string comparison"))?;
-        let Some(known) = collations::of_icu(applied) else { return Ok(expr) };
+        let Some(known) = self.linguistic(applied) else { return Ok(expr) };
         let base = functions::type_catalog::base_type(self.catalog.types(), ty);
         if self.element_of(base) != 0 || base == oid::CITEXT {
             return Err(unsupported(
@@ -159,7 +174,7 @@ impl Binder<'_> {
             }
             if let "<" | "<=" | ">" | ">=" = name
                 && call.argument_types.iter().all(|ty| self.is_collatable(*ty))
-                && collation.applied().and_then(collations::of_icu).is_some()
+                && collation.applied().and_then(|applied| self.linguistic(applied)).is_some()
             {
                 let mut keys = Vec::with_capacity(2);
                 for argument in std::mem::take(&mut call.arguments) {
@@ -191,7 +206,7 @@ impl Binder<'_> {
                 None => Ok(()),
             };
         };
-        match (name, collations::of_icu(applied)) {
+        match (name, self.linguistic(applied)) {
             ("<" | "<=" | ">" | ">=", Some(known)) => Err(unsupported(
                 format!(
                     "{name} ANY and {name} ALL of an array are not supported under collation \
@@ -225,7 +240,7 @@ impl Binder<'_> {
         };
         let applied =
             collation.applied().ok_or_else(|| undetermined(&format!("{name}() function")))?;
-        if let Some(known) = collations::of_icu(applied) {
+        if let Some(known) = self.linguistic(applied) {
             call.function = function;
             call.arguments.push(constant(Datum::text(known.locale), oid::TEXT));
             call.argument_types.push(oid::TEXT);
@@ -245,7 +260,10 @@ impl Binder<'_> {
         let name = match ty.collation.applied() {
             _ if ty.oid == oid::UNKNOWN => return Ok(constant(Datum::Null, oid::TEXT)),
             Some(0) if ty.oid == oid::NAME => "\"C\"".to_owned(),
-            Some(collation) => format!("\"{}\"", collations::name_of(collation)),
+            Some(collation) => match self.catalog.collation(collation) {
+                Some(own) => catalog::quote_identifier(&own.name),
+                None => format!("\"{}\"", collations::name_of(collation)),
+            },
             None => return Ok(constant(Datum::Null, oid::TEXT)),
         };
         Ok(constant(Datum::text(name.as_str()), oid::TEXT))

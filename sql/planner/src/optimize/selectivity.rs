@@ -336,7 +336,12 @@ impl Estimator<'_> {
                         }
                         (Some(column), None) => (Some(column), kind, right),
                         (None, Some(column)) => (Some(column), kind.swapped(), left),
-                        (None, None) => (None, kind, right),
+                        (None, None) => {
+                            let known = self
+                                .of_expression(left, kind, right)
+                                .or_else(|| self.of_expression(right, kind, left));
+                            return known.unwrap_or_else(|| self.compared(None, kind, None));
+                        }
                     };
                     let value = match other {
                         Expr::Constant { value, .. } => Some(value),

@@ -113,7 +113,13 @@ impl Printer<'_> {
         match (collation, self.style) {
             (Collation::Builtin(name), Style::Executable) => Some(qualified("pg_catalog", name)),
             (Collation::Builtin(name), _) => Some(quote_identifier(name)),
-            (Collation::User(_), _) => None,
+            (Collation::User(oid), _) => {
+                let own = self.catalog.collation(*oid)?;
+                let prefix = self.prefix(own.schema, |session| {
+                    Some(crate::collations::is_visible(self.catalog, session, *oid))
+                })?;
+                Some(prefix + &quote_identifier(&own.name))
+            }
         }
     }
 }

@@ -37,6 +37,7 @@ pub(super) fn uses_unicode(function: &FunctionDef) -> bool {
 
 pub(super) fn type_uses_unicode(ty: SqlType) -> bool {
     matches!(ty.oid, oid::CITEXT | oid::CITEXT_ARRAY)
+        || ty.collation.applied().is_some_and(|own| own >= oid::FIRST_USER_OID)
         || ty.collation.applied().and_then(functions::collations::of_icu).is_some()
 }
 

@@ -370,7 +370,14 @@ impl Builder<'_> {
 
     fn collate(&mut self, collate: &ast::CollateExpr, ty: SqlType) -> SqlResult<Node> {
         let operand = Box::new(self.coerced(&collate.expr, ty.oid)?);
-        let collation = Collation::Builtin(collate.collation.name().to_owned());
+        let (schema, name) = (collate.collation.schema(), collate.collation.name());
+        let collation = match self.context.view.find_collation(schema, name) {
+            Some(own @ types::oid::FIRST_USER_OID..) => {
+                self.references.insert(catalog::bound::Reference::Collation(own));
+                Collation::User(own)
+            }
+            _ => Collation::Builtin(name.to_owned()),
+        };
         Ok(Node::Collate { operand, collation })
     }
 }

@@ -1,0 +1,82 @@
+//! Locale names of CREATE COLLATION, and the collator options that they select.
+
+use icu_collator::options::{AlternateHandling, CaseLevel, CollatorOptions, MaxVariable, Strength};
+use types::{SqlError, SqlResult, sqlstate};
+
+/// ICU's long keywords and values, with their BCP 47 forms.
+const LONG_NAMES: &[(&str, &str)] = &[
+    ("collation", "co"),
+    ("colalternate", "ka"),
+    ("colbackwards", "kb"),
+    ("colcaselevel", "kc"),
+    ("colcasefirst", "kf"),
+    ("colnormalization", "kk"),
+    ("colnumeric", "kn"),
+    ("colreorder", "kr"),
+    ("colstrength", "ks"),
+    ("yes", "true"),
+    ("no", "false"),
+    ("primary", "level1"),
+    ("secondary", "level2"),
+    ("tertiary", "level3"),
+    ("quaternary", "level4"),
+    ("identical", "identic"),
+    ("non-ignorable", "noignore"),
+    ("phonebook", "phonebk"),
+    ("traditional", "trad"),
+    ("dictionary", "dict"),
+];
+
+/// The BCP 47 tag of a usable locale, from a tag, an ICU name (`de@collation=phonebook`) or a POSIX name (`de_DE.utf8`).
+pub fn language_tag(name: &str) -> SqlResult<String> {
+    let (base, keywords) = name.split_once('@').unwrap_or((name, ""));
+    let mut tag = match base.split('.').next().unwrap_or_default() {
+        "" | "root" => "und".to_owned(),
+        language => language.replace('_', "-"),
+    };
+    if keywords.contains('=') {
+        tag.push_str("-u");
+        for word in keywords.to_lowercase().split([';', '=']).filter(|word| !word.is_empty()) {
+            tag.push('-');
+            tag.push_str(
+                LONG_NAMES.iter().find(|known| known.0 == word).map_or(word, |known| known.1),
+            );
+        }
+    }
+    let tag = super::parsed(&tag)?.to_string();
+    super::collator(&tag).map(|_| tag)
+}
+
+/// The options that the library does not read from a tag itself.
+pub(super) fn options(tag: &str) -> SqlResult<CollatorOptions> {
+    let mut options = CollatorOptions::default();
+    let Some((_, keywords)) = tag.split_once("-u-") else { return Ok(options) };
+    let mut words = keywords.split('-').peekable();
+    while let Some(key) = words.next() {
+        match (key, words.next_if(|value| value.len() > 2).unwrap_or("true")) {
+            ("ks", "level1") => options.strength = Some(Strength::Primary),
+            ("ks", "level2") => options.strength = Some(Strength::Secondary),
+            ("ks", "level3") => options.strength = Some(Strength::Tertiary),
+            // Remaining ties are broken by bytes.
+            ("ks", "level4" | "identic") => options.strength = Some(Strength::Quaternary),
+            ("ka", "shifted") => options.alternate_handling = Some(AlternateHandling::Shifted),
+            ("ka", "noignore") => {
+                options.alternate_handling = Some(AlternateHandling::NonIgnorable)
+            }
+            ("kc", "true") => options.case_level = Some(CaseLevel::On),
+            ("kv", "space") => options.max_variable = Some(MaxVariable::Space),
+            ("kv", "punct") => options.max_variable = Some(MaxVariable::Punctuation),
+            ("kv", "symbol") => options.max_variable = Some(MaxVariable::Symbol),
+            ("kv", "currency") => options.max_variable = Some(MaxVariable::Currency),
+            ("co" | "va", _)
+            | ("kf", "upper" | "lower" | "false")
+            | ("kn" | "kk", "true" | "false")
+            | ("kc", "false") => {}
+            (key, value) => {
+                let message = format!("collation setting \"{key}-{value}\" is not supported");
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+            }
+        }
+    }
+    Ok(options)
+}

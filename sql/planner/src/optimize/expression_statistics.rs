@@ -1,0 +1,57 @@
+//! The selectivity of `expression = value`, where CREATE STATISTICS names the expression.
+
+use std::cell::Cell;
+
+use catalog::statistics::GroupStatistics;
+
+use super::selectivity::{Comparison, Estimator, stripped};
+use crate::expression::Expr;
+use crate::walk;
+
+impl Estimator<'_> {
+    pub(super) fn of_expression(&self, expr: &Expr, kind: Comparison, other: &Expr) -> Option<f64> {
+        if !matches!(kind, Comparison::Equal | Comparison::NotEqual) {
+            return None;
+        }
+        let group = self.expression_group(expr)?;
+        let distinct = group.distinct.first()?.1.max(1.0);
+        let common = |value: &types::Datum| {
+            let mut known = group.most_common.iter();
+            known.find(|one| walk::same_datum(&one.values[0], value)).map(|one| one.fraction)
+        };
+        let rest = 1.0 - group.most_common.iter().map(|one| one.fraction).sum::<f64>();
+        let rare = rest / (distinct - group.most_common.len() as f64).max(1.0);
+        let equal = match other {
+            Expr::Constant { value, .. } => common(value).unwrap_or(rare),
+            _ => 1.0 / distinct,
+        };
+        let nulls = common(&types::Datum::Null).unwrap_or(0.0);
+        Some(if kind == Comparison::Equal { equal } else { 1.0 - equal - nulls }.clamp(0.0, 1.0))
+    }
+
+    fn expression_group(&self, expr: &Expr) -> Option<GroupStatistics> {
+        let column = Cell::new(None);
+        walk::all_columns(expr, &|id| column.replace(Some(id)).is_none());
+        let (first, _) = self.instance(column.get()?)?;
+        let table = self.facts[first].table;
+        let is_about = |group: &GroupStatistics| {
+            let position = group.expression()?;
+            let object = self.catalog.extended_statistics(group.object)?;
+            let (sql, table) =
+                (object.expressions.get(position)?, self.catalog.relation_by_oid(table)?);
+            let mut own =
+                crate::bind_expression_for_relation(&table, sql, None, self.catalog).ok()?;
+            walk::replace(&mut own, &mut |part| match part {
+                Expr::Column { index, ty } => Some(Expr::Column { index: first + index, ty: *ty }),
+                _ => None,
+            });
+            Some(walk::same(stripped(&own), stripped(expr)))
+        };
+        self.catalog
+            .statistics(table)?
+            .groups
+            .iter()
+            .find(|group| is_about(group) == Some(true))
+            .cloned()
+    }
+}

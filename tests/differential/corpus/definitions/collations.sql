@@ -1,0 +1,41 @@
+-- CREATE COLLATION, and statistics on expressions.
+set client_min_messages = warning;
+create collation counting (locale = 'POSIX');
+create collation phone (lc_collate = 'C', lc_ctype = 'C');
+create collation plain from "C";
+create collation plain (locale = 'C');
+create collation if not exists plain (locale = 'C');
+create collation bad (provider = icu);
+create collation bad from "default";
+select collprovider, colliculocale, collcollate from pg_collation where oid in ('counting'::regcollation, 'plain'::regcollation) order by 1;
+create table track (id int, title text collate counting);
+insert into track values (1, 'a10'), (2, 'a9'), (3, 'A9'), (4, 'äb'), (5, 'ad'), (6, 'a-z');
+select title from track order by title;
+select min(title), count(*) from track where title > 'a9';
+--! let collation = phone // plain
+select title from track order by title collate @collation@;
+create index by_title on track (title collate phone);
+create view listing as select title collate phone as title from track;
+alter collation phone rename to directory;
+comment on collation directory is 'by bytes';
+select obj_description('directory'::regcollation, 'pg_collation'), pg_get_indexdef('by_title'::regclass), pg_get_viewdef('listing');
+select title, collation for (title) from listing order by title;
+select collation_name from information_schema.columns where table_name = 'track' and column_name = 'title';
+drop collation directory;
+drop collation directory cascade;
+select to_regclass('by_title'), to_regclass('listing');
+create statistics parity on (id % 2) from track;
+create statistics mixed (ndistinct) on id, lower(title) from track;
+create statistics bad (mcv) on (id % 2) from track;
+create statistics bad on (id + 1), (id + 1) from track;
+insert into track select i, 'x' from generate_series(7, 1000) i;
+alter table track rename id to number;
+alter table track alter number type bigint;
+analyze track;
+create function estimate(query text) returns int language plpgsql as $$
+declare plan json; begin execute 'explain (format json) ' || query into plan; return plan -> 0 -> 'Plan' ->> 'Plan Rows'; end $$;
+select estimate('select * from track where number % 2 = 1');
+create table track_copy (like track including statistics);
+select stxkind, pg_get_statisticsobjdef(oid) from pg_statistic_ext where stxrelid in ('track'::regclass, 'track_copy'::regclass) order by stxname;
+drop collation counting cascade;
+select stxname from pg_statistic_ext where stxrelid = 'track'::regclass;
