@@ -15,7 +15,7 @@ use crate::cluster_version::Versions;
 use crate::identity::FORMAT;
 use crate::member::Context;
 use crate::view::{MembershipSnapshot, NODES_MAX};
-use crate::{ChangeError, Identity, NodeState};
+use crate::{ChangeError, Identity, NodeRecord, NodeState};
 
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -119,7 +119,13 @@ fn assign_id(
 ) -> Result<(Vec<Write>, u32), ChangeError> {
     let refused = |reason: String| Err(ChangeError::Refused(reason));
     let next = snapshot.nodes.iter().map(|known| known.node).max().unwrap_or(0) + 1;
-    let node = wanted.unwrap_or(next);
+    // A retry whose first response was lost must not leave a second row behind: that learner would never answer, and would
+    // block trimming, finalization and quorum recovery.
+    let is_retried = |known: &&NodeRecord| {
+        known.state == NodeState::Joining && known.node_addr == request.node_addr
+    };
+    let retried = snapshot.nodes.iter().find(is_retried).map(|known| known.node);
+    let node = wanted.or(retried).unwrap_or(next);
     let hint =
         format!("create a certificate for a new id (quorate cert create-node --node-id {next})");
     let known = snapshot.nodes.iter().find(|known| known.node == node);
@@ -157,7 +163,7 @@ mod tests {
     use super::*;
     use crate::join::snapshot_sources;
     use crate::wire::encode;
-    use crate::{Locality, NodeRecord, Role};
+    use crate::{Locality, Role};
 
     fn request() -> JoinRequest {
         JoinRequest {
@@ -227,6 +233,16 @@ mod tests {
                 panic!("node {taken} was let in again");
             };
             assert!(reason.contains(why) && reason.contains("--node-id 5"), "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_retried_request_gets_the_same_id_until_the_node_is_a_member() {
+        for (state, expected) in [(NodeState::Joining, 2), (NodeState::Member, 3)] {
+            let first = NodeRecord { node: 1, ..NodeRecord::default() };
+            let nodes = vec![first, NodeRecord { state, ..request().record(2) }];
+            let snapshot = MembershipSnapshot { nodes, ..MembershipSnapshot::default() };
+            assert_eq!(assign_id(&snapshot, 1, None, &request()).map(|(_, id)| id), Ok(expected));
         }
     }
 
