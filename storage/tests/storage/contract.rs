@@ -60,6 +60,19 @@ fn a_read_sees_the_version_of_its_time() {
 }
 
 #[test]
+fn the_watermark_is_readable_after_an_idle_collection_and_a_restart() {
+    on_both(|engine| {
+        let storage = open(engine.clone());
+        put(&storage, 10, vec![write(b"a", Some(b"old"))]);
+        put(&storage, 20, vec![write(b"a", Some(b"new"))]);
+        storage.apply(&delivery(Vec::new(), 5_000, 20)).expect("applies");
+        assert!(storage.collect(u64::MAX).expect("collects") > 0);
+        let storage = open(engine);
+        assert_eq!(value(&storage, b"a", storage.watermark().0).as_deref(), Some(&b"new"[..]));
+    });
+}
+
+#[test]
 fn two_commits_to_a_key_in_one_delivery_are_both_kept() {
     on_both(|engine| {
         let storage = open(engine);

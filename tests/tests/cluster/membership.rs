@@ -89,6 +89,19 @@ fn joining(member: &Server, locality: &str) -> Server {
     forming::join(member, vec![at(locality)]).remove(0)
 }
 
+#[test]
+fn sigterm_stops_a_node_that_is_waiting_to_join() {
+    let mut server = Server::start(Options::adjudicators(1));
+    assert!(server.stop().success());
+    std::fs::remove_dir_all(server.data_directory()).expect("removed");
+    // Its own port is bound, but does not answer before the node has joined.
+    let address = server.node_address().to_string();
+    *server.options_mut() = Options::adjudicators(1).with(&["--join", &address]);
+    server.spawn();
+    poll(LIMIT, || server.data_directory().join("lock").exists().then_some(())).expect("it starts");
+    assert!(server.stop().success(), "{}", server.log());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_cluster_grows_to_five_and_shrinks_to_three_under_load() {
     let founder = Server::start(Options::adjudicators(2).with(&["--locality", "zone=a"]));

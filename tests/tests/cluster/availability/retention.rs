@@ -1,7 +1,8 @@
 //! Neither a witness nor an absent node pins the log, and a node that was left behind recovers by itself.
 
+use rustix::process::Signal;
 use tests::connect::{connect, rows};
-use tests::server::http_get;
+use tests::server::{http_get, processors};
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
@@ -53,6 +54,23 @@ async fn a_witness_does_not_pin_the_log() {
         !servers[2].log().contains("fetching a snapshot"),
         "it had stored the positions it reported"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resync_reaps_the_old_query_processors() {
+    let servers =
+        two_nodes_and_a_witness(&["--max-journal-retention", "1MiB", "--qp-isolation", "process"]);
+    let client = connect(&servers[0]).await;
+    retry(&client, "create table if not exists t (id int primary key, v text)").await;
+    let old = std::path::PathBuf::from(format!("/proc/{}", processors(&servers[1])[0]));
+    assert!(old.exists());
+    servers[1].signal(Signal::STOP);
+    write_until_trimmed(&client, 76, &[&servers[0], &servers[2]]).await;
+    servers[1].signal(Signal::CONT);
+    until("it has resynced", || {
+        servers[1].log().contains("storage was copied") && readiness(&servers[1]).0 == 200
+    });
+    assert!(!old.exists(), "a zombie is left");
 }
 
 #[tokio::test(flavor = "multi_thread")]
