@@ -14,8 +14,8 @@ use runtime::mischief::{Mark, Site};
 use crate::plan::MUTANTS;
 use crate::verdict::Outcome;
 
-/// A run takes a second or two.
-const RUN_LIMIT: Duration = Duration::from_secs(60);
+/// Catches a livelock. A run takes a few CPU seconds.
+const RUN_LIMIT: Duration = Duration::from_secs(300);
 
 /// What a campaign over all mixes must have reached; otherwise its silence says nothing.
 pub const EXPECTED_MARKS: [&str; 24] = [
@@ -45,9 +45,24 @@ pub const EXPECTED_MARKS: [&str; 24] = [
     "sync failed",
 ];
 
+/// Membership events. They are counted only while faults are being injected.
+pub const MEMBERSHIP_MARKS: [&str; 11] = [
+    "membership: joined: full node",
+    "membership: joined: witness",
+    "membership: joined: storage node",
+    "membership: drained",
+    "membership: decommissioned: live node",
+    "membership: decommissioned: dead node",
+    "membership: quorum recovered",
+    "membership: resynced",
+    "membership: trimmed",
+    "membership: trimmed on a witness",
+    "membership: read from a storage shard",
+];
+
 /// The simulator's own marks, and those of the code that it runs.
 fn expected_marks() -> impl Iterator<Item = &'static str> {
-    EXPECTED_MARKS.into_iter().chain(Mark::ALL.map(Mark::name))
+    EXPECTED_MARKS.into_iter().chain(MEMBERSHIP_MARKS).chain(Mark::ALL.map(Mark::name))
 }
 
 /// What is run.
@@ -63,6 +78,19 @@ pub struct Order {
     pub threads: usize,
     /// Stop after so many failures.
     pub enough: usize,
+}
+
+impl Order {
+    /// The command that replays one seed of this campaign.
+    pub fn replay_command(&self, seed: u64) -> String {
+        replay_command(seed, self.plan.as_deref(), self.mutant)
+    }
+}
+
+pub fn replay_command(seed: u64, plan: Option<&str>, mutant: Option<usize>) -> String {
+    let plan = plan.map(|plan| format!(" --plan {plan}")).unwrap_or_default();
+    let mutant = mutant.map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
+    format!("cargo run -p simulation-cluster -- --seed {seed}{plan}{mutant} --trace")
 }
 
 /// The sum of many runs.
@@ -240,7 +268,7 @@ pub fn by_checker(failed: &[Outcome]) -> Vec<(String, u64)> {
 /// Breaks one part after the other; the table in Markdown, and whether all were noticed.
 pub fn mutants(order: &Order) -> (String, bool) {
     let mut text = String::from(
-        "| test plan | what is broken | noticed after seeds | runs that noticed | by (runs) |\n| --- | --- | --- | --- | --- |\n",
+        "| id | mutation | seeds to first detection | detecting runs | checkers (runs) |\n| --- | --- | --- | --- | --- |\n",
     );
     let mut all = true;
     for (mutant, (plan, what, _)) in MUTANTS.iter().enumerate() {

@@ -82,8 +82,10 @@ pub struct Context {
     pub net: Net,
     pub trace: Trace,
     pub record: Arc<Mutex<Record>>,
-    /// The storm is over.
-    pub is_calm: Arc<AtomicBool>,
+    /// The machines that serve SQL.
+    pub endpoints: Arc<Mutex<Vec<u64>>>,
+    /// Faults and membership changes are over.
+    pub is_finishing: Arc<AtomicBool>,
 }
 
 /// How far a transaction came.
@@ -105,19 +107,23 @@ struct Client {
 /// Runs a client until the storm is over and it has seen that everything works.
 pub async fn run(context: Context, index: usize) {
     let plan = context.plan.clone();
-    let node = 1 + index as u64 % plan.node_count;
+    let endpoints = context.endpoints.lock().clone();
+    let node = endpoints[index % endpoints.len()];
     let random = Random::new(plan.seed.wrapping_mul(1_000).wrapping_add(index as u64));
     let mut client = Client { context, index, node, socket: None, random };
-    while !client.context.is_calm.load(Ordering::SeqCst) {
+    while !client.context.is_finishing.load(Ordering::SeqCst) {
         client.think(80).await;
         let kind = client.draw();
         client.transact(kind).await;
-        if client.socket.is_none() && client.random.per_mille(300) {
-            client.node = 1 + client.random.below(plan.node_count);
+        // Clients also move without a failure, so that nodes that have just joined get traffic.
+        if client.random.per_mille(if client.socket.is_none() { 300 } else { 50 }) {
+            client.node = client.random.pick(&client.context.endpoints.lock());
+            client.socket = None;
         }
     }
-    if (index as u64) < plan.node_count {
-        client.finish(1 + index as u64).await;
+    let endpoints = client.context.endpoints.lock().clone();
+    for node in endpoints.into_iter().skip(index).step_by(plan.clients) {
+        client.finish(node).await;
     }
     client.context.record.lock().finished += 1;
 }

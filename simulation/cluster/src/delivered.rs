@@ -6,8 +6,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use protocol::JournalId;
 use protocol::journal::{JournalEntry, Position};
+use protocol::key::{NODE_TABLE, table_of};
 
 use crate::trace::Trace;
+
+pub type Positions = BTreeMap<JournalId, Position>;
 
 /// Clones share it.
 #[derive(Clone)]
@@ -82,8 +85,27 @@ impl Delivered {
         }
     }
 
-    /// All entries, in order of journal and position.
-    pub fn entries(&self) -> Vec<Arc<JournalEntry>> {
-        self.0.lock().entries.values().cloned().collect()
+    /// The clients' transactions, in order of journal and position.
+    pub fn client_entries(&self) -> Vec<JournalEntry> {
+        let mut entries: Vec<_> =
+            self.0.lock().entries.values().map(|entry| (**entry).clone()).collect();
+        for entry in &mut entries {
+            if let JournalEntry::Transactions(all) = entry {
+                all.retain(|one| {
+                    one.writes.iter().all(|write| table_of(&write.key) != Some(NODE_TABLE))
+                });
+            }
+        }
+        entries
+    }
+
+    /// The position of each journal's last transaction.
+    pub fn last_transactions(&self) -> Positions {
+        let state = self.0.lock();
+        let entries = state
+            .entries
+            .iter()
+            .filter(|(_, entry)| matches!(***entry, JournalEntry::Transactions(_)));
+        entries.map(|(key, _)| *key).collect()
     }
 }

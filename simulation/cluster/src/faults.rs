@@ -81,7 +81,10 @@ impl World {
 
     /// How long something lasts: mostly short, now and then seconds, seldom until others take a node for dead.
     fn a_while(&mut self) -> u64 {
-        let most = self.random.pick(&[300, 300, 1_500, 1_500, 4_000, 10_000]);
+        let most = self
+            .random
+            .pick(&[300, 300, 1_500, 1_500, 4_000, 10_000])
+            .min(self.plan.longest_fault_ms);
         self.random.between(20, most) * MILLI
     }
 

@@ -7,7 +7,8 @@
 //!                                  └── storage ◀── crossbar ◀── deliveries
 //! ```
 //!
-//! What runs is the code that ships: openraft with our log, its recovery and state machine; the transport with hello,
+//! What runs is the code that ships, started by the `membership` crate as in the binary: join, placement, trimming and
+//! recovery; openraft with our log, its recovery and state machine; the transport with hello,
 //! frames, keep-alive and streams; adjudicators and their wire forms; coordinators; crossbar; storage. What is simulated:
 //! connections ([`net`]), disks ([`disk`], and `runtime`'s files, which lose, tear and reorder what was not synced),
 //! clocks ([`clock`]), processes and machines ([`world`]), and SQL, in whose place clients read ranges and commit writes
@@ -15,7 +16,7 @@
 //!
 //! A seed decides everything: [`entropy`] replaces the system's random numbers, each process is a runtime of one thread whose
 //! time stands still between ticks, and what happens is written to a [`trace`] whose digest is the same in every run of a
-//! seed. Why it is built so: `docs/decisions/2026-11-23-simulating-whole-nodes.md`.
+//! seed. Why it is built so: `docs/decisions/testing.md`.
 //!
 //! ```text
 //! cargo xtask sim --cluster --seeds 100      many, each in a process of its own
@@ -32,10 +33,14 @@ mod delivered;
 pub mod disk;
 pub mod entropy;
 mod faults;
+mod hooks;
 pub mod mischief;
 pub mod net;
 mod node;
+pub mod operator;
 pub mod plan;
+mod platform;
+mod remote_scan;
 mod session;
 pub mod trace;
 mod verdict;

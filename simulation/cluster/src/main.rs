@@ -29,7 +29,7 @@ struct Arguments {
     seeds: u64,
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// A mix of faults: calm, processes, network, disks, clocks, storm, or a file. Without it the mixes take turns.
+    /// A mix of faults: a name from simulation/plans, or a file. Without it the mixes take turns.
     #[arg(long)]
     plan: Option<String>,
     #[arg(long, default_value_t = 2)]
@@ -51,8 +51,8 @@ fn print(outcome: &Outcome, arguments: &Arguments) {
     for fault in outcome.faults.iter().take(5) {
         println!("  {fault}");
     }
-    let plan = arguments.plan.as_ref().map(|plan| format!(" --plan {plan}")).unwrap_or_default();
-    println!("  replay: cargo run -p simulation-cluster -- --seed {seed}{plan} --trace");
+    let replay = campaign::replay_command(*seed, arguments.plan.as_deref(), arguments.mutant);
+    println!("  replay: {replay}");
 }
 
 fn code(is_good: bool) -> ExitCode {
@@ -61,7 +61,12 @@ fn code(is_good: bool) -> ExitCode {
 
 fn replay(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
     if arguments.trace {
-        tracing_subscriber::fmt().with_writer(std::io::stderr).without_time().init();
+        let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| "info,openraft=error".to_owned());
+        tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_writer(std::io::stderr)
+            .without_time()
+            .init();
     }
     let mutant = match arguments.mutant {
         None => None,

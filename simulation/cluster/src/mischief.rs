@@ -2,9 +2,6 @@
 //!
 //! Each place is on in one run of four, and fires seldom where it is. After the storm none does.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use parking_lot::Mutex;
 use runtime::mischief::{self, Mark, Mischief, Site};
 use simulation_core::random::Random;
@@ -15,14 +12,14 @@ use crate::trace::Trace;
 struct Naughty {
     random: Mutex<Random>,
     on: [bool; Site::ALL.len()],
-    is_calm: Arc<AtomicBool>,
+
     trace: Trace,
 }
 
 impl Mischief for Naughty {
     fn fires(&self, site: Site) -> bool {
         let fires = self.on[site as usize]
-            && !self.is_calm.load(Ordering::SeqCst)
+            && self.trace.is_storm()
             && self.random.lock().per_mille(per_mille(site));
         if fires {
             self.trace.mark(site.name());
@@ -47,11 +44,11 @@ fn per_mille(site: Site) -> u64 {
 }
 
 /// For the rest of the process.
-pub fn install(plan: &Plan, is_calm: Arc<AtomicBool>, trace: Trace) {
+pub fn install(plan: &Plan, trace: Trace) {
     let mut random = Random::new(plan.seed ^ 0x6D69_7363_6869_6566);
     let may = plan.mix != "calm";
     let on = Site::ALL.map(|_| random.per_mille(250) && may);
-    let naughty = Naughty { random: Mutex::new(random), on, is_calm, trace };
+    let naughty = Naughty { random: Mutex::new(random), on, trace };
     // A second world in one process is a test's, which has no use for it.
     let _ = mischief::install(Box::new(naughty));
 }

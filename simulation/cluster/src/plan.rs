@@ -2,19 +2,28 @@
 //! (`simulation/plans/*.toml`).
 
 use adjudicator::{Config, Mutation};
+use membership::Role;
+use protocol::share::Share;
 use serde::Deserialize;
 use simulation_core::plan::{MILLI, SECOND};
 use simulation_core::random::Random;
 use simulation_core::request::Omission;
 
+use crate::operator::Operation;
+
 /// The mixes that come with the program. A seed without a named mix takes the one whose turn it is.
-pub const MIXES: [(&str, &str); 6] = [
+pub const MIXES: [(&str, &str); 11] = [
     ("calm", include_str!("../../plans/calm.toml")),
     ("processes", include_str!("../../plans/processes.toml")),
     ("network", include_str!("../../plans/network.toml")),
     ("disks", include_str!("../../plans/disks.toml")),
     ("clocks", include_str!("../../plans/clocks.toml")),
     ("storm", include_str!("../../plans/storm.toml")),
+    ("replace", include_str!("../../plans/replace.toml")),
+    ("witness", include_str!("../../plans/witness.toml")),
+    ("shards", include_str!("../../plans/shards.toml")),
+    ("resync", include_str!("../../plans/resync.toml")),
+    ("recovery", include_str!("../../plans/recovery.toml")),
 ];
 
 /// From the first to the second, both included; the seed decides.
@@ -24,7 +33,16 @@ type Range = [u64; 2];
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Mix {
+    /// Nodes that form the cluster before the faults begin.
     pub nodes: Range,
+    /// By machine: `full` (the default), `witness`, `gateway`, or a storage shard such as `1/2`.
+    pub roles: Vec<String>,
+    /// What the operator does during the faults. They stop early when a script is complete.
+    pub script: Vec<Operation>,
+    pub journal_retention_bytes: Option<u64>,
+    /// The time step during the faults: 1, 2, 5 or 10. Longer steps make a run cheaper.
+    pub tick_ms: u64,
+    pub longest_fault_ms: u64,
     pub shards: Range,
     pub clients: Range,
     pub storm_seconds: Range,
@@ -68,6 +86,11 @@ impl Default for Mix {
         let never = [0, 0];
         Mix {
             nodes: [3, 3],
+            roles: Vec::new(),
+            script: Vec::new(),
+            journal_retention_bytes: None,
+            tick_ms: 1,
+            longest_fault_ms: 10_000,
             shards: [1, 3],
             clients: [3, 8],
             storm_seconds: [4, 12],
@@ -121,41 +144,38 @@ pub enum Mutant {
     SkipAtPage,
     /// What a node had applied before it came back is applied again: additions count twice.
     ApplyAgain,
+    Membership(membership::hooks::Mutation),
 }
 
 /// Those that campaigns try: name in the test plan, what is broken, how.
 ///
 /// Not among them, and left to simulator A and the model check: M5 with a lost go-ahead that counts as an abandoned transaction,
 /// which 300 seeds did not notice; a reader that is told before its snapshot is past, which 250 did not; and M10, an append of a deposed leader, which openraft does not let anybody make.
-pub const MUTANTS: [(&str, &str, Mutant); 22] = [
+pub const MUTANTS: [(&str, &str, Mutant); 23] = [
     (
         "M1",
-        "a commit is told before its append is durable",
+        "commit acknowledged before it is durable",
         Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
     ),
     ("M2", "written keys are not checked", Mutant::Adjudicator(Mutation::SkipWriteCheck)),
     (
         "M3",
-        "promises are made over appends under way",
+        "closed timestamps ignore pending appends",
         Mutant::Adjudicator(Mutation::PromiseOverInFlight),
     ),
-    ("M3", "votes hold no keys", Mutant::Adjudicator(Mutation::DropFence)),
+    ("M3", "votes set no fences", Mutant::Adjudicator(Mutation::DropFence)),
     ("M4", "a new leader forgets the floor", Mutant::Adjudicator(Mutation::ForgetFloor)),
-    ("M5", "commits above what votes are good for", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
+    ("M5", "commits exceed tau_max", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
     ("M6", "replicas do not wait for the last journal", Mutant::IgnoreOneJournal),
-    ("M7", "the disk says that it has synced and has not", Mutant::DiskLies),
+    ("M7", "fsync does not persist data", Mutant::DiskLies),
     ("M8", "keys of unique names are not adjudicated", Mutant::Request(Omission::UniqueKeys)),
     ("M9", "adjudicators forget what they decided", Mutant::Adjudicator(Mutation::ForgetOutcomes)),
     ("M11", "timestamps are issued twice", Mutant::Adjudicator(Mutation::ReuseTimestamp)),
     ("M12", "the collector removes a version that reads still need", Mutant::CollectTooMuch),
     ("M14", "an unknown commit is sent again as a new one", Mutant::RetryUnknown),
-    (
-        "M15",
-        "requests do not say which definitions they depend on",
-        Mutant::Request(Omission::Definitions),
-    ),
+    ("M15", "requests omit schema dependencies", Mutant::Request(Omission::Definitions)),
     ("M16", "a replica that comes back skips an entry", Mutant::SkipAfterRestart),
-    ("M17", "transactions begin as of what storage here has", Mutant::LocalSnapshot),
+    ("M17", "snapshots use the local watermark", Mutant::LocalSnapshot),
     ("M18", "journals are merged by arrival", Mutant::MergeByArrival),
     ("M19", "checked keys are not sent", Mutant::Request(Omission::Checks)),
     ("M20", "a scan loses a row where a page ends", Mutant::SkipAtPage),
@@ -164,11 +184,16 @@ pub const MUTANTS: [(&str, &str, Mutant); 22] = [
         "setting a counter does not conflict with adding to it",
         Mutant::Request(Omission::Sets),
     ),
-    ("delta", "what a node had applied is applied again when it comes back", Mutant::ApplyAgain),
+    ("delta", "deltas are applied twice after a restart", Mutant::ApplyAgain),
     (
         "F2",
-        "promises go beyond the durable ceiling",
+        "closed timestamps exceed the ceiling",
         Mutant::Adjudicator(Mutation::PromiseAboveCeiling),
+    ),
+    (
+        "trim",
+        "a witness does not store its journal positions",
+        Mutant::Membership(membership::hooks::Mutation::WitnessSkipsPositions),
     ),
 ];
 
@@ -199,7 +224,14 @@ pub struct Plan {
     pub seed: u64,
     pub mix: String,
     pub mutant: Option<Mutant>,
+    /// All machines, including those that join later.
     pub node_count: u64,
+    pub initial_nodes: u64,
+    pub roles: Vec<(Role, Share)>,
+    pub script: Vec<Operation>,
+    pub journal_retention_bytes: Option<u64>,
+    pub tick: u64,
+    pub longest_fault_ms: u64,
     pub shards: u32,
     pub clients: usize,
     /// For so long there are faults.
@@ -215,6 +247,13 @@ pub struct Plan {
     /// For so long storage keeps versions that were superseded; reads of the past go back half a second.
     pub retention: u64,
     pub config: Config,
+}
+
+fn parse_role(text: &str) -> Result<(Role, Share), String> {
+    match [Role::Full, Role::Witness, Role::Gateway].into_iter().find(|role| role.name() == text) {
+        Some(role) => Ok((role, Share::ALL)),
+        None => Ok((Role::Storage, text.parse()?)),
+    }
 }
 
 impl Plan {
@@ -242,6 +281,11 @@ impl Plan {
         if mix.nodes[0] < 1 || mix.nodes[1] > 7 || mix.shards[0] < 1 || mix.shards[1] > 8 {
             return Err(format!("{name}: 1 to 7 nodes and 1 to 8 shards"));
         }
+        if !10_u64.is_multiple_of(mix.tick_ms) || mix.longest_fault_ms < 20 {
+            return Err(format!(
+                "{name}: tick_ms must divide 10, and longest_fault_ms be at least 20"
+            ));
+        }
         let mut random = Random::new(seed);
         let mut draw = |range: Range| random.between(range[0], range[1].max(range[0]));
         let rates = Rates {
@@ -262,11 +306,20 @@ impl Plan {
             leader_moves: draw(mix.leader_moves),
             clock_steps: draw(mix.clock_steps),
         };
-        let (node_count, shards, clients) =
+        let (initial_nodes, shards, clients) =
             (draw(mix.nodes), draw(mix.shards) as u32, draw(mix.clients) as usize);
         let (storm, delay, loss) =
             (draw(mix.storm_seconds) * SECOND, draw(mix.delay_ms) * MILLI, draw(mix.loss));
         let (sync, clock_bound) = (draw(mix.sync_ms) * MILLI, draw(mix.clock_bound_ms) * MILLI);
+        let node_count = initial_nodes.max(mix.roles.len() as u64);
+        let role = |index: usize| parse_role(mix.roles.get(index).map_or("full", String::as_str));
+        let roles = (0..node_count as usize).map(role).collect::<Result<_, _>>()?;
+        if !mix.script.iter().all(|operation| operation.is_valid(node_count)) {
+            return Err(format!("{name}: the script must name machines 1 to {node_count}"));
+        }
+        // The retention limit works on whole segments.
+        let segment_kib: &[u64] =
+            if mix.journal_retention_bytes.is_some() { &[16] } else { &[32, 64, 256] };
         let stride = random.pick(&[100, 300, 1_000]) * MILLI;
         let config = Config {
             stride_nanos: stride,
@@ -285,6 +338,12 @@ impl Plan {
             mix: name,
             mutant,
             node_count,
+            initial_nodes,
+            roles,
+            script: mix.script.clone(),
+            journal_retention_bytes: mix.journal_retention_bytes,
+            tick: mix.tick_ms * MILLI,
+            longest_fault_ms: mix.longest_fault_ms,
             shards,
             clients,
             storm,
@@ -294,7 +353,7 @@ impl Plan {
             clock_bound,
             clocks_beyond: random.per_mille(mix.clocks_beyond),
             rates,
-            segment_bytes: random.pick(&[32, 64, 256]) << 10,
+            segment_bytes: random.pick(segment_kib) << 10,
             cache_bytes: random.pick(&[2 << 10, 1 << 20]),
             retention: random.pick(&[2, 330]) * SECOND,
             config,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::Timestamp;
+use protocol::share::Share;
 use protocol::storage::{Direction, HoldGuard, ReadStorage, ScanRequest};
 use protocol::transaction::{CommitRequest, Outcome};
 use serde::de::DeserializeOwned;
@@ -19,6 +20,7 @@ use crate::clock::START;
 use crate::net::{Net, Port, Socket};
 use crate::node::Node;
 use crate::plan::Mutant;
+use crate::remote_scan;
 use crate::world::OPENED;
 
 /// As the query processor has it.
@@ -74,7 +76,6 @@ pub async fn receive<T: DeserializeOwned>(socket: &mut Socket) -> io::Result<T> 
 
 /// Serves clients until the process ends.
 pub async fn listen(node: Arc<Node>, net: Net) {
-    node.become_ready().await;
     node.trace.line(format_args!("node {} serves", node.number));
     while let Ok(socket) = net.accept(node.number, Port::Clients).await {
         tokio::spawn(serve(node.clone(), socket));
@@ -100,7 +101,7 @@ struct Snapshot {
 async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Ask) -> Answer {
     let answered = match ask {
         Ask::Begin { ago } => begin(node, snapshot, ago).await,
-        Ask::Scan { first, last } => scan(node, snapshot, &first, &last),
+        Ask::Scan { first, last } => scan(node, snapshot, &first, &last).await,
         Ask::Commit(request) => match snapshot.take() {
             Some(snapshot) => {
                 Ok(commit(node, CommitRequest { tau_start: snapshot.tau, ..request }).await)
@@ -112,9 +113,13 @@ async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Ask) -> Answe
 }
 
 async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Answer, String> {
-    let storage = &node.storage;
+    let storage = node.member.storage();
     // No adjudicator knows of the rows that a run begins with, and a clock beyond its bound may be before them.
-    let least = node.clock.now().latest.max(node.ahead.reader_begins()).max(OPENED);
+    let least =
+        node.member.clock().now().latest.max(node.member.ahead().reader_begins()).max(OPENED);
+    // A lone node skips commit wait, so its snapshots must include everything that it has applied.
+    let is_alone = !node.member.membership().is_multi_node();
+    let least = if is_alone { least.max(storage.watermark()) } else { least };
     if storage.watermark() >= least {
         node.trace.mark("snapshot without waiting");
     }
@@ -131,14 +136,14 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Ans
     };
     *open = Some(Snapshot { tau, _hold: storage.hold(tau) });
     let last = tau.min(storage.changed_at());
-    let earliest = node.clock.now().earliest;
+    let earliest = node.member.clock().now().earliest;
     if earliest <= last {
         tokio::time::sleep(Duration::from_nanos(last.next().nanos_since(earliest))).await;
     }
     Ok(Answer::Began { tau, last })
 }
 
-fn scan(
+async fn scan(
     node: &Node,
     open: &Option<Snapshot>,
     first: &Bytes,
@@ -156,7 +161,18 @@ fn scan(
         filter: None,
         limit: None,
     };
-    let mut cursor = node.storage.scan(request).map_err(|error| error.to_string())?;
+    match node.member.storage().options().share {
+        Share::ALL => read_rows(node, node.member.storage().as_ref(), request),
+        _ => remote_scan::run(node, |storage| read_rows(node, storage, request.clone())).await,
+    }
+}
+
+fn read_rows(
+    node: &Node,
+    storage: &dyn ReadStorage,
+    request: ScanRequest,
+) -> Result<Answer, String> {
+    let mut cursor = storage.scan(request).map_err(|error| error.to_string())?;
     let mut rows = Vec::new();
     while cursor.next_batch(&mut rows, PAGE_ROWS).map_err(|error| error.to_string())? {
         if node.plan.is(Mutant::SkipAtPage) && rows.len() >= PAGE_ROWS {
@@ -168,9 +184,11 @@ fn scan(
 }
 
 async fn commit(node: &Node, request: CommitRequest) -> Answer {
-    let outcome = node.commit(request).await;
+    let number = request.id.0.as_u128();
+    let outcome = node.member.commits().commit(request).await;
+    node.trace.line(format_args!("node {} T{number} is decided: {outcome:?}", node.number));
     if let Outcome::Committed { tau_commit } = outcome
-        && let Err(error) = node.storage.wait_for(tau_commit).await
+        && let Err(error) = node.member.storage().wait_for(tau_commit).await
     {
         return Answer::Ended(Outcome::Unknown { reason: error.to_string() });
     }

@@ -15,6 +15,7 @@ struct State {
     lines: u64,
     print: bool,
     now: u64,
+    is_storm: bool,
     marks: BTreeMap<&'static str, u64>,
     faults: Vec<String>,
 }
@@ -26,6 +27,7 @@ impl Trace {
             lines: 0,
             print,
             now: 0,
+            is_storm: false,
             marks: BTreeMap::new(),
             faults: Vec::new(),
         };
@@ -50,6 +52,22 @@ impl Trace {
     /// Something that a campaign should reach has happened.
     pub fn mark(&self, name: &'static str) {
         *self.0.lock().marks.entry(name).or_default() += 1;
+    }
+
+    /// Like [`Trace::mark`], but counts only while faults are being injected.
+    pub fn mark_under_faults(&self, name: &'static str) {
+        if self.is_storm() {
+            self.mark(name);
+        }
+    }
+
+    /// Whether faults are being injected.
+    pub fn is_storm(&self) -> bool {
+        self.0.lock().is_storm
+    }
+
+    pub fn set_storm(&self, is_storm: bool) {
+        self.0.lock().is_storm = is_storm;
     }
 
     /// Something that must not happen has.

@@ -36,13 +36,13 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     world.run();
     let mut faults: Vec<Fault> = Vec::new();
     let mut counters = Counters::default();
-    let entries = world.entries();
+    let entries = world.delivered.client_entries();
     {
         let record = world.record.lock();
         let evidence = Evidence {
             start: OPENED,
             ran: record.ran(),
-            entries: entries.iter().map(AsRef::as_ref).collect(),
+            entries: entries.iter().collect(),
             observations: &record.observations,
             moments: &record.moments,
             events: record.events,
@@ -89,14 +89,23 @@ fn contents(storage: &Storage, tau: Timestamp) -> Result<Vec<(u64, u64)>, String
 fn compare_replicas(world: &World) {
     let storages = world.storages();
     let Some(tau) = storages.iter().map(|(_, storage)| storage.watermark()).min() else { return };
-    let all: Vec<_> =
-        storages.iter().map(|(node, storage)| (*node, contents(storage, tau))).collect();
-    for (node, held) in &all {
-        if let Err(error) = held {
-            world.trace.fault(format!("Replicas: node {node} cannot be read at {tau}: {error}"));
-        } else if held != &all[0].1 {
-            let first = all[0].0;
-            world.trace.fault(format!("Replicas: nodes {first} and {node} differ at {tau}"));
+    let mut replicas = Vec::new();
+    for (node, storage) in &storages {
+        match contents(storage, tau) {
+            Ok(rows) => replicas.push((node, storage.options().share, rows)),
+            Err(error) => {
+                world.trace.fault(format!("Replicas: node {node} cannot be read at {tau}: {error}"))
+            }
+        }
+    }
+    // Each replica must hold exactly those rows of the union that are in its storage shard.
+    let union: BTreeMap<u64, u64> =
+        replicas.iter().flat_map(|(_, _, rows)| rows).copied().collect();
+    for (node, share, rows) in replicas {
+        let expected =
+            union.clone().into_iter().filter(|(key, _)| share.has(&work::encode_key(*key)));
+        if !expected.eq(rows) {
+            world.trace.fault(format!("Replicas: node {node} differs from the others at {tau}"));
         }
     }
 }

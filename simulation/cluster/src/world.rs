@@ -2,7 +2,7 @@
 //!
 //! Each process is a tokio runtime of its own with one thread, no sockets, and a clock that stands still unless it is
 //! told to go on: so a process ends by dropping its runtime, with everything it was about to do. Time goes on in ticks of
-//! a millisecond. In each the network delivers, then each process in turn does everything that is due up to the end of
+//! a few milliseconds at most. In each the network delivers, then each process in turn does everything that is due up to the end of
 //! the tick. Nothing runs at the same time as anything else.
 
 use std::collections::BTreeMap;
@@ -11,6 +11,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use journal::Pace;
+use membership::identity::ClusterConfig;
+use membership::platform::Folder;
+use membership::{Identity, NodeError};
 use parking_lot::Mutex;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
@@ -24,20 +27,27 @@ use simulation_core::random::Random;
 use simulation_core::work;
 use storage::{Storage, StorageOptions};
 use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use crate::client::{self, Context, Record};
 use crate::clock::{START, Skew};
-use crate::delivered::Delivered;
+use crate::delivered::{Delivered, Positions};
 use crate::disk::SimulatedEngine;
 use crate::faults::Action;
 use crate::mischief;
 use crate::net::Net;
-use crate::node::{self, Node, Persisted, Setup};
+use crate::node::{self, Exit, Node, Setup};
+use crate::operator::Operator;
 use crate::plan::Plan;
+use crate::platform::DataDirectory;
 use crate::trace::Trace;
 
-pub const TICK: u64 = MILLI;
+/// The time step before the clients start and after they finish.
+const IDLE_TICK: u64 = 10 * MILLI;
+const OPERATOR_POLL: u64 = 50 * MILLI;
+/// An idle cluster must trim its logs within this.
+const TRIM_TIMEOUT: u64 = 10 * SECOND;
 /// How often it is looked who leads.
 const LOOK: u64 = 10 * MILLI;
 /// After the storm everything must work again within this.
@@ -49,14 +59,26 @@ struct Running {
     base: tokio::time::Instant,
     begun: u64,
     node: Arc<OnceLock<Arc<Node>>>,
-    failed: Arc<OnceLock<String>>,
+    failed: Arc<OnceLock<Exit>>,
+}
+
+/// Whether the operator wants a machine to run. One in service is restarted after every fault.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Provision {
+    Off,
+    InService,
 }
 
 /// A machine and its process.
 pub(crate) struct Machine {
     pub node: u64,
     pub files: SimulatedFiles,
-    pub engine: SimulatedEngine,
+    directory: Arc<Mutex<DataDirectory>>,
+    pub provision: Provision,
+    /// The operator has asked to decommission it.
+    pub may_leave: bool,
+    /// The highest position to which it has trimmed each journal.
+    pub trimmed: Arc<Mutex<Positions>>,
     pub skew: Arc<Skew>,
     /// Longest write of the log now.
     pub sync: Arc<AtomicU64>,
@@ -69,6 +91,26 @@ pub(crate) struct Machine {
     pub paused: bool,
 }
 
+impl Machine {
+    pub fn opened(&self) -> Option<&Node> {
+        self.running.as_ref()?.node.get().map(Arc::as_ref)
+    }
+
+    /// The id that the cluster gave its node.
+    pub fn id(&self) -> u32 {
+        self.directory.lock().identity.as_ref().expect("the node has joined").node_id
+    }
+
+    /// Starts a task in the process, if its node is open.
+    pub fn spawn<F>(&self, task: impl FnOnce(Arc<Node>) -> F) -> Option<JoinHandle<F::Output>>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let running = self.running.as_ref()?;
+        Some(running.runtime.spawn(task(running.node.get()?.clone())))
+    }
+}
+
 /// A run.
 pub struct World {
     pub(crate) plan: Arc<Plan>,
@@ -79,11 +121,11 @@ pub struct World {
     pub(crate) trace: Trace,
     /// What is to be done at which time.
     pub(crate) due: BTreeMap<u64, Vec<Action>>,
-    delivered: Delivered,
-    persisted: Persisted,
+    pub(crate) delivered: Delivered,
+    tick: u64,
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
-    is_calm: Arc<AtomicBool>,
+    endpoints: Arc<Mutex<Vec<u64>>>,
     /// What the replicas are compared by in the end.
     held: Vec<HoldGuard>,
     panics: Arc<Mutex<Vec<String>>>,
@@ -139,12 +181,24 @@ fn opening() -> Delivery {
 /// The opening's timestamp.
 pub const OPENED: Timestamp = Timestamp(START - SECOND);
 
-fn machine(node: u64, plan: &Plan, random: &mut Random) -> Machine {
+/// The first node initializes the cluster. All others get the opening rows by joining.
+fn first_directory(plan: &Plan) -> DataDirectory {
     let engine = SimulatedEngine::default();
     let storage = Storage::open(Arc::new(engine.clone()), StorageOptions::default());
     let storage = storage.expect("a new engine opens");
     storage.apply(&opening()).expect("a new engine takes it");
     storage.persist().expect("a new engine persists");
+    let config = ClusterConfig { adjudicators: Some(plan.shards), ..ClusterConfig::default() };
+    let cluster_id = Uuid::from_bytes(*b"simulated quorum");
+    DataDirectory {
+        identity: Some(Identity { cluster_id, ..Identity::new_cluster(&config) }),
+        address_cache: None,
+        engines: BTreeMap::from([(Folder::Storage, engine)]),
+    }
+}
+
+fn machine(node: u64, plan: &Plan, random: &mut Random) -> Machine {
+    let directory = if node == 1 { first_directory(plan) } else { DataDirectory::default() };
     let bound = plan.clock_bound;
     let furthest = if plan.clocks_beyond { bound * 20 } else { bound / 2 };
     let offset = random.below(2 * furthest + 1) as i64 - furthest as i64;
@@ -152,7 +206,10 @@ fn machine(node: u64, plan: &Plan, random: &mut Random) -> Machine {
     Machine {
         node,
         files: SimulatedFiles::new(),
-        engine,
+        directory: Arc::new(Mutex::new(directory)),
+        provision: Provision::Off,
+        may_leave: false,
+        trimmed: Arc::default(),
         skew: Arc::new(skew),
         sync: Arc::new(AtomicU64::new(plan.sync)),
         life: 0,
@@ -178,74 +235,118 @@ impl World {
         let plan = Arc::new(plan);
         let machines = plan.nodes().map(|node| machine(node, &plan, &mut random)).collect();
         let record = Arc::new(Mutex::new(Record::default()));
-        let is_calm = Arc::new(AtomicBool::new(false));
-        mischief::install(&plan, is_calm.clone(), trace.clone());
+        mischief::install(&plan, trace.clone());
         let clients = Running::new(0);
-        let context = Context {
-            plan: plan.clone(),
-            net: net.clone(),
-            trace: trace.clone(),
-            record: record.clone(),
-            is_calm: is_calm.clone(),
-        };
-        for index in 0..plan.clients.max(plan.node_count as usize) {
-            clients.runtime.spawn(client::run(context.clone(), index));
-        }
         World {
             random,
             now: 0,
             net,
             machines,
             delivered: Delivered::new(trace.clone()),
-            persisted: Persisted::default(),
+            tick: IDLE_TICK,
             trace,
             due: BTreeMap::new(),
             clients,
             record,
-            is_calm,
+            endpoints: Arc::default(),
             held: Vec::new(),
             panics,
             plan,
         }
     }
 
-    /// Runs to the end.
+    /// Forms the cluster, runs the clients and the script under faults, and then requires everything to recover.
     pub fn run(&mut self) {
-        for index in 0..self.machines.len() {
-            self.start(index);
+        let plan = self.plan.clone();
+        self.complete(Operator::forming(&plan));
+        // The first node leads every journal so far, but commits should span nodes.
+        (0..plan.shards).for_each(|journal| self.transfer_leader(JournalId(journal)));
+        let is_finishing = self.start_clients();
+        self.tick = plan.tick;
+        self.trace.set_storm(true);
+        let mut operator = Operator::scripted(&plan, &mut self.random);
+        if plan.script.is_empty() {
+            self.tick_while(plan.storm, |_| true);
+        } else {
+            self.operate(&mut operator, plan.storm);
         }
-        let clients = self.plan.clients.max(self.plan.node_count as usize);
-        let end = self.plan.storm + RECOVERY;
-        while self.record.lock().finished < clients {
-            if !self.is_calm.load(Ordering::SeqCst) && self.now >= self.plan.storm {
-                self.calm();
-            }
+        self.calm();
+        self.complete(operator);
+        self.complete(Operator::settling());
+        is_finishing.store(true, Ordering::SeqCst);
+        let committed = self.delivered.last_transactions();
+        self.require(RECOVERY, "Liveness: clients are not served after the last fault", |world| {
+            world.record.lock().finished == plan.clients
+        });
+        self.tick = IDLE_TICK;
+        self.check_replicas(&committed);
+    }
+
+    /// Returns the flag that tells the clients to finish.
+    fn start_clients(&self) -> Arc<AtomicBool> {
+        let context = Context {
+            plan: self.plan.clone(),
+            net: self.net.clone(),
+            trace: self.trace.clone(),
+            record: self.record.clone(),
+            endpoints: self.endpoints.clone(),
+            is_finishing: Arc::default(),
+        };
+        for index in 0..self.plan.clients {
+            self.clients.runtime.spawn(client::run(context.clone(), index));
+        }
+        context.is_finishing
+    }
+
+    /// Returns `false` if the operator is still waiting after `nanos`.
+    fn operate(&mut self, operator: &mut Operator, nanos: u64) -> bool {
+        let end = self.now + nanos;
+        while self.trace.faults().is_empty() && !operator.poll(self) {
             if self.now >= end {
-                let finished = self.record.lock().finished;
-                self.trace.fault(format!(
-                    "Liveness: {} of {clients} clients are not served {} s after the last fault",
-                    clients - finished,
-                    RECOVERY / SECOND
-                ));
-                return;
+                return false;
             }
-            if !self.trace.faults().is_empty() {
-                return;
-            }
-            self.tick();
+            self.tick_while(OPERATOR_POLL, |_| true);
         }
+        true
+    }
+
+    fn complete(&mut self, mut operator: Operator) {
+        if !self.operate(&mut operator, RECOVERY) {
+            operator.report_stuck(self);
+        }
+    }
+
+    /// Runs until `condition` holds, and reports `violation` if that takes longer than `nanos`.
+    fn require(&mut self, nanos: u64, violation: &str, condition: impl Fn(&World) -> bool) {
+        self.tick_while(nanos, |world| !condition(world));
+        if self.trace.faults().is_empty() && !condition(self) {
+            self.trace.fault(violation.to_owned());
+        }
+    }
+
+    /// Requires every node to trim its log up to `committed` and to catch up with the others.
+    fn check_replicas(&mut self, committed: &Positions) {
         // Promises go on coming for a while to those who have read.
         self.bring_together();
-        self.tick_while(3 * SECOND, |_| true);
+        self.tick_while(3 * SECOND, |world| world.plan.script.is_empty());
+        self.require(
+            TRIM_TIMEOUT,
+            "Trimming: a log keeps entries that every node has applied",
+            |world| {
+                world.in_service().all(|machine| {
+                    let trimmed = machine.trimmed.lock();
+                    committed
+                        .iter()
+                        .all(|(journal, position)| trimmed.get(journal) >= Some(position))
+                })
+            },
+        );
         // Again, and compared at once. A disk that was slow may still be busy for longer than versions are kept.
         let present = self.bring_together();
         self.held = self.storages().iter().map(|(_, storage)| storage.hold(present)).collect();
-        let lacks =
-            |world: &World| world.storages().iter().any(|(_, one)| one.watermark() < present);
-        self.tick_while(RECOVERY, lacks);
-        if lacks(self) {
-            self.trace.fault(format!("Liveness: a replica does not reach {present}"));
-        }
+        self.require(RECOVERY, "Liveness: a replica does not catch up", |world| {
+            world.storages().iter().all(|(_, storage)| storage.watermark() >= present)
+        });
     }
 
     /// Goes on for so long, while a condition holds and nothing is wrong.
@@ -260,7 +361,7 @@ impl World {
     fn bring_together(&self) -> Timestamp {
         let running = self.machines.iter().filter_map(|machine| {
             let running = machine.running.as_ref()?;
-            Some((&running.runtime, running.node.get()?.storage.clone()))
+            Some((&running.runtime, running.node.get()?.member.storage().clone()))
         });
         let running: Vec<_> = running.collect();
         // Everybody has to ask, also who is furthest: the others may come much further.
@@ -280,23 +381,41 @@ impl World {
         self.now
     }
 
-    pub fn entries(&self) -> Vec<Arc<JournalEntry>> {
-        self.delivered.entries()
+    pub(crate) fn in_service(&self) -> impl Iterator<Item = &Machine> {
+        self.machines.iter().filter(|machine| machine.provision == Provision::InService)
     }
 
-    /// Each node's storage, of those that run.
+    /// The nodes that are open.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.machines.iter().filter_map(Machine::opened)
+    }
+
+    /// Each open node's storage.
     pub fn storages(&self) -> Vec<(u64, Arc<Storage>)> {
-        let running = self.machines.iter().filter_map(|machine| {
-            let node = machine.running.as_ref()?.node.get()?;
-            Some((machine.node, node.storage.clone()))
-        });
-        running.collect()
+        self.nodes().map(|node| (node.number, node.member.storage().clone())).collect()
+    }
+
+    pub(crate) fn provision(&mut self, index: usize, provision: Provision) {
+        self.machines[index].provision = provision;
+        match provision {
+            Provision::InService => self.start(index),
+            Provision::Off => {
+                self.lose_power(index);
+                // Clients would only wait for their timeouts, which makes the run long.
+                for client in 0..self.plan.clients as u64 {
+                    self.net.reset(self.machines[index].node, client::CLIENTS + client);
+                }
+            }
+        }
+        let machines = self.in_service().map(|machine| machine.node);
+        *self.endpoints.lock() =
+            machines.filter(|node| self.plan.roles[*node as usize - 1].0.serves_sql()).collect();
     }
 
     fn tick(&mut self) {
-        self.now += TICK;
+        self.now += self.tick - self.now % self.tick;
         self.trace.set_now(self.now);
-        if !self.is_calm.load(Ordering::SeqCst) {
+        if self.trace.is_storm() {
             self.trouble();
         }
         while let Some(first) = self.due.first_entry().filter(|first| *first.key() <= self.now) {
@@ -321,12 +440,26 @@ impl World {
         let machine = &mut self.machines[index];
         let Some(running) = machine.running.as_ref().filter(|_| !machine.paused) else { return };
         running.run_to(self.now);
-        let Some(reason) = running.failed.get().cloned() else { return };
+        let Some(exit) = running.failed.get().cloned() else { return };
         let node = machine.node;
-        if !machine.injured {
-            self.trace.fault(format!("Process: node {node} ended without a fault: {reason}"));
+        self.trace.line(format_args!("node {node} ends: {exit:?}"));
+        match exit {
+            Exit::Error(NodeError::Removed) if machine.may_leave => {
+                self.kill(index);
+                return self.provision(index, Provision::Off);
+            }
+            Exit::Error(NodeError::Restart(_)) if self.plan.journal_retention_bytes.is_some() => {
+                self.kill(index);
+                return self.start(index);
+            }
+            Exit::Error(NodeError::Restart(reason)) => {
+                self.trace.fault(format!("Trimming: node {node} was left behind: {reason}"))
+            }
+            Exit::Error(error) if !machine.injured => {
+                self.trace.fault(format!("Process: node {node} ended without a fault: {error}"))
+            }
+            Exit::Error(_) | Exit::JoinInterrupted => {}
         }
-        self.trace.line(format_args!("node {node} ends: {reason}"));
         self.trace.mark("process ended by itself");
         self.lose_power(index);
         let after = self.random.between(200, 3_000) * MILLI;
@@ -340,9 +473,9 @@ impl World {
             let Some(node) = node else { continue };
             for shard in ShardMap::new(self.plan.shards).shards() {
                 let journal = JournalId(shard.0);
-                if node.journals.leader(journal) == Some(machine.node)
-                    && let Ok(status) = node.journals.status(journal)
-                    && status.leader == Some(machine.node)
+                if node.member.journals().leader(journal) == Some(node.id())
+                    && let Ok(status) = node.member.journals().status(journal)
+                    && status.leader == Some(node.id())
                 {
                     self.delivered.lead(machine.node, journal, status.term);
                 }
@@ -360,7 +493,7 @@ impl World {
 
     /// Starts the machine's process unless it runs.
     pub(crate) fn start(&mut self, index: usize) {
-        if self.is_up(index) {
+        if self.is_up(index) || self.machines[index].provision == Provision::Off {
             return;
         }
         let machine = &mut self.machines[index];
@@ -382,22 +515,19 @@ impl World {
             plan: self.plan.clone(),
             net: self.net.clone(),
             files: machine.files.clone(),
-            engine: machine.engine.clone(),
+            directory: machine.directory.clone(),
             skew: machine.skew.clone(),
             begun: self.now,
             pace,
             delivered: self.delivered.clone(),
-            persisted: self.persisted.clone(),
+            trimmed: machine.trimmed.clone(),
             trace: self.trace.clone(),
         };
         let running = Running::new(self.now);
         let (opened, failed) = (running.node.clone(), running.failed.clone());
         running.runtime.spawn(async move {
-            match node::open(setup, failed.clone()).await {
-                // Set once, here; so is the reason to end.
-                Ok(node) => drop(opened.set(node)),
-                Err(reason) => drop(failed.set(reason)),
-            }
+            let exit = node::run(setup, opened).await;
+            failed.get_or_init(|| exit);
         });
         self.machines[index].running = Some(running);
     }
@@ -424,9 +554,9 @@ impl World {
         // What was put in is gone with the power, but for a disk that is full.
         machine.injured = machine.full;
         machine.files.crash(seed);
-        let unsaved = machine.engine.unsaved();
-        let keep = self.random.index(unsaved + 1);
-        machine.engine = machine.engine.after_crash(keep);
+        for engine in machine.directory.lock().engines.values_mut() {
+            *engine = engine.after_crash(self.random.index(engine.unsaved() + 1));
+        }
     }
 
     pub(crate) fn resume(&mut self, index: usize) {
@@ -436,26 +566,32 @@ impl World {
         }
         self.trace.line(format_args!("node {} goes on", machine.node));
         if let Some(running) = &machine.running {
-            running.jump_to(self.now - TICK);
+            running.jump_to((self.now - self.tick).max(running.begun));
         }
     }
 
     /// Moves the leadership of a journal to another node.
     pub(crate) fn move_leader(&mut self) {
         let journal = JournalId(self.random.below(u64::from(self.plan.shards)) as u32);
-        let to = 1 + self.random.below(self.plan.node_count);
+        self.transfer_leader(journal);
+    }
+
+    fn transfer_leader(&mut self, journal: JournalId) {
         for machine in &self.machines {
-            let Some(running) = &machine.running else { continue };
-            let Some(node) = running.node.get() else { continue };
-            if node.journals.leader(journal) == Some(machine.node) && machine.node != to {
-                self.trace.line(format_args!("{journal} is to move from {} to {to}", machine.node));
+            let Some(node) = machine.opened() else { continue };
+            let Ok(mut status) = node.member.journals().status(journal) else { continue };
+            if status.leader != Some(node.id()) {
+                continue;
+            }
+            status.members.retain(|member| member.votes);
+            let to = status.members[self.random.index(status.members.len())].node;
+            if to != node.id() {
+                self.trace
+                    .line(format_args!("{journal} is to move from id {} to id {to}", node.id()));
                 self.trace.mark("leadership handed over");
-                let journals = node.journals.clone();
-                running.runtime.spawn(async move {
-                    // It may not lead any more, or the other may lack too much: then nothing moves.
-                    let _ = journals.transfer_leader(journal, to).await;
+                machine.spawn(|node| async move {
+                    node.member.journals().transfer_leader(journal, to).await
                 });
-                return;
             }
         }
     }
@@ -463,7 +599,7 @@ impl World {
     /// No faults from now on; everything that is down starts.
     fn calm(&mut self) {
         self.trace.line(format_args!("the storm is over"));
-        self.is_calm.store(true, Ordering::SeqCst);
+        self.trace.set_storm(false);
         self.due.clear();
         self.net.calm();
         for index in 0..self.machines.len() {

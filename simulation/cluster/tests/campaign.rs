@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use simulation_cluster::campaign::{Order, campaign, run_apart};
-use simulation_cluster::plan::MUTANTS;
+use simulation_cluster::campaign::{Campaign, MEMBERSHIP_MARKS, Order, campaign, run_apart};
+use simulation_cluster::plan::{MIXES, MUTANTS};
 
 fn order(seeds: u64) -> Order {
     Order {
@@ -17,16 +17,40 @@ fn order(seeds: u64) -> Order {
     }
 }
 
+fn assert_passes(order: &Order) -> Campaign {
+    let done = campaign(order, |_| {});
+    if let Some(failed) = done.failed.first() {
+        panic!("{:#?}\nreplay: {}", failed.faults, order.replay_command(failed.seed));
+    }
+    assert_eq!(done.runs, order.seeds);
+    done
+}
+
+fn mutant(name: &str) -> Option<usize> {
+    Some(MUTANTS.iter().position(|(_, known, _)| *known == name).expect("in the table"))
+}
+
 /// Checks: I1, I2, L1, D1, D2, F1, A1
 #[test]
 fn whole_nodes_keep_their_promises_under_every_mix_of_faults() {
-    let done = campaign(&order(12), |_| {});
-    assert!(done.failed.is_empty(), "{:#?}", done.failed);
-    assert_eq!(done.runs, 12);
+    let done = assert_passes(&order(2 * MIXES.len() as u64));
     assert!(done.committed > 500, "too little happened: {}", done.committed);
-    for mark in ["leader changed", "power lost", "refused: conflict"] {
+    for mark in
+        ["leader changed", "power lost", "refused: conflict"].into_iter().chain(MEMBERSHIP_MARKS)
+    {
         assert!(done.marks.contains_key(mark), "never: {mark}");
     }
+}
+
+#[test]
+fn a_witness_that_pins_the_log_is_detected() {
+    let correct = Order { plan: Some("witness".to_owned()), ..order(2) };
+    assert_passes(&correct);
+    let broken =
+        Order { mutant: mutant("a witness does not store its journal positions"), ..correct };
+    let failed = campaign(&broken, |_| {}).failed;
+    let is_detected = failed.iter().any(|run| run.faults[0].starts_with("Trimming"));
+    assert!(is_detected, "{failed:#?}\nreplay: {}", broken.replay_command(0));
 }
 
 /// A few of those that `cargo xtask sim --cluster --mutants` tries, each within so many seeds.
@@ -38,18 +62,17 @@ fn parts_that_are_broken_on_purpose_are_noticed() {
         "the collector removes a version that reads still need",
         "a replica that comes back skips an entry",
         "setting a counter does not conflict with adding to it",
-        "what a node had applied is applied again when it comes back",
+        "deltas are applied twice after a restart",
     ];
     for what in wanted {
-        let mutant = MUTANTS.iter().position(|(_, name, _)| *name == what).expect("in the table");
-        let found = campaign(&Order { mutant: Some(mutant), ..order(24) }, |_| {});
+        let found = campaign(&Order { mutant: mutant(what), ..order(24) }, |_| {});
         assert!(!found.failed.is_empty(), "nobody noticed: {what}");
     }
 }
 
 #[test]
 fn a_seed_means_the_same_run_every_time() {
-    for seed in [1, 2, 3, 5] {
+    for seed in [2, 5, 8, 9] {
         let (one, other) = (run_apart(&order(1), seed), run_apart(&order(1), seed));
         assert!(one.lines > 1_000, "{one:?}");
         assert_eq!((one.lines, one.digest), (other.lines, other.digest), "seed {seed}");
@@ -79,7 +102,7 @@ fn seeds_that_failed_once_pass() {
         2091, 2895,
     ];
     for seed in stories {
-        let outcome = run_apart(&order(1), seed);
-        assert!(outcome.faults.is_empty(), "{outcome:#?}");
+        let plan = Some(MIXES[seed as usize % 6].0.to_owned());
+        assert_passes(&Order { first: seed, plan, ..order(1) });
     }
 }

@@ -1,0 +1,144 @@
+//! Observes a node for the checkers, shrinks its limits, and injects the plan's mutant.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbar::Crossbar;
+use journal::JournalConfig;
+use membership::Role;
+use membership::hooks::{Event, Hooks, Mutation};
+use protocol::adjudication::{BumpError, Promise, Promises};
+use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
+use protocol::{JournalId, Timestamp};
+
+use crate::node::Setup;
+use crate::plan::Mutant;
+
+const SMALL_BACKLOG_BYTES: usize = 1 << 10;
+const BACK_PRESSURE_PAUSE: Duration = Duration::from_millis(5);
+
+impl Hooks for Setup {
+    fn journal_config(&self, config: JournalConfig) -> JournalConfig {
+        JournalConfig {
+            segment_bytes: self.plan.segment_bytes,
+            cache_bytes: self.plan.cache_bytes,
+            trim_stride: 4,
+            in_task: Some(self.pace.clone()),
+            ..config
+        }
+    }
+
+    fn adjudicator_config(&self) -> adjudicator::Config {
+        self.plan.config.clone()
+    }
+
+    fn journal_sink(&self, crossbar: Arc<Crossbar>) -> Arc<dyn JournalSink> {
+        Arc::new(Watched { setup: self.clone(), crossbar })
+    }
+
+    fn closed_timestamps(&self, adjudicators: Arc<dyn Promises>) -> Arc<dyn Promises> {
+        let first = match self.plan.mutant {
+            Some(Mutant::IgnoreOneJournal) => JournalId(self.plan.shards - 1),
+            Some(Mutant::MergeByArrival) => JournalId(0),
+            _ => return adjudicators,
+        };
+        Arc::new(IgnoredJournals { first, adjudicators })
+    }
+
+    fn mutation(&self) -> Option<Mutation> {
+        match self.plan.mutant {
+            Some(Mutant::Membership(mutation)) => Some(mutation),
+            _ => None,
+        }
+    }
+
+    fn observe(&self, event: Event) {
+        match event {
+            Event::CommitInDoubt => self.trace.mark("commit in doubt"),
+            Event::DoubtResolved => self.trace.mark("doubt settled"),
+            Event::Trimmed { journal, position } => {
+                let mut trimmed = self.trimmed.lock();
+                if trimmed.get(&journal) < Some(&position) {
+                    trimmed.insert(journal, position);
+                    self.trace
+                        .line(format_args!("node {} trims {journal}@{}", self.node, position.0));
+                    self.trace.mark_under_faults(match self.plan.roles[self.node as usize - 1].0 {
+                        Role::Witness => "membership: trimmed on a witness",
+                        _ => "membership: trimmed",
+                    });
+                }
+            }
+        }
+    }
+}
+
+/// Mutant: invents the closed timestamps of the journals from `first` on.
+struct IgnoredJournals {
+    first: JournalId,
+    adjudicators: Arc<dyn Promises>,
+}
+
+impl Promises for IgnoredJournals {
+    fn bump(
+        &self,
+        journal: JournalId,
+        at_least: Timestamp,
+    ) -> BoxFuture<Result<Promise, BumpError>> {
+        if journal < self.first {
+            return self.adjudicators.bump(journal, at_least);
+        }
+        Box::pin(std::future::ready(Ok(Promise { journal, up_to: at_least, after: Position(0) })))
+    }
+}
+
+/// Writes down what journals deliver before the crossbar gets it.
+struct Watched {
+    setup: Setup,
+    crossbar: Arc<Crossbar>,
+}
+
+impl JournalSink for Watched {
+    fn deliver(&self, journal: JournalId, mut entries: Vec<(Position, Arc<JournalEntry>)>) {
+        let Setup { node, life, delivered, .. } = &self.setup;
+        delivered.take(*node, *life, journal, &entries);
+        if self.setup.plan.is(Mutant::SkipAfterRestart) && *life > 1 && entries.len() > 1 {
+            // Broken on purpose: the second entry of a replay is taken as empty.
+            entries[1].1 = Arc::new(JournalEntry::Ceiling(Timestamp::ZERO));
+        }
+        if self.setup.plan.is(Mutant::ApplyAgain) && *life > 1 {
+            apply_again(&mut entries);
+        }
+        self.crossbar.deliver(journal, entries);
+    }
+
+    fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
+        // No run fills the real backlog, so a third of them slow journals down at a tiny one.
+        let is_slow =
+            self.setup.plan.seed % 3 == 1 && self.crossbar.backlog_bytes() > SMALL_BACKLOG_BYTES;
+        if !is_slow {
+            return self.crossbar.back_pressure(journal);
+        }
+        self.setup.trace.mark("delivery held back");
+        Some(Box::pin(tokio::time::sleep(BACK_PRESSURE_PAUSE)))
+    }
+
+    fn skipped(&self, journal: JournalId, from: Position, to: Position) {
+        let node = self.setup.node;
+        let (from, to) = (from.0, to.0);
+        self.setup.trace.fault(format!(
+            "Replicas: node {node} will never have entries {from} to {to} of journal {journal}"
+        ));
+    }
+}
+
+/// Broken on purpose: additions of the first entry, which was there before, count once more.
+fn apply_again(entries: &mut [(Position, Arc<JournalEntry>)]) {
+    let Some((_, entry)) = entries.first_mut() else { return };
+    if let JournalEntry::Transactions(all) = &**entry {
+        let mut all = all.clone();
+        for one in &mut all {
+            one.additions.extend(one.additions.clone());
+        }
+        *entry = Arc::new(JournalEntry::Transactions(all));
+    }
+}

@@ -1,0 +1,321 @@
+//! The simulated operator: starts and destroys machines, sends cluster commands and waits for their effect.
+//!
+//! Each [`Operation`] expands into steps, which run in order. A failed command is retried on a random node. A step that does
+//! not complete after the faults have stopped is a liveness violation.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use futures::FutureExt;
+use journal::GroupStatus;
+use membership::{Command, NodeState, Role};
+use protocol::JournalId;
+use serde::Deserialize;
+use simulation_core::plan::{MILLI, SECOND};
+use simulation_core::random::Random;
+use tokio::task::JoinHandle;
+
+use crate::delivered::Positions;
+use crate::node::Node;
+use crate::plan::Plan;
+use crate::world::{Provision, World};
+
+/// An outage ends after this long even if the log has not been trimmed past the node.
+const MAXIMUM_OUTAGE: u64 = 15 * SECOND;
+/// Logs are cut at a coarser position than requested.
+const TRIM_MARGIN: u64 = 12;
+
+/// One entry of a plan's script. The numbers are machines.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Operation {
+    /// All of these join concurrently.
+    Join(Vec<usize>),
+    /// One of these is drained and undrained.
+    Drain(Vec<usize>),
+    /// One of these is decommissioned, in half of the runs after it was destroyed.
+    Remove(Vec<usize>),
+    /// One of these stays down until the others have trimmed entries that it needs.
+    Outage(Vec<usize>),
+    /// Half of the machines are destroyed, and the quorum is recovered.
+    LoseHalf,
+    WaitMs(u64),
+}
+
+impl Operation {
+    pub(crate) fn is_valid(&self, machines: u64) -> bool {
+        match self {
+            Self::Join(all) | Self::Drain(all) | Self::Remove(all) | Self::Outage(all) => {
+                !all.is_empty() && all.iter().all(|one| (1..=machines as usize).contains(one))
+            }
+            Self::LoseHalf | Self::WaitMs(_) => true,
+        }
+    }
+
+    fn steps(&self, plan: &Plan, random: &mut Random) -> Vec<Step> {
+        match self {
+            Self::Join(all) => all
+                .iter()
+                .map(|one| Step::Start(one - 1))
+                .chain(all.iter().map(|one| Step::AwaitReady(one - 1)))
+                .collect(),
+            Self::Drain(all) => {
+                let index = random.pick(all) - 1;
+                vec![Step::Drain(index), Step::Undrain(index), Step::Mark("membership: drained")]
+            }
+            Self::Remove(all) => {
+                let index = random.pick(all) - 1;
+                if random.per_mille(500) {
+                    return vec![
+                        Step::Decommission(index),
+                        Step::Mark("membership: decommissioned: live node"),
+                    ];
+                }
+                // Losing a node is survivable only once the votes are spread.
+                vec![
+                    Step::Settle,
+                    Step::Destroy(index),
+                    Step::Decommission(index),
+                    Step::Mark("membership: decommissioned: dead node"),
+                ]
+            }
+            Self::Outage(all) => {
+                let index = random.pick(all) - 1;
+                vec![Step::Outage(index), Step::Start(index), Step::AwaitReady(index)]
+            }
+            Self::LoseHalf => {
+                let mut all: Vec<usize> = (0..plan.node_count as usize).collect();
+                let lost: Vec<usize> =
+                    (0..all.len() / 2).map(|_| all.swap_remove(random.index(all.len()))).collect();
+                let recover =
+                    [Step::Recover(lost.clone()), Step::Mark("membership: quorum recovered")];
+                lost.into_iter().map(Step::Destroy).chain(recover).collect()
+            }
+            Self::WaitMs(millis) => vec![Step::Wait(millis * MILLI)],
+        }
+    }
+}
+
+/// The numbers are indexes into the world's machines.
+#[derive(Clone, Debug)]
+enum Step {
+    Start(usize),
+    AwaitReady(usize),
+    SetVoters,
+    /// Waits until all nodes are ready and agree on the expected members and voter count.
+    Settle,
+    Drain(usize),
+    Undrain(usize),
+    Destroy(usize),
+    Decommission(usize),
+    Recover(Vec<usize>),
+    Outage(usize),
+    Wait(u64),
+    Mark(&'static str),
+}
+
+/// The state of the current step.
+#[derive(Default)]
+struct Progress {
+    started: Option<u64>,
+    command: Option<JoinHandle<bool>>,
+    is_accepted: bool,
+    positions: Option<Positions>,
+}
+
+pub(crate) struct Operator {
+    steps: VecDeque<Step>,
+    progress: Progress,
+}
+
+fn configured_voters(plan: &Plan) -> u32 {
+    match plan.initial_nodes {
+        ..5 => 3,
+        5 => 5,
+        _ => 6,
+    }
+}
+
+impl Operator {
+    fn new(steps: impl IntoIterator<Item = Step>) -> Operator {
+        Operator { steps: steps.into_iter().collect(), progress: Progress::default() }
+    }
+
+    /// Forms the initial cluster.
+    pub fn forming(plan: &Plan) -> Operator {
+        let joins = (1..plan.initial_nodes as usize).map(Step::Start);
+        Operator::new(
+            [Step::Start(0), Step::SetVoters].into_iter().chain(joins).chain([Step::Settle]),
+        )
+    }
+
+    pub fn scripted(plan: &Plan, random: &mut Random) -> Operator {
+        Operator::new(plan.script.iter().flat_map(|operation| operation.steps(plan, random)))
+    }
+
+    pub fn settling() -> Operator {
+        Operator::new([Step::Settle])
+    }
+
+    /// Runs steps until one has to wait. Returns whether all are complete.
+    pub fn poll(&mut self, world: &mut World) -> bool {
+        while let Some(step) = self.steps.front() {
+            if !self.progress.poll(step, world) {
+                return false;
+            }
+            world.trace.line(format_args!("operator: {step:?} is complete"));
+            self.steps.pop_front();
+            self.progress = Progress::default();
+        }
+        true
+    }
+
+    pub fn report_stuck(&self, world: &World) {
+        for node in world.nodes() {
+            let states: Vec<_> =
+                node.member.membership().all().iter().map(|one| (one.node, one.state)).collect();
+            let (number, ready, journals) = (node.number, node.is_ready(), statuses(node));
+            world
+                .trace
+                .line(format_args!("stuck: node {number}, ready {ready}, {states:?} {journals:?}"));
+        }
+        world.trace.fault(format!("Liveness: the operator is stuck at {:?}", self.steps[0]));
+    }
+}
+
+impl Progress {
+    fn poll(&mut self, step: &Step, world: &mut World) -> bool {
+        let elapsed = world.now - *self.started.get_or_insert(world.now);
+        match *step {
+            Step::Start(index) => {
+                world.provision(index, Provision::InService);
+                true
+            }
+            Step::Destroy(index) => {
+                world.provision(index, Provision::Off);
+                true
+            }
+            Step::Mark(name) => {
+                world.trace.mark_under_faults(name);
+                true
+            }
+            Step::Wait(nanos) => elapsed >= nanos,
+            Step::AwaitReady(index) => world.machines[index].opened().is_some_and(Node::is_ready),
+            Step::Settle => is_settled(world),
+            Step::SetVoters => {
+                let journal_replicas = Some(configured_voters(&world.plan));
+                self.submit(world, Command::Set { journal_replicas, leader_regions: None })
+            }
+            Step::Drain(index) => {
+                let node = world.machines[index].id();
+                let has_moved =
+                    |status: &GroupStatus| status.leader.is_some_and(|id| id != u64::from(node));
+                self.submit(world, Command::Drain { node })
+                    && world.nodes().any(|one| statuses(one).iter().all(has_moved))
+            }
+            Step::Undrain(index) => {
+                let node = world.machines[index].id();
+                self.submit(world, Command::Undrain { node })
+            }
+            Step::Decommission(index) => {
+                world.machines[index].may_leave = true;
+                let node = world.machines[index].id();
+                self.submit(world, Command::Decommission { nodes: vec![node], force: false })
+                    && is_gone(world, node)
+                    && world.machines[index].provision == Provision::Off
+            }
+            Step::Recover(ref lost) => {
+                let lost: Vec<u32> = lost.iter().map(|index| world.machines[*index].id()).collect();
+                // A survivor that restarts forgets the command, so it is repeated until the nodes are gone.
+                self.is_accepted = false;
+                self.submit(world, Command::Recover { lost: lost.clone() });
+                lost.iter().all(|node| is_gone(world, *node))
+            }
+            Step::Outage(index) => {
+                let before = self.positions.get_or_insert_with(|| {
+                    world.provision(index, Provision::Off);
+                    world.delivered.last_transactions()
+                });
+                let is_left_behind = before.iter().any(|(journal, position)| {
+                    world.in_service().all(|machine| {
+                        machine
+                            .trimmed
+                            .lock()
+                            .get(journal)
+                            .is_some_and(|trimmed| trimmed.0 > position.0 + TRIM_MARGIN)
+                    })
+                });
+                is_left_behind || elapsed >= MAXIMUM_OUTAGE
+            }
+        }
+    }
+
+    /// Sends the command unless an attempt is in flight. Returns whether a node has accepted it.
+    fn submit(&mut self, world: &mut World, command: Command) -> bool {
+        if let Some(finished) = self.command.take_if(|command| command.is_finished()) {
+            self.is_accepted = matches!(finished.now_or_never(), Some(Ok(true)));
+        }
+        if !self.is_accepted && self.command.is_none() {
+            let open: Vec<_> = world.machines.iter().filter(|one| one.opened().is_some()).collect();
+            let Some(machine) = open.get(world.random.index(open.len().max(1))) else {
+                return false;
+            };
+            self.command = machine.spawn(|node| async move {
+                let result = node.member.changes().execute(&command).await;
+                node.trace
+                    .line(format_args!("operator: node {} {command:?}: {result:?}", node.number));
+                result.is_ok()
+            });
+        }
+        self.is_accepted
+    }
+}
+
+fn statuses(node: &Node) -> Vec<GroupStatus> {
+    let status = |journal| node.member.journals().status(JournalId(journal)).expect("opened");
+    (0..node.plan.shards).map(status).collect()
+}
+
+fn is_gone(world: &World, id: u32) -> bool {
+    world
+        .nodes()
+        .filter_map(|node| node.member.membership().get(id))
+        .any(|record| record.state == NodeState::Gone)
+}
+
+fn is_settled(world: &World) -> bool {
+    if !world.in_service().all(|machine| machine.opened().is_some_and(Node::is_ready)) {
+        return false;
+    }
+    let having = |wanted: fn(Role) -> bool| -> BTreeSet<u64> {
+        world
+            .nodes()
+            .filter(|node| wanted(world.plan.roles[node.number as usize - 1].0))
+            .map(Node::id)
+            .collect()
+    };
+    let (all, may_vote, may_lead) =
+        (having(|_| true), having(|role| role != Role::Gateway), having(Role::keeps_rows));
+    let configured = configured_voters(&world.plan) as usize;
+    let largest_odd = (may_vote.len() - 1) | 1;
+    let voter_count = if may_vote.len() >= configured { configured } else { largest_odd };
+    let is_placed = |status: &GroupStatus| {
+        let voters: BTreeSet<u64> =
+            status.members.iter().filter(|one| one.votes).map(|one| one.node).collect();
+        !status.is_changing
+            && !status.is_joint
+            && status.leader.is_some_and(|leader| may_lead.contains(&leader))
+            && status.members.iter().map(|one| &one.node).eq(&all)
+            && voters.len() == voter_count
+            && voters.is_subset(&may_vote)
+    };
+    world.nodes().all(|node| {
+        let table = node
+            .member
+            .membership()
+            .nodes()
+            .into_iter()
+            .map(|one| (u64::from(one.node), one.state));
+        table.eq(all.iter().map(|id| (*id, NodeState::Member)))
+            && statuses(node).iter().all(is_placed)
+    })
+}

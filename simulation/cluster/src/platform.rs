@@ -1,0 +1,132 @@
+//! [`Platform`] on a simulated machine: the data directory is in memory and threads are tasks.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use membership::platform::Folder;
+use membership::trimming::StorageEvents;
+use membership::{FailureSignal, Identity, NodeError, Platform};
+use runtime::files::Files;
+use storage::engine::Space;
+use storage::{KvEngine, MaintenanceEvents, Storage};
+
+use crate::disk::{LyingFiles, SimulatedEngine};
+use crate::node::Setup;
+use crate::plan::Mutant;
+
+const JOURNAL: &str = "/journal";
+
+/// A data directory apart from the WAL. It outlives the process.
+#[derive(Default)]
+pub struct DataDirectory {
+    pub identity: Option<Identity>,
+    pub address_cache: Option<Vec<u8>>,
+    pub engines: BTreeMap<Folder, SimulatedEngine>,
+}
+
+impl Platform for Setup {
+    fn update_identity(&self, change: &dyn Fn(&mut Identity)) -> Result<Identity, NodeError> {
+        let mut directory = self.directory.lock();
+        let identity = directory.identity.as_mut().expect("stored before it is updated");
+        change(identity);
+        Ok(identity.clone())
+    }
+
+    fn load_address_cache(&self) -> Option<Vec<u8>> {
+        self.directory.lock().address_cache.clone()
+    }
+
+    fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError> {
+        self.directory.lock().address_cache = Some(bytes.to_vec());
+        Ok(())
+    }
+
+    fn journal_files(&self) -> (Arc<dyn Files>, PathBuf) {
+        match self.plan.is(Mutant::DiskLies) {
+            true => (Arc::new(LyingFiles(self.files.clone())), JOURNAL.into()),
+            false => (Arc::new(self.files.clone()), JOURNAL.into()),
+        }
+    }
+
+    fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError> {
+        Ok(Arc::new(self.directory.lock().engines.entry(folder).or_default().clone()))
+    }
+
+    fn exists(&self, folder: Folder) -> bool {
+        match folder {
+            Folder::Journal => {
+                self.files.list(Path::new(JOURNAL)).is_ok_and(|names| !names.is_empty())
+            }
+            _ => self.directory.lock().engines.contains_key(&folder),
+        }
+    }
+
+    fn remove(&self, folder: Folder) -> Result<(), NodeError> {
+        assert!(folder != Folder::Journal || !self.exists(folder), "a node deletes its Raft log");
+        self.directory.lock().engines.remove(&folder);
+        Ok(())
+    }
+
+    fn rename(&self, from: Folder, to: Folder) -> Result<(), NodeError> {
+        let engines = &mut self.directory.lock().engines;
+        let engine = engines.remove(&from).expect("the source exists");
+        assert!(engines.insert(to, engine).is_none(), "{to:?} exists");
+        if to == Folder::Storage {
+            self.trace.mark_under_faults("membership: resynced");
+        }
+        Ok(())
+    }
+
+    /// A full disk is left for the WAL to meet.
+    fn has_space(&self, _bytes: u64, _now_ms: u64) -> bool {
+        true
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        // The delay lets a crash fall between two steps.
+        let delay = (self.pace.0)();
+        tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
+            work();
+        });
+    }
+
+    fn start_crossbar(
+        &self,
+        driver: crossbar::Driver,
+        failure: FailureSignal,
+    ) -> Result<(), NodeError> {
+        tokio::spawn(async move {
+            if let Err(reason) = driver.drive(tokio::time::sleep).await {
+                failure.raise(NodeError::Failed(format!("crossbar: {reason}")));
+            }
+        });
+        Ok(())
+    }
+
+    fn start_maintenance(
+        &self,
+        storage: Arc<Storage>,
+        events: StorageEvents,
+    ) -> Result<(), NodeError> {
+        let setup = self.clone();
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(storage.options().persist_every).await;
+                let flushed = storage.persist().map(|applied| events.durable(&applied));
+                if let Err(error) = flushed.and_then(|()| storage.collect(u64::MAX)) {
+                    return events.failed(&error);
+                }
+                if setup.plan.is(Mutant::CollectTooMuch) {
+                    setup.directory.lock().engines[&Folder::Storage].remove_first(Space::History);
+                }
+            }
+        });
+        Ok(())
+    }
+
+    /// The tasks end with the process's runtime.
+    fn stop_workers(&self, _timeout: Duration) {}
+}

@@ -1,0 +1,68 @@
+//! Runs a gateway's blocking scatter-gather scan on the simulator's single thread.
+//!
+//! The scan runs against recorded responses. When it needs one that is missing, the attempt is discarded, the request goes
+//! over the simulated network, and the scan starts again. The last attempt sees what a blocking scan would have seen.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use membership::wire;
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use protocol::share::Share;
+use protocol::storage::{ReadError, ReadStorage};
+use storage::scattered::{Found, Replicas, Scattered, Wanted};
+
+use crate::node::Node;
+
+/// The responses to one call of [`Replicas::ask`], encoded so that they can be cloned.
+type Responses = Vec<Result<Bytes, String>>;
+
+struct Replay {
+    holders: Vec<(u32, Share)>,
+    recorded: Mutex<VecDeque<Responses>>,
+    first_missing: Mutex<Option<(Timestamp, Vec<(u32, Wanted)>)>>,
+}
+
+impl Replicas for Replay {
+    fn holders(&self) -> Vec<(u32, Share)> {
+        self.holders.clone()
+    }
+
+    fn ask(&self, tau: Timestamp, requests: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
+        let responses = self.recorded.lock().pop_front().unwrap_or_else(|| {
+            let failures = vec![Err("not sent yet".to_owned()); requests.len()];
+            self.first_missing.lock().get_or_insert((tau, requests));
+            failures
+        });
+        let decoded = responses.into_iter().map(|response| wire::decode::<Found>(&response?));
+        decoded.map(|found| found.map_err(ReadError::Unreachable)).collect()
+    }
+}
+
+pub async fn run<T>(node: &Node, scan: impl Fn(&dyn ReadStorage) -> T) -> T {
+    let (holders, mut recorded) = (node.replicas.holders(), VecDeque::new());
+    loop {
+        let replay = Arc::new(Replay {
+            holders: holders.clone(),
+            recorded: Mutex::new(recorded.clone()),
+            first_missing: Mutex::default(),
+        });
+        let result =
+            scan(&Scattered { here: node.member.storage().clone(), replicas: replay.clone() });
+        let Some((tau, requests)) = replay.first_missing.lock().take() else { return result };
+        let reads = requests.into_iter().map(|(replica, wanted)| read(node, replica, tau, wanted));
+        recorded.push_back(join_all(reads).await);
+    }
+}
+
+async fn read(node: &Node, replica: u32, tau: Timestamp, wanted: Wanted) -> Result<Bytes, String> {
+    let found =
+        node.replicas.read(replica, tau, wanted).await.map_err(|error| error.to_string())?;
+    if node.member.membership().get(replica).is_some_and(|record| record.share != Share::ALL) {
+        node.trace.mark_under_faults("membership: read from a storage shard");
+    }
+    Ok(wire::encode(&found))
+}
