@@ -304,7 +304,7 @@ impl Client {
                 Refusal::TooOld { .. } => "refused: too old",
                 Refusal::KeyTooLong { .. } => "refused: key too long",
                 Refusal::Expired => "refused: votes expired",
-                Refusal::Unavailable { .. } => "refused: unavailable",
+                Refusal::Unavailable { .. } | Refusal::DiskFull => "refused: unavailable",
                 Refusal::Schema { .. } => "refused: definition",
             }),
             Ok(Answer::Refused(_)) => End::Failed("refused: no transaction"),
