@@ -179,7 +179,11 @@ impl Binder<'_> {
         let [only] = arguments else {
             return Ok(None);
         };
-        if !functions::tables::functions_named(name).is_empty() {
+        let takes_row =
+            |routine: &&functions::FunctionDef| routine.arguments == [type_of(only).oid];
+        if !functions::tables::functions_named(name).is_empty()
+            || self.catalog.routines(None, name).iter().any(takes_row)
+        {
             return Ok(None);
         }
         match self.composite_fields(type_of(only).oid) {

@@ -39,3 +39,6 @@ create view totals as select p.total from pair p;
 select * from totals order by 1;
 create function one() returns record language sql as 'select 1';
 select * from one() r(a int);
+
+alter table pair add total int;
+select total(p), p.total from pair p order by 1;
