@@ -527,3 +527,11 @@ pub fn type_of(expr: &Expr) -> types::SqlType {
         | Expr::RowCompare { .. } => SqlType::new(oid::BOOL),
     }
 }
+
+/// Whether an expression may be evaluated twice instead of once: it has only columns, constants, casts and immutable calls.
+pub fn is_repeatable(expr: &Expr) -> bool {
+    !any(expr, &|part| match part {
+        Expr::Call(call) => call.function.volatility != Volatility::Immutable,
+        _ => !matches!(part, Expr::Column { .. } | Expr::Constant { .. } | Expr::Cast(_)),
+    })
+}

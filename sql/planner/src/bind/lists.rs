@@ -8,7 +8,7 @@ use types::{SqlResult, oid, sqlstate};
 use super::expressions::location_of;
 use super::{Binder, error};
 use crate::expression::Expr;
-use crate::walk::{is_constant, type_of};
+use crate::walk::{self, is_constant, type_of};
 
 impl Binder<'_> {
     pub fn in_list(&mut self, list: &ast::InListExpr) -> SqlResult<Expr> {
@@ -17,6 +17,33 @@ impl Binder<'_> {
         for item in &list.list {
             items.push(self.expr(item)?);
         }
+        let reads_column = |item: &Expr| !walk::all_columns(item, &|_| false);
+        if items.len() == 1 || !items.iter().any(reads_column) || !walk::is_repeatable(&operand) {
+            return self.bound_list(operand, items, list);
+        }
+        // As in PostgreSQL and in stored index predicates, members that read a column are compared one by one.
+        let (columns, constants): (Vec<_>, Vec<_>) = items
+            .into_iter()
+            .zip(list.list.iter().cloned())
+            .partition(|item| reads_column(&item.0));
+        let mut tests = Vec::new();
+        if !constants.is_empty() {
+            let (items, written) = constants.into_iter().unzip();
+            let rest = ast::InListExpr { list: written, expr: list.expr.clone(), ..*list };
+            tests.push(self.bound_list(operand.clone(), items, &rest)?);
+        }
+        for (item, _) in columns {
+            tests.push(self.bound_list(operand.clone(), vec![item], list)?);
+        }
+        Ok(if list.negated { Expr::And(tests) } else { Expr::Or(tests) })
+    }
+
+    fn bound_list(
+        &mut self,
+        operand: Expr,
+        mut items: Vec<Expr>,
+        list: &ast::InListExpr,
+    ) -> SqlResult<Expr> {
         let location = list.location;
         if items.len() == 1
             && let Some(item) = items.pop()

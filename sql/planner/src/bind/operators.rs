@@ -402,8 +402,8 @@ impl Binder<'_> {
                 _ => Expr::Or(tests),
             })
         };
-        // A row constructor is compared field by field.
-        if constructor_fields(&operand).is_some() {
+        // A row constructor is compared field by field, and plain comparisons can match an index.
+        if constructor_fields(&operand).is_some() || crate::walk::is_repeatable(&operand) {
             compare(self, operand)
         } else {
             self.shared(operand, compare)
