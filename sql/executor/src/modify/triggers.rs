@@ -100,10 +100,24 @@ pub fn any(relation: &Relation, event: Event) -> bool {
     relation.triggers.iter().any(|trigger| trigger.kind & event.bit() != 0)
 }
 
-fn names_columns(trigger: &Trigger, event: Event, columns: &[i16]) -> bool {
+/// Whether a generated column is computed from one of `columns`.
+fn is_generated_from(relation: &Relation, column: i16, columns: &[i16]) -> bool {
+    let column = relation.column_by_number(column).filter(|column| column.is_generated());
+    let tree = column.and_then(|column| catalog::bound::Tree::decode(column.default.as_ref()?));
+    tree.is_some_and(|tree| {
+        tree.own_columns()
+            .filter_map(|name| relation.column(name))
+            .any(|input| columns.contains(&input.number))
+    })
+}
+
+fn names_columns(relation: &Relation, trigger: &Trigger, event: Event, columns: &[i16]) -> bool {
     event != Event::Update
         || trigger.columns.is_empty()
-        || trigger.columns.iter().any(|column| columns.contains(column))
+        || trigger
+            .columns
+            .iter()
+            .any(|column| columns.contains(column) || is_generated_from(relation, *column, columns))
 }
 
 fn wanted<'r>(
@@ -118,7 +132,7 @@ fn wanted<'r>(
     relation.triggers.iter().filter(move |trigger| {
         has_rows
             && trigger.is_for(event.bit(), before, row)
-            && names_columns(trigger, event, columns)
+            && names_columns(relation, trigger, event, columns)
     })
 }
 
