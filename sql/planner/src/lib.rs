@@ -40,6 +40,8 @@ pub struct PlanOptions<'a> {
     pub fills: bool,
     /// The statement is the system's own: it sees and writes all rows, whatever policies say.
     pub ignores_policies: bool,
+    /// The statement was generated from a bound definition, whose names were checked when it was stored.
+    pub is_stored: bool,
     /// Variables of the function that the statement is in.
     pub variables: &'a [bind::Variable],
     /// A variable hides a column of the same name.
@@ -57,7 +59,7 @@ pub fn plan_statement(
     limits::catch(|| {
         let mut binder = bind::Binder::new(catalog, options.parameter_types);
         binder.fills = options.fills;
-        binder.in_stored_text = options.fills || options.ignores_policies;
+        binder.in_stored_text = options.fills || options.ignores_policies || options.is_stored;
         binder.ignores_policies = options.ignores_policies;
         binder.variables = options.variables;
         binder.prefers_variables = options.prefers_variables;

@@ -1,7 +1,7 @@
 //! Definitions that the first release stored as text: how they behave before and after their migration.
 
 use tests::command::{self, assert_intact};
-use tests::connect::{connect, rows};
+use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::wait::poll;
 use tests::{Options, Server, golden};
 
@@ -38,8 +38,7 @@ async fn before_finalization_ddl_tracks_text_and_stores_no_tree() {
     let check =
         "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'event_m_check'";
     assert_eq!(rows(&client, check).await, ["CHECK ((m <> 'tense'::mood))"]);
-    let refused = client.batch_execute("DROP FUNCTION mass").await.expect_err("a view uses it");
-    assert_eq!(refused.code().map(|code| code.code()), Some("2BP01"));
+    assert_eq!(failure(&client, "DROP FUNCTION mass").await, "2BP01");
     assert_eq!(rows(&client, STALE).await, ["by_overload", "by_zone"]);
     assert_eq!(rows(&client, UNBOUND).await, ["t"]);
 }
@@ -70,4 +69,21 @@ async fn finalization_binds_every_definition_and_names_stale_indexes() {
     assert_eq!(rows(&client, insert).await, ["SECOND|USD|abc|quiet|t"]);
     assert_eq!(rows(&client, "SELECT sum(weight) FROM calm").await, ["20"]);
     assert_intact(&server);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn definitions_in_a_copied_database_refer_to_the_copies() {
+    let server = Server::start(Options::default());
+    let admin = connect(&server).await;
+    let schema = "CREATE TABLE t (id serial PRIMARY KEY, n int);
+        CREATE VIEW v AS SELECT id, n, 't'::regclass AS own FROM t GROUP BY id";
+    admin.batch_execute(schema).await.expect("the DDL runs");
+    admin.batch_execute("CREATE DATABASE other TEMPLATE postgres").await.expect("it is copied");
+    let copy = connect_as(&server, config(&server).dbname("other")).await.expect("it exists");
+    copy.batch_execute("INSERT INTO t (n) VALUES (7); ALTER TABLE t RENAME TO u")
+        .await
+        .expect("runs");
+    assert_eq!(rows(&copy, "SELECT * FROM v").await, ["1|7|u"]);
+    assert_eq!(failure(&copy, "DROP SEQUENCE t_id_seq").await, "2BP01");
+    assert_eq!(failure(&copy, "ALTER TABLE u DROP CONSTRAINT t_pkey").await, "2BP01");
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use catalog::Routine;
 use functions::RoutineCall;
 use functions::type_catalog::{is_polymorphic, name_of};
-use procedures::{Argument, Interpreter, Returns, Signature, Surroundings, VariableConflict};
+use procedures::{Argument, Interpreter, Returns, Signature, Surroundings};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::{StatementEnvironment, StatementScope};
@@ -100,8 +100,8 @@ fn execute(
         _ => Some(routine.outputs().map(|output| SqlType::new(output.type_oid)).collect()),
     };
     let mut values = if routine.language == "sql" {
-        let call =
-            Call::new(Arc::new(inner), routine.volatility == 'v', VariableConflict::UseColumn);
+        let is_stored = routine.standard_body.is_some() && catalog::bound::is_bound(&routine.body);
+        let call = Call::for_sql(inner, routine.volatility == 'v', is_stored);
         sql_functions::run(&call, routine, fields.as_deref(), called.arguments)?
     } else {
         run_plpgsql(inner, declared, routine, fields, called.arguments)?

@@ -38,6 +38,8 @@ pub struct Call {
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     volatile: bool,
     conflicts: VariableConflict,
+    /// The statements come from a bound definition.
+    is_stored: bool,
     /// The caller's statement, from the first time that the function needs one of its own.
     suspended: Mutex<Option<Suspension>>,
     pub(super) casts: Mutex<Casts>,
@@ -68,11 +70,19 @@ impl Call {
             environment: Mutex::new((environment, epoch)),
             volatile,
             conflicts,
+            is_stored: false,
             suspended: Mutex::default(),
             casts: Mutex::default(),
             plans: Mutex::default(),
             marks: Mutex::default(),
         }
+    }
+
+    /// For SQL, which may come from a bound definition.
+    pub fn for_sql(environment: StatementEnvironment, volatile: bool, is_stored: bool) -> Call {
+        let mut call = Call::new(Arc::new(environment), volatile, VariableConflict::UseColumn);
+        call.is_stored = is_stored;
+        call
     }
 
     pub fn for_block(
@@ -194,6 +204,7 @@ impl Call {
             variables: &names,
             prefers_variables: self.conflicts == VariableConflict::UseVariable,
             without_parameters: names.is_empty(),
+            is_stored: self.is_stored,
             ..planner::PlanOptions::default()
         };
         let environment = &*self.environment();

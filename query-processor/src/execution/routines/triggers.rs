@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
 use catalog::{Relation, RelationKind, Routine};
 use executor::modify::triggers::{Event, Firing};
-use procedures::{Argument, Binding, Host, Interpreter, Signature, VariableConflict};
+use procedures::{Argument, Binding, Host, Interpreter, Signature};
 use types::{Array, Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
@@ -119,7 +119,7 @@ pub fn fire(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResul
     let unchanged = || firing.new.or(firing.old).cloned();
     if let Some(condition) = &trigger.when {
         let call =
-            Call::new(Arc::new(environment.for_routine(None)), true, VariableConflict::UseColumn);
+            Call::for_sql(environment.for_routine(None), true, catalog::bound::is_bound(condition));
         if !condition_holds(&call, firing, condition)? {
             return Ok(unchanged());
         }

@@ -288,8 +288,8 @@ pub struct CallClauses {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Json {
     pub keyword: String,
-    /// Key, value, and whether the value has FORMAT JSON.
-    pub arguments: Vec<(Option<Node>, Node, bool)>,
+    /// Key, value, and the FORMAT clause of the value.
+    pub arguments: Vec<(Option<Node>, Node, Option<String>)>,
     pub options: Vec<String>,
     pub returning: Type,
     pub clauses: CallClauses,

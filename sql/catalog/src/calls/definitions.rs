@@ -186,7 +186,10 @@ fn rule(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Datum {
         .user_relations()
         .find(|relation| relation.view.is_some() && part_oid(relation.oid, 0) == oid);
     let Some(relation) = found else { return Datum::Null };
-    let name = qualified(&scope.schema_name(relation.schema), &relation.name);
+    let name =
+        objects::relation_name(scope.catalog, scope.context, relation.oid).filter(|_| pretty);
+    let name =
+        name.unwrap_or_else(|| qualified(&scope.schema_name(relation.schema), &relation.name));
     let query = definitions::view(scope, relation, pretty).unwrap_or_default();
     text(&format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query}"))
 }

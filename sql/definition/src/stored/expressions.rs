@@ -79,11 +79,13 @@ impl Run<'_> {
         let bound = self.analyze(Owner::Relation(table), Usage::Generated(ty), text)?;
         if ty.oid >= oid::FIRST_USER_OID && !is_enum
             || bound.is_volatile()
-            || bound
-                .tree
-                .references
-                .iter()
-                .any(|one| *one != Reference::Type(ty.oid) && !matches!(one, Reference::Object(_)))
+            || bound.properties.functions.iter().any(|one| {
+                one.oid >= oid::FIRST_USER_OID && one.volatility != functions::Volatility::Immutable
+            })
+            || bound.tree.references.iter().any(|one| {
+                *one != Reference::Type(ty.oid)
+                    && !matches!(one, Reference::Object(_) | Reference::Routine(_))
+            })
         {
             return Ok(None);
         }

@@ -134,6 +134,13 @@ impl Binder<'_> {
         let evaluation = self.catalog.evaluation();
         let read = match target.oid {
             oid::TEXT => Ok(value.clone()),
+            // Stored array constants write null elements as NULL.
+            ty if self.in_stored_text
+                && !evaluation.formats().array_nulls
+                && types::builtin::element_of(ty).is_some() =>
+            {
+                input_output::input(&functions::context::NoSession::default(), ty, text, modifier)
+            }
             _ => input_output::input(evaluation, target.oid, text, modifier),
         };
         let read = read.map_err(|failure| failure.at(location))?;

@@ -246,17 +246,33 @@ impl Binder<'_> {
             return Err(unsupported("an aggregate needs a value", json.location));
         };
         check_encoding(argument.encoding.as_deref(), json.location)?;
-        let written = argument.value.to_string();
-        let typed = match (argument.format_json, &argument.encoding) {
-            (true, Some(_)) => Some(format!("pg_catalog.convert_from({written}, 'UTF8')::json")),
-            (true, None) => Some(format!("({written})::json")),
-            // The aggregate is polymorphic, so an untyped literal needs a type.
-            _ => (written == "NULL" || written.starts_with('\''))
-                .then(|| format!("COALESCE({written})")),
+        let cast = |expr, name| {
+            ast::Expr::TypeCast(Box::new(ast::TypeCast {
+                expr,
+                type_name: ast::TypeName::system(name, 0),
+                location: 0,
+            }))
         };
-        let value = typed
-            .and_then(|typed| syntax::parse_expression(&typed).ok())
-            .unwrap_or_else(|| argument.value.clone());
+        let value = match (argument.value.clone(), argument.format_json, &argument.encoding) {
+            (bytes, true, Some(_)) => {
+                let name = ast::ObjectName {
+                    parts: vec!["pg_catalog".to_owned(), "convert_from".to_owned()],
+                    location: 0,
+                };
+                let utf8 = ast::Literal {
+                    value: ast::LiteralValue::String("UTF8".to_owned()),
+                    location: 0,
+                };
+                let text = ast::FunctionCall::new(name, vec![bytes, ast::Expr::Literal(utf8)]);
+                cast(ast::Expr::Function(Box::new(text)), "json")
+            }
+            (text, true, None) => cast(text, "json"),
+            // The aggregate is polymorphic, so an untyped literal needs a type.
+            (literal @ ast::Expr::Literal(_), ..) => {
+                ast::Expr::Coalesce { arguments: vec![literal], location: 0 }
+            }
+            (value, ..) => value,
+        };
         let values = argument.key.iter().cloned().chain([value]).collect();
         let name = ast::ObjectName { parts: vec![name], location: json.location };
         let mut call = ast::FunctionCall::new(name, values);

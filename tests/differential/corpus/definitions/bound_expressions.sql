@@ -87,3 +87,13 @@ CREATE TABLE parted (at timestamptz) PARTITION BY RANGE ((at::date));
 CREATE TABLE own (a int, is_own bool GENERATED ALWAYS AS (tableoid = 'own'::regclass) STORED, CHECK (own IS DISTINCT FROM NULL));
 INSERT INTO own VALUES (1) RETURNING *;
 RESET timezone;
+-- A stored predicate matches the same condition in a statement.
+CREATE TABLE k (a int, b int, c smallint, v varchar, twice int GENERATED ALWAYS AS (a * 2) STORED, tags text[] DEFAULT '{NULL}');
+CREATE UNIQUE INDEX ON k (a) WHERE a IN (1, 2, b) AND abs(b) BETWEEN 1 AND 3 AND c IN (1, 2) AND v = ANY (ARRAY['a', 'b']);
+SET array_nulls = off;
+INSERT INTO k VALUES (1, 1, 1, 'a'), (1, 2, 2, 'b') ON CONFLICT (a) WHERE a IN (1, 2, b) AND abs(b) BETWEEN 1 AND 3 AND c IN (1, 2) AND v = ANY (ARRAY['a', 'b']) DO NOTHING RETURNING b, tags[1] IS NULL;
+RESET array_nulls;
+CREATE TRIGGER bump BEFORE UPDATE OF twice ON k FOR EACH ROW EXECUTE FUNCTION bump();
+UPDATE k SET a = 2 RETURNING v;
+CREATE TABLE moved AS WITH gone AS (DELETE FROM k RETURNING a, v) SELECT * FROM gone;
+SELECT *, (SELECT count(*) FROM k) FROM moved;

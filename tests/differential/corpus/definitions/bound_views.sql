@@ -57,3 +57,6 @@ SELECT pg_get_viewdef('v13', true), array_agg(v::text ORDER BY v::text) FROM v13
 SELECT pg_get_viewdef('v14', true), array_agg(v::text ORDER BY v::text) FROM v14 v;
 SELECT pg_get_viewdef('v15', true), array_agg(v::text ORDER BY v::text) FROM v15 v;
 SELECT pg_get_viewdef('v16', true), array_agg(v::text ORDER BY v::text) FROM v16 v;
+CREATE VIEW named (n, t) AS VALUES (1, 'a'), (2.5, NULL);
+CREATE VIEW nested AS SELECT 1 = ANY ((SELECT ARRAY[1])::int[]) AS has, JSON_ARRAYAGG(x::text FORMAT JSON RETURNING jsonb) AS list FROM c LIMIT 1 + 1;
+SELECT pg_get_viewdef('named'), pg_get_viewdef('nested'), pg_get_viewdef('nested', true), * FROM named, nested ORDER BY n;

@@ -89,11 +89,13 @@ impl<'a> Printer<'a> {
 
     pub(super) fn json(&mut self, json: &'a Json) -> Option<()> {
         self.push(&format!("{}(", json.keyword));
-        self.join(&json.arguments, ", ", |printer, (key, value, is_json)| {
+        self.join(&json.arguments, ", ", |printer, (key, value, format)| {
             if let Some(key) = key {
                 printer.template("@0 : ", &[key])?;
             }
-            printer.template(if *is_json { "@0 FORMAT JSON" } else { "@0" }, &[value])
+            printer.node(value)?;
+            format.iter().for_each(|format| printer.push(&format!(" FORMAT {format}")));
+            Some(())
         })?;
         self.sort_keys(" ORDER BY ", &json.clauses.order_by)?;
         json.options.iter().for_each(|option| self.push(&format!(" {option}")));

@@ -340,7 +340,15 @@ impl<'a> Printer<'a> {
         self.operand(&pair.left, Parent::Other)?;
         let operator = self.operator_name(&pair.operator)?;
         self.push(&format!(" {operator} {} ", if all { "ALL" } else { "ANY" }));
-        self.parenthesized(true, |printer| printer.operand(&pair.right, Parent::Other))
+        self.parenthesized(true, |printer| match &pair.right {
+            Node::Cast { operand, ty, implicit: false, .. }
+                if matches!(**operand, Node::Subquery { kind: SubqueryKind::Scalar, .. }) =>
+            {
+                printer.operand(operand, Parent::Other)?;
+                printer.cast_to(*ty)
+            }
+            array => printer.operand(array, Parent::Other),
+        })
     }
 
     /// Prints what precedes the query, and returns what follows it.

@@ -206,7 +206,8 @@ impl Builder<'_> {
             let value = builder.settled(&argument.value)?;
             builder.properties.reads_session |=
                 category(builder.context.catalog, value.ty.oid) == 'D';
-            Ok((key, value.node, argument.format_json))
+            let format = if argument.encoding.is_some() { "JSON ENCODING UTF8" } else { "JSON" };
+            Ok((key, value.node, argument.format_json.then(|| format.to_owned())))
         })?;
         let implied =
             if json.function.starts_with("json_array") { "absent on null" } else { "null on null" };

@@ -213,7 +213,13 @@ impl<'a> Context<'a> {
         let mut binder = Binder::new(self.view, &types);
         binder.variables = variables;
         binder.without_parameters = variables.is_empty();
-        binder.in_stored_text = self.input != Input::Statement;
+        // Trigger conditions and function bodies may have been stored without a check of schema privileges.
+        let is_unchecked = self.usage == Usage::Trigger || matches!(self.owner, Owner::Routine(_));
+        binder.in_stored_text = match self.input {
+            Input::Statement => false,
+            Input::Stored => true,
+            Input::Migration => !is_unchecked,
+        };
         binder.ignores_policies = true;
         binder.notes = Some(Box::default());
         binder

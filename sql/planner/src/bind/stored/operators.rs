@@ -154,7 +154,9 @@ impl Builder<'_> {
             Some(pairs) => pairs,
             None => vec![(self.expr(&test.left)?, self.expr(&test.right)?)],
         };
-        if let [(left, right)] = pairs.as_slice() {
+        if let [(left, right)] = pairs.as_slice()
+            && !matches!(test.left, Expr::Row { .. })
+        {
             for (value, other) in [(left, right), (right, left)] {
                 // IS NULL would look into the fields of a row.
                 if matches!(other.node, Node::Constant { value: Value::Null, .. })
@@ -230,7 +232,14 @@ impl Builder<'_> {
         };
         let found = self.resolve(name, Some(left.ty.oid), element)?;
         let left = self.coerce(left, found.left)?;
-        let right = self.coerce(array, array_type(catalog, found.right))?;
+        let ty = Type::new(array.ty.oid);
+        let right = match self.coerce(array, array_type(catalog, found.right))? {
+            // Without a cast, this would read as ANY over the subquery's rows.
+            query @ Node::Subquery { kind: SubqueryKind::Scalar, .. } => {
+                Node::Cast { operand: Box::new(query), ty, by_function: false, implicit: false }
+            }
+            array => array,
+        };
         Ok(Box::new(Comparison { operator: found.callee, left, right }))
     }
 
