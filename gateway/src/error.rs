@@ -1,6 +1,6 @@
 //! How starting a gateway, and serving a connection up to its first query processor, can fail.
 
-use std::{fmt, io};
+use std::io;
 
 use types::{Severity, SqlError, sqlstate};
 

@@ -2,8 +2,6 @@
 
 use std::path::Path;
 
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader};
-
 use crate::line_source::LineSource;
 use crate::runner::{Flow, Outcome, Runner};
 use crate::splitter::Splitter;

@@ -3,7 +3,7 @@
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::Arguments;
-use crate::descriptor::{Relation, RelationKind};
+use crate::descriptor::RelationKind;
 use crate::facts::text;
 use crate::pg_catalog::activity::RelationUse;
 use crate::privileges;
