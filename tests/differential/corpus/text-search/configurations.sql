@@ -14,7 +14,7 @@ insert into page values ('forêts'), ('mer');
 alter text search configuration fr rename to plain_french;
 select * from page where to_tsvector('plain_french', body) @@ 'foret';
 select pg_get_indexdef('page_to_tsvector_idx'::regclass);
-set default_text_search_config = 'public.plain_french';
+set default_text_search_config = 'plain_french';
 select to_tsvector('forêts'), get_current_ts_config()::text;
 reset default_text_search_config;
 create text search dictionary stops (template = simple, stopwords = english, accept = false);
