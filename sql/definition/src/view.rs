@@ -32,7 +32,7 @@ pub(crate) struct StoredQuery {
 impl Run<'_> {
     fn stored_form(&self, query: &Query) -> SqlResult<StoredQuery> {
         self.with_binder(Owner::None, Usage::Query, |context| {
-            let bound = context.queries(&[query])?;
+            let bound = context.statements(&[Statement::Query(Box::new(query.clone()))])?;
             let relations = bound.tree.references.iter().filter_map(|reference| match reference {
                 Reference::Relation(oid) => Some(self.catalog.relation(*oid)?.oid),
                 _ => None,
@@ -52,8 +52,9 @@ impl Run<'_> {
             Err(failure) if failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => {
                 Ok(StoredQuery {
                     text: query.to_string(),
-                    outputs: self
-                        .with_binder(Owner::None, Usage::Query, |context| context.columns(query))?,
+                    outputs: self.with_binder(Owner::None, Usage::Query, |context| {
+                        context.columns(&Statement::Query(Box::new(query.clone())))
+                    })?,
                     depends_on: Vec::new(),
                     updatable: Vec::new(),
                 })

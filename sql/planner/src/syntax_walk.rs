@@ -168,13 +168,7 @@ fn window(definition: &mut WindowDefinition, visit: Visit<'_>) {
 
 /// Visits the query and all below it.
 pub fn query(whole: &mut Query, visit: Visit<'_>) {
-    if let Some(with) = &mut whole.with {
-        for table in &mut with.tables {
-            if let Statement::Query(inner) = table.statement.as_mut() {
-                query(inner, visit);
-            }
-        }
-    }
+    ctes(&mut whole.with, visit);
     body(&mut whole.body, visit);
     order(&mut whole.order_by, visit);
     if let Some(limit) = &mut whole.limit {
@@ -247,5 +241,72 @@ fn from_item(item: &mut FromItem, visit: Visit<'_>) {
                 expression(condition, visit);
             }
         }
+    }
+}
+
+fn ctes(with: &mut Option<With>, visit: Visit<'_>) {
+    for table in with.iter_mut().flat_map(|with| &mut with.tables) {
+        statement(&mut table.statement, visit);
+    }
+}
+
+/// Visits a query, INSERT, UPDATE or DELETE, except for subscripts of assigned columns. Other statements are skipped.
+pub fn statement(whole: &mut Statement, visit: Visit<'_>) {
+    limits::check();
+    let (with, from, filter, returning) = match whole {
+        Statement::Query(inner) => return query(inner, visit),
+        Statement::Insert(insert) => {
+            if let InsertSource::Query(source) = &mut insert.source {
+                query(source, visit);
+            }
+            if let Some(clause) = &mut insert.on_conflict {
+                on_conflict(clause, visit);
+            }
+            (&mut insert.with, None, None, &mut insert.returning)
+        }
+        Statement::Update(update) => {
+            assigned(&mut update.assignments, visit);
+            (
+                &mut update.with,
+                Some(&mut update.from),
+                update.filter.as_mut(),
+                &mut update.returning,
+            )
+        }
+        Statement::Delete(delete) => (
+            &mut delete.with,
+            Some(&mut delete.using),
+            delete.filter.as_mut(),
+            &mut delete.returning,
+        ),
+        _ => return,
+    };
+    ctes(with, visit);
+    for item in from.into_iter().flatten() {
+        from_item(item, visit);
+    }
+    optional(filter, visit);
+    for item in returning.iter_mut().flat_map(|returning| &mut returning.items) {
+        expression(&mut item.expr, visit);
+    }
+}
+
+fn on_conflict(clause: &mut OnConflict, visit: Visit<'_>) {
+    if let Some(ConflictTarget::Inference { elements, predicate, .. }) = &mut clause.target {
+        for element in elements {
+            expression(&mut element.expr, visit);
+        }
+        optional(predicate.as_mut(), visit);
+    }
+    if let ConflictAction::Update { assignments, filter } = &mut clause.action {
+        assigned(assignments, visit);
+        optional(filter.as_mut(), visit);
+    }
+}
+
+fn assigned(assignments: &mut [Assignment], visit: Visit<'_>) {
+    for Assignment::Column { value, .. } | Assignment::Columns { source: value, .. } in assignments
+    {
+        expression(value, visit);
     }
 }

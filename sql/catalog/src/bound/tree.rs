@@ -349,6 +349,40 @@ pub enum Body {
         rest: Vec<(String, Query)>,
     },
     Parenthesized(Box<Query>),
+    Modification(Box<Modification>),
+}
+
+/// An INSERT, UPDATE or DELETE.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Modification {
+    pub action: Action,
+    /// Its FROM list starts with the target table, and its targets are the RETURNING list.
+    pub scope: Select,
+}
+
+/// One column, or the several that a subquery fills.
+pub type Assignment = (Vec<AttributeNumber>, Node);
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Action {
+    Insert {
+        columns: Vec<AttributeNumber>,
+        overriding: Option<String>,
+        source: Option<Box<Query>>,
+        conflict: Option<Box<Conflict>>,
+    },
+    Update(Vec<Assignment>),
+    Delete,
+}
+
+/// ON CONFLICT. Without assignments it is DO NOTHING.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Conflict {
+    pub constraint: Option<Oid>,
+    pub keys: Vec<Node>,
+    pub predicate: Option<Node>,
+    pub assignments: Vec<Assignment>,
+    pub filter: Option<Node>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -384,7 +418,7 @@ pub struct Lock {
     pub wait: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Select {
     /// The keys of DISTINCT ON; empty for plain DISTINCT.
     pub distinct: Option<Vec<Node>>,

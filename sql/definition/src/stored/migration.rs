@@ -54,7 +54,7 @@ pub fn migrate(session: &dyn DefinitionContext, descriptors: &[Oid]) -> Migratio
             let context = context_of(session, &stored, Input::Migration);
             match limits::catch(|| checked_text(context, &context.text(stored.text)?, true)) {
                 Ok(bound) => *text = bound,
-                // A function body with DML is always text.
+                // Some function bodies are always text.
                 Err(failure)
                     if matches!(stored.owner, Owner::Routine(_))
                         && failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => {}

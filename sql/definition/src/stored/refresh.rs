@@ -88,7 +88,7 @@ impl Run<'_> {
         Effect::Reshapes(reshaped)
     }
 
-    /// Text that the statement wrote or copied. A function body with DML has no tree and stays as it is.
+    /// Text that the statement wrote or copied. A function body that cannot be stored as a tree stays as it is.
     fn newly_stored(&self, stored: &Stored<'_>) -> Option<String> {
         if let Some(tree) = Tree::decode(stored.text) {
             return tree.encode(&self.catalog, stored.owner, stored.usage).ok();

@@ -7,6 +7,7 @@ mod calls;
 mod constants;
 mod expressions;
 mod from;
+mod modifications;
 mod names;
 mod queries;
 

@@ -1,7 +1,7 @@
 //! Prints queries, one clause to a line.
 
 use super::{Printer, QUERY_INDENT, identifiers};
-use crate::bound::tree::{Body, Cte, Grouping, Node, Query, Select, Source, Value};
+use crate::bound::tree::{Body, Cte, FromItem, Grouping, Node, Query, Select, Source, Value};
 use crate::quote_identifier;
 
 impl<'a> Printer<'a> {
@@ -16,6 +16,7 @@ impl<'a> Printer<'a> {
         let (outer, ctes) = (self.level, self.ctes.len());
         let select = match &query.body {
             Body::Select(select) => Some(&**select),
+            Body::Modification(statement) => Some(&statement.scope),
             Body::Values(_) | Body::SetOperation { .. } | Body::Parenthesized(_) => None,
         };
         let ranges = select.map_or(0, |select| select.items().len());
@@ -33,6 +34,7 @@ impl<'a> Printer<'a> {
         }
         match &query.body {
             Body::Select(select) => self.select(select, names, exposes_names)?,
+            Body::Modification(statement) => self.modification(statement)?,
             Body::Values(rows) => self.values(rows, names, outer.is_nested)?,
             Body::SetOperation { first, rest } => {
                 self.set_operation(first, rest, names, exposes_names)?;
@@ -47,7 +49,7 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    fn open(&mut self, keyword: &str) {
+    pub(super) fn open(&mut self, keyword: &str) {
         self.level.indent += QUERY_INDENT;
         self.push_if(self.breaks_lines(), " ");
         self.push(keyword);
@@ -170,22 +172,8 @@ impl<'a> Printer<'a> {
             self.join(keys, ", ", |printer, key| printer.output_key(key, names))?;
             self.push(")");
         }
-        let mut is_multiline = false;
-        for (position, (name, node)) in select.targets.iter().enumerate() {
-            self.push(if position == 0 { " " } else { ", " });
-            let name = names.get(position).copied().unwrap_or(name);
-            let text = self.capture(|printer| printer.target(node, name, exposes_names))?;
-            self.place(&text, position > 0 && (is_multiline || self.overflows(&text)));
-            is_multiline = text.trim_start_matches('\n').contains('\n');
-        }
-        for (position, item) in select.from.iter().enumerate() {
-            match position {
-                0 => self.clause("   FROM "),
-                _ => self.push(", "),
-            }
-            let text = self.capture(|printer| printer.range_item(item))?;
-            self.place(&text, position > 0 && self.overflows(&text));
-        }
+        self.targets(select, names, exposes_names)?;
+        self.range_list("   FROM ", &select.from)?;
         self.optional_clause("  WHERE ", select.filter.as_ref())?;
         if !select.group_by.is_empty() {
             self.clause("  GROUP BY ");
@@ -202,7 +190,36 @@ impl<'a> Printer<'a> {
         })
     }
 
-    fn optional_clause(&mut self, keywords: &str, node: Option<&'a Node>) -> Option<()> {
+    pub(super) fn targets(
+        &mut self,
+        select: &'a Select,
+        names: &[&str],
+        exposes_names: bool,
+    ) -> Option<()> {
+        let mut is_multiline = false;
+        for (position, (name, node)) in select.targets.iter().enumerate() {
+            self.push(if position == 0 { " " } else { ", " });
+            let name = names.get(position).copied().unwrap_or(name);
+            let text = self.capture(|printer| printer.target(node, name, exposes_names))?;
+            self.place(&text, position > 0 && (is_multiline || self.overflows(&text)));
+            is_multiline = text.trim_start_matches('\n').contains('\n');
+        }
+        Some(())
+    }
+
+    pub(super) fn range_list(&mut self, keyword: &str, items: &'a [FromItem]) -> Option<()> {
+        for (position, item) in items.iter().enumerate() {
+            match position {
+                0 => self.clause(keyword),
+                _ => self.push(", "),
+            }
+            let text = self.capture(|printer| printer.range_item(item))?;
+            self.place(&text, position > 0 && self.overflows(&text));
+        }
+        Some(())
+    }
+
+    pub(super) fn optional_clause(&mut self, keywords: &str, node: Option<&'a Node>) -> Option<()> {
         let Some(node) = node else { return Some(()) };
         self.clause(keywords);
         self.node(node)

@@ -189,6 +189,9 @@ impl Builder<'_> {
             Origin::Row(columns) => Node::Row(self.each(columns, |builder, column| {
                 builder.reference(&column.origin, &column.name, column.ty)
             })?),
+            Origin::Bare if matches!(self.context.owner, catalog::bound::Owner::Routine(_)) => {
+                return Err(unstorable("this reference"));
+            }
             Origin::Bare => Node::BareColumn(name.to_owned()),
             Origin::Parameter(number) => self.parameter(*number),
             Origin::ParameterField(number, ty) => {

@@ -100,6 +100,31 @@ impl Builder<'_> {
         Ok(FromItem { range, lateral, source })
     }
 
+    /// The range of the table that a statement modifies.
+    pub(super) fn target_range(
+        &mut self,
+        number: u32,
+        table: &catalog::Relation,
+        alias: Option<String>,
+    ) -> usize {
+        let columns = table.live_columns().map(|column| RangeColumn {
+            number: column.number,
+            name: column.name.clone(),
+            is_read: false,
+        });
+        let range = self.ranges.len();
+        self.ranges.push(Range {
+            alias,
+            relation: table.oid,
+            columns: columns.collect(),
+            aliased_columns: 0,
+            reads_whole_row: false,
+        });
+        self.references.insert(Reference::Relation(table.oid));
+        self.items.insert(number, BuiltItem { range, ..BuiltItem::default() });
+        range
+    }
+
     fn sample(&mut self, sample: &ast::TableSample) -> SqlResult<Sample> {
         Ok(Sample {
             method: sample.method.name().to_owned(),

@@ -9,6 +9,7 @@ mod casts;
 mod constants;
 mod expressions;
 mod from;
+mod modifications;
 mod notes;
 mod numbering;
 mod operators;
@@ -145,23 +146,25 @@ impl<'a> Context<'a> {
         Ok(builder.finish(Root::Expression(node), vec![(name, ty)]))
     }
 
-    pub fn queries(self, queries: &[&ast::Query]) -> SqlResult<BoundDefinition> {
+    pub fn statements(self, statements: &[ast::Statement]) -> SqlResult<BoundDefinition> {
         let variables = self.variables();
-        let numbered = numbering::queries(queries);
+        let numbered = numbering::statements(statements);
         let mut binder = self.binder(&variables);
         let mut outputs = Vec::new();
-        for (query, original) in numbered.iter().zip(queries) {
-            outputs = output_columns(&mut binder, query).map_err(|failure| {
+        for (statement, original) in numbered.iter().zip(statements) {
+            binder.note_statement(statement);
+            outputs = output_columns(&mut binder, statement).map_err(|failure| {
                 self.columns(original).err().unwrap_or(without_location(failure))
             })?;
+            binder.levels.clear();
         }
         let mut builder = Builder::new(binder, self);
-        let built: SqlResult<_> = numbered.iter().map(|one| Ok(builder.query(one)?.0)).collect();
-        Ok(builder.finish(Root::Queries(built.map_err(without_location)?), outputs))
+        let built = builder.each(&numbered, Builder::statement).map_err(without_location)?;
+        Ok(builder.finish(Root::Queries(built), outputs))
     }
 
     /// The names and types of a query's columns.
-    pub fn columns(self, query: &ast::Query) -> SqlResult<Vec<(String, SqlType)>> {
+    pub fn columns(self, query: &ast::Statement) -> SqlResult<Vec<(String, SqlType)>> {
         output_columns(&mut self.binder(&self.variables()), query)
     }
 
@@ -173,12 +176,7 @@ impl<'a> Context<'a> {
                 .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
             return self.expression(&self.repaired(expr)).map_err(without_location);
         }
-        let statements = crate::parse(sql)?;
-        let queries = statements.iter().map(|statement| match statement {
-            ast::Statement::Query(query) => Ok(&**query),
-            _ => Err(unstorable("a statement other than a query")),
-        });
-        self.queries(&queries.collect::<SqlResult<Vec<_>>>()?).map_err(without_location)
+        self.statements(&crate::parse(sql)?).map_err(without_location)
     }
 
     /// The first release stored the default `'abc'` of a `char(3)` or `bit(3)` with a cast to length 1.
@@ -290,10 +288,14 @@ impl<'a> Context<'a> {
 
 fn output_columns(
     binder: &mut Binder<'_>,
-    query: &ast::Query,
+    query: &ast::Statement,
 ) -> SqlResult<Vec<(String, SqlType)>> {
-    let outputs = binder.query(query, false)?.outputs.into_iter();
-    Ok(outputs.map(|output| (output.name, binder.columns.facts[output.id].ty)).collect())
+    let bound = binder.statement(query)?;
+    Ok(bound
+        .outputs()
+        .iter()
+        .map(|output| (output.name.clone(), binder.columns.facts[output.id].ty))
+        .collect())
 }
 
 impl<'a> Builder<'a> {

@@ -26,6 +26,8 @@ pub struct Notes {
     /// The providers of the columns in scope. A subquery passes its input's columns on unchanged, so the last entry counts.
     origins: HashMap<Identity, Vec<(Expr, Origin)>>,
     rows: HashMap<Identity, Provider>,
+    /// The names and numbers of the rows that the current statement modifies.
+    targets: Vec<(String, u32)>,
 }
 
 /// A name in scope, and the first plan column behind it.
@@ -115,6 +117,13 @@ impl Notes {
         known.push((column.expr.clone(), Origin::Column(provider, position)));
     }
 
+    fn provide_row(&mut self, provider: Provider, item: &Item) {
+        for (position, column) in item.columns.iter().enumerate() {
+            self.provide(provider, position, column);
+        }
+        self.rows.insert(identity(&item.name, item.columns.first()), provider);
+    }
+
     fn provider(&self, item: &Item) -> Option<Provider> {
         self.rows.get(&identity(&item.name, item.columns.first())).copied()
     }
@@ -131,6 +140,7 @@ impl Notes {
 impl Binder<'_> {
     pub(in crate::bind) fn note_expr(&mut self, expr: &ast::Expr, bound: &Expr) {
         let Some(key) = self.notes.as_ref().and_then(|_| numbering::key(expr)) else { return };
+        self.note_targets();
         let ty = type_of(bound);
         let fields = self.fields_of(bound);
         let origin = match expr {
@@ -149,6 +159,9 @@ impl Binder<'_> {
     }
 
     pub(in crate::bind) fn note_star(&mut self, location: u32, columns: &[ScopeColumn]) {
+        if location >= FIRST {
+            self.note_targets();
+        }
         if let Some(notes) = self.notes.as_mut().filter(|_| location >= FIRST) {
             let columns = notes.columns(columns);
             notes.stars.insert(location, columns);
@@ -176,12 +189,31 @@ impl Binder<'_> {
         notes.items.insert(number, ItemNote { columns, is_cte });
     }
 
+    pub(super) fn note_statement(&mut self, statement: &ast::Statement) {
+        let Some(notes) = &mut self.notes else { return };
+        notes.targets = super::modifications::shape(statement).map_or(Vec::new(), |shape| {
+            let name = shape.alias.map_or(shape.table.name(), String::as_str);
+            vec![(name.to_owned(), shape.number), ("excluded".to_owned(), shape.number + 1)]
+        });
+    }
+
+    /// A statement's target enters the scope without being a FROM item, once for each of its clauses.
+    fn note_targets(&mut self) {
+        let Some(notes) = self.notes.as_mut().filter(|notes| !notes.targets.is_empty()) else {
+            return;
+        };
+        for item in self.levels.iter().flat_map(|level| &level.items) {
+            let number =
+                notes.targets.iter().find(|target| target.0 == item.name).map(|target| target.1);
+            if let Some(number) = number.filter(|_| notes.provider(item).is_none()) {
+                notes.provide_row(Provider::Item(number), item);
+            }
+        }
+    }
+
     pub(super) fn note_own_row(&mut self, item: &Item, row: OwnRow) {
         let Some(notes) = &mut self.notes else { return };
-        for (position, column) in item.columns.iter().enumerate() {
-            notes.provide(Provider::Own(row), position, column);
-        }
-        notes.rows.insert(identity(&item.name, item.columns.first()), Provider::Own(row));
+        notes.provide_row(Provider::Own(row), item);
     }
 
     /// An ungrouped column is allowed because its table's primary key is grouped.
@@ -228,7 +260,11 @@ impl Binder<'_> {
         if reference.star {
             return whole_row();
         } else if !qualifier.is_empty() {
+            // The OLD and NEW rows of RETURNING may share their columns with the target.
+            let is_known =
+                |item: &&Item| notes.targets.is_empty() || notes.provider(item).is_some();
             return item(qualifier)
+                .filter(is_known)
                 .and_then(|item| column(&item.columns).or_else(|| attribute(item)));
         } else if name == "value" && self.domain_value.is_some() {
             return Some(Origin::DomainValue);

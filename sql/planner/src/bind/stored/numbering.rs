@@ -15,13 +15,21 @@ pub(super) fn expression(expr: &Expr) -> Expr {
     expr
 }
 
-pub(super) fn queries(queries: &[&ast::Query]) -> Vec<ast::Query> {
-    let mut queries: Vec<ast::Query> = queries.iter().copied().cloned().collect();
-    let mut last = FIRST;
-    for query in &mut queries {
-        syntax_walk::query(query, &mut |place| number(place, &mut last));
+pub(super) fn statements(statements: &[ast::Statement]) -> Vec<ast::Statement> {
+    let (mut statements, mut last) = (statements.to_vec(), FIRST);
+    for statement in &mut statements {
+        syntax_walk::statement(statement, &mut |place| number(place, &mut last));
+        let target = match statement {
+            ast::Statement::Insert(insert) => &mut insert.location,
+            ast::Statement::Update(update) => &mut update.location,
+            ast::Statement::Delete(delete) => &mut delete.location,
+            _ => continue,
+        };
+        // One number for the target, and one for EXCLUDED.
+        *target = last + 1;
+        last += 2;
     }
-    queries
+    statements
 }
 
 /// A shared or mutable borrow of an expression's own location, if it has one.

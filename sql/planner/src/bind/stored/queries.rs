@@ -24,7 +24,12 @@ impl Builder<'_> {
     }
 
     /// Gives the untyped literals in one output column their type.
-    fn type_literals(&mut self, query: &mut Query, position: usize, to: Oid) -> SqlResult<()> {
+    pub(super) fn type_literals(
+        &mut self,
+        query: &mut Query,
+        position: usize,
+        to: Oid,
+    ) -> SqlResult<()> {
         limits::check();
         match &mut query.body {
             Body::Select(select) => {
@@ -40,12 +45,12 @@ impl Builder<'_> {
                 rest.iter_mut().try_for_each(|(_, query)| self.type_literals(query, position, to))
             }
             Body::Parenthesized(inner) => self.type_literals(inner, position, to),
-            Body::Values(_) => Ok(()),
+            Body::Values(_) | Body::Modification(_) => Ok(()),
         }
     }
 
     /// Literals in the select list stay untyped.
-    fn unsettled(&mut self, query: &ast::Query) -> SqlResult<(Query, Outputs)> {
+    pub(super) fn unsettled(&mut self, query: &ast::Query) -> SqlResult<(Query, Outputs)> {
         let ast::Query { with, body, order_by, limit, offset, locking, location: _ } = query;
         let ctes = self.each(with.iter().flat_map(|with| &with.tables), Self::cte)?;
         let (inner, outputs) = self.body(body)?;
@@ -90,7 +95,7 @@ impl Builder<'_> {
         }
     }
 
-    fn cte(&mut self, table: &ast::CommonTable) -> SqlResult<Cte> {
+    pub(super) fn cte(&mut self, table: &ast::CommonTable) -> SqlResult<Cte> {
         let ast::CommonTable { name, columns, materialized, statement, search, cycle, location: _ } =
             table;
         let ast::Statement::Query(query) = &**statement else {
@@ -297,7 +302,10 @@ impl Builder<'_> {
     fn lock(&mut self, clause: &ast::LockingClause, body: &Body) -> SqlResult<Lock> {
         let items = match body {
             Body::Select(select) => select.items(),
-            Body::Values(_) | Body::SetOperation { .. } | Body::Parenthesized(_) => Vec::new(),
+            Body::Values(_)
+            | Body::SetOperation { .. }
+            | Body::Parenthesized(_)
+            | Body::Modification(_) => Vec::new(),
         };
         let ranges = self.each(&clause.of, |builder, name| {
             let found = items.iter().map(|item| item.range).find(|range| {

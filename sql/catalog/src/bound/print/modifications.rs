@@ -1,0 +1,102 @@
+//! Prints the INSERT, UPDATE and DELETE statements of a function body.
+
+use super::{Printer, looks_like_call};
+use crate::bound::tree::{Action, Assignment, Body, Conflict, Modification, Node, Query, Source};
+use crate::{AttributeNumber, Relation, quote_identifier};
+
+fn column_list(table: &Relation, numbers: &[AttributeNumber]) -> Option<String> {
+    let names =
+        numbers.iter().map(|number| Some(quote_identifier(&table.column_by_number(*number)?.name)));
+    Some(names.collect::<Option<Vec<_>>>()?.join(", "))
+}
+
+impl<'a> Printer<'a> {
+    pub(super) fn modification(&mut self, statement: &'a Modification) -> Option<()> {
+        let Modification { action, scope } = statement;
+        let (target, others) = scope.from.split_first()?;
+        let catalog = self.catalog;
+        let table = catalog.relation(self.tree.ranges.get(target.range)?.relation)?;
+        let (keywords, alias_keyword) = match action {
+            Action::Insert { .. } => ("INSERT INTO ", " AS "),
+            Action::Update(_) => ("UPDATE ", " "),
+            Action::Delete => ("DELETE FROM ", " "),
+        };
+        self.open(keywords);
+        self.push_if(matches!(target.source, Source::Table { only: true, .. }), "ONLY ");
+        self.push(&self.relation_name(table.oid)?);
+        let alias = self.aliases.range(target.range)?;
+        self.push_if(alias != table.name, &format!("{alias_keyword}{}", quote_identifier(&alias)));
+        match action {
+            Action::Insert { columns, overriding, source, conflict } => {
+                self.push_if(!columns.is_empty(), &format!(" ({})", column_list(table, columns)?));
+                overriding
+                    .iter()
+                    .for_each(|whose| self.push(&format!(" OVERRIDING {whose} VALUE")));
+                self.inserted(source.as_deref())?;
+                if let Some(conflict) = conflict {
+                    self.conflict(table, conflict)?;
+                }
+            }
+            Action::Update(assignments) => {
+                self.assignments(table, assignments)?;
+                self.range_list("   FROM ", others)?;
+            }
+            Action::Delete => self.range_list("   USING ", others)?,
+        }
+        self.optional_clause("  WHERE ", scope.filter.as_ref())?;
+        if !scope.targets.is_empty() {
+            self.clause("  RETURNING");
+        }
+        self.targets(scope, &[], false)
+    }
+
+    fn inserted(&mut self, source: Option<&'a Query>) -> Option<()> {
+        self.push(if source.is_some() { " " } else { " DEFAULT VALUES" });
+        let Some(query) = source else { return Some(()) };
+        let rows = match &query.body {
+            Body::Values(rows) if !query.has_clauses() => rows,
+            _ => return self.query(query, &[], false),
+        };
+        match rows.len() {
+            1 => self.clause("  VALUES "),
+            _ => self.push("VALUES "),
+        }
+        let separator = if rows.len() == 1 { ", " } else { "," };
+        self.join(rows, ", ", |printer, row| {
+            printer.parenthesized(true, |printer| printer.join(row, separator, Self::unexpanded))
+        })
+    }
+
+    fn conflict(&mut self, table: &Relation, conflict: &'a Conflict) -> Option<()> {
+        self.push(" ON CONFLICT");
+        if let Some(oid) = conflict.constraint {
+            self.push(" ON CONSTRAINT ");
+            self.identifier(&table.constraints.iter().find(|one| one.oid == oid)?.name);
+        }
+        let qualifies = std::mem::take(&mut self.level.qualifies_columns);
+        self.parenthesized(!conflict.keys.is_empty(), |printer| {
+            printer.join(&conflict.keys, ", ", |printer, key| {
+                let is_bare = matches!(key, Node::Column { .. }) || looks_like_call(key);
+                printer.parenthesized(!is_bare, |printer| printer.node(key))
+            })
+        })?;
+        self.optional_clause("  WHERE ", conflict.predicate.as_ref())?;
+        self.level.qualifies_columns = qualifies;
+        self.push(if conflict.assignments.is_empty() { " DO NOTHING" } else { " DO UPDATE" });
+        self.assignments(table, &conflict.assignments)?;
+        self.optional_clause("  WHERE ", conflict.filter.as_ref())
+    }
+
+    fn assignments(&mut self, table: &Relation, assignments: &'a [Assignment]) -> Option<()> {
+        self.push_if(!assignments.is_empty(), " SET ");
+        self.join(assignments, ", ", |printer, (columns, value)| {
+            let names = column_list(table, columns)?;
+            printer.push(&if columns.len() > 1 {
+                format!("({names}) = ")
+            } else {
+                format!("{names} = ")
+            });
+            printer.node(value)
+        })
+    }
+}
