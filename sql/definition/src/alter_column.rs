@@ -314,7 +314,8 @@ impl Run<'_> {
                 Object::Policy(..) => ("in a policy definition", depends),
                 Object::Trigger(..) => ("in a trigger definition", depends),
                 Object::Routine(_) => ("by a function or procedure", depends),
-                // The table's own checks and indexes are bound again.
+                // The table's own checks, indexes and statistics are bound again.
+                Object::Statistics(_) => continue,
                 _ if user.table() == Some(table.oid) => continue,
                 _ => ("by another object", depends),
             };

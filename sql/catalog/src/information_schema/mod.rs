@@ -189,7 +189,7 @@ fn tables(builder: &mut Builder<'_>) {
             ("table_name", text(&relation.name)),
             ("table_type", text(kind)),
             ("is_insertable_into", yes_or_no(is_updatable(relation))),
-            ("is_typed", yes_or_no(false)),
+            ("is_typed", yes_or_no(relation.of_type != 0)),
         ]);
     }
 }

@@ -85,7 +85,13 @@ impl<'a> Binder<'a> {
             if ty.collation == Collation::Default || !self.is_collatable(ty.oid) {
                 continue;
             }
-            found = combined(found, ty.collation)?;
+            found = combined(found, ty.collation).map_err(|both| {
+                let [left, right] = both.map(|collation| name_of(self.catalog, collation));
+                let message = format!(
+                    "collation mismatch between explicit collations \"{left}\" and \"{right}\""
+                );
+                SqlError::new(sqlstate::COLLATION_MISMATCH, message)
+            })?;
         }
         Ok(found)
     }
@@ -149,7 +155,7 @@ impl<'a> Binder<'a> {
             ast::Expr::Operator(operator) => location_of(&operator.right),
             other => location_of(other),
         };
-        Err(mismatch(&parts, location))
+        Err(mismatch(self.catalog, &parts, location))
     }
 
     pub fn ordered_keys(&mut self, keys: Vec<SortKey>) -> SqlResult<Vec<SortKey>> {
@@ -374,20 +380,15 @@ pub fn collated(mut expr: Expr, collation: Collation) -> Expr {
     expr
 }
 
+fn name_of(catalog: &dyn crate::CatalogView, collation: Oid) -> &str {
+    catalog.collation(collation).map_or(collations::name_of(collation), |own| own.name.as_str())
+}
+
 /// What is asked for wins, then what is not the default; two of a kind do not go together.
-fn combined(left: Collation, right: Collation) -> SqlResult<Collation> {
+fn combined(left: Collation, right: Collation) -> Result<Collation, [Oid; 2]> {
     use Collation::{Conflict, Default, Explicit, Implicit};
     Ok(match (left, right) {
-        (Explicit(left), Explicit(right)) if left != right => {
-            return Err(SqlError::new(
-                sqlstate::COLLATION_MISMATCH,
-                format!(
-                    "collation mismatch between explicit collations \"{}\" and \"{}\"",
-                    collations::name_of(left),
-                    collations::name_of(right)
-                ),
-            ));
-        }
+        (Explicit(left), Explicit(right)) if left != right => return Err([left, right]),
         (Explicit(_), _) => left,
         (_, Explicit(_)) => right,
         (Default | Implicit(collations::DEFAULT), other)
@@ -398,10 +399,10 @@ fn combined(left: Collation, right: Collation) -> SqlResult<Collation> {
 }
 
 /// Rows that are compared whole need one collation for each column.
-pub fn mismatch(values: &[Expr], location: u32) -> SqlError {
+pub fn mismatch(catalog: &dyn crate::CatalogView, values: &[Expr], location: u32) -> SqlError {
     let mut names: Vec<&str> = Vec::new();
     for applied in values.iter().filter_map(|value| type_of(value).collation.applied()) {
-        let name = collations::name_of(applied);
+        let name = name_of(catalog, applied);
         if !matches!(applied, 0 | collations::DEFAULT) && !names.contains(&name) {
             names.push(name);
         }
@@ -460,7 +461,6 @@ mod tests {
             assert_eq!(combined(left, right).ok(), Some(expected), "{left:?} {right:?}");
             assert_eq!(combined(right, left).ok(), Some(expected), "{right:?} {left:?}");
         }
-        let failure = combined(Explicit(950), Explicit(963)).expect_err("they differ");
-        assert_eq!(failure.sqlstate(), "42P21");
+        assert_eq!(combined(Explicit(950), Explicit(963)), Err([950, 963]));
     }
 }

@@ -124,7 +124,7 @@ impl Binder<'_> {
                 ));
             }
             if !all && ty.collation == types::Collation::Conflict {
-                return Err(super::collations::mismatch(&values, location));
+                return Err(super::collations::mismatch(self.catalog, &values, location));
             }
             let name = arms[0].outputs[position].name.clone();
             for ((arm, value), casts) in arms.iter_mut().zip(values).zip(&mut casts) {

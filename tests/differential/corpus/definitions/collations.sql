@@ -14,6 +14,7 @@ select title from track order by title;
 select min(title), count(*) from track where title > 'a9';
 --! let collation = phone // plain
 select title from track order by title collate @collation@;
+select title collate phone < title collate plain from track;
 create index by_title on track (title collate phone);
 create view listing as select title collate phone as title from track;
 alter collation phone rename to directory;

@@ -68,6 +68,8 @@ pub const DDL: &[&str] = &[
     "create table p2 partition of p for values from (10) to (20)",
     "alter table p add d int; update p set d = a",
     "create index p_a on p (a)",
+    "create table heir (own int) inherits (t)",
+    "create index t_brin on t using brin (a, b)",
     "create table spare.fresh (x mood[], n amount, i int default nextval('ids') check (twice(i) > 0));
      insert into spare.fresh values ('{calm}', -1, 1)",
     "create type spare.fresh as (x mood)",
