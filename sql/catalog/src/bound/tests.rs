@@ -53,3 +53,12 @@ fn the_recorded_icu_version_is_the_linked_one() {
         assert!(lock.contains(&entry), "update ICU_VERSION to that of {package}");
     }
 }
+
+/// `format-1.txt` is a stored view with most kinds of nodes. Never regenerate its tree.
+#[test]
+fn a_tree_of_format_1_keeps_its_meaning() {
+    let stored = include_str!("format-1.txt").trim_end();
+    let tree = Tree::decode(stored).expect("it decodes");
+    let encoded = tree.encode(&Catalog::default(), Owner::None, Usage::Query).expect("it prints");
+    assert_eq!(encoded, stored);
+}
