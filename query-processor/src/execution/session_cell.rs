@@ -230,10 +230,6 @@ impl SessionCell {
         self.inner.lock().set(Assignment::Role(oid, name.into()), local);
     }
 
-    pub fn is_superuser(&self) -> bool {
-        self.with_settings(|settings| settings.is_on("is_superuser"))
-    }
-
     pub fn with_settings<T>(&self, read: impl FnOnce(&Settings) -> T) -> T {
         read(&self.inner.lock().settings)
     }
@@ -350,7 +346,7 @@ impl SessionCell {
 
     pub fn notice(&self, notice: SqlError) {
         let mut inner = self.inner.lock();
-        if inner.notices.len() < MAXIMUM_NOTICES {
+        if inner.notices.len() < MAXIMUM_NOTICES && inner.settings.shows(notice.fields().severity) {
             inner.notices.push(notice);
         }
     }

@@ -45,16 +45,9 @@ impl Session {
         wire::row_description(&mut self.connection.output, columns, formats, self.settings.charset)
     }
 
-    /// Sends notices and changed settings that have come up.
     pub fn send_notices(&mut self) {
-        let notices = self.cell.take_notices();
-        if !notices.is_empty() {
-            let least = self.cell.with_settings(|settings| {
-                settings.get("client_min_messages").unwrap_or("notice").to_owned()
-            });
-            for notice in &notices {
-                wire::notice(&mut self.connection.output, notice, &least, self.settings.charset);
-            }
+        for notice in self.cell.take_notices() {
+            wire::notice(&mut self.connection.output, &notice, self.settings.charset);
         }
     }
 

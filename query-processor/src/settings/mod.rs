@@ -18,7 +18,7 @@ use catalog::SettingRow;
 use functions::context::{ByteaFormat, Formats, IntervalFormat};
 use session::connection::Keepalive;
 use types::charset::Charset;
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors::unsupported;
 use crate::settings::date_style::DateStyle;
@@ -280,6 +280,18 @@ impl Settings {
 
     pub fn is_on(&self, name: &str) -> bool {
         self.get(name) == Some("on")
+    }
+
+    /// Whether `client_min_messages` lets a notice through.
+    pub fn shows(&self, severity: Severity) -> bool {
+        let least = self.get("client_min_messages").unwrap_or_default();
+        match severity {
+            Severity::Debug => least.starts_with("debug"),
+            Severity::Log => least.starts_with("debug") || least == "log",
+            Severity::Notice => !matches!(least, "warning" | "error"),
+            Severity::Warning => least != "error",
+            Severity::Info | Severity::Error | Severity::Fatal | Severity::Panic => true,
+        }
     }
 
     /// An integer setting in its own unit.

@@ -9,7 +9,7 @@ use pgwire::messages::Message;
 use pgwire::messages::response::ReadyForQuery;
 use planner::plan::OutputColumn;
 use types::charset::Charset;
-use types::{Datum, Oid, Severity, SqlError, SqlResult, sqlstate};
+use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::wire::values::ValueCodec;
 
@@ -256,26 +256,8 @@ pub fn error(output: &mut BytesMut, error: &SqlError, text: &str, charset: Chars
     strings(output, b'E', &[], &error_fields(error, text), charset);
 }
 
-/// NOTICE, WARNING and the like, if `client_min_messages` lets them through.
-pub fn notice(output: &mut BytesMut, notice: &SqlError, least: &str, charset: Charset) {
-    let rank = |severity: Severity| match severity {
-        Severity::Debug => 0,
-        Severity::Log => 1,
-        Severity::Notice => 2,
-        Severity::Warning => 3,
-        Severity::Info => 5,
-        _ => 4,
-    };
-    let least = match least {
-        "log" => 1,
-        "notice" => 2,
-        "warning" => 3,
-        "error" => 4,
-        _ => 0,
-    };
-    if rank(notice.fields().severity) >= least {
-        strings(output, b'N', &[], &error_fields(notice, ""), charset);
-    }
+pub fn notice(output: &mut BytesMut, notice: &SqlError, charset: Charset) {
+    strings(output, b'N', &[], &error_fields(notice, ""), charset);
 }
 
 /// What a client is told.

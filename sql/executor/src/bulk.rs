@@ -33,7 +33,7 @@ impl InsertPipeline {
     }
 
     /// Inserts rows in `relation.columns` order, defaults filled in, dropped columns NULL.
-    pub fn insert(&mut self, rows: Vec<Row>) -> SqlResult<()> {
+    pub fn insert(&mut self, rows: impl IntoIterator<Item = Row>) -> SqlResult<()> {
         self.env.check_interrupts()?;
         let env = &*self.env;
         let scope = move || Scope::detached(env, &[], &[]);

@@ -90,7 +90,7 @@ impl DefinitionContext for StatementEnvironment {
     }
 
     fn check_setting(&self, name: &str, value: &str) -> SqlResult<String> {
-        let (name, _) = Settings::check(name, value, self.session.is_superuser())?;
+        let (name, _) = Settings::check(name, value, self.is_superuser())?;
         Ok(name)
     }
 

@@ -14,7 +14,7 @@ use crate::statements::copy::binary::BinaryReader;
 use crate::statements::copy::copied;
 use crate::statements::copy::decoder::InputDecoder;
 use crate::statements::copy::lines::{Field, LineReader, MAXIMUM_LINE_BYTES};
-use crate::statements::copy::options::{CopyFormat, CopyOptions, Header};
+use crate::statements::copy::options::{CopyFormat, CopyOptions, Header, refused};
 use crate::statements::find_relation;
 use crate::transaction::BULK_BYTES;
 use crate::wire::Format;
@@ -106,6 +106,9 @@ impl Importer {
             Some(filter) => Some(expressions::condition(&relation, filter, &environment)?),
             None => None,
         };
+        if filter.as_ref().is_some_and(planner::walk::has_subplan) {
+            return Err(refused("cannot use subquery in COPY FROM WHERE condition"));
+        }
         let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
         options.check_columns(&names, Some(&relation))?;
         let columns: Vec<_> = columns
@@ -217,12 +220,25 @@ impl Importer {
             {
                 continue;
             }
-            rows.push(row);
+            rows.push((self.line(), row));
             if rows.len() >= INSERT_ROWS {
-                self.pipeline.insert(std::mem::take(&mut rows))?;
+                self.insert_batch(std::mem::take(&mut rows))?;
             }
         }
-        self.pipeline.insert(rows)
+        self.insert_batch(rows)
+    }
+
+    /// Inserts rows that come with their line numbers, and names the line in an error.
+    fn insert_batch(&mut self, rows: Vec<(u64, Row)>) -> SqlResult<()> {
+        let mut current = None;
+        let inserted = self.pipeline.insert(rows.into_iter().map(|(line, row)| {
+            current = Some(line);
+            row
+        }));
+        inserted.map_err(|error| match current {
+            Some(line) => self.at_line(error, line),
+            None => error,
+        })
     }
 
     fn skip(&mut self, line: u64, error: &SqlError) {
@@ -291,12 +307,7 @@ impl Importer {
                 "extra data after last expected column",
             ));
         }
-        if let Some(missing) = self.columns.get(fields.len()) {
-            return Err(SqlError::new(
-                sqlstate::BAD_COPY_FILE_FORMAT,
-                format!("missing data for column \"{}\"", missing.3),
-            ));
-        }
+        let missing = self.columns.get(fields.len());
         let mut row = self.empty_row()?;
         for (field, (position, oid, modifier, name)) in fields.into_iter().zip(&self.columns) {
             row[*position] = match field {
@@ -310,7 +321,13 @@ impl Importer {
                 }
             };
         }
-        Ok(row)
+        match missing {
+            Some((.., name)) => Err(SqlError::new(
+                sqlstate::BAD_COPY_FILE_FORMAT,
+                format!("missing data for column \"{name}\""),
+            )),
+            None => Ok(row),
+        }
     }
 
     fn marked_default(&self, position: usize, name: &str) -> SqlResult<Datum> {

@@ -3,7 +3,7 @@
 --! text-only
 show @name@;
 --! let value = on // off // true // 1 // 0 // 10 // -1 // '1s' // '100MB' // 'x' // default // 1.5
-set statement_timeout = @value@;
+set lock_timeout = @value@;
 set enable_seqscan = @value@;
 set work_mem = @value@;
 set extra_float_digits = @value@;

@@ -18,7 +18,7 @@ fetch prior c;
 fetch absolute -2 c;
 rollback;
 begin;
-declare c no scroll cursor for select 6 / (3 - n) from generate_series(1, 5) n;
+declare c no scroll cursor for select 6 / (3000 - n) from generate_series(1, 3000) n;
 fetch 0 c;
 fetch c;
 savepoint s;
