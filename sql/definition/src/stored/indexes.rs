@@ -67,7 +67,7 @@ fn has_changed(function: &FunctionDef) -> bool {
         ("substring", [_, oid::TEXT, ..])
         | ("sqrt" | "gcd" | "lcm", [oid::NUMERIC, ..])
         | ("width_bucket", [oid::FLOAT8, ..])
-        | ("timezone" | "cosd" | "tand" | "ts_rewrite", _) => true,
+        | ("cosd" | "tand" | "ts_rewrite", _) => true,
         (name, _) => {
             function.oid < oid::FIRST_USER_OID && NAME_PARTS.iter().any(|part| name.contains(part))
         }
@@ -95,6 +95,8 @@ impl Run<'_> {
             );
         } else if !self.is_immutable(bound) {
             return Some("its expression is not immutable; replace the index".to_owned());
+        } else if bound.properties.converts_time_zone {
+            return Some("some results of AT TIME ZONE changed in this release".to_owned());
         }
         let operators = self.catalog.operators();
         let mut operators = operators

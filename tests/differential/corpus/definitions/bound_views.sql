@@ -60,3 +60,5 @@ SELECT pg_get_viewdef('v16', true), array_agg(v::text ORDER BY v::text) FROM v16
 CREATE VIEW named (n, t) AS VALUES (1, 'a'), (2.5, NULL);
 CREATE VIEW nested AS SELECT 1 = ANY ((SELECT ARRAY[1])::int[]) AS has, JSON_ARRAYAGG(x::text FORMAT JSON RETURNING jsonb) AS list FROM c LIMIT 1 + 1;
 SELECT pg_get_viewdef('named'), pg_get_viewdef('nested'), pg_get_viewdef('nested', true), * FROM named, nested ORDER BY n;
+CREATE VIEW keys AS SELECT y, (SELECT to_json(r)::text FROM (SELECT 1 AS y) r) FROM b FULL JOIN b AS merged USING (y) FULL JOIN b AS third USING (y) GROUP BY y;
+SELECT pg_get_viewdef('keys'), * FROM keys ORDER BY y;

@@ -6,6 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use super::Style;
 use crate::bound::tree::{FromItem, Join, ORDINALITY, Range, Select, Source, Tree};
 use crate::{AttributeNumber, Catalog};
 
@@ -18,6 +19,9 @@ pub(super) struct Aliases<'a> {
     tree: &'a Tree,
     catalog: &'a Catalog,
     is_executable: bool,
+    /// Computed USING columns are qualified with a USING alias, so that no other column has to change its name.
+    aliases_using: bool,
+    using_aliases: HashMap<usize, String>,
     ranges: HashMap<usize, String>,
     columns: HashMap<(usize, AttributeNumber), String>,
     /// The column alias lists that must be printed.
@@ -44,11 +48,13 @@ fn unique(name: &str, is_taken: impl Fn(&String) -> bool) -> String {
 }
 
 impl<'a> Aliases<'a> {
-    pub fn new(tree: &'a Tree, catalog: &'a Catalog, is_executable: bool) -> Aliases<'a> {
+    pub fn new(tree: &'a Tree, catalog: &'a Catalog, style: Style<'_>) -> Aliases<'a> {
         Aliases {
             tree,
             catalog,
-            is_executable,
+            is_executable: matches!(style, Style::Executable | Style::Portable),
+            aliases_using: matches!(style, Style::Executable),
+            using_aliases: HashMap::new(),
             ranges: HashMap::new(),
             columns: HashMap::new(),
             lists: HashMap::new(),
@@ -64,6 +70,10 @@ impl<'a> Aliases<'a> {
     /// `None` for a join without an alias.
     pub fn range(&self, range: usize) -> Option<String> {
         self.ranges.get(&range).cloned()
+    }
+
+    pub fn using_alias(&self, range: usize) -> Option<String> {
+        self.using_aliases.get(&range).cloned()
     }
 
     pub fn column(&self, range: usize, number: AttributeNumber) -> Option<String> {
@@ -87,6 +97,12 @@ impl<'a> Aliases<'a> {
             }
             let name = match (&range.alias, &item.source) {
                 (Some(name), _) | (None, Source::Cte(name)) => name,
+                (None, Source::Join(join)) if join.computes_columns && self.aliases_using => {
+                    let alias = unique("merged", |name| self.visible_ranges.contains(name));
+                    self.reserve(&alias);
+                    self.using_aliases.insert(item.range, alias);
+                    continue;
+                }
                 (None, Source::Join(join)) => {
                     has_bare_names |= join.computes_columns;
                     continue;

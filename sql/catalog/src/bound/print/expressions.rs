@@ -196,7 +196,8 @@ impl<'a> Printer<'a> {
     }
 
     fn column(&mut self, range: usize, name: &str) {
-        if let Some(range) = self.aliases.range(range).filter(|_| self.level.qualifies_columns) {
+        let qualifier = self.aliases.range(range).or_else(|| self.aliases.using_alias(range));
+        if let Some(range) = qualifier.filter(|_| self.level.qualifies_columns) {
             self.identifier(&range);
             self.push(".");
         }

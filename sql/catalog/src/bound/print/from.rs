@@ -132,8 +132,8 @@ impl<'a> Printer<'a> {
             let names = (1..).take(join.merged()).map(|number| self.aliases.column(range, number));
             let names: Vec<String> = names.collect::<Option<_>>()?;
             self.push(&format!(" USING ({})", identifiers(&names)));
-            // Its columns are referred to through the join's sides.
-            if let Some(alias) = join.using_alias.as_ref().filter(|_| !self.is_executable()) {
+            let written = join.using_alias.clone().filter(|_| !self.is_executable());
+            if let Some(alias) = &written.or_else(|| self.aliases.using_alias(range)) {
                 self.push(&format!(" AS {}", quote_identifier(alias)));
             }
         } else if let Some(on) = &join.on {

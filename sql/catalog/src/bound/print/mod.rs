@@ -62,7 +62,6 @@ struct Level<'a> {
 
 impl<'a> Printer<'a> {
     pub fn new(tree: &'a Tree, catalog: &'a Catalog, owner: Owner<'a>, style: Style<'a>) -> Self {
-        let is_executable = matches!(style, Style::Executable | Style::Portable);
         Printer {
             tree,
             catalog,
@@ -70,7 +69,7 @@ impl<'a> Printer<'a> {
             style,
             width: 0,
             out: String::new(),
-            aliases: aliases::Aliases::new(tree, catalog, is_executable),
+            aliases: aliases::Aliases::new(tree, catalog, style),
             level: Level::default(),
             ctes: Vec::new(),
         }

@@ -151,6 +151,9 @@ impl Builder<'_> {
                     _ => Ok(value.node),
                 }
             })?;
+        let is_utc = matches!(nodes.first(), Some(Node::Constant { value: Value::Text(zone), .. })
+            if zone.eq_ignore_ascii_case("utc"));
+        self.properties.converts_time_zone |= function.definition.name == "timezone" && !is_utc;
         let pack = function.pack.filter(|(first, _)| *first < nodes.len());
         if let Some((first, element)) = pack {
             let elements = nodes.split_off(first);

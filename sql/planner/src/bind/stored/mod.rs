@@ -76,6 +76,8 @@ pub struct Properties {
     /// A construct may turn a NULL argument into a value.
     pub is_lax: bool,
     pub has_subqueries: bool,
+    /// AT TIME ZONE is applied with something other than the constant UTC.
+    pub converts_time_zone: bool,
     pub parameters: BTreeSet<usize>,
     /// The columns read from NEW; `None` is the whole row.
     pub new_columns: Vec<Option<String>>,
