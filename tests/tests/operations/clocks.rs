@@ -128,6 +128,36 @@ async fn three_nodes_on_a_laptop_survive_sleep_and_a_clock_that_is_set_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_onto_a_slower_clock_commits_and_can_be_restored_by_its_time_of_day() {
+    let (kernel, folder) =
+        (FakeKernel::new(Daemon::Timesyncd, HOUR_MS), tempfile::tempdir().expect("a directory"));
+    let archives = ["a", "b", "c"].map(|name| folder.path().join(name).display().to_string());
+    let mut node = Server::start(kernel.options().with(&["--archive", &archives[0]]));
+    create(&node).await;
+    for (round, pair) in (1..).zip(archives.windows(2)) {
+        let client = connect(&node).await;
+        let is_on = poll_async(LIMIT, || async {
+            rows(&client, "SELECT 1 FROM sys.backups WHERE state = 'ok'").await.pop()
+        });
+        is_on.await.expect("backup starts");
+        rows(&client, "UPDATE counter SET n = n + 1").await;
+        // The clock offset is archived with a tolerance of 10 ms.
+        rows(&client, "SELECT pg_sleep(0.05)").await;
+        let time = rows(&client, "SELECT now() FROM pg_sleep(0.05)").await.remove(0);
+        rows(&client, "DELETE FROM counter").await;
+        let flushed = tests::command::run(&node.data_directory(), &["backup", "create"]);
+        node = Server::prepare(tests::Options::default().with(&["--archive", &pair[1]]));
+        let restored = tests::command::run(
+            &node.data_directory(),
+            &["restore", "--archive", &pair[0], "--to", &time],
+        );
+        assert_eq!(restored.code, Some(0), "{flushed:?} {restored:?}");
+        node.restart();
+        assert_eq!(rows(&connect(&node).await, "TABLE counter").await, [format!("{round}")]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_declared_bound_is_used_and_ends_only_the_node_that_breaks_it() {
     let kernels = [5, -5, 0].map(|offset_ms| FakeKernel::new(Daemon::Container, offset_ms));
     let mut options: Vec<_> = kernels.iter().map(|kernel| kernel.options().with(&REMOTE)).collect();
