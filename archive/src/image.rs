@@ -114,16 +114,32 @@ pub struct Rows {
 
 impl Rows {
     pub fn next_row(&mut self) -> Result<Option<Pair<'_>>> {
-        self.change.clear();
-        while self.change.row()?.is_none() {
-            let Some((_, first)) = self.merge.peek() else { return Ok(None) };
-            first.key.clone_into(&mut self.key);
-            while let Some((_, record)) = self.merge.peek().filter(|(_, next)| next.key == self.key)
-            {
-                self.change.then(record.change)?;
-                self.merge.advance()?;
+        while self.next_key().is_some() {
+            if self.take_key()?.is_some() {
+                return self.current();
             }
         }
+        Ok(None)
+    }
+
+    /// The next key that any layer has, which may be that of a deleted row.
+    pub(crate) fn next_key(&self) -> Option<&[u8]> {
+        self.merge.peek().map(|(_, record)| record.key)
+    }
+
+    /// Passes [`Rows::next_key`] and returns its row, unless that is deleted.
+    pub(crate) fn take_key(&mut self) -> Result<Option<Pair<'_>>> {
+        let Some((_, first)) = self.merge.peek() else { return Ok(None) };
+        first.key.clone_into(&mut self.key);
+        self.change.clear();
+        while let Some((_, record)) = self.merge.peek().filter(|(_, next)| next.key == self.key) {
+            self.change.then(record.change)?;
+            self.merge.advance()?;
+        }
+        self.current()
+    }
+
+    fn current(&self) -> Result<Option<Pair<'_>>> {
         Ok(self.change.row()?.map(|row| (&self.key[..], row)))
     }
 

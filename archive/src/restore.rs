@@ -4,8 +4,9 @@
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use protocol::key::{FIRST_USER_TABLE, prefix_end, table_of};
 use protocol::storage::Direction;
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{ClusterVersion, TableId, Timestamp};
 use serde::Serialize;
 use storage::engine::overlay::{BASE_START, set_base_name};
 use storage::engine::{Pair, PairStream};
@@ -21,6 +22,8 @@ use crate::manifest::PinKind;
 /// Rows pass from the thread that merges to the one that writes in batches of this size.
 const BATCH_BYTES: usize = 1 << 20;
 const QUEUED_BATCHES: usize = 16;
+/// Keys of an unwanted table that are read before seeking past it, which costs requests to every layer.
+const SEEK_AFTER_KEYS: usize = 10_000;
 /// How much of its base a new clone verifies. The rest is verified when it is read.
 const CLONE_CHECK_BYTES: u64 = 64 << 20;
 
@@ -33,6 +36,8 @@ pub struct Progress {
     pub total_bytes: u64,
 }
 
+/// Which user tables to load.
+pub type TableFilter<'a> = &'a (dyn Fn(TableId) -> bool + Sync);
 pub type OnProgress<'a> = &'a mut (dyn FnMut(Progress) + Send);
 
 fn check_version(archive: &Archive) -> Result<()> {
@@ -88,11 +93,12 @@ pub fn restore(
     name: &str,
     at: Timestamp,
     engine: &DiskEngine,
+    tables: TableFilter<'_>,
     on_progress: OnProgress<'_>,
 ) -> Result<()> {
     with_pin(archive, name, at, |image| {
         image.check(0)?;
-        load(image, None, engine, on_progress)
+        load(image, None, engine, tables, on_progress)
     })
 }
 
@@ -104,7 +110,7 @@ pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) 
         let image = archive.image(at)?;
         image.check(CLONE_CHECK_BYTES)?;
         set_base_name(engine, name)?;
-        load(&image, Some(BASE_START.to_vec()), engine, &mut |_| {})
+        load(&image, Some(BASE_START.to_vec()), engine, &|_| false, &mut |_| {})
     };
     // If this fails too, the pin is listed and can be deleted.
     prepare().inspect_err(|_| drop(archive.unpin(name)))
@@ -114,14 +120,15 @@ pub(crate) fn load(
     image: &Image,
     end: Option<Vec<u8>>,
     engine: &DiskEngine,
+    tables: TableFilter<'_>,
     on_progress: OnProgress<'_>,
 ) -> Result<()> {
     let load = BulkLoad::new(engine, image.at());
     let start = load.last_key()?.map(|key| [&key[..], &[0]].concat()).unwrap_or_default();
     let (sender, batches) = sync_channel(QUEUED_BATCHES);
     std::thread::scope(|scope| {
-        let merging =
-            scope.spawn(move || produce(image, &KeyRange { start, end }, &sender, on_progress));
+        let merging = scope
+            .spawn(move || produce(image, &KeyRange { start, end }, tables, &sender, on_progress));
         // If merging fails, the rows before the failure are kept for the next attempt.
         load.append(&mut Received { batches, batch: Batch::default(), next: 0 })?;
         merging.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -132,20 +139,32 @@ pub(crate) fn load(
 fn produce(
     image: &Image,
     range: &KeyRange,
+    tables: TableFilter<'_>,
     sender: &SyncSender<Batch>,
     on_progress: OnProgress<'_>,
 ) -> Result<()> {
     let mut rows = image.rows(range, Direction::Ascending)?;
     let mut progress = Progress { total_bytes: image.stored_bytes(), ..Progress::default() };
+    let (mut table, mut is_wanted, mut skipped) = (None, true, 0);
     loop {
         let mut batch = Batch::default();
         while batch.bytes.len() < BATCH_BYTES
-            && let Some((key, value)) = rows.next_row()?
+            && let Some(next) = rows.next_key().map(table_of)
         {
-            let start = batch.bytes.len();
-            batch.bytes.extend_from_slice(key);
-            batch.bytes.extend_from_slice(value);
-            batch.offsets.push([start, start + key.len(), batch.bytes.len()]);
+            if next != table {
+                (table, skipped) = (next, 0);
+                is_wanted = next.is_none_or(|table| table.0 < FIRST_USER_TABLE || tables(table));
+            }
+            if let Some(row) = rows.take_key()?.filter(|_| is_wanted) {
+                batch.push(row);
+            }
+            skipped += usize::from(!is_wanted);
+            if skipped == SEEK_AFTER_KEYS
+                && let Some(start) = table.and_then(|table| prefix_end(&table.0.to_be_bytes()))
+            {
+                rows = image
+                    .rows(&KeyRange { start, end: range.end.clone() }, Direction::Ascending)?;
+            }
         }
         progress.rows += batch.offsets.len() as u64;
         progress.done_bytes = progress.total_bytes - rows.bytes_left();
@@ -162,6 +181,15 @@ struct Batch {
     bytes: Vec<u8>,
     /// Of each row's key, value and end.
     offsets: Vec<[usize; 3]>,
+}
+
+impl Batch {
+    fn push(&mut self, (key, value): Pair<'_>) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        self.offsets.push([start, start + key.len(), self.bytes.len()]);
+    }
 }
 
 struct Received {

@@ -83,7 +83,7 @@ pub fn check_restore(
     on_progress: OnProgress<'_>,
 ) -> Result<Digest> {
     let expected = with_pin(archive, &format!("verify-{}", uuid::Uuid::new_v4()), at, |image| {
-        load(image, None, &scratch, on_progress)?;
+        load(image, None, &scratch, &|_| true, on_progress)?;
         cluster.map_or_else(|| Digest::of_image(image), Ok)
     })?;
     let restored =

@@ -93,10 +93,31 @@ fn state_of_nodes_and_sessions_is_dropped_from_logs_and_snapshots() {
     for archiver in [before, after] {
         settle(&archiver, DAY).expect("settles");
         let target = folder();
-        restore(archiver.archive(), "r", database.now, &engine(&target), &mut |_| {})
+        restore(archiver.archive(), "r", database.now, &engine(&target), &|_| true, &mut |_| {})
             .expect("restores");
         assert!(read_engine(Arc::new(engine(&target))).iter().map(|pair| &pair.0).eq(&kept));
     }
+}
+
+#[test]
+fn unwanted_tables_are_skipped_whatever_their_size() {
+    let sizes = [(1, 2), (2_000, 3), (2_001, 2), (2_002, 10_100), (2_003, 2), (2_004, 1)];
+    let keys = |(table, rows): (u32, u32)| {
+        (0..rows).map(move |row| Bytes::from([table, row].map(u32::to_be_bytes).concat()))
+    };
+    let mut database = Database::empty();
+    database.now = database.now.next();
+    let writes =
+        sizes.into_iter().flat_map(keys).map(|key| DecidedWrite { key, value: Some(Bytes::new()) });
+    database.commit(0, writes.collect(), Vec::new());
+    database.deliver();
+    let archiver = database.claim(Arc::<TestStore>::default(), OnGap::Refuse).expect("claims");
+    settle(&archiver, DAY).expect("settles");
+    let (target, is_wanted) = (folder(), |table: TableId| [2_001, 2_003].contains(&table.0));
+    restore(archiver.archive(), "r", database.now, &engine(&target), &is_wanted, &mut |_| {})
+        .expect("restores");
+    let restored = read_engine(Arc::new(engine(&target))).into_iter().map(|pair| pair.0);
+    assert!(restored.eq(sizes.into_iter().step_by(2).flat_map(keys)));
 }
 
 #[test]
@@ -245,7 +266,7 @@ fn an_interrupted_restore_keeps_its_pin_and_resumes() {
     fixture.database.commit(0, writes.collect(), Vec::new());
     fixture.run(1, 0, 1);
     let (at, target, store) = (fixture.database.now, folder(), fixture.store.clone());
-    let failed = restore(&fixture.open(), "r", at, &engine(&target), &mut |_| {
+    let failed = restore(&fixture.open(), "r", at, &engine(&target), &|_| true, &mut |_| {
         store.fail_after(0, Fault::Lost)
     });
     assert!(matches!(failed, Err(Error::Unavailable(_))));
@@ -253,8 +274,10 @@ fn an_interrupted_restore_keeps_its_pin_and_resumes() {
     fixture.open().pin("abandoned", PinKind::Restore, at.previous()).expect("pinned");
     fixture.run(2, 3, 2 * 86_400);
     let mut rows = 0;
-    restore(&fixture.open(), "r", at, &engine(&target), &mut |progress| rows = progress.rows)
-        .expect("resumes");
+    restore(&fixture.open(), "r", at, &engine(&target), &|_| true, &mut |progress| {
+        rows = progress.rows
+    })
+    .expect("resumes");
     assert!((1..40).contains(&rows), "{rows} rows were loaded again");
     assert!(
         read_engine(Arc::new(engine(&target)))
@@ -271,7 +294,7 @@ fn a_read_only_restore_follows_compaction() {
     let (archive, at, target) = (fixture.open(), fixture.database.now, folder());
     fixture.run(10, 3, 1);
     *fixture.store.is_read_only.lock() = true;
-    restore(&archive, "r", at, &engine(&target), &mut |_| {}).expect("restores");
+    restore(&archive, "r", at, &engine(&target), &|_| true, &mut |_| {}).expect("restores");
     assert_eq!(read_engine(Arc::new(engine(&target))), pairs(fixture.database.state_at(at)));
 }
 

@@ -4,12 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use archive::restore::{self, Progress};
-use archive::{Archive, Location, Parent, Summary, Target, WallTime};
+use archive::{Archive, KeyRange, Location, Parent, Summary, Target, WallTime};
 use clap::Args;
 use indicatif::{HumanBytes, ProgressBar};
 use membership::Identity;
 use membership::identity::ClusterConfig;
-use protocol::Timestamp;
+use protocol::key::prefix_end;
+use protocol::storage::{Direction, StoredRow};
+use protocol::{TableId, Timestamp};
+use query_processor::jobs::restored::LiveTables;
 use serde_json::json;
 use storage::{DiskEngine, DiskOptions};
 
@@ -177,13 +180,30 @@ fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<
     Ok(false)
 }
 
+/// After an error here all tables are loaded, which reports the error if it persists.
+fn live_tables(archive: &Archive, at: Timestamp) -> Option<LiveTables> {
+    let image = archive.image(at).ok()?;
+    LiveTables::read(|start| {
+        let range = KeyRange { end: prefix_end(&start), start };
+        let (mut rows, mut found) = (image.rows(&range, Direction::Ascending).ok()?, Vec::new());
+        while let Some((key, value)) = rows.next_row().ok()? {
+            found.push(StoredRow { key: key.to_vec().into(), value: value.to_vec().into() });
+        }
+        Some(found)
+    })
+}
+
 fn load(archive: &Archive, origin: &Origin, path: &Path) -> Result<(), Exit> {
     let (engine, mut display) = (open_engine(&path.join("storage"))?, ProgressDisplay::new());
     let Origin { pin, timestamp, .. } = origin;
     Ok(match origin.method {
-        Method::Restore => restore::restore(archive, pin, *timestamp, &engine, &mut |progress| {
-            display.show(progress)
-        }),
+        Method::Restore => {
+            let live = live_tables(archive, *timestamp);
+            let is_wanted = |table: TableId| live.as_ref().is_none_or(|live| live.contains(table));
+            restore::restore(archive, pin, *timestamp, &engine, &is_wanted, &mut |progress| {
+                display.show(progress)
+            })
+        }
         Method::Clone => restore::clone(archive, pin, *timestamp, &engine),
     }?)
 }

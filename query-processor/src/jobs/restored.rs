@@ -1,17 +1,54 @@
-//! Adjusts a restored database at its first start, before any session exists. Repeating a step is harmless.
+//! The parts of a restore that need the catalog: which tables to load, and the steps of the first start.
+//!
+//! Those steps run before any session exists, and repeating one is harmless.
 
 use catalog::databases::rows_of;
-use catalog::{BOOTSTRAP_DATABASE, BOOTSTRAP_ROLE, Descriptor, Role};
-use protocol::Timestamp;
+use catalog::{BOOTSTRAP_DATABASE, BOOTSTRAP_ROLE, Catalog, Descriptor, Role};
+use protocol::key::JOB_TABLE;
+use protocol::storage::StoredRow;
 use protocol::transaction::{ConflictClass, Write};
+use protocol::{TableId, Timestamp};
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::execution::ddl::job_record::{Job, State};
 use crate::services::sequences::reserve;
 use crate::services::sequences::rows::Stored;
 use crate::services::{Services, scram};
 
 /// Sequences advanced by one transaction.
 const BATCH: usize = 1_000;
+
+/// The tables of a backup that the [garbage collector](super::garbage) would keep. The others were dropped, rewritten,
+/// or loaded by a transaction that had not committed.
+pub struct LiveTables(Vec<Catalog>);
+
+impl LiveTables {
+    /// `scan` returns the rows under a key prefix. The result is `None` if anything is unreadable or a job was running.
+    pub fn read(scan: impl Fn(Vec<u8>) -> Option<Vec<StoredRow>>) -> Option<LiveTables> {
+        let has_ended = |row: &StoredRow| {
+            Job::decode(&row.value).is_some_and(|job| job.state != State::Running)
+        };
+        if !scan(JOB_TABLE.0.to_be_bytes().to_vec())?.iter().all(has_ended) {
+            return None;
+        }
+        let unreadable = || SqlError::new(sqlstate::IO_ERROR, "could not read the catalog");
+        let load = |database: types::Oid| {
+            let loaded = Catalog::load(Timestamp::ZERO, database, |prefix| {
+                scan(prefix).ok_or_else(unreadable)
+            });
+            loaded.ok().flatten().filter(|catalog| catalog.check_complete().is_ok())
+        };
+        let first = load(BOOTSTRAP_DATABASE)?;
+        let others = first.databases().filter(|database| database.oid != BOOTSTRAP_DATABASE);
+        let mut catalogs = others.map(|database| load(database.oid)).collect::<Option<Vec<_>>>()?;
+        catalogs.push(first);
+        Some(LiveTables(catalogs))
+    }
+
+    pub fn contains(&self, table: TableId) -> bool {
+        self.0.iter().any(|catalog| catalog.relation_of_table(table).is_some())
+    }
+}
 
 fn admin(services: &Services, tau: Timestamp) -> SqlResult<Role> {
     let role = services.catalog_at(tau)?.role(BOOTSTRAP_ROLE).map(|role| Role::clone(role));

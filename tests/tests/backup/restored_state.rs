@@ -94,6 +94,9 @@ async fn running_jobs_are_finished_and_an_uncommitted_load_stays_invisible() {
         assert_intact(&restored);
     }
     let restored = store.fork(&["restore", "--to", &loading], options());
+    let checked = assert_intact(&restored)["checked"].take();
+    assert!(checked["storage_bytes"].as_u64().is_some_and(|bytes| bytes < 2 << 20), "{checked}");
+    assert_eq!(sql(&restored, "select count(*) from t").await, ["3000"]);
     assert_eq!(
         sql(&restored, "create table loaded (g int); select count(*) from loaded").await,
         ["0"]

@@ -139,7 +139,7 @@ impl Job {
         Ok(Write { key: key(self.object), value: Some(value.into()), class })
     }
 
-    fn decode(value: &[u8]) -> Option<Job> {
+    pub fn decode(value: &[u8]) -> Option<Job> {
         let (&FORMAT, rest) = value.split_first()? else { return None };
         postcard::from_bytes(rest).ok()
     }
