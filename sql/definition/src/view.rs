@@ -40,7 +40,10 @@ impl Run<'_> {
             Ok(StoredQuery {
                 text: self.store(context, &bound)?,
                 depends_on: relations.collect(),
-                updatable: self.updatable_columns(query, &bound.tree).unwrap_or_default(),
+                updatable: self
+                    .updatable_columns(query, &bound.tree)
+                    .filter(|_| !bound.properties.selects_across_rows)
+                    .unwrap_or_default(),
                 outputs: bound.outputs,
             })
         })

@@ -458,6 +458,8 @@ pub struct RangeColumn {
     pub number: AttributeNumber,
     pub name: String,
     pub is_read: bool,
+    /// For a field of a function's composite result: the position of the call, and the entry in [`Tree::fields`].
+    pub field: Option<(usize, usize)>,
 }
 
 /// The number of an ordinality column that follows a relation's columns.

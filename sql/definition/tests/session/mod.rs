@@ -12,6 +12,7 @@ use definition::{Definition, DefinitionContext};
 use functions::context::Formats;
 use functions::{EvalContext, TypeCatalog};
 use planner::CatalogView;
+use planner::expression::Expr;
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult};
 
@@ -99,6 +100,13 @@ impl DefinitionContext for Session {
             role: self.role,
             formats: Formats::default(),
         })
+    }
+
+    /// Only casts of constants.
+    fn evaluate(&self, expr: &Expr) -> SqlResult<Option<types::Datum>> {
+        let Expr::Cast(cast) = expr else { return Ok(None) };
+        let Expr::Constant { value, .. } = &cast.operand else { return Ok(None) };
+        functions::apply_cast(self, &cast.path, value, cast.ty.modifier, cast.explicit).map(Some)
     }
 
     fn allocate_oid(&self) -> SqlResult<Oid> {

@@ -62,3 +62,13 @@ CREATE VIEW nested AS SELECT 1 = ANY ((SELECT ARRAY[1])::int[]) AS has, JSON_ARR
 SELECT pg_get_viewdef('named'), pg_get_viewdef('nested'), pg_get_viewdef('nested', true), * FROM named, nested ORDER BY n;
 CREATE VIEW keys AS SELECT y, (SELECT to_json(r)::text FROM (SELECT 1 AS y) r) FROM b FULL JOIN b AS merged USING (y) FULL JOIN b AS third USING (y) GROUP BY y;
 SELECT pg_get_viewdef('keys'), * FROM keys ORDER BY y;
+CREATE TABLE part (unused int, p int, q int);
+INSERT INTO part VALUES (0, 1, 2);
+CREATE FUNCTION parts() RETURNS SETOF part LANGUAGE sql AS 'TABLE part';
+CREATE VIEW zipped AS SELECT q, g, n FROM ROWS FROM (parts(), generate_series(7, 8)) WITH ORDINALITY z (u, p, q, g, n);
+ALTER TABLE part ADD g text, ADD h text;
+ALTER TABLE part DROP q;
+SELECT * FROM zipped;
+CREATE VIEW ranked AS SELECT p, rank() OVER () FROM part;
+CREATE VIEW topped AS SELECT p, (SELECT max(q) FROM part) FROM part;
+SELECT table_name, is_updatable FROM information_schema.views WHERE table_name IN ('ranked', 'topped') ORDER BY 1;

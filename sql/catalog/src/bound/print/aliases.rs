@@ -7,12 +7,12 @@
 use std::collections::{HashMap, HashSet};
 
 use super::Style;
-use crate::bound::tree::{FromItem, Join, ORDINALITY, Range, Select, Source, Tree};
+use crate::bound::tree::{FromItem, Join, ORDINALITY, Range, RangeColumn, Select, Source, Tree};
 use crate::{AttributeNumber, Catalog};
 
 const MAXIMUM_NAME_BYTES: usize = 63;
 
-/// The columns that a FROM item has today, with their numbers. One that a join gained after binding has number 0.
+/// The columns that a FROM item has today, with their numbers. One that a join or function gained after binding has number 0.
 type Columns = Vec<(AttributeNumber, String)>;
 
 pub(super) struct Aliases<'a> {
@@ -182,7 +182,7 @@ impl<'a> Aliases<'a> {
         let stored = range.columns.iter().map(|column| (column.number, column.name.clone()));
         let natural: Columns = match (&item.source, range.relation) {
             (Source::Join(join), _) => self.join_columns(item.range, join, reserved)?,
-            (_, 0) => stored.collect(),
+            (_, 0) => self.derived_columns(range)?,
             (_, relation) => {
                 let live = self.catalog.relation(relation)?.live_columns();
                 let live = live.map(|column| (column.number, column.name.clone()));
@@ -205,12 +205,35 @@ impl<'a> Aliases<'a> {
                 !self.is_executable && matches!(item.source, Source::Functions { .. });
             let last =
                 range.columns.last().filter(|_| omits_added).map_or(ORDINALITY, |last| last.number);
-            let listed = named.iter().filter(|column| column.0 <= last);
+            let added = named
+                .iter()
+                .rev()
+                .take_while(|column| omits_added && !(1..=last).contains(&column.0));
+            let listed = named[..named.len() - added.count()].iter();
             self.lists.insert(item.range, listed.map(|column| column.1.clone()).collect());
         }
         let known = named.iter().filter(|column| column.0 != 0);
         self.columns.extend(known.map(|(number, name)| ((item.range, *number), name.clone())));
         Some(named)
+    }
+
+    /// The columns of a range that is not a relation. The composite result of a function has the fields of today.
+    fn derived_columns(&self, range: &Range) -> Option<Columns> {
+        let call = |column: &RangeColumn| column.field.map(|(call, _)| call);
+        let field = |column: &RangeColumn| self.tree.fields.get(column.field?.1);
+        let mut columns = Columns::new();
+        for group in range.columns.chunk_by(|left, right| call(left) == call(right)) {
+            let Some(first) = field(&group[0]) else {
+                columns.extend(group.iter().map(|column| (column.number, column.name.clone())));
+                continue;
+            };
+            for (name, ..) in crate::user_values::composite_fields(self.catalog, first.composite)? {
+                let bound =
+                    group.iter().find(|column| field(column).is_some_and(|one| one.name == name));
+                columns.push((bound.map_or(0, |column| column.number), name));
+            }
+        }
+        Some(columns)
     }
 
     fn join_columns(&mut self, range: usize, join: &Join, reserved: &[String]) -> Option<Columns> {

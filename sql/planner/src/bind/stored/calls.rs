@@ -173,6 +173,7 @@ impl Builder<'_> {
 
     fn callee(&mut self, function: &'static FunctionDef) -> Callee {
         self.properties.functions.push(function);
+        self.called.push(function.kind);
         self.depends_on_extension(functions::extensions::of_function(function.oid));
         if self.context.catalog.routine(function.oid).is_some() {
             self.references.insert(Reference::Routine(function.oid));

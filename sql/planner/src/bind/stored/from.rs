@@ -23,6 +23,8 @@ pub(super) struct BuiltItem {
     substitutes: HashMap<usize, ColumnNote>,
     /// The composite type that a function returns.
     composite: Oid,
+    /// [`RangeColumn::field`] for the columns of functions.
+    fields: Vec<Option<(usize, usize)>>,
 }
 
 impl Builder<'_> {
@@ -82,6 +84,7 @@ impl Builder<'_> {
             return Err(unstorable("a FROM item with so many columns"));
         }
         let columns = note.columns.into_iter().zip(numbers);
+        let mut fields = std::mem::take(&mut built.fields).into_iter();
         let range = self.ranges.len();
         self.ranges.push(Range {
             alias: alias
@@ -91,7 +94,12 @@ impl Builder<'_> {
                 .or(implied_alias),
             relation,
             columns: columns
-                .map(|(column, number)| RangeColumn { number, name: column.name, is_read: false })
+                .map(|(column, number)| RangeColumn {
+                    number,
+                    name: column.name,
+                    is_read: false,
+                    field: fields.next().flatten(),
+                })
                 .collect(),
             aliased_columns: alias.as_ref().map_or(0, |alias| alias.columns.len()),
             reads_whole_row: false,
@@ -111,6 +119,7 @@ impl Builder<'_> {
             number: column.number,
             name: column.name.clone(),
             is_read: false,
+            field: None,
         });
         let range = self.ranges.len();
         self.ranges.push(Range {
@@ -135,7 +144,7 @@ impl Builder<'_> {
     }
 
     fn functions(&mut self, item: &ast::FromFunction, built: &mut BuiltItem) -> SqlResult<Source> {
-        let calls = self.each(&item.functions, |builder, one| {
+        let calls = self.each(item.functions.iter().enumerate(), |builder, (call, one)| {
             let value = builder.expr(&one.function)?;
             let definitions = one.column_definitions.iter().chain(&item.column_definitions);
             let definitions = builder.each(definitions, |builder, definition| {
@@ -145,9 +154,21 @@ impl Builder<'_> {
                 builder.depends_on_type(ty.oid);
                 Ok((definition.name.clone(), ty.into()))
             })?;
-            if item.functions.len() == 1 && definitions.is_empty() {
-                built.composite =
-                    functions::type_catalog::base_type(builder.context.catalog, value.ty.oid);
+            let result = functions::type_catalog::base_type(builder.context.catalog, value.ty.oid);
+            if let Some(fields) = builder.binder.composite_fields(result) {
+                built.composite = if item.functions.len() == 1 { result } else { 0 };
+                built.fields.extend(
+                    fields.iter().map(|field| Some((call, builder.field(result, &field.0)))),
+                );
+            } else {
+                let function = match &one.function {
+                    ast::Expr::Function(written) => {
+                        builder.notes.call(written.location, written.name.name())
+                    }
+                    _ => None,
+                };
+                let width = function.map_or(0, |function| function.columns.len());
+                built.fields.extend(vec![None; width.max(definitions.len()).max(1)]);
             }
             // FROM accepts only what looks like a call, so a cast stays even if it does nothing.
             let node = match value.node {
@@ -247,15 +268,10 @@ impl Builder<'_> {
         if let Some(input) = built.substitutes.get(&position).cloned() {
             return self.reference(&input.origin, &input.name, input.ty);
         }
-        let (composite, inputs) = (built.composite, built.inputs.get(position).cloned());
+        let inputs = built.inputs.get(position).cloned();
         // The inputs of USING columns were recorded with the join.
         if let Some([input]) = inputs.as_deref() {
             self.reference(&input.origin, &input.name, input.ty)?;
-        }
-        if let Some(field) =
-            self.binder.composite_fields(composite).unwrap_or_default().get(position)
-        {
-            self.read_field(composite, &field.0);
         }
         Ok(self.read_column(range, position))
     }
@@ -263,6 +279,7 @@ impl Builder<'_> {
     pub(super) fn read_column(&mut self, range: usize, position: usize) -> Node {
         let Range { relation, columns, .. } = &mut self.ranges[range];
         columns[position].is_read = true;
+        self.references.extend(columns[position].field.map(|(_, field)| Reference::Field(field)));
         let number = columns[position].number;
         if *relation != 0 && number != ORDINALITY {
             self.references.insert(Reference::Column(*relation, number));

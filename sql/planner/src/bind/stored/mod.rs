@@ -76,6 +76,8 @@ pub struct Properties {
     /// A construct may turn a NULL argument into a value.
     pub is_lax: bool,
     pub has_subqueries: bool,
+    /// The select list of the outermost query calls an aggregate, window or set-returning function.
+    pub selects_across_rows: bool,
     /// AT TIME ZONE is applied with something other than the constant UTC.
     pub converts_time_zone: bool,
     pub parameters: BTreeSet<usize>,
@@ -113,6 +115,8 @@ struct Builder<'a> {
     reads: Vec<Option<usize>>,
     fields: Vec<Field>,
     references: BTreeSet<Reference>,
+    /// The kinds of the functions that the current query has called, outside its subqueries and FROM clause.
+    called: Vec<functions::FunctionKind>,
     properties: Properties,
 }
 
@@ -309,6 +313,7 @@ impl<'a> Builder<'a> {
             ranges: Vec::new(),
             items: HashMap::new(),
             reads: Vec::new(),
+            called: Vec::new(),
             fields: Vec::new(),
             references: BTreeSet::new(),
             properties: Properties::default(),

@@ -202,8 +202,10 @@ impl Builder<'_> {
         if into.is_some() || as_of.is_some() {
             return Err(unstorable("INTO or AS OF SYSTEM TIME"));
         }
+        let outer_calls = self.called.len();
         let first_range = self.ranges.len();
         let from = self.each(from, |builder, item| builder.item(item, first_range))?;
+        self.called.truncate(outer_calls);
         let (mut targets, mut outputs) = (Vec::new(), Vec::new());
         for item in items {
             let is_star = match &item.expr {
@@ -237,6 +239,9 @@ impl Builder<'_> {
                 Ok((window.name.clone(), builder.window(&window.definition)?))
             })?,
         };
+        // The outermost query is finished last.
+        self.properties.selects_across_rows =
+            self.called.drain(outer_calls..).any(|kind| kind != functions::FunctionKind::Scalar);
         Ok((Query::new(Body::Select(Box::new(select))), outputs))
     }
 
