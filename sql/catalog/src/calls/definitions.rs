@@ -292,6 +292,7 @@ fn description(scope: &Scope<'_>, object: Oid, class: Option<&str>, part: i32) -
         "pg_type" => constraints::TYPE_CATALOG,
         "pg_proc" => constraints::PROC_CATALOG,
         "pg_operator" => constraints::OPERATOR_CATALOG,
+        "pg_collation" => crate::collations::COLLATION_CATALOG,
         "pg_cast" => constraints::CAST_CATALOG,
         "pg_trigger" => constraints::TRIGGER_CATALOG,
         "pg_extension" => constraints::EXTENSION_CATALOG,

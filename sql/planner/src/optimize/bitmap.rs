@@ -234,7 +234,9 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
     fn count(query: &EntryQuery) -> f64 {
         match query {
             EntryQuery::All | EntryQuery::Nothing => 0.0,
-            EntryQuery::Entry(_) | EntryQuery::Prefix(_) | EntryQuery::Between(..) => 1.0,
+            EntryQuery::Entry(_) | EntryQuery::Prefix(_) => 1.0,
+            // Of the length classes that a range query reads, most are empty.
+            EntryQuery::Between(..) => 0.25,
             EntryQuery::And(parts) | EntryQuery::Or(parts) => parts.iter().map(count).sum(),
         }
     }

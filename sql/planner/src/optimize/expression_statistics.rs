@@ -17,7 +17,7 @@ impl Estimator<'_> {
         let distinct = group.distinct.first()?.1.max(1.0);
         let common = |value: &types::Datum| {
             let mut known = group.most_common.iter();
-            known.find(|one| walk::same_datum(&one.values[0], value)).map(|one| one.fraction)
+            known.find(|one| super::extended::equal(&one.values[0], value)).map(|one| one.fraction)
         };
         let rest = 1.0 - group.most_common.iter().map(|one| one.fraction).sum::<f64>();
         let rare = rest / (distinct - group.most_common.len() as f64).max(1.0);

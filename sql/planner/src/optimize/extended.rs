@@ -75,7 +75,7 @@ fn is_equality(term: &Expr) -> bool {
     }
 }
 
-fn equal(left: &Datum, right: &Datum) -> bool {
+pub(super) fn equal(left: &Datum, right: &Datum) -> bool {
     same_datum(left, right)
         || same_padded(left, right)
         || order_of(left, right) == Some(Ordering::Equal)

@@ -17,6 +17,9 @@ select indexdef from pg_indexes where tablename = 'visit' order by 1;
 update visit set span = int8range(id, id + 1), name = repeat('long', 3000) where id % 20 = 0;
 delete from visit where id % 31 = 0;
 set enable_seqscan = off;
+set enable_indexscan = off;
+explain (costs off) select * from visit where span && '[1,2)';
+reset enable_indexscan;
 --! let operator = && // @> // <@ // = // -|-
 --! let range = 'empty' // '[20,21)' // '[-30,-5)' // '(,0)' // '[100,)'
 select count(*), sum(id) from visit where span @operator@ int8range @range@;
