@@ -222,7 +222,7 @@ impl Binder<'_> {
             positions.push(position);
         }
         self.writes_through(through, &row, Access::Insert, &positions);
-        Ok(Mapping { positions, defaults: row.defaults()? })
+        Ok(Mapping { positions, defaults: row.defaults(self.catalog)? })
     }
 
     /// The values in their columns' types; `None` is the default. Parts of one column are combined in its first place.

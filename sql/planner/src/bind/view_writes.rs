@@ -113,14 +113,18 @@ impl ViewRow {
             .collect()
     }
 
-    /// Outermost first, which is the order of precedence.
-    pub fn defaults(&self) -> SqlResult<ViewDefaults> {
+    /// Outermost first, which is the order of precedence. A view's column without a default has that of its domain.
+    pub fn defaults(&self, catalog: &dyn crate::CatalogView) -> SqlResult<ViewDefaults> {
         let mut defaults = Vec::new();
         for layer in self.layers.iter().rev() {
             for (place, (column, position)) in
                 layer.view.columns.iter().zip(&layer.positions).enumerate()
             {
-                if column.default.is_some() {
+                let domain = catalog.user_type_by_oid(column.type_oid);
+                let has_domain_default = domain.is_some_and(|ty| {
+                    matches!(ty.kind, catalog::UserTypeKind::Domain { default: Some(_), .. })
+                });
+                if column.default.is_some() || (has_domain_default && position.is_some()) {
                     let position = position.ok_or_else(|| {
                         computed_column(&layer.view, &column.name, ViewWrite::Insert)
                     })?;

@@ -37,3 +37,8 @@ alter view low_items set (check_option = local);
 insert into low_items values (20);
 alter view low_items reset (check_option);
 insert into low_items values (20);
+
+create domain level as int default 2;
+create table dial (n level default 5);
+create view dials as select n from dial;
+insert into dials default values returning n::int;
