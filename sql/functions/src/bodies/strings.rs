@@ -83,9 +83,13 @@ text_functions! {
 
 /// The first `count` characters, and the rest.
 fn split_after(value: &str, count: usize) -> (&str, &str) {
+    const STEP: usize = 1 << 16;
+    if count >= value.len() {
+        return (value, "");
+    }
     let mut rest = value.chars();
-    if let Some(last) = count.checked_sub(1) {
-        rest.nth(last);
+    for done in (0..count).step_by(STEP).checked() {
+        rest.nth((count - done).min(STEP) - 1);
     }
     value.split_at(value.len() - rest.as_str().len())
 }

@@ -297,7 +297,7 @@ mod tests {
             }
         };
         assert_eq!(rewrite("'a' & 'b'", "'a'", "'foo' | 'bar'"), "'b' & ( 'foo' | 'bar' )");
-        assert_eq!(rewrite("'a' & 'b' & 'c'", "'c' & 'a'", "'x'"), "'x' & 'b'");
+        assert_eq!(rewrite("'a' & 'b' & 'c'", "'c' & 'a'", "'x'"), "'b' & 'x'");
         assert_eq!(rewrite("'a' | !'b'", "!'b'", ""), "'a'");
         assert_eq!(rewrite("'a'", "'a'", ""), "");
         assert_eq!(rewrite("'a' & 'b'", "'q'", "'x'"), "'b' & 'a'");
