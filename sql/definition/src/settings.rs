@@ -59,6 +59,30 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Changes the defaults of a role or a database. What only a superuser can set, such as `log_statement`, only a
+    /// superuser can reset.
+    fn change_defaults(&self, settings: &mut Settings, setting: &SetVariable) -> SqlResult<()> {
+        let denial = |(name, value): &(String, String)| {
+            self.context
+                .check_setting(name, value)
+                .err()
+                .filter(|error| error.sqlstate() == sqlstate::INSUFFICIENT_PRIVILEGE)
+        };
+        if setting.value == SetValue::ResetAll {
+            settings.retain(|stored| denial(stored).is_some());
+            return Ok(());
+        }
+        let is_named = |name: &str| name.eq_ignore_ascii_case(&setting.name);
+        if let Some(error) = settings.iter().filter(|(name, _)| is_named(name)).find_map(denial) {
+            return Err(error);
+        }
+        change(self, settings, setting)?;
+        for (name, value) in settings.iter_mut().filter(|(name, _)| is_named(name)) {
+            *name = self.context.check_setting(name, value)?;
+        }
+        Ok(())
+    }
+
     pub fn alter_role_setting(&mut self, alter: &AlterRoleSetting) -> SqlResult<()> {
         self.tag("ALTER ROLE");
         let Some(role) = &alter.role else {
@@ -74,8 +98,7 @@ impl Run<'_> {
         if let Some(name) = &alter.database {
             return self.set_in_database(name, oid, &alter.setting);
         }
-        change(self, &mut role.settings, &alter.setting)?;
-        self.check_settings(&mut role.settings)?;
+        self.change_defaults(&mut role.settings, &alter.setting)?;
         self.put(Descriptor::Role(role));
         Ok(())
     }
@@ -90,8 +113,7 @@ impl Run<'_> {
         };
         let known = database.role_settings.iter().position(|(one, _)| *one == role);
         let mut settings = known.map_or(Vec::new(), |at| database.role_settings.remove(at).1);
-        change(self, &mut settings, setting)?;
-        self.check_settings(&mut settings)?;
+        self.change_defaults(&mut settings, setting)?;
         if !settings.is_empty() {
             database.role_settings.push((role, settings));
         }
@@ -112,8 +134,7 @@ impl Run<'_> {
             return Err(crate::privileges::must_be_owner("database", name));
         }
         let mut database = (*found).clone();
-        change(self, &mut database.settings, &alter.setting)?;
-        self.check_settings(&mut database.settings)?;
+        self.change_defaults(&mut database.settings, &alter.setting)?;
         self.put(Descriptor::Database(database));
         Ok(())
     }

@@ -51,7 +51,12 @@ reset restrict_nonsystem_relation_kind;
 -- Session user and role.
 create role effects_reader;
 create role effects_other;
+alter role effects_reader set log_statement = 'all';
 set session authorization effects_reader;
+alter role effects_reader reset log_statement;
+alter role effects_reader set lock_timeout = 5;
+alter role effects_reader reset all;
+select rolconfig from pg_roles where rolname = 'effects_reader';
 reset all;
 select session_user, current_user, current_setting('is_superuser'), current_setting('role');
 set role effects_other;
