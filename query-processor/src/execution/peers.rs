@@ -14,7 +14,7 @@ use crate::services::peers::{Replies, Request, Response, SessionFilter, Signal};
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);
 
 impl StatementEnvironment {
-    /// As [`Services::ask_cluster`], blocking until the answers arrive or the statement is interrupted.
+    /// As `Services::ask_cluster`, blocking until the answers arrive or the statement is interrupted.
     pub fn ask_cluster(&self, request: Request) -> SqlResult<Replies> {
         self.services.block_on(async {
             let mut replies = pin!(self.services.ask_cluster(request));

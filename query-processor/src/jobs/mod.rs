@@ -1,29 +1,21 @@
-//! Background jobs: auto-analyze, garbage collection and online schema changes. This file schedules the schema changes.
+//! Background jobs: online schema changes, auto-analyze and garbage collection. This file schedules the schema changes.
 //!
-//! ```text
-//!  CREATE INDEX          the session                   the node's worker
-//!                         index "building", job ──────▶ takes the job
-//!                         waits                          some hundred rows a transaction, in the order of their keys
-//!                         answers ◀───────────────────── index "valid", or gone with the reason
-//! ```
+//! An online index build has three steps:
 //!
-//! 1. The session commits the index in the state *building*. That changes the table's definition, so transactions that began
-//!    before and write the table are refused (OC001), and whoever commits later maintains the index.
-//! 2. A worker writes the entries of rows that were there, in small transactions. Each checks that none of its rows has changed
-//!    since its snapshot, so an entry is never older than its row; a row that is written all the time is taken in its turn.
-//! 3. When all rows have been passed, the index becomes *valid* and readers use it. Nobody who writes is refused for that.
+//! 1. The session commits the index as *building*, with a job record. Older writers of the table fail with OC001, and all later
+//!    ones maintain the index.
+//! 2. A worker backfills it in small transactions. Each validates that its rows are unchanged since its snapshot, so an entry is
+//!    never older than its row. For a hot row it queues like any writer.
+//! 3. The index becomes *valid*, and queries use it. This aborts no writer.
 //!
-//! Constraints are simpler: committed as *not valid* they hold for everybody who writes, so one look at a snapshot later than that is
-//! enough to call them valid.
+//! A constraint is committed as NOT VALID, which binds all writers, and then validated in one later snapshot. A change of column
+//! types or of the primary key copies the table: see `rewrite`.
 //!
-//! What gives rows another form or another order (types of columns, primary keys) copies them instead: module `rewrite`.
+//! The job record holds the worker and its progress. Every node takes over jobs that have stalled. If the first worker is still
+//! alive, both write the same entries.
 //!
-//! A job is a row of the system's own: who works at it and how far it is. Every node looks for jobs that nobody works at, and takes
-//! up where the other stopped. Two that work at the same time, because one was thought dead, write the same entries.
-//!
-//! Example with a crash: the node is killed after 400,000 of a million rows. Started again, or on another node after
-//! [`SILENCE`], a worker goes on at the row where the last transaction ended. The session that waited is gone; `sys.jobs` tells
-//! how it went.
+//! Example with a crash: the node is killed after 400,000 of a million rows. After its restart, or on another node after ten
+//! seconds, a worker resumes at the next row. The waiting session is gone; `sys.jobs` shows the result.
 
 pub mod automatic_analyze;
 mod backfill;

@@ -1,18 +1,14 @@
 //! Rewrites a table online, while other sessions write to it.
 //!
-//! ```text
-//!  rows as of τ0 ──converted──▶ new rows    writers go on; a watch notes which keys they change
-//!  changed keys ──once more───▶ new rows    as of τ1, τ2 …: fewer each time
-//!  writers wait ──the last────▶ new rows    some milliseconds
-//!  the new definition                       refused if anybody has written rows since the last look
-//! ```
+//! 1. Copy and convert the rows of a snapshot, and track the keys that change meanwhile.
+//! 2. Copy the changed keys again, until few are left.
+//! 3. Take a table lock lease, so that writers wait, and copy the last ones.
+//! 4. Commit the new definition. This fails if a row was written after step 3, so no row is lost if the lease expires.
 //!
-//! Nobody knows of the new rows before the definition names them, so they are written without any check for conflicts. That
-//! writers wait is a table lock lease, which may expire: what keeps rows from being
-//! lost is the last step's check alone.
+//! The new rows are invisible until step 4 and need no conflict checks.
 //!
-//! Example with a crash: the node is killed while it copies. Started again, it begins anew with another place for the new
-//! rows; those of the first attempt are garbage. Killed just after the last step, it finds the definition in force.
+//! Example with a crash: the node is killed during the copy. The job restarts under a new storage id, and the first copy is garbage
+//! collected. After step 4 it finds the new definition and only records its success.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

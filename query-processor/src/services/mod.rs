@@ -1,6 +1,6 @@
 //! Services that the sessions of a node share: snapshots, commits, catalogs, locks, sequences and notifications.
 //!
-//! State that must exist once per node is behind the traits of [`SharedServices`]. The local implementations are in this folder.
+//! State that must exist once per node is behind the traits of `SharedServices`. The local implementations are in this folder.
 //! A query processor process gets RPC clients instead, when it starts; no caller knows which it has.
 
 pub(crate) mod advisory;

@@ -1,22 +1,16 @@
 //! LISTEN and NOTIFY.
 //!
-//! A transaction's notifications are a row of the system's own, written by its commit. So they go through the journal
-//! like everything else: they exist if and only if the transaction committed, and every node gets them.
+//! A transaction commits its notifications as one system row, so they exist exactly if it committed, and reach every node.
 //!
 //! ```text
-//! NOTIFY ──▶ transaction ──COMMIT──▶ journal ──▶ storage of each node
-//!                                                   │ pump: rows that are new, by commit timestamp
-//!                                                   ▼
-//!                                     mailboxes of the sessions that listen ──▶ clients between transactions
+//! NOTIFY ──▶ transaction ──COMMIT──▶ journal ──▶ storage of each node ──pump──▶ mailboxes ──▶ clients, between transactions
 //! ```
 //!
-//! The pump of a node that commits alone runs after each commit with notifications and looks at the keys of these
-//! only. Where other nodes commit too, it also runs every [`POLL`] while somebody listens, and reads the rows of the
-//! last [`WINDOW`]. Either way it works up to storage's watermark, below which nothing appears any more; so sessions
-//! get notifications in the order of commits.
+//! The *pump* delivers new rows in commit order, up to the watermark. A single node runs it after each commit with notifications.
+//! In a cluster it also runs every [`POLL`] while a session listens, over the rows of the last [`WINDOW`].
 //!
-//! Rows are removed [`KEPT`] after they were written, by the pump of whichever node gets to it. A node that is cut off
-//! for longer may miss some; its sessions cannot begin transactions for as long either.
+//! Rows are deleted after [`KEPT`]. A node that is partitioned for longer may miss some; its sessions cannot begin transactions
+//! during that time either.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};

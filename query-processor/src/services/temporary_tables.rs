@@ -1,13 +1,12 @@
 //! Allocates storage ids for temporary tables.
 //!
 //! ```text
-//! table's number:  1 │ range (15 bits) │ number in the range (16 bits)
-//! SEQUENCE_TABLE:  2, range (2 bytes)  →  node (4) │ its start (8)
+//! table id:        1 │ range (15 bits) │ offset in the range (16 bits)
+//! SEQUENCE_TABLE:  2, range (2 bytes)  →  node (4) │ its incarnation (8)
 //! ```
 //!
-//! Rows of temporary tables are stored like all others, but no stored definition names their tables. Each start of a node
-//! takes a range of numbers before its first temporary table, and writes down that it has. Sessions end with their node,
-//! so that whatever is in a range of an earlier start is garbage.
+//! Temporary tables are stored like others, but the shared catalog does not list them. A node reserves a range of ids before it
+//! creates its first one. Sessions end with their node, so all rows in the range of an earlier incarnation are garbage.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

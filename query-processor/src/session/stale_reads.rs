@@ -5,7 +5,7 @@
 //!
 //! | asked for | snapshot |
 //! | --- | --- |
-//! | nothing | all that was acknowledged before, on whatever node ([`Services::fresh_snapshot`]) |
+//! | nothing | all that was acknowledged before, on whatever node (`Services::fresh_snapshot`) |
 //! | `quorate.max_staleness`, in a transaction that only reads | what storage here has, unless that is older |
 //! | `AS OF SYSTEM TIME '-5s'` | exactly then; waits if storage here is not as far |
 //!

@@ -1,12 +1,10 @@
 //! LOCK TABLE.
 //!
-//! Rows are never locked here. What LOCK TABLE asks for is had in two ways. At COMMIT: the transaction is refused
-//! (40001) if another one has since its snapshot done what the mode forbids, and so is that other one if it comes
-//! later. And before, as advice: transactions of this node that lock the same table in modes that exclude each other
-//! take turns, and whoever waited moves its snapshot behind the one it waited for, so that it need not fail at all.
+//! The mode is enforced at COMMIT: of two overlapping transactions that conflict under it, the second fails with 40001. To avoid
+//! that, a single node also queues conflicting LOCK TABLE statements, and a transaction that has waited refreshes its snapshot.
 //! From SHARE upwards the tables are also leased, so writers on all nodes wait: [`crate::transaction::table_locks`].
 //!
-//! | mode | at COMMIT | turns |
+//! | mode | at COMMIT | queue |
 //! | --- | --- | --- |
 //! | ACCESS SHARE, ROW SHARE | as a reader: no ACCESS EXCLUSIVE, if the transaction writes | none |
 //! | ROW EXCLUSIVE | as a writer: no other definition of the table | none |

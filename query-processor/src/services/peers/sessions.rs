@@ -90,7 +90,7 @@ pub(super) async fn list(
 }
 
 impl Replies {
-    /// The answers to [`Request::Sessions`], by process id.
+    /// The answers to `Request::Sessions`, by process id.
     pub fn into_sessions(self) -> Vec<SessionActivity> {
         let mut sessions = Vec::new();
         for response in self.responses {
