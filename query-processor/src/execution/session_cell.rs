@@ -290,6 +290,18 @@ impl SessionCell {
         self.inner.lock().settings.put(name, value)
     }
 
+    /// Ends a function's SET clause that began at `mark`. A SET LOCAL of the same name ends with it, and a plain SET stays.
+    pub fn restore_setting(&self, name: &str, before: Option<String>, mark: usize) {
+        let mut inner = self.inner.lock();
+        let is_same = |undo: &mut Undo| matches!(&undo.before, Assignment::Setting(other, _) if other == name);
+        let mark = mark.min(inner.undo.len());
+        let lasting = inner.undo.extract_if(mark.., is_same).filter_map(|undo| undo.lasting).last();
+        inner.settings.put(name, before);
+        if let Some(assignment) = lasting {
+            inner.set(assignment, false);
+        }
+    }
+
     /// How many setting changes this transaction has made so far.
     pub fn setting_mark(&self) -> usize {
         self.inner.lock().undo.len()

@@ -201,12 +201,13 @@ fn bound(
 pub struct Settled<'a> {
     session: &'a crate::execution::session_cell::SessionCell,
     before: Vec<(String, Option<String>)>,
+    mark: usize,
 }
 
 impl<'a> Settled<'a> {
     pub fn new(environment: &'a StatementEnvironment, routine: &Routine) -> SqlResult<Settled<'a>> {
         let session = &*environment.session;
-        let mut settled = Settled { session, before: Vec::new() };
+        let mut settled = Settled { session, before: Vec::new(), mark: session.setting_mark() };
         for (name, value) in &routine.settings {
             let superuser = environment.is_superuser()
                 || routine.security_definer
@@ -223,7 +224,7 @@ impl<'a> Settled<'a> {
 impl Drop for Settled<'_> {
     fn drop(&mut self) {
         for (name, before) in std::mem::take(&mut self.before).into_iter().rev() {
-            self.session.put_setting(&name, before);
+            self.session.restore_setting(&name, before, self.mark);
         }
     }
 }

@@ -63,3 +63,10 @@ do $$ begin
 end $$;
 select escape();
 drop role statements_guest;
+-- A function's SET clause does not outlive the call, but a plain SET in its body does.
+create function tune(local bool) returns text language sql set work_mem = '1MB' as $$ select set_config('work_mem', '2MB', $1) $$;
+select tune(true);
+show work_mem;
+select tune(false);
+show work_mem;
+reset work_mem;
