@@ -311,7 +311,7 @@ impl EvalContext for StatementEnvironment {
         let (name, value) = settings::Settings::check(name, &value, superuser)?;
         let is_mode = self.change_transaction_mode(&name, &value)?;
         self.session.set(&name, Some(value.clone()), is_local || is_mode);
-        Ok(value)
+        Ok(self.session.with_settings(|settings| settings.show(&name)).unwrap_or(value))
     }
 
     fn backend_pid(&self) -> i32 {

@@ -147,7 +147,15 @@ impl Run<'_> {
                     ..PlanOptions::default()
                 };
                 let planned =
-                    planner::plan_statement(&statement.statement, self.context, &options)?;
+                    match planner::plan_statement(&statement.statement, self.context, &options) {
+                        // The index that ON CONFLICT needs may be created after the function.
+                        Err(failure)
+                            if routine.standard_body.is_none() && lacks_arbiter(&failure) =>
+                        {
+                            return Ok(());
+                        }
+                        planned => planned?,
+                    };
                 if routine.standard_body.is_some() {
                     routine.depends_on.extend(&planned.routines);
                     let stored = planned.relations.iter().map(|used| &used.relation);
@@ -257,4 +265,10 @@ fn surroundings(routine: &Routine) -> Surroundings {
 
 fn wanted_is_one(is_row: bool, routine: &Routine) -> bool {
     !is_row || routine.outputs().count() == 1
+}
+
+/// Other invalid column references point at the reference.
+fn lacks_arbiter(failure: &SqlError) -> bool {
+    failure.sqlstate() == sqlstate::INVALID_COLUMN_REFERENCE
+        && failure.fields().location.unwrap_or(0) == 0
 }

@@ -24,3 +24,8 @@ do $$ begin create procedure invalid() immutable language sql as ''; end $$;
 create function loose() returns record language sql as 'select 1, 2.55';
 select * from loose() as (a bigint, b numeric(2,1));
 select * from loose() as (a int);
+create table tag (name text);
+create function add_tag(text) returns void language sql as 'insert into tag values ($1) on conflict (name) do nothing';
+select add_tag('a');
+create unique index on tag (name);
+select add_tag('a');
