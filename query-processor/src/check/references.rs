@@ -325,7 +325,7 @@ fn check_links(catalog: &Catalog, relation: &Relation, reporter: &mut Reporter) 
     }
 }
 
-/// Views and defaults are stored as text, and refer to objects by name. The check of a table binds its other expressions.
+/// The SQL of views and defaults must bind. The check of a table binds its other expressions.
 fn check_stored_sql(
     environment: &StatementEnvironment,
     relation: &Arc<Relation>,
