@@ -125,8 +125,12 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("CREATE CAST", "CREATE CAST (varchar AS mood) WITH INOUT AS IMPLICIT"),
             ("CREATE COLLATION", "CREATE COLLATION german (PROVIDER = icu, LOCALE = 'de')"),
             (
-                "CREATE TEXT SEARCH CONFIGURATION, DICTIONARY, …",
+                "CREATE TEXT SEARCH CONFIGURATION, DICTIONARY",
                 "CREATE TEXT SEARCH CONFIGURATION own (COPY = simple)",
+            ),
+            (
+                "ALTER TEXT SEARCH CONFIGURATION, DICTIONARY",
+                "ALTER TEXT SEARCH CONFIGURATION own ALTER MAPPING FOR word WITH german_stem",
             ),
             ("CREATE EXTENSION", "CREATE EXTENSION IF NOT EXISTS pgcrypto"),
             ("COMMENT", "COMMENT ON TABLE items IS 'what is sold'"),
