@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use catalog::pg_catalog::text_search::{self, Class};
 use planner::plan::OutputColumn;
 use syntax::ast::{self, SetItem, SetScope, SetValue, Show, TransactionMode};
 use types::{Datum, SqlError, SqlResult, sqlstate};
@@ -11,7 +12,7 @@ use crate::errors::warning;
 use crate::execution::identity;
 use crate::execution::prepared::text_column;
 use crate::session::Session;
-use crate::settings::{IDENTITY, MODES, Settings, find, table};
+use crate::settings::{IDENTITY, MODES, Settings, find, search_path, table};
 use crate::statements::transaction_control::isolation_level;
 use crate::statements::{Answer, tag};
 
@@ -76,6 +77,10 @@ impl Session {
                         self.apply_modes(&[TransactionMode::Isolation(level)])?;
                         return tag("SET");
                     }
+                    name @ "default_text_search_config" => {
+                        self.cell.set(name, Some(self.text_search_configuration(&value)?), local);
+                        return tag("SET");
+                    }
                     "transaction_read_only" => {
                         let (_, value) = Settings::check(name, &value, false)?;
                         self.apply_modes(&[TransactionMode::ReadOnly(value == "on")])?;
@@ -93,6 +98,26 @@ impl Session {
             }
         }
         tag("SET")
+    }
+
+    /// The configuration's qualified name, which a later change of `search_path` does not affect.
+    fn text_search_configuration(&self, name: &str) -> SqlResult<String> {
+        let catalog = self.current_catalog()?;
+        let (role, role_name) = self.cell.current_user();
+        let setting = self.cell.with_settings(|settings| settings.show("search_path"))?;
+        let path =
+            catalog.complete_path(&search_path::resolve(&setting, &catalog, (role, &role_name)));
+        catalog::objects::parse_name(name)
+            .and_then(|parts| text_search::find(&catalog, &path, Class::Configuration, &parts).ok())
+            .and_then(|found| text_search::name(&catalog, &[], found.oid))
+            .ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::INVALID_PARAMETER_VALUE,
+                    format!(
+                        "invalid value for parameter \"default_text_search_config\": \"{name}\""
+                    ),
+                )
+            })
     }
 
     /// `role` and `session_authorization`; whether `name` was one of them.
