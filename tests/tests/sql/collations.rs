@@ -112,11 +112,13 @@ async fn what_has_no_one_collation_is_refused_and_indexes_stay_those_of_bytes() 
         ("select * from words order by array[d]", "0A000"),
         ("select percentile_disc(0.5) within group (order by d) from words", "0A000"),
         ("create collation mine (provider = icu, locale = 'de', deterministic = false)", "0A000"),
-        ("create table lost as select d || 'x' as x from words", "0A000"),
+        ("create table lost as select d || s as x from words", "42P22"),
         ("insert into words values (100, 'x', 'o')", "23505"),
     ] {
         assert_eq!(failure(&client, query).await, code, "{query}");
     }
+    run(&client, "create table kept as select d || 'x' as x from words").await;
+    assert_eq!(rows(&client, "select min(x) from kept").await, ["ähnlichx"]);
     let plan = rows(&client, "explain select id from words where d < 'b'").await.join("\n");
     assert!(!plan.contains("words_d_idx"), "{plan}");
     run(&client, "alter table words add check (d collate \"C\" < 'ÿ' and d < 'zzz')").await;

@@ -242,7 +242,12 @@ pub(super) fn domains(builder: &mut Builder<'_>) {
             ("domain_schema", builder.schema(user_type.schema)),
             ("domain_name", text(&user_type.name)),
             ("data_type", data_type(scope, *base)),
-            ("domain_default", default.as_deref().map_or(Datum::Null, text)),
+            (
+                "domain_default",
+                default.as_deref().map_or(Datum::Null, |stored| {
+                    text(&definitions::default(scope, *base, stored))
+                }),
+            ),
             ("udt_catalog", builder.database()),
             ("udt_schema", builder.schema(udt_schema)),
             ("udt_name", udt),

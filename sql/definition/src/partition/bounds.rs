@@ -121,7 +121,7 @@ impl Run<'_> {
                 None => (String::new(), SqlType::new(0)),
             },
             IndexKey::Expression { sql, type_oid, modifier } => {
-                (sql.clone(), SqlType::with_modifier(*type_oid, *modifier))
+                (catalog::bound::key_label(sql), SqlType::with_modifier(*type_oid, *modifier))
             }
         });
         parts.collect()
