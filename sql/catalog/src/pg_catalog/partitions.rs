@@ -207,8 +207,16 @@ fn condition(scope: &Scope<'_>, parent: &Relation, bound: &Bound) -> Vec<String>
     limits::check();
     let Some(partitioning) = &parent.partitioning else { return Vec::new() };
     let types = key_types(parent);
-    let keys: Vec<String> =
-        partitioning.keys.iter().map(|part| definitions::key(scope, parent, part, false)).collect();
+    let keys: Vec<String> = partitioning
+        .keys
+        .iter()
+        .map(|part| match &part.key {
+            IndexKey::Column(_) => definitions::key(scope, parent, part, false),
+            IndexKey::Expression { sql, .. } => {
+                definitions::expression(scope, Some(parent), sql, false)
+            }
+        })
+        .collect();
     let constant = |value: &Datum, place: usize| constant_text(scope, value, types[place]);
     match bound {
         Bound::Hash { modulus, remainder } => vec![format!(
