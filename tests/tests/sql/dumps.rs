@@ -105,6 +105,7 @@ async fn what_an_object_uses_is_among_its_dependencies() {
         [
             "column a of composite type s.pair",
             "column first of view s.v",
+            "constraint t_p_check on table s.t",
             "function s.first(s.pair)"
         ]
     );
