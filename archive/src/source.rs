@@ -3,20 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::Timestamp;
 use protocol::key::{
-    FIRST_TEMPORARY_TABLE, LOCK_TABLE, NODE_TABLE, NOTIFICATION_TABLE, PREFIX_BYTES, PRIMARY_INDEX,
-    SEQUENCE_TABLE, is_temporary, prefix, table_of,
+    BACKUP_TABLE, FIRST_TEMPORARY_TABLE, LOCK_TABLE, NODE_TABLE, NOTIFICATION_TABLE, PREFIX_BYTES,
+    PRIMARY_INDEX, SEQUENCE_TABLE, is_temporary, prefix, table_of,
 };
 use protocol::paging::Page;
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
-use protocol::{TableId, Timestamp};
 use storage::Storage;
 
 use crate::error::{Error, Result};
 use crate::stream::{JournalReader, StreamPosition};
 
-/// The cluster's backup settings.
-pub const BACKUP_TABLE: TableId = TableId(10);
 /// In the sequence table, the rows that assign ranges of temporary table ids to nodes.
 const TEMPORARY_RANGE_TAG: u8 = 2;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::key::{PRIMARY_INDEX, prefix};
+use protocol::key::{BACKUP_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Write};
 use serde::de::DeserializeOwned;
@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use storage::Storage;
 use uuid::Uuid;
 
-use crate::source::BACKUP_TABLE;
 use crate::{Error, Location, Result};
 
 const DAY: Duration = Duration::from_secs(86_400);

@@ -19,7 +19,7 @@ use crate::store::{Fault, TestStore};
 const DAYS: u64 = 40;
 const HOUR_SECONDS: u64 = 3_600;
 const MAX_CLONES: usize = 3;
-/// Generous for a day's log and its snapshots, and for what one pin keeps. Without expiry a run exceeds the bound.
+/// Generous for a day's log and its snapshots, and for what one pin keeps.
 const BYTES_PER_DAY: u64 = 6_000;
 const BYTES_PER_PIN: u64 = 14_000;
 

@@ -40,6 +40,8 @@ pub const NOTIFICATION_TABLE: TableId = TableId(7);
 pub const JOB_TABLE: TableId = TableId(8);
 /// Advisory locks of a cluster, and the leases of the nodes whose sessions have them.
 pub const LOCK_TABLE: TableId = TableId(9);
+/// The cluster's backup settings. `archive/src/source.rs` lists the system tables that a backup leaves out.
+pub const BACKUP_TABLE: TableId = TableId(10);
 
 /// The prefix that starts every key of `index` of `table`.
 pub fn prefix(table: TableId, index: u16) -> [u8; PREFIX_BYTES] {
