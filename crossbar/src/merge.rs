@@ -11,7 +11,6 @@
 //! `release` takes out whatever is at or below the smallest completeness.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::sync::Arc;
 
 use protocol::adjudication::{Promise, PromiseAhead};
@@ -25,36 +24,20 @@ use protocol::{JournalId, Timestamp};
 const MAX_WAITING_PROMISES: usize = 64;
 
 /// A journal or an adjudicator has broken its contract; nothing that follows can be trusted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MergeError {
     /// An entry or promise of a journal that nobody has announced.
+    #[error("unknown journal {journal}")]
     UnknownJournal { journal: JournalId },
     /// Positions of one journal must rise.
+    #[error("journal {journal} delivered position {} after {}", position.0, last.0)]
     OutOfOrder { journal: JournalId, last: Position, position: Position },
     /// A transaction at or below a timestamp that the journal had promised or passed.
+    #[error(
+        "journal {journal} delivered a commit at {tau_commit} but was complete up to {complete}"
+    )]
     PromiseBroken { journal: JournalId, complete: Timestamp, tau_commit: Timestamp },
 }
-
-impl fmt::Display for MergeError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MergeError::UnknownJournal { journal } => {
-                write!(formatter, "unknown journal {journal}")
-            }
-            MergeError::OutOfOrder { journal, last, position } => write!(
-                formatter,
-                "journal {journal} delivered position {} after {}",
-                position.0, last.0
-            ),
-            MergeError::PromiseBroken { journal, complete, tau_commit } => write!(
-                formatter,
-                "journal {journal} delivered a commit at {tau_commit} but was complete up to {complete}"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for MergeError {}
 
 /// One journal's part of the merge.
 #[derive(Debug)]

@@ -20,7 +20,7 @@ use crate::node::{Node, Running};
 pub const PROMOTION_LAG_MAX: u64 = 1_000;
 
 /// Why a change was not made.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// This node does not have the journal.
     NoJournal { journal: u32 },
@@ -75,8 +75,6 @@ impl fmt::Display for MembershipError {
         }
     }
 }
-
-impl std::error::Error for MembershipError {}
 
 /// One node that has the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]

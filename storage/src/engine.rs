@@ -11,7 +11,6 @@ pub mod long_keys;
 pub mod memory;
 pub mod overlay;
 
-use std::fmt;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -47,35 +46,24 @@ impl Space {
 }
 
 /// Why the engine did not do it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// No room on the device: nothing was written, reads go on, try again later (53100).
+    #[error("disk full: {free_bytes} bytes free, {needed_bytes} needed")]
     Full { free_bytes: u64, needed_bytes: u64 },
     /// Somebody else has the files open.
+    #[error("storage is in use by another process")]
     Locked,
     /// The base of a clone cannot be read now: nothing was written, try again later.
+    #[error("{0}")]
     Unavailable(String),
     /// What is stored makes no sense. The process must not go on.
+    #[error("storage is corrupt: {0}")]
     Corrupt(String),
     /// The engine has failed and takes no more writes. The process must end and start again; journals hold what is lost.
+    #[error("storage engine failed: {0}")]
     Fatal(String),
 }
-
-impl fmt::Display for EngineError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            EngineError::Full { free_bytes, needed_bytes } => {
-                write!(formatter, "disk full: {free_bytes} bytes free, {needed_bytes} needed")
-            }
-            EngineError::Locked => formatter.write_str("storage is in use by another process"),
-            EngineError::Unavailable(why) => formatter.write_str(why),
-            EngineError::Corrupt(what) => write!(formatter, "storage is corrupt: {what}"),
-            EngineError::Fatal(what) => write!(formatter, "storage engine failed: {what}"),
-        }
-    }
-}
-
-impl std::error::Error for EngineError {}
 
 /// Writes that happen together or not at all. Keys and values lie one after the other in one buffer.
 #[derive(Clone, Debug, Default)]

@@ -2,18 +2,18 @@
 
 use shell::connection::ConnectError;
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     /// The options contradict each other: the user must change them.
     Options(String),
     /// No session.
-    Connect(ConnectError),
+    Connect(#[source] ConnectError),
     /// A statement outside the measured transactions failed: loading, checking, preparing.
     Statement { doing: &'static str, source: tokio_postgres::Error },
     /// The tables are not those the workload made.
     NotInitialized(String),
     /// The report cannot be written.
-    Output(std::io::Error),
+    Output(#[source] std::io::Error),
     /// A client task ended in a panic.
     Task(String),
 }
@@ -31,17 +31,6 @@ impl std::fmt::Display for BenchError {
             },
             Self::Output(source) => write!(formatter, "could not write the report: {source}"),
             Self::Task(message) => write!(formatter, "a client ended unexpectedly: {message}"),
-        }
-    }
-}
-
-impl std::error::Error for BenchError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Connect(error) => Some(error),
-            Self::Statement { source, .. } => Some(source),
-            Self::Output(source) => Some(source),
-            Self::Options(_) | Self::NotInitialized(_) | Self::Task(_) => None,
         }
     }
 }

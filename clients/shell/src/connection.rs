@@ -81,7 +81,7 @@ impl std::fmt::Debug for ConnectOptions {
 }
 
 /// Why no session was opened.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The options contradict each other or cannot be read: the user must change them.
     Options(String),
@@ -119,16 +119,6 @@ impl std::fmt::Display for ConnectError {
                     None => formatter.write_str(&explain(source)),
                 }
             }
-        }
-    }
-}
-
-impl std::error::Error for ConnectError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Unreachable { source, .. } => Some(source),
-            Self::Refused { source, .. } => Some(source),
-            Self::Options(_) | Self::Tls(_) => None,
         }
     }
 }

@@ -1,7 +1,5 @@
 //! What query processors and adjudicators say to each other, and adjudicators among themselves (`docs/commit-protocol.md`).
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::identity::{JournalId, ShardId, TransactionId};
@@ -40,31 +38,18 @@ pub struct Promise {
 }
 
 /// Why there is no promise.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum BumpError {
     /// The adjudicator does not lead its journal now, or has too much to do: ask again.
+    #[error("closed timestamp unavailable: {reason}")]
     Unavailable { reason: String },
     /// Too far in the future; a promise for it would hold up every commit until then.
+    #[error("cannot close timestamps beyond {at_most} yet")]
     TooFarAhead { at_most: Timestamp },
     /// There is no such journal.
+    #[error("no such journal")]
     UnknownJournal,
 }
-
-impl fmt::Display for BumpError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BumpError::Unavailable { reason } => {
-                write!(formatter, "closed timestamp unavailable: {reason}")
-            }
-            BumpError::TooFarAhead { at_most } => {
-                write!(formatter, "cannot close timestamps beyond {at_most} yet")
-            }
-            BumpError::UnknownJournal => formatter.write_str("no such journal"),
-        }
-    }
-}
-
-impl std::error::Error for BumpError {}
 
 /// Asks adjudicators for promises.
 ///

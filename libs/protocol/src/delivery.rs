@@ -1,6 +1,5 @@
 //! What the crossbar hands to its subscribers, and what they ask of it.
 
-use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -57,24 +56,15 @@ pub struct Delivery {
 }
 
 /// Why a subscriber did not take a delivery.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// Not all of it was applied; the same delivery is to be offered again (a full disk, for example).
+    #[error("cannot apply now: {reason}")]
     Retry { reason: String },
     /// The subscriber has failed for good; the process must not go on.
+    #[error("cannot apply: {reason}")]
     Fatal { reason: String },
 }
-
-impl fmt::Display for ApplyError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ApplyError::Retry { reason } => write!(formatter, "cannot apply now: {reason}"),
-            ApplyError::Fatal { reason } => write!(formatter, "cannot apply: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for ApplyError {}
 
 /// Takes deliveries.
 ///
@@ -85,26 +75,15 @@ pub trait DeliverySink: Send + Sync {
 }
 
 /// Why the watermark will not reach a timestamp.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReachError {
     /// Too many are waiting already: try again.
+    #[error("too many readers are waiting for the watermark")]
     Overloaded,
     /// Delivery has stopped for good.
+    #[error("delivery has stopped: {reason}")]
     Stopped { reason: String },
 }
-
-impl fmt::Display for ReachError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReachError::Overloaded => {
-                formatter.write_str("too many readers are waiting for the watermark")
-            }
-            ReachError::Stopped { reason } => write!(formatter, "delivery has stopped: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for ReachError {}
 
 /// Moves the watermark.
 pub trait Reach: Send + Sync {

@@ -1,7 +1,6 @@
 //! Reading storage as of a timestamp: the contract between query processors and storage replicas.
 
 use std::error::Error;
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,42 +10,27 @@ use crate::journal::BoxFuture;
 use crate::time::Timestamp;
 
 /// Why a read did not succeed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// Versions that this timestamp needs are collected already (54000: the transaction is too old).
+    #[error("versions before {oldest} have been garbage collected")]
     TooOld { oldest: Timestamp },
     /// The replica has not got that far.
+    #[error("replica is complete up to {watermark} only")]
     NotYet { watermark: Timestamp },
     /// The pushed-down filter failed on a row; the error is the filter's own.
+    #[error("{0}")]
     Filter(Box<dyn Error + Send + Sync>),
     /// Stored bytes make no sense. The process must not go on.
+    #[error("storage is corrupt: {0}")]
     Corrupt(String),
     /// The engine failed.
+    #[error("storage engine: {0}")]
     Engine(String),
     /// The rows are on other nodes, none of which answers (57P03).
+    #[error("no storage replica is reachable ({0}); see quorate node ls")]
     Unreachable(String),
 }
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReadError::TooOld { oldest } => {
-                write!(formatter, "versions before {oldest} have been garbage collected")
-            }
-            ReadError::NotYet { watermark } => {
-                write!(formatter, "replica is complete up to {watermark} only")
-            }
-            ReadError::Filter(error) => error.fmt(formatter),
-            ReadError::Corrupt(what) => write!(formatter, "storage is corrupt: {what}"),
-            ReadError::Engine(what) => write!(formatter, "storage engine: {what}"),
-            ReadError::Unreachable(why) => {
-                write!(formatter, "no storage replica is reachable ({why}); see quorate node ls")
-            }
-        }
-    }
-}
-
-impl Error for ReadError {}
 
 /// A row as stored.
 #[derive(Clone, Debug, PartialEq, Eq)]

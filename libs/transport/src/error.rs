@@ -4,14 +4,17 @@ use std::fmt;
 use std::path::PathBuf;
 
 /// A call's outcome when it is not an answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// It was certainly not carried out: it never left, or the peer turned it away before looking at it. Act: retry.
+    #[error("refused before it was sent: {0}")]
     Refused(Refusal),
     /// It left, and no answer came: it may have been carried out, or may yet be. Act: find out, or repeat only what
     /// may be repeated.
+    #[error("the outcome is unknown: {reason}")]
     Unknown { reason: String },
     /// The service at the peer answered that it failed.
+    #[error("{reason}")]
     Failed { reason: String },
 }
 
@@ -54,20 +57,6 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl fmt::Display for CallError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CallError::Refused(refusal) => {
-                write!(formatter, "refused before it was sent: {refusal}")
-            }
-            CallError::Unknown { reason } => write!(formatter, "the outcome is unknown: {reason}"),
-            CallError::Failed { reason } => formatter.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for CallError {}
-
 impl From<Refusal> for CallError {
     fn from(refusal: Refusal) -> CallError {
         CallError::Refused(refusal)
@@ -75,33 +64,15 @@ impl From<Refusal> for CallError {
 }
 
 /// Why a transport could not be opened or its certificates not be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Without TLS only loopback addresses are served. Act: use certificates.
+    #[error("without TLS, nodes can use only loopback addresses, not {address}")]
     NotLoopback { address: std::net::SocketAddr },
     /// The address cannot be listened on. Act: choose another, or stop who has it.
+    #[error("cannot listen on {address}: {error}")]
     Bind { address: std::net::SocketAddr, error: std::io::Error },
     /// A certificate or key cannot be used. Act: make it again.
+    #[error("{file} cannot be used: {reason}")]
     Certificate { file: PathBuf, reason: String },
 }
-
-impl fmt::Display for OpenError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OpenError::NotLoopback { address } => {
-                write!(
-                    formatter,
-                    "without TLS, nodes can use only loopback addresses, not {address}"
-                )
-            }
-            OpenError::Bind { address, error } => {
-                write!(formatter, "cannot listen on {address}: {error}")
-            }
-            OpenError::Certificate { file, reason } => {
-                write!(formatter, "{} cannot be used: {reason}", file.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for OpenError {}

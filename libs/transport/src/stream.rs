@@ -15,18 +15,11 @@ use crate::frame::Frame;
 use crate::link::Link;
 
 /// Why a stream ended early. What was sent may have arrived.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the stream ended: {reason}")]
 pub struct StreamEnded {
     pub reason: String,
 }
-
-impl std::fmt::Display for StreamEnded {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "the stream ended: {}", self.reason)
-    }
-}
-
-impl std::error::Error for StreamEnded {}
 
 /// A message, the orderly end, or the reason of an early one.
 pub(crate) type Event = Result<Option<Bytes>, StreamEnded>;

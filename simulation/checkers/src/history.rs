@@ -85,16 +85,9 @@ impl Recorder {
 }
 
 /// Why a history cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the history cannot be read: {0}")]
 pub struct Malformed(pub String);
-
-impl std::fmt::Display for Malformed {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "the history cannot be read: {}", self.0)
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 impl History {
     /// Reads the array of events of `corpus/corpus.jsonl`: `process`, `type` (`invoke`, `ok`, `fail`, `info`) and
