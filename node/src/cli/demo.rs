@@ -54,16 +54,19 @@ pub struct DemoOptions {
     empty: bool,
 }
 
-/// Rows to try things on.
+/// Journal leaders may still be moving when the sample is loaded.
+const SAMPLE_ATTEMPTS: u32 = 4;
+
+/// Sample data. The script is idempotent, because an attempt with an unknown outcome is retried.
 const SAMPLE: &str = "
-CREATE TABLE accounts (
+CREATE TABLE IF NOT EXISTS accounts (
   id bigint PRIMARY KEY, owner text NOT NULL, region text NOT NULL, balance numeric(12,2) NOT NULL CHECK (balance >= 0));
-CREATE TABLE transfers (
+CREATE TABLE IF NOT EXISTS transfers (
   id uuid PRIMARY KEY DEFAULT gen_random_uuid(), source bigint NOT NULL REFERENCES accounts,
   target bigint NOT NULL REFERENCES accounts, amount numeric(12,2) NOT NULL, made timestamptz NOT NULL DEFAULT now());
-CREATE INDEX ON accounts (region);
+CREATE INDEX IF NOT EXISTS accounts_region_idx ON accounts (region);
 INSERT INTO accounts SELECT n, 'owner ' || n, (ARRAY['eu-west', 'us-east', 'ap-south'])[n % 3 + 1], 100
-  FROM generate_series(1, 999) AS n;";
+  FROM generate_series(1, 999) AS n ON CONFLICT DO NOTHING;";
 
 /// A folder that is removed when the demo ends, unless it was asked for.
 struct Folder {
@@ -149,8 +152,12 @@ async fn show(options: &DemoOptions, nodes: &Arc<Mutex<Nodes>>) -> Result<i32, E
             quiet: true,
             ..target.clone()
         };
-        if run_shell(sample).await? != 0 {
-            return Err(Exit::failure("could not load the sample data"));
+        let mut attempts = 1;
+        while run_shell(sample.clone()).await? != 0 {
+            if attempts == SAMPLE_ATTEMPTS {
+                return Err(Exit::failure("could not load the sample data"));
+            }
+            attempts += 1;
         }
     }
     let commands = Commands(Arc::clone(nodes));
