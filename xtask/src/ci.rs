@@ -77,9 +77,15 @@ fn client_tests(binary: &Path) -> Outcome {
         step(Command::new(program).args(arguments).current_dir(root()).env("QUORATE_BIN", binary))
     };
     let clients = |parts| run(root().join("tests/run"), parts);
-    let xtask = |arguments| run(chores::target_folder().join("debug/xtask"), arguments);
+    let xtask = |arguments: &[&str]| run(chores::target_folder().join("debug/xtask"), arguments);
+    let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
     in_parallel(
-        || clients(&["psql", "catalogs", "drivers", "pgbench", "recycle"]),
+        || {
+            combine([
+                clients(&["psql", "catalogs", "drivers", "pgbench", "recycle"]),
+                xtask(&random_changes),
+            ])
+        },
         || combine([clients(&["orms"]), xtask(&["diff-postgres"])]),
     )
 }

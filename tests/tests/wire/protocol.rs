@@ -373,9 +373,14 @@ fn a_client_that_leaves_is_noticed_while_its_statement_runs() {
     let mut wire = Wire::start(&server);
     let sql = "select count(*) from generate_series(1, 1000000) a, generate_series(1, 1000000) b";
     wire.send(&frontend::query(sql));
-    poll(Duration::from_secs(30), || (cpu(&server, Duration::from_millis(300)) > 10).then_some(()))
-        .expect("the statement is at work");
+    let mut observer = Wire::start(&server);
+    let running = format!("select count(*) from pg_stat_activity where query = '{sql}'");
+    let mut wait_for = |count: &str| {
+        poll(Duration::from_secs(30), || (values(&observer.run(&running)) == [count]).then_some(()))
+    };
+    wait_for("1").expect("the statement runs");
     wire.close();
+    wait_for("0").expect("the session ends");
     poll(Duration::from_secs(30), || (cpu(&server, Duration::from_millis(500)) < 10).then_some(()))
         .expect("the statement ends when its client is gone");
 }
