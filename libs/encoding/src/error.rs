@@ -1,5 +1,5 @@
 //! What makes bytes or values unfit.
-use std::{error::Error, fmt};
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
     /// The bytes end too early.

@@ -302,7 +302,7 @@ impl Run<'_> {
             when: create
                 .when
                 .as_ref()
-                .map(|when| self.trigger_condition(&relation, when, kind & BEFORE != 0))
+                .map(|when| self.trigger_condition(relation, when, kind & BEFORE != 0))
                 .transpose()?,
             arguments: create.arguments.clone(),
             enabled: 'O',

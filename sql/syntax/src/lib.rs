@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Nothing here looks at a catalog: names stay names. The tree prints back to SQL that parses
-//! to the same tree, which is how views and stored expressions are kept.
+//! to the same tree.
 
 pub mod ast;
 mod deparse;

@@ -60,11 +60,10 @@ impl Binder<'_> {
                 binder.nested(|binder| binder.query_inner(query, keep_unknown))
             });
             binder.levels.truncate(outer);
-            let bound = bound.map(|mut bound| {
+            bound.map(|mut bound| {
                 binder.add_buffers(&mut bound.input, first_cte);
                 bound
-            });
-            bound
+            })
         })
     }
 

@@ -1,4 +1,4 @@
-//! The tree back to SQL that parses to the same tree: how views and stored expressions are kept.
+//! The tree back to SQL that parses to the same tree.
 //! Queries, expressions, types and data-changing statements have a text; for definitions the
 //! catalog keeps their parts instead.
 
