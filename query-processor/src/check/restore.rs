@@ -81,5 +81,6 @@ fn role(oid: Oid) -> Descriptor {
         default_privileges: Vec::new(),
         comment: None,
         default_privileges_elsewhere: Vec::new(),
+        requires_admin_option: true,
     })
 }

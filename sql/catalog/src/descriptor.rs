@@ -100,6 +100,8 @@ pub struct Role {
     pub comment: Option<String>,
     /// The same in other databases, by database.
     pub default_privileges_elsewhere: Vec<(Oid, Vec<DefaultPrivileges>)>,
+    /// False for roles of the first release, which did not record their creator: CREATEROLE suffices to administer them.
+    pub requires_admin_option: bool,
 }
 
 /// What is granted on objects of one kind that a role will create.

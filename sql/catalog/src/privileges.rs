@@ -71,17 +71,27 @@ pub fn can_set_role(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     is_superuser(catalog, member) || reachable_roles(catalog, member, |one| one.set).contains(&role)
 }
 
-/// Whether `member` itself was granted `role` WITH ADMIN OPTION.
+/// Whether `member` itself was granted `role` WITH ADMIN OPTION, or has CREATEROLE where that suffices.
 pub fn holds_admin_option(catalog: &Catalog, member: Oid, role: Oid) -> bool {
+    was_granted_admin(catalog, member, role) || administers_by_createrole(catalog, member, role)
+}
+
+fn was_granted_admin(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     catalog
         .role(member)
         .is_some_and(|member| member.member_of.iter().any(|one| one.role == role && one.admin))
 }
 
+fn administers_by_createrole(catalog: &Catalog, member: Oid, role: Oid) -> bool {
+    catalog.role(member).is_some_and(|member| member.create_role)
+        && catalog.role(role).is_some_and(|role| !role.requires_admin_option && !role.superuser)
+}
+
 /// Whether `member` has the ADMIN option on `role`, directly or through any membership.
 pub fn is_admin_of(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     is_superuser(catalog, member)
-        || catalog.memberships(member).into_iter().any(|one| holds_admin_option(catalog, one, role))
+        || administers_by_createrole(catalog, member, role)
+        || catalog.memberships(member).into_iter().any(|one| was_granted_admin(catalog, one, role))
 }
 
 /// Whether the role may see the activity of all roles in all databases.

@@ -34,6 +34,7 @@ fn role(oid: Oid, member_of: &[(Oid, bool)]) -> Descriptor {
         settings: Vec::new(),
         default_privileges: Vec::new(),
         default_privileges_elsewhere: Vec::new(),
+        requires_admin_option: true,
         comment: None,
     })
 }

@@ -53,6 +53,7 @@ pub const BOOTSTRAP_DATABASE: Oid = 5;
 
 /// A change to one descriptor.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "most changes are puts")]
 pub enum DescriptorChange {
     Put(Descriptor),
     Remove(Oid),
@@ -804,6 +805,7 @@ fn role(oid: Oid, name: &str, superuser: bool) -> Descriptor {
         default_privileges: Vec::new(),
         comment: None,
         default_privileges_elsewhere: Vec::new(),
+        requires_admin_option: true,
     })
 }
 

@@ -114,6 +114,7 @@ impl Run<'_> {
             settings: Vec::new(),
             default_privileges: Vec::new(),
             default_privileges_elsewhere: Vec::new(),
+            requires_admin_option: true,
             comment: None,
         };
         self.set_attributes(&mut role, &create.options, "create")?;

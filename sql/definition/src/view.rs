@@ -369,35 +369,12 @@ impl Run<'_> {
                 "REFRESH options CONCURRENTLY and WITH NO DATA cannot be used together",
             ));
         }
-        if refresh.concurrently {
-            self.require_concurrent_refresh(&relation)?;
-        }
         self.replace_rows(relation.oid)?;
         self.alter(relation.oid, |relation| relation.marks.unpopulated = !refresh.with_data)?;
         if refresh.with_data {
             self.work(Work::Populate { table: relation.oid, query });
         }
         Ok(())
-    }
-
-    fn require_concurrent_refresh(&self, view: &Relation) -> SqlResult<()> {
-        if view.marks.unpopulated {
-            return Err(unsupported(
-                "CONCURRENTLY cannot be used when the materialized view is not populated",
-            ));
-        }
-        let identifies_rows = |index: &catalog::Index| {
-            index.unique
-                && index.predicate.is_none()
-                && index.columns.iter().all(|part| matches!(part.key, catalog::IndexKey::Column(_)))
-        };
-        if view.indexes.iter().any(identifies_rows) {
-            return Ok(());
-        }
-        let name = self.qualified(view.schema, &view.name);
-        let message = format!("cannot refresh materialized view \"{name}\" concurrently");
-        let hint = "Create a unique index with no WHERE clause on one or more columns of the materialized view.";
-        Err(error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
     }
 
     /// The relation's rows are garbage; it gets an empty table.

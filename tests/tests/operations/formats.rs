@@ -3,7 +3,7 @@
 //! Checks: D1
 
 use tests::command::{self, assert_intact};
-use tests::connect::{connect, rows};
+use tests::connect::{connect, failure, rows};
 use tests::{Options, Server, golden};
 
 #[tokio::test]
@@ -27,6 +27,22 @@ async fn every_object_and_type_of_format_4_works_after_the_version_is_finalized(
     let server = golden::open("format-4-objects", Options::default());
     finalize(&server);
     works_as_in_the_release(server, &["homes-use", "objects-use"]).await;
+}
+
+#[tokio::test]
+async fn every_object_and_type_of_format_5_works() {
+    let server = golden::open("format-5-objects", Options::default());
+    works_as_in_the_release(server, &["homes-use", "objects-use", "objects-5-use"]).await;
+}
+
+#[tokio::test]
+async fn createrole_alone_administers_only_roles_of_the_first_release() {
+    let server = golden::open("format-3-objects", Options::default());
+    let client = connect(&server).await;
+    rows(&client, "create role manager createrole; create role recent; set role manager").await;
+    rows(&client, "alter role clerk connection limit 6; grant staff to recent").await;
+    assert_eq!(rows(&client, "select pg_has_role('recent', 'staff', 'member')").await, ["t"]);
+    assert_eq!(failure(&client, "alter role recent connection limit 6").await, "42501");
 }
 
 fn finalize(server: &Server) {
