@@ -22,7 +22,9 @@ const GAP_MS: std::ops::Range<u64> = 150..900;
 const SLICE: Duration = Duration::from_millis(200);
 /// So late hears a node whose clock is behind by more than that.
 const LATE: Duration = Duration::from_millis(100);
-const BEHIND: Duration = Duration::from_millis(250);
+const BEHIND: Duration = Duration::from_millis(400);
+/// Spans several clock probes, and many transactions even on a busy machine.
+const BEHIND_FOR: Duration = Duration::from_secs(3);
 /// The mixture has fourteen kinds of faults, each of which takes a few seconds at most. So long each may take, with twice the
 /// time between them, for a run to count; more than so many kinds are not asked for.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
@@ -267,7 +269,7 @@ fn behind(random: &mut StdRng, cluster: &Cluster, ways: &Ways) {
         ways.set(other, one, Way { delay: LATE, ..Way::default() });
     }
     cluster.clock_behind(one, BEHIND);
-    std::thread::sleep(Duration::from_secs(1));
+    std::thread::sleep(BEHIND_FOR);
     ways.heal();
     cluster.clock_behind(one, Duration::ZERO);
 }

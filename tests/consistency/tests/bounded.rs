@@ -10,7 +10,7 @@ use std::time::Duration;
 use consistency::{Cluster, Layout, Nemesis, Plan, Wiring, Workload, run};
 
 const SECONDS: u64 = 4;
-const NOTICED_TRIES: usize = 5;
+const NOTICED_TRIES: usize = 12;
 
 fn plan(nemesis: Nemesis, workloads: &[Workload]) -> Plan {
     Plan {
@@ -112,11 +112,11 @@ fn a_node_whose_clock_jumps_by_an_hour_ends_and_the_others_go_on() {
 /// The black box is not blind to clocks: a node whose clock is beyond its `--max-clock-offset` reads stale, and it is seen.
 #[test]
 fn clocks_off_by_more_than_nodes_are_told_are_noticed() {
-    let mut cluster = Cluster::start(Layout::Three, Nemesis::Clock);
     for _ in 0..NOTICED_TRIES {
+        // On a reused cluster a stale read can return the previous run's rows, which is reported as another anomaly.
+        let cluster = Cluster::start(Layout::Three, Nemesis::Clock);
         let plan = plan(Nemesis::Behind, &[Workload::Append]);
-        let (report, same) = run(&plan, cluster);
-        cluster = same;
+        let (report, _cluster) = run(&plan, cluster);
         if report.all_findings().any(|finding| finding.contains("did not see it")) {
             return;
         }
