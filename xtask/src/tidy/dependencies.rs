@@ -26,6 +26,8 @@ enum Layer {
     Role,
     /// Cluster-wide services on top of the roles: membership and backup.
     Cluster,
+    /// Replication between clusters, which uses membership and the commit stream of backup.
+    Replication,
     QueryProcessor,
     Client,
     Node,
@@ -41,6 +43,8 @@ enum Layer {
 fn layer(folder: &str) -> Option<Layer> {
     Some(match folder {
         "membership" | "archive" => Layer::Cluster,
+        "replication" => Layer::Replication,
+        "endpoint" | "rollout" | "console" => Layer::Client,
         "query-processor" => Layer::QueryProcessor,
         "adjudicator" | "journal" | "crossbar" | "storage" | "supervisor" | "gateway" => {
             Layer::Role
@@ -66,6 +70,7 @@ fn may_import(importer: Layer, imported: Layer) -> bool {
         Layer::Client => matches!(imported, Layer::Library | Layer::Client),
         Layer::Engine => matches!(imported, Layer::Library | Layer::Engine),
         Layer::Cluster => matches!(imported, Layer::Library | Layer::Role),
+        Layer::Replication => matches!(imported, Layer::Library | Layer::Role | Layer::Cluster),
         Layer::QueryProcessor => {
             matches!(imported, Layer::Library | Layer::Engine)
         }

@@ -29,6 +29,10 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "libs/transport/",
             // tokio's clock, which the simulator controls.
             "membership/",
+            "replication/src/service",
+            "endpoint/",
+            "rollout/",
+            "console/",
             "node/",
             "clients/",
             // How long a campaign took; the simulator itself reads no clock.

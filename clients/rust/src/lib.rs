@@ -1,0 +1,1 @@
+//! A failover-aware connection pool for Quorate.

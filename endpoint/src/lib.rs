@@ -1,0 +1,1 @@
+//! Stable writer and reader addresses, as a TCP proxy and as DNS.

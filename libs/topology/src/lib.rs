@@ -1,0 +1,78 @@
+//! The topology document: one node's view of a global database, which is a primary cluster and its standbys.
+//!
+//! Every node serves it at [`PATH`] without authentication. Fields are only ever added. A cluster without standbys is a
+//! global database of one cluster.
+//!
+//! Views can be stale, so a client that looks for the writer asks several nodes and follows the highest epoch.
+
+use serde::{Deserialize, Serialize};
+
+/// The HTTP route of the document.
+pub const PATH: &str = "/api/v1/topology";
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Topology {
+    /// The same for a primary and all its standbys: the id of the first primary.
+    pub global_id: String,
+    /// Rises with every switchover and failover. At most one cluster is primary in an epoch.
+    pub epoch: u64,
+    /// The cluster of the node that answered.
+    pub cluster_id: String,
+    /// The node that answered.
+    pub node_id: u32,
+    /// The answering node's own cluster, and the others as it last heard of them.
+    pub clusters: Vec<Cluster>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Cluster {
+    pub id: String,
+    pub role: ClusterRole,
+    /// How far a standby is behind the primary. `None` for the primary, and for a standby that is being seeded.
+    pub lag_seconds: Option<f64>,
+    /// Whether the cluster was heard from in the last few seconds. Always true for the answering node's own.
+    pub connected: bool,
+    pub nodes: Vec<Node>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClusterRole {
+    /// Accepts writes.
+    Primary,
+    /// A primary that has stopped writes for a switchover whose outcome is not yet known.
+    Switching,
+    /// Serves consistent reads.
+    Standby,
+    /// A standby that is still copying rows, and serves no SQL.
+    Seeding,
+    /// A former primary that has seen a higher epoch. It accepts no writes, and may hold commits that the primary lacks.
+    Fenced,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    pub id: u32,
+    pub region: String,
+    pub zone: String,
+    /// `None` for nodes that serve no SQL.
+    pub sql_addr: Option<String>,
+    /// The read-only SQL address, if the node has one.
+    pub reader_addr: Option<String>,
+    pub http_addr: String,
+    pub node_addr: String,
+    /// For the answering node, the same as `/readyz`. For others: reachable and not drained.
+    pub ready: bool,
+}
+
+impl Topology {
+    /// The cluster of the node that answered.
+    pub fn own_cluster(&self) -> Option<&Cluster> {
+        self.clusters.iter().find(|cluster| cluster.id == self.cluster_id)
+    }
+
+    /// The cluster that accepts writes in this view.
+    pub fn primary(&self) -> Option<&Cluster> {
+        self.clusters.iter().find(|cluster| cluster.role == ClusterRole::Primary)
+    }
+}

@@ -1,0 +1,1 @@
+//! Standby clusters: log shipping, switchover and failover.

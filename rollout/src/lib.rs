@@ -1,0 +1,1 @@
+//! Blue/green deployments and staged upgrades of clusters.
