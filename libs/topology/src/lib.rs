@@ -63,6 +63,9 @@ pub struct Node {
     pub node_addr: String,
     /// For the answering node, the same as `/readyz`. For others: reachable and not drained.
     pub ready: bool,
+    /// The node's `--tags`.
+    #[serde(default)]
+    pub tags: Vec<String>,
 }
 
 impl Topology {
