@@ -1,17 +1,19 @@
 //! The catalog as of one timestamp: immutable, shared, cheap to derive from another.
 
+mod bootstrap;
+mod encoding;
 mod stored;
 mod type_numbers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use functions::{BuiltinTypes, CastDef, TypeCatalog, TypeFacts, TypeKind};
-use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::{TableId, Timestamp};
 use types::{Oid, oid};
 
+pub use self::bootstrap::bootstrap_descriptors;
+pub use self::encoding::descriptor_key;
 use crate::collations::Collation;
 use crate::databases::DATABASE_OWNER;
 use crate::descriptor::{
@@ -19,17 +21,10 @@ use crate::descriptor::{
     UserTypeKind,
 };
 use crate::operators::{Cast, Operator};
-use crate::present_access::PresentAccess;
-
 use crate::pg_catalog::text_search::TextSearchObject;
+use crate::present_access::PresentAccess;
 use crate::row_security::RowSecurity;
 use crate::statistics::ExtendedStatistics;
-
-/// The version byte before each stored descriptor.
-const DESCRIPTOR_VERSION: u8 = 1;
-
-/// More than all fields that were ever added to a descriptor take when they are zeros.
-const ADDED_BYTES: usize = 64;
 
 /// `pg_catalog`, as PostgreSQL numbers it.
 pub const PG_CATALOG: Oid = 11;
@@ -146,101 +141,6 @@ impl Descriptor {
             Descriptor::Cast(cast) => cast.oid,
         }
     }
-
-    /// The keys in the name table that this descriptor holds: two descriptors with the same name conflict there.
-    pub fn name_keys(&self) -> Vec<Bytes> {
-        let key = name_key;
-        match self {
-            Descriptor::Database(database) => vec![key(b'd', 0, &database.name)],
-            Descriptor::Schema(schema) => vec![key(b'n', 0, &schema.name)],
-            Descriptor::Collation(collation) => vec![key(b'l', collation.schema, &collation.name)],
-            Descriptor::TextSearch(object) => vec![key(
-                b'x',
-                object.schema,
-                &format!("{}\0{}", object.name, object.class() as Oid),
-            )],
-            Descriptor::Role(role) => vec![key(b'a', 0, &role.name)],
-            Descriptor::Type(user_type) => vec![key(b't', user_type.schema, &user_type.name)],
-            Descriptor::Extension(extension) => vec![key(b'e', 0, &extension.name)],
-            Descriptor::Statistics(statistics) => {
-                vec![key(b's', statistics.schema, &statistics.name)]
-            }
-            Descriptor::Operator(operator) => {
-                let name = format!(
-                    "{}\0{}\0{}",
-                    operator.name,
-                    oid::to_stored(operator.left),
-                    oid::to_stored(operator.right)
-                );
-                vec![key(b'o', operator.schema, &name)]
-            }
-            Descriptor::Cast(cast) => vec![key(
-                b'c',
-                oid::to_stored(cast.source),
-                &oid::to_stored(cast.target).to_string(),
-            )],
-            // One for each table.
-            Descriptor::RowSecurity(security) => vec![key(b'p', security.table, "")],
-            Descriptor::Routine(routine) => {
-                let mut name = routine.name.clone();
-                for ty in routine.input_types().into_iter().map(oid::to_stored) {
-                    name.push_str(&format!("\0{ty}"));
-                }
-                vec![key(b'f', routine.schema, &name)]
-            }
-            Descriptor::Relation(relation) => {
-                let mut keys = vec![key(b'r', relation.schema, &relation.name)];
-                keys.extend(
-                    relation.indexes.iter().map(|index| key(b'r', relation.schema, &index.name)),
-                );
-                keys
-            }
-        }
-    }
-
-    pub fn encode(&self) -> Bytes {
-        let mut bytes = vec![DESCRIPTOR_VERSION];
-        let serialize = |descriptor: &Descriptor| {
-            postcard::to_stdvec(descriptor).expect("descriptors always serialize")
-        };
-        let encoded = serialize(self);
-        bytes.extend(type_numbers::swapped(self, &encoded).as_ref().map_or(encoded, serialize));
-        Bytes::from(bytes)
-    }
-
-    /// `None` unless this binary understands all of the bytes. Those of an earlier version end before the fields that were
-    /// added since: these are read from zeros.
-    pub fn decode(bytes: &[u8]) -> Option<Descriptor> {
-        let (descriptor, extra) = Descriptor::decode_prefix(bytes)?;
-        extra.iter().all(|byte| *byte == 0).then_some(descriptor)
-    }
-
-    /// The fields that this binary knows, and the bytes of those that a newer one has added.
-    fn decode_prefix(bytes: &[u8]) -> Option<(Descriptor, &[u8])> {
-        let body = bytes.strip_prefix(&[DESCRIPTOR_VERSION])?;
-        let (descriptor, extra): (Descriptor, &[u8]) = match postcard::take_from_bytes(body) {
-            Err(postcard::Error::DeserializeUnexpectedEnd) => {
-                let mut longer = body.to_vec();
-                longer.resize(body.len() + ADDED_BYTES, 0);
-                (postcard::from_bytes(&longer).ok()?, &[])
-            }
-            read => read.ok()?,
-        };
-        Some((type_numbers::swapped(&descriptor, body).unwrap_or(descriptor), extra))
-    }
-}
-
-fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
-    let prefix = prefix(NAME_TABLE, PRIMARY_INDEX);
-    [&prefix[..], &[kind], &parent.to_be_bytes(), name.as_bytes()].concat().into()
-}
-
-/// Where the descriptor of `oid` is stored, if it is shared or in `postgres`; see [`crate::databases`].
-pub fn descriptor_key(oid: Oid) -> Bytes {
-    let mut key = prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec();
-    key.push(crate::databases::OF_CLUSTER);
-    key.extend_from_slice(&(u64::from(oid) ^ (1 << 63)).to_be_bytes());
-    Bytes::from(key)
 }
 
 impl Catalog {
@@ -765,67 +665,6 @@ impl TypeCatalog for Catalog {
         let relation = self.relations.get(self.row_types.get(&type_oid)?)?;
         Some(qualified(relation.schema, &relation.name))
     }
-}
-
-/// PostgreSQL's roles that carry privileges and are granted to others; none can log in.
-const PREDEFINED_ROLES: &[(Oid, &str)] = &[
-    (DATABASE_OWNER, "pg_database_owner"),
-    (6_181, "pg_read_all_data"),
-    (6_182, "pg_write_all_data"),
-    (3_373, "pg_monitor"),
-    (3_374, "pg_read_all_settings"),
-    (3_375, "pg_read_all_stats"),
-    (3_377, "pg_stat_scan_tables"),
-    (4_200, "pg_signal_backend"),
-    (4_544, "pg_checkpoint"),
-    (4_550, "pg_use_reserved_connections"),
-    (4_569, "pg_read_server_files"),
-    (4_570, "pg_write_server_files"),
-    (4_571, "pg_execute_server_program"),
-    (6_304, "pg_create_subscription"),
-];
-
-/// A role of the bootstrap: the superuser that owns everything, or a predefined one that can do nothing by itself.
-fn role(oid: Oid, name: &str, superuser: bool) -> Descriptor {
-    Descriptor::Role(Role {
-        oid,
-        name: name.to_owned(),
-        superuser,
-        inherit: true,
-        create_role: superuser,
-        create_database: superuser,
-        login: superuser,
-        replication: superuser,
-        bypass_row_security: superuser,
-        connection_limit: -1,
-        verifier: None,
-        valid_until: None,
-        member_of: Vec::new(),
-        settings: Vec::new(),
-        default_privileges: Vec::new(),
-        comment: None,
-        default_privileges_elsewhere: Vec::new(),
-        requires_admin_option: true,
-    })
-}
-
-/// What a new cluster contains.
-pub fn bootstrap_descriptors() -> Vec<Descriptor> {
-    let mut descriptors = vec![
-        Descriptor::Database(Database {
-            oid: BOOTSTRAP_DATABASE,
-            name: "postgres".to_owned(),
-            owner: BOOTSTRAP_ROLE,
-            grants: None,
-            comment: Some("default administrative connection database".to_owned()),
-            ..Database::default()
-        }),
-        role(BOOTSTRAP_ROLE, "admin", true),
-    ];
-    descriptors.extend(crate::databases::templates().map(Descriptor::Database));
-    descriptors.extend(crate::databases::first_schemas());
-    descriptors.extend(PREDEFINED_ROLES.iter().map(|(oid, name)| role(*oid, name, false)));
-    descriptors
 }
 
 /// Whether relations of this kind have rows in storage.

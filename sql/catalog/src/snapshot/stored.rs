@@ -14,7 +14,8 @@ use protocol::key::PREFIX_BYTES;
 use protocol::storage::StoredRow;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use super::{BOOTSTRAP_DATABASE, Catalog, name_key};
+use super::encoding::name_key;
+use super::{BOOTSTRAP_DATABASE, Catalog};
 use crate::databases::{cluster_descriptors, key_in, own_rows};
 use crate::descriptor::{ConstraintKind, Descriptor, Relation};
 

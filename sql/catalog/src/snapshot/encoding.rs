@@ -1,0 +1,111 @@
+//! The stored form of a descriptor: its key, its name keys and its bytes.
+
+use bytes::Bytes;
+use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, PRIMARY_INDEX, prefix};
+use types::{Oid, oid};
+
+use super::type_numbers;
+use crate::descriptor::Descriptor;
+
+/// The version byte before each stored descriptor.
+const DESCRIPTOR_VERSION: u8 = 1;
+
+/// More than all fields that were ever added to a descriptor take when they are zeros.
+const ADDED_BYTES: usize = 64;
+
+impl Descriptor {
+    /// The keys in the name table that this descriptor holds: two descriptors with the same name conflict there.
+    pub fn name_keys(&self) -> Vec<Bytes> {
+        let key = name_key;
+        match self {
+            Descriptor::Database(database) => vec![key(b'd', 0, &database.name)],
+            Descriptor::Schema(schema) => vec![key(b'n', 0, &schema.name)],
+            Descriptor::Collation(collation) => vec![key(b'l', collation.schema, &collation.name)],
+            Descriptor::TextSearch(object) => vec![key(
+                b'x',
+                object.schema,
+                &format!("{}\0{}", object.name, object.class() as Oid),
+            )],
+            Descriptor::Role(role) => vec![key(b'a', 0, &role.name)],
+            Descriptor::Type(user_type) => vec![key(b't', user_type.schema, &user_type.name)],
+            Descriptor::Extension(extension) => vec![key(b'e', 0, &extension.name)],
+            Descriptor::Statistics(statistics) => {
+                vec![key(b's', statistics.schema, &statistics.name)]
+            }
+            Descriptor::Operator(operator) => {
+                let name = format!(
+                    "{}\0{}\0{}",
+                    operator.name,
+                    oid::to_stored(operator.left),
+                    oid::to_stored(operator.right)
+                );
+                vec![key(b'o', operator.schema, &name)]
+            }
+            Descriptor::Cast(cast) => vec![key(
+                b'c',
+                oid::to_stored(cast.source),
+                &oid::to_stored(cast.target).to_string(),
+            )],
+            // One for each table.
+            Descriptor::RowSecurity(security) => vec![key(b'p', security.table, "")],
+            Descriptor::Routine(routine) => {
+                let mut name = routine.name.clone();
+                for ty in routine.input_types().into_iter().map(oid::to_stored) {
+                    name.push_str(&format!("\0{ty}"));
+                }
+                vec![key(b'f', routine.schema, &name)]
+            }
+            Descriptor::Relation(relation) => {
+                let mut keys = vec![key(b'r', relation.schema, &relation.name)];
+                keys.extend(
+                    relation.indexes.iter().map(|index| key(b'r', relation.schema, &index.name)),
+                );
+                keys
+            }
+        }
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let mut bytes = vec![DESCRIPTOR_VERSION];
+        let serialize = |descriptor: &Descriptor| {
+            postcard::to_stdvec(descriptor).expect("descriptors always serialize")
+        };
+        let encoded = serialize(self);
+        bytes.extend(type_numbers::swapped(self, &encoded).as_ref().map_or(encoded, serialize));
+        Bytes::from(bytes)
+    }
+
+    /// `None` unless this binary understands all of the bytes. Those of an earlier version end before the fields that were
+    /// added since: these are read from zeros.
+    pub fn decode(bytes: &[u8]) -> Option<Descriptor> {
+        let (descriptor, extra) = Descriptor::decode_prefix(bytes)?;
+        extra.iter().all(|byte| *byte == 0).then_some(descriptor)
+    }
+
+    /// The fields that this binary knows, and the bytes of those that a newer one has added.
+    pub(super) fn decode_prefix(bytes: &[u8]) -> Option<(Descriptor, &[u8])> {
+        let body = bytes.strip_prefix(&[DESCRIPTOR_VERSION])?;
+        let (descriptor, extra): (Descriptor, &[u8]) = match postcard::take_from_bytes(body) {
+            Err(postcard::Error::DeserializeUnexpectedEnd) => {
+                let mut longer = body.to_vec();
+                longer.resize(body.len() + ADDED_BYTES, 0);
+                (postcard::from_bytes(&longer).ok()?, &[])
+            }
+            read => read.ok()?,
+        };
+        Some((type_numbers::swapped(&descriptor, body).unwrap_or(descriptor), extra))
+    }
+}
+
+pub(super) fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
+    let prefix = prefix(NAME_TABLE, PRIMARY_INDEX);
+    [&prefix[..], &[kind], &parent.to_be_bytes(), name.as_bytes()].concat().into()
+}
+
+/// Where the descriptor of `oid` is stored, if it is shared or in `postgres`; see [`crate::databases`].
+pub fn descriptor_key(oid: Oid) -> Bytes {
+    let mut key = prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec();
+    key.push(crate::databases::OF_CLUSTER);
+    key.extend_from_slice(&(u64::from(oid) ^ (1 << 63)).to_be_bytes());
+    Bytes::from(key)
+}
