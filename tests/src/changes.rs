@@ -111,8 +111,12 @@ impl Change {
         let began = Instant::now();
         let refusals = run(&client, self.sql).await;
         let took = began.elapsed();
-        // What follows the change belongs to it.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        // Writers must also succeed against the changed table.
+        let enough = writers.course().await.commits + WARM_COMMITS;
+        let resumed = poll_async(Duration::from_secs(60), || async {
+            (writers.course().await.commits > enough).then_some(())
+        });
+        resumed.await.expect("clients write after the change");
         let (mut model, course) = writers.stop().await;
         model.settle(&client).await;
         let mut wrong = model.check(&client).await;

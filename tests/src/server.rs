@@ -390,6 +390,14 @@ pub fn starts(server: &Server) -> Option<f64> {
     metric(server, "quorate_query_processor_starts_total")
 }
 
+/// Waits until the node's counter `name` has risen by `count`.
+pub fn wait_for_increase(server: &Server, name: &str, count: u32) {
+    let value = || metric(server, name).unwrap_or(0.0);
+    let wanted = value() + f64::from(count);
+    let risen = poll(Duration::from_secs(60), || (value() >= wanted).then_some(()));
+    assert!(risen.is_some(), "{name} stays at {}, below {wanted}", value());
+}
+
 /// The sum over all its labels.
 pub fn metric(server: &Server, name: &str) -> Option<f64> {
     let (_, text) = http_get(server.http_address(), "/metrics").ok()?;

@@ -357,18 +357,21 @@ async fn certificates_change_without_a_lost_request() {
     introduce(&[(1, &one), (2, &two)]);
     let control = to(2, Class::Control);
     ask(&one, control, b"x").await.expect("answered");
-    let stop = Arc::new(AtomicUsize::new(0));
+    let (stop, asked) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let asking = tokio::spawn({
-        let (one, stop) = (one.clone(), stop.clone());
+        let (one, stop, asked) = (one.clone(), stop.clone(), asked.clone());
         async move {
-            let mut asked = 0;
             while stop.load(Ordering::SeqCst) == 0 {
                 ask(&one, control, b"x").await.expect("never lost");
-                asked += 1;
+                asked.fetch_add(1, Ordering::SeqCst);
             }
-            asked
         }
     });
+    let more_requests = async || {
+        let enough = asked.load(Ordering::SeqCst) + 200;
+        until("more requests", || asking.is_finished() || asked.load(Ordering::SeqCst) > enough)
+            .await;
+    };
     let both = format!("{}{}", old.pem, new.pem);
     // Both authorities are trusted, then the certificates change, then the old authority goes.
     for (files, store) in [(&one_files, &store_one), (&two_files, &store_two)] {
@@ -380,14 +383,14 @@ async fn certificates_change_without_a_lost_request() {
         std::fs::write(files.path().join("ca.crt"), &both).expect("written");
         store.reload().expect("readable");
     }
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    more_requests().await;
     for (files, store) in [(&one_files, &store_one), (&two_files, &store_two)] {
         std::fs::write(files.path().join("ca.crt"), &new.pem).expect("written");
         store.reload().expect("readable");
     }
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    more_requests().await;
     stop.store(1, Ordering::SeqCst);
-    assert!(asking.await.expect("no request was lost") > 10);
+    asking.await.expect("no request was lost");
     ask(&one, to(2, Class::Reads), b"x").await.expect("a new connection");
     // Unreadable certificates change nothing.
     std::fs::write(one_files.path().join("node.key"), "nonsense").expect("written");

@@ -1,8 +1,10 @@
 //! Tables whose commits are decided in their home region.
 
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tests::connect::{connect, failure, rows, sqlstate};
+use tests::wait::poll_async;
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
@@ -56,34 +58,34 @@ async fn a_table_moves_to_another_region_while_it_is_written() {
     )
     .await;
     let mut writers = Vec::new();
-    let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let stop = std::sync::Arc::new(AtomicBool::new(false));
+    let commits = std::sync::Arc::new(AtomicU64::new(0));
     for (number, server) in servers.iter().enumerate() {
-        let (client, stop) = (connect(server).await, stop.clone());
+        let (client, stop, commits) = (connect(server).await, stop.clone(), commits.clone());
         writers.push(tokio::spawn(async move {
-            let mut written = 0_i64;
             let mut id = number;
-            while !stop.load(std::sync::atomic::Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 id = (id + 3) % 3_000;
                 let update = format!("update t set n = n + 1 where id = {}", id + 1);
                 match client.batch_execute(&update).await {
-                    Ok(()) => written += 1,
+                    Ok(()) => _ = commits.fetch_add(1, Ordering::Relaxed),
                     Err(error) => assert_eq!(sqlstate(&error), "40001"),
                 }
             }
-            written
         }));
     }
     for region in ["us", "ap"] {
         let moved = format!("alter table t set (home_region = '{region}')");
         retried(&clients[1], &moved).await;
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        let enough = commits.load(Ordering::Relaxed) + 30;
+        let resumed = || async { (commits.load(Ordering::Relaxed) > enough).then_some(()) };
+        poll_async(Duration::from_secs(60), resumed).await.expect("writes resume after the move");
     }
-    stop.store(true, std::sync::atomic::Ordering::Relaxed);
-    let mut written = 0;
+    stop.store(true, Ordering::Relaxed);
     for writer in writers {
-        written += writer.await.expect("no writer fails");
+        writer.await.expect("no writer fails");
     }
-    assert!(written > 0);
+    let written = commits.load(Ordering::Relaxed);
     for client in &clients {
         let found = rows(client, "select count(*), sum(n) from t").await;
         assert_eq!(found, [format!("3000|{written}")]);

@@ -1,6 +1,7 @@
 //! The place where clients connect that only read.
 
 use tests::connect::{connect, failure, rows};
+use tests::server::wait_for_increase;
 use tests::{Options, Server, forming};
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::{Client, Config, NoTls};
@@ -37,8 +38,8 @@ async fn who_comes_in_for_reading_cannot_write_and_drivers_know() {
         ] {
             assert_eq!(failure(&reader, sql).await, code, "{sql}");
         }
-        // Another query processor has the session by then.
-        tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;
+        // Of three moves of the two sessions, at least one is the reader's.
+        wait_for_increase(&server, "quorate_session_moves_total", 3);
     }
     assert_eq!(rows(&writer, "select a, pg_is_in_recovery() from t").await, ["1|f"]);
     let own = server.sql_address();

@@ -645,12 +645,16 @@ fn a_query_string_is_complete_when_its_commit_is() {
     let mut wire = Wire::start(&server);
     wire.run("drop table if exists done; create table done (a int primary key, b int); insert into done values (1, 0)");
     let mut other = Wire::start(&server);
+    other.run("select pg_advisory_lock(2)");
     // It is not run again, as the session keeps a lock.
-    let text = "update done set b = 1 where a = 1; select pg_sleep(2), pg_advisory_lock(1)";
+    let text = "update done set b = 1 where a = 1; select pg_advisory_lock(1), pg_advisory_lock(2)";
     wire.send(&frontend::query(text));
-    // The first statement has its snapshot as soon as it has answered; then the other transaction commits before it.
-    std::thread::sleep(Duration::from_millis(500));
+    // Once it holds the first lock, its update has run; the other transaction then commits before it.
+    let locked = "select count(*) from pg_locks where objid = 1 and locktype = 'advisory'";
+    poll(Duration::from_secs(30), || (values(&other.run(locked)) == ["1"]).then_some(()))
+        .expect("the first statement has run");
     other.run("update done set b = 2 where a = 1");
+    other.run("select pg_advisory_unlock(2)");
     let answer = wire.until_ready();
     assert_eq!((shape(&answer).as_str(), errors(&answer).as_str()), ("CTDEZ", "40001"));
     assert_eq!(state(&answer), 'I');

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tests::connect::{Tls, config, connect, connect_as, failure, rows, sqlstate};
-use tests::server::http_get;
+use tests::server::{http_get, wait_for_increase};
 use tests::wire::{PROTOCOL_3_0, Wire, frontend, values};
 use tests::{Options, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -407,7 +407,10 @@ async fn sessions_inherit_nothing() {
             .await
             .expect("set");
             drop(one);
-            tokio::time::sleep(Duration::from_millis(400)).await;
+            // Sessions follow each other both on one query processor and across a recycle.
+            if round == 1 {
+                wait_for_increase(&server, "quorate_query_processor_starts_total", 1);
+            }
         }
     }
 }

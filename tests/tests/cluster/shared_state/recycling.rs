@@ -11,9 +11,7 @@ const CLEANUPS: &str = "quorate_temporary_table_cleanups_total";
 
 /// Waits until the only session of the node has moved since this call.
 fn wait_for_move(server: &Server) {
-    let moves = || metric(server, "quorate_session_moves_total").unwrap_or(0.0);
-    let before = moves();
-    assert!(poll(TIMEOUT, || (moves() > before).then_some(())).is_some(), "the session stays");
+    tests::server::wait_for_increase(server, "quorate_session_moves_total", 1);
 }
 
 async fn state_survives(options: Options) {
