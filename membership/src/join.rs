@@ -5,8 +5,8 @@
 //! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
 //! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as *member*.
 //!
-//! With TLS the node id comes from the certificate; otherwise the member assigns it. A node that crashes in step 3 repeats
-//! the request with the same id and fetches the snapshot again.
+//! The node id comes from the certificate, if that has one; otherwise the member assigns it. A node that crashes in step 3
+//! repeats the request with the same id and fetches the snapshot again.
 
 mod messages;
 mod service;
@@ -29,6 +29,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const FOREIGN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const SNAPSHOT_ATTEMPTS: usize = 10;
 
+/// The id in the certificate of a node that asks the cluster to assign it one. No member can have it.
+pub const UNASSIGNED_NODE: u64 = 1 << 32;
+
+/// The transport settings of a node that does not belong to a cluster yet.
+pub fn transport_config(request: &JoinRequest, security: &Security) -> TransportConfig {
+    let unassigned = if matches!(security, Security::Tls(_)) { UNASSIGNED_NODE } else { 0 };
+    TransportConfig::new([0; 16], request.node.map_or(unassigned, u64::from), security.clone())
+}
+
 /// An accepted join request.
 pub struct Admission {
     identity: Identity,
@@ -45,10 +54,10 @@ pub async fn request_admission(
     sockets: Option<&Arc<dyn Sockets>>,
     mut is_cancelled: impl FnMut() -> bool,
 ) -> Result<Option<Admission>, NodeError> {
-    let config = TransportConfig::new([0; 16], request.node.unwrap_or(0).into(), security.clone());
-    let mut last_logged = String::new();
+    let config = transport_config(request, security);
+    let mut last_logged = vec![String::new(); addresses.len()];
     loop {
-        for address in addresses {
+        for (address, last_logged) in addresses.iter().zip(&mut last_logged) {
             let rejected = |reason| {
                 NodeError::DataDirectory(format!("{address} rejected the join request: {reason}"))
             };
@@ -67,9 +76,9 @@ pub async fn request_admission(
                 Err(error) if error.is_final => return Err(rejected(error.reason)),
                 Err(error) => error.reason,
             };
-            if last_logged != reason {
+            if *last_logged != reason {
                 tracing::warn!(address, reason, "not joined yet; retrying");
-                last_logged = reason;
+                *last_logged = reason;
             }
         }
         if is_cancelled() {

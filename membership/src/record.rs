@@ -64,6 +64,8 @@ pub enum Role {
     Storage,
     /// Serves SQL with the rows of the nearest nodes that have them; never votes.
     Gateway,
+    /// Stores all rows and serves SQL; never votes. Needs cluster version 2.
+    Reader,
 }
 
 impl Role {
@@ -73,16 +75,21 @@ impl Role {
             Role::Witness => "witness",
             Role::Storage => "storage",
             Role::Gateway => "gateway",
+            Role::Reader => "reader",
         }
     }
 
     pub fn serves_sql(self) -> bool {
-        matches!(self, Role::Full | Role::Gateway)
+        matches!(self, Role::Full | Role::Gateway | Role::Reader)
+    }
+
+    pub fn votes(self) -> bool {
+        matches!(self, Role::Full | Role::Witness | Role::Storage)
     }
 
     /// Only nodes that store rows are chosen as leaders.
     pub fn keeps_rows(self) -> bool {
-        matches!(self, Role::Full | Role::Storage)
+        matches!(self, Role::Full | Role::Storage | Role::Reader)
     }
 
     /// The rows that this role stores, given its `--share`.
@@ -164,7 +171,7 @@ impl NodeRecord {
 
     /// Whether it may keep, or be given, a vote.
     pub fn may_vote(&self) -> bool {
-        self.state.is_established() && self.role != Role::Gateway
+        self.state.is_established() && self.role.votes()
     }
 
     /// The rows that this node can serve.

@@ -104,7 +104,7 @@ pub async fn fetch(
 ) -> Result<(), FetchError> {
     let route = Route { node: source, class: Class::Bulk, service: SNAPSHOT_SERVICE };
     let request = match identity.role {
-        Role::Full => Bytes::new(),
+        Role::Full | Role::Reader => Bytes::new(),
         Role::Witness => Bytes::from_static(MEMBERSHIP_ONLY),
         role @ (Role::Storage | Role::Gateway) => wire::encode(&role.rows(identity.share)),
     };

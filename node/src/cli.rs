@@ -1,14 +1,17 @@
 //! The command line: subcommands, their options, and dispatch.
 
+pub mod address;
 mod admin;
 mod backup;
 mod cert;
 mod check;
 #[cfg(test)]
 mod compatibility_tests;
+pub mod config;
 mod demo;
 mod http_client;
 mod local_node;
+mod manual;
 mod restore;
 mod start_options;
 mod status;
@@ -82,6 +85,17 @@ enum Command {
     QueryProcessor(QueryProcessorOptions),
     /// Create, rotate and revoke certificates.
     Cert(cert::CertOptions),
+    /// Print a shell completion script.
+    Completions {
+        /// The shell to complete for.
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages to a directory.
+    Man {
+        /// The directory; created if missing.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
     /// Run a benchmark workload.
     Bench(Box<BenchOptions>),
     /// Run a demo cluster with fault injection on this machine.
@@ -243,8 +257,12 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             cert::run(options)?;
             Ok(ExitCode::SUCCESS)
         }
+        Command::Completions { shell } => {
+            manual::print_completions(shell).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Man { directory } => manual::write_pages(&directory).map(|()| ExitCode::SUCCESS),
         Command::Init(options) => {
-            init(&options)?;
+            init(&options).await?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Node(NodeCommand::Ls(options)) => show(options, status::Part::Nodes).await,
@@ -267,13 +285,14 @@ async fn show(options: StatusOptions, part: status::Part) -> Result<ExitCode, Ex
 }
 
 #[expect(clippy::print_stdout, reason = "the new cluster's id is this command's output")]
-fn init(options: &InitOptions) -> Result<(), Exit> {
+async fn init(options: &InitOptions) -> Result<(), Exit> {
     let config = ClusterConfig {
         adjudicators: options.adjudicators,
         home_regions: validate_home_regions(&options.home_regions)?,
         secure: !options.insecure,
     };
     let identity = data_directory::initialize(&options.data_dir, &config)?;
+    data_directory::wait_until_init_is_confirmed(&options.data_dir, &identity).await?;
     println!("cluster {}, node {}", identity.cluster_id, identity.node_id);
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use membership::identity::{ClusterConfig, FORMAT, Identity, NEWEST_FORMAT};
 use membership::record::Role;
@@ -26,6 +27,9 @@ pub const CERTIFICATES: &str = "certs";
 pub struct Running {
     pub pid: u32,
     pub sql_addr: String,
+    /// The host that local clients connect to, which differs from a wildcard or resolved `sql_addr`.
+    #[serde(default)]
+    pub sql_host: Option<String>,
     pub http_addr: String,
     pub secure: bool,
     /// The authority that signed its certificate, if it is not in the data directory.
@@ -98,6 +102,30 @@ impl DirectoryLock {
             ));
         }
         Ok(Some(identity))
+    }
+
+    /// Whether `quorate init` has run on the directory and no node has stored anything in it yet.
+    pub fn is_init_pending(&self) -> bool {
+        let is_unused = ["journal", "storage"].iter().all(|name| !self.path.join(name).exists());
+        is_unused && read_identity(&self.marker).is_ok_and(|identity| identity.joined.is_none())
+    }
+
+    /// Makes the directory new again; requires [`DirectoryLock::is_init_pending`].
+    pub fn undo_init(&self) -> Result<(), Exit> {
+        std::fs::remove_file(&self.marker).map_err(|error| from_io(&self.marker, "remove", &error))
+    }
+
+    /// Opens the directory of a node that a cluster has just admitted. The identity replaces that of a concurrent
+    /// `quorate init`, or of an ephemeral node that has left.
+    pub fn open_admitted(
+        self,
+        config: &ClusterConfig,
+        identity: Identity,
+    ) -> Result<DataDirectory, Exit> {
+        write_private(&self.marker, identity.to_json().as_bytes())?;
+        let mut directory = self.open(config, || identity)?;
+        directory.is_new = true;
+        Ok(directory)
     }
 
     /// Opens the directory; a new one becomes that of `new`.
@@ -211,6 +239,31 @@ pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit>
     }
 }
 
+/// If a node is waiting on the directory, waits until it has accepted or undone [`initialize`].
+pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> Result<(), Exit> {
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
+    let begun = std::time::Instant::now();
+    loop {
+        let is_decided =
+            is_unlocked(path) || !path.join(LOCK).exists() || path.join("storage").exists();
+        let current = read_identity(&path.join(MARKER));
+        if !current.is_ok_and(|current| current.cluster_id == identity.cluster_id) {
+            let message = "a node in the --join list already belongs to a cluster; no new cluster was created";
+            return Err(Exit::new(Code::DataDirectory, message));
+        }
+        if is_decided {
+            return Ok(());
+        }
+        if begun.elapsed() > TIMEOUT {
+            let message = "a node in the --join list does not answer, and may belong to a cluster; the \
+                           node keeps asking, and its log names the address";
+            return Err(Exit::new(Code::NotReady, message));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Durably changes the marker of a directory that this process has locked.
 pub fn update(path: &Path, change: impl FnOnce(&mut Identity)) -> Result<Identity, Exit> {
     static UPDATING: Mutex<()> = Mutex::new(());
@@ -279,24 +332,30 @@ impl Drop for DataDirectory {
 
 /// The node that runs on a data directory, as it told of itself.
 pub fn running(path: &Path) -> Option<Running> {
-    let is_unlocked = |lock: File| flock(&lock, FlockOperation::NonBlockingLockShared).is_ok();
-    if File::open(path.join(LOCK)).is_ok_and(is_unlocked) {
+    if is_unlocked(path) {
         return None;
     }
     let text = std::fs::read_to_string(path.join("running.json")).ok()?;
     serde_json::from_str(&text).ok()
 }
 
+fn is_unlocked(path: &Path) -> bool {
+    let lock = File::open(path.join(LOCK));
+    lock.is_ok_and(|lock| flock(&lock, FlockOperation::NonBlockingLockShared).is_ok())
+}
+
 fn is_empty(path: &Path) -> Result<bool, Exit> {
     let mut entries = std::fs::read_dir(path).map_err(|e| from_io(path, "read", &e))?;
-    // A lock file is what a first start leaves that failed early; certificates may be put there before it.
-    let may_be = |name: std::ffi::OsString| name == LOCK || name == CERTIFICATES;
+    // A lock file is what a first start leaves that failed early; certificates may be put there before it. A new file
+    // system has lost+found.
+    let may_be =
+        |name: std::ffi::OsString| name == LOCK || name == CERTIFICATES || name == "lost+found";
     Ok(entries.all(|entry| entry.is_ok_and(|entry| may_be(entry.file_name()))))
 }
 
 /// Fails at once if another node has the lock, but waits out the shared lock that [`running`] holds for an instant.
 fn lock_exclusively(file: &File) -> rustix::io::Result<()> {
-    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+    const TIMEOUT: Duration = Duration::from_secs(2);
     let begun = std::time::Instant::now();
     loop {
         match flock(file, FlockOperation::NonBlockingLockExclusive) {

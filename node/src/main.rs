@@ -10,8 +10,6 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 mod cli;
 mod data_directory;
 mod exit;
@@ -37,7 +35,11 @@ const _: () = assert!(
 const BLOCKING_THREADS: usize = 512;
 
 fn main() -> ExitCode {
-    let command_line = cli::CommandLine::parse();
+    let command_line = match cli::config::parse() {
+        Ok(Some(command_line)) => command_line,
+        Ok(None) => return ExitCode::SUCCESS,
+        Err(exit) => return failed(&exit),
+    };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(limits::STACK_BYTES)

@@ -3,7 +3,9 @@
 mod announcement;
 mod backup;
 pub mod disk_space;
+mod ephemeral;
 mod identity;
+mod initialization;
 mod listeners;
 mod memory;
 mod open_files;
@@ -39,7 +41,6 @@ use crate::http::check::CheckService;
 use crate::http::{self, NodeStatus, Phase, admin};
 use crate::logging;
 use crate::security::access::{self, Access};
-use crate::security::certificates;
 
 /// A node whose roles are open.
 struct Server {
@@ -90,7 +91,9 @@ impl Server {
         let listeners = Listeners::bind(&options, role).await?;
         let files = FileBudget::claim(options.max_connections, options.qp_isolation)?;
         let description = listeners.describe(&options, role, share)?;
-        let opened = stops.interrupt(identity::open_directory(&options, &description)).await;
+        let opened = stops
+            .interrupt(identity::open_directory(&options, &description, &listeners.nodes))
+            .await;
         let Some((mut directory, admission)) = opened.transpose()? else { return Ok(None) };
         let prometheus = http::install_metrics()?;
         let (transport, access) = configure_security(&options, &directory)?;
@@ -179,6 +182,7 @@ impl Server {
         self.directory.publish(&Running {
             pid: std::process::id(),
             sql_addr: self.status.sql_addr.clone(),
+            sql_host: Some(self.options.sql_addr.local_host()),
             http_addr: self.status.http_addr.clone(),
             secure: self.status.secure,
             authority: ca_file.and_then(|file| std::fs::canonicalize(file).ok()),
@@ -206,6 +210,9 @@ impl Server {
             activated = backup::activate(self) => activated?,
             () = stops.wait() => return Ok(Ended::Stopped),
         }
+        if options.ephemeral {
+            ephemeral::remove_predecessors(member, &self.description.node_addr).await;
+        }
         let mut is_announced = false;
         let ready = || {
             if !std::mem::replace(&mut is_announced, true) {
@@ -224,6 +231,10 @@ impl Server {
             Ok(Ended::AtOnce) => {}
             Ok(Ended::Stopped) => {
                 self.status.backup.finish().await;
+                if self.options.ephemeral && ephemeral::leave(&self.member).await {
+                    self.directory.mark_removed()?;
+                    announcement::announce_removal(&self.directory);
+                }
                 self.member.shutdown().await;
             }
             Err(exit) if !self.member.is_removed() => return Err(exit),
@@ -258,10 +269,7 @@ fn configure_security(
 ) -> Result<(TransportConfig, Arc<Access>), Exit> {
     let (cluster, node) = (directory.identity.cluster_id, directory.identity.node_id);
     if !options.insecure {
-        let host = options.sql_addr.ip().to_string();
-        for host in std::iter::once(&host).chain(&options.advertise_host) {
-            certificates::ensure(&certificate_folder(options), host, node)?;
-        }
+        identity::ensure_certificate(options, node.into())?;
     }
     let security = identity::security(options)?;
     let access = Arc::new(Access::open(options, &security)?);

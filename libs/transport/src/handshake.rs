@@ -79,7 +79,9 @@ impl Failure {
         match self {
             Failure::Broken(_) => false,
             Failure::Certificate(_) => true,
-            Failure::TurnedAway { code, .. } => *code != TurnedAway::Busy,
+            Failure::TurnedAway { code, .. } => {
+                !matches!(code, TurnedAway::Busy | TurnedAway::NoCluster)
+            }
         }
     }
 }
@@ -223,7 +225,7 @@ async fn greet(
 }
 
 /// Without TLS nobody proves who he is: only this machine's own processes are let in.
-fn on_loopback(stream: TcpStream) -> Result<TcpStream, String> {
+pub(crate) fn on_loopback(stream: TcpStream) -> Result<TcpStream, String> {
     match is_loopback(&stream) {
         Ok(true) => Ok(stream),
         Ok(false) => Err("without TLS, nodes can use only loopback addresses".to_owned()),

@@ -38,7 +38,7 @@ pub enum Answer {
     TurnedAway { code: TurnedAway, reason: String },
 }
 
-/// Why a peer is turned away. All but `Busy` need an operator.
+/// Why a peer is turned away. All but `Busy` and `NoCluster` need an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnedAway {
     /// No version that both know.
@@ -53,16 +53,19 @@ pub enum TurnedAway {
     Busy,
     /// It was taken out of the cluster.
     Dismissed,
+    /// This side waits to join a cluster. Older binaries cannot decode this, and try again.
+    NoCluster,
 }
 
 impl TurnedAway {
-    const ALL: [TurnedAway; 6] = [
+    const ALL: [TurnedAway; 7] = [
         TurnedAway::Version,
         TurnedAway::Cluster,
         TurnedAway::Node,
         TurnedAway::Certificate,
         TurnedAway::Busy,
         TurnedAway::Dismissed,
+        TurnedAway::NoCluster,
     ];
 
     fn to_byte(self) -> u8 {
@@ -168,6 +171,12 @@ impl Identity {
     /// The answer to a hello: a welcome with the version to speak, or why not.
     pub fn judge(&self, hello: &Hello) -> Answer {
         let away = |code, reason: String| Answer::TurnedAway { code, reason };
+        if self.cluster == [0; 16] {
+            return away(
+                TurnedAway::NoCluster,
+                "this node has not joined a cluster yet".to_owned(),
+            );
+        }
         if !hello.is_strangers() && hello.cluster != self.cluster {
             let reason = "this node belongs to another cluster".to_owned();
             return away(TurnedAway::Cluster, reason);

@@ -26,6 +26,7 @@
 
 pub mod certificates;
 pub mod config;
+pub mod discovery;
 pub mod error;
 pub mod frame;
 mod handshake;

@@ -118,6 +118,7 @@ pub async fn knock_over(
 pub async fn is_foreign(config: &TransportConfig, address: &str) -> Option<bool> {
     // Nobody has number 0: whoever is there turns this away, and says first whether the cluster is another one.
     match handshake::dial(config, None, address, 0, Class::Control).await {
+        Err(Failure::TurnedAway { code: TurnedAway::NoCluster, .. }) => None,
         Err(Failure::TurnedAway { code, .. }) => Some(code == TurnedAway::Cluster),
         _ => None,
     }

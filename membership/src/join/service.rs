@@ -15,7 +15,7 @@ use crate::cluster_version::Versions;
 use crate::identity::FORMAT;
 use crate::member::Context;
 use crate::view::{MembershipSnapshot, NODES_MAX};
-use crate::{ChangeError, Identity, NodeRecord, NodeState};
+use crate::{ChangeError, Identity, NodeRecord, NodeState, Role};
 
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -44,6 +44,10 @@ impl JoinService {
         if request.secure != identity.secure {
             let mode = if identity.secure { "without" } else { "with" };
             return Err(ChangeError::Refused(format!("the cluster's nodes run {mode} --insecure")));
+        }
+        if request.role == Role::Reader && membership.version().get() < ClusterVersion::V2 {
+            let reason = "a reader needs cluster version 2; finish the upgrade first";
+            return Err(ChangeError::Refused(reason.to_owned()));
         }
         let wanted = if identity.secure { u32::try_from(caller.node).ok() } else { request.node };
         // The new node looks up its snapshot source in the membership table.
@@ -161,9 +165,9 @@ mod tests {
     use protocol::share::Share;
 
     use super::*;
+    use crate::Locality;
     use crate::join::snapshot_sources;
     use crate::wire::encode;
-    use crate::{Locality, Role};
 
     fn request() -> JoinRequest {
         JoinRequest {

@@ -162,7 +162,7 @@ impl Startup {
     fn start_crossbar(&self) -> Result<Arc<Crossbar>, NodeError> {
         let (config, storage) = (&self.config, self.storage.clone());
         let rows: Arc<dyn DeliverySink> = match config.identity.role {
-            Role::Full | Role::Storage | Role::Gateway => storage,
+            Role::Full | Role::Storage | Role::Gateway | Role::Reader => storage,
             Role::Witness => Arc::new(WitnessSink { storage, mutation: config.hooks.mutation() }),
         };
         let subscribers: Vec<Arc<dyn DeliverySink>> =

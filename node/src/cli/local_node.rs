@@ -60,7 +60,7 @@ impl LocalNode {
             std::fs::read_to_string(path.join(crate::sql::bootstrap::PASSWORD_FILE)).ok();
         let ca_file = running.authority.unwrap_or_else(|| path.join("certs/ca.crt"));
         Ok(SqlTarget {
-            host: address.ip().to_string(),
+            host: running.sql_host.unwrap_or_else(|| address.ip().to_string()),
             port: address.port(),
             password: password.map(|text| text.trim().to_owned()).filter(|_| running.secure),
             ca_file: running.secure.then_some(ca_file),

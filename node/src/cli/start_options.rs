@@ -1,6 +1,5 @@
 //! The options of `quorate start`.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use membership::{Locality, Role};
 use units::{parse_duration, parse_size};
 
+use super::address::{self, ListenAddress};
 use crate::exit::{Code, Exit};
 use crate::sql::processors::Isolation;
 
@@ -23,40 +23,50 @@ pub struct StartOptions {
         long,
         env = "QUORATE_SQL_ADDR",
         default_value = "127.0.0.1:5432",
+        value_parser = address::listen(5432),
         value_name = "HOST:PORT",
         help_heading = "Network"
     )]
-    pub sql_addr: SocketAddr,
+    pub sql_addr: ListenAddress,
     /// Listen address for read-only SQL clients; drivers see it as a PostgreSQL standby.
-    #[arg(long, env = "QUORATE_READER_ADDR", value_name = "HOST:PORT", help_heading = "Network")]
-    pub reader_addr: Option<SocketAddr>,
+    #[arg(long, env = "QUORATE_READER_ADDR", value_parser = address::listen(5433), value_name = "HOST:PORT", help_heading = "Network")]
+    pub reader_addr: Option<ListenAddress>,
     /// Listen address for status, health checks and metrics.
     #[arg(
         long,
         env = "QUORATE_HTTP_ADDR",
         default_value = "127.0.0.1:8432",
+        value_parser = address::listen(8432),
         value_name = "HOST:PORT",
         help_heading = "Network"
     )]
-    pub http_addr: SocketAddr,
+    pub http_addr: ListenAddress,
     /// Listen address for other nodes.
     #[arg(
         long,
         env = "QUORATE_NODE_ADDR",
         default_value = "127.0.0.1:7432",
+        value_parser = address::listen(7432),
         value_name = "HOST:PORT",
         help_heading = "Network"
     )]
-    pub node_addr: SocketAddr,
+    pub node_addr: ListenAddress,
     /// Node addresses of the cluster to join. Without it, an empty data directory starts a new cluster.
     #[arg(
         long,
         env = "QUORATE_JOIN",
+        value_parser = address::peer(7432),
         value_delimiter = ',',
         value_name = "HOST:PORT,...",
         help_heading = "Cluster"
     )]
     pub join: Vec<String>,
+    /// Create the cluster once every --join address has answered that it has none. Set it on one node; it can stay set.
+    #[arg(long, env = "QUORATE_INIT", help_heading = "Cluster")]
+    pub init: bool,
+    /// Leave the cluster when stopped, and join as a new node at the next start. For readers and gateways.
+    #[arg(long, env = "QUORATE_EPHEMERAL", help_heading = "Cluster")]
+    pub ephemeral: bool,
     /// Region and zone of this node; voters are spread across them.
     #[arg(
         long,
@@ -98,6 +108,26 @@ pub struct StartOptions {
     /// Directory with ca.crt, node.crt and node.key [default: certs in the data directory, generated if missing].
     #[arg(long, env = "QUORATE_CERTS_DIR", value_name = "DIR", help_heading = "Security")]
     pub certs_dir: Option<PathBuf>,
+    /// Directory with ca.crt and ca.key. The node issues its own certificate at each start, and the cluster assigns its id.
+    #[arg(
+        long,
+        env = "QUORATE_CA_DIR",
+        conflicts_with = "certs_dir",
+        value_name = "DIR",
+        help_heading = "Security"
+    )]
+    pub ca_dir: Option<PathBuf>,
+    /// More host names for a certificate that the node issues itself, such as a load balancer's.
+    #[arg(long, env = "QUORATE_CERT_HOSTS", value_delimiter = ',', value_parser = address::host, value_name = "HOST,...", help_heading = "Security")]
+    pub cert_hosts: Vec<String>,
+    /// File with the password of role admin in a new cluster [default: a generated password].
+    #[arg(
+        long,
+        env = "QUORATE_ADMIN_PASSWORD_FILE",
+        value_name = "FILE",
+        help_heading = "Security"
+    )]
+    pub admin_password_file: Option<PathBuf>,
     /// Client authentication rules in pg_hba.conf format [default: pg_hba.conf in the data directory; without it,
     /// all clients need a password].
     #[arg(long, env = "QUORATE_HBA_FILE", value_name = "FILE", help_heading = "Security")]
@@ -180,11 +210,12 @@ pub struct StartOptions {
 }
 
 fn role_parser() -> impl TypedValueParser<Value = Role> {
-    const ROLES: [(Role, &str); 4] = [
+    const ROLES: [(Role, &str); 5] = [
         (Role::Full, "Stores all rows, votes and serves SQL"),
         (Role::Witness, "Votes, but stores no rows and serves no SQL"),
         (Role::Storage, "Stores all rows or one --share and votes, but serves no SQL"),
         (Role::Gateway, "Serves SQL from the nearest replicas; never votes"),
+        (Role::Reader, "Stores all rows and serves SQL; never votes"),
     ];
     let values = ROLES.map(|(role, help)| PossibleValue::new(role.name()).help(help));
     PossibleValuesParser::new(values).map(|name: String| {

@@ -50,7 +50,7 @@ pub fn expiry(folder: &Path) -> Option<Expiry> {
 
 /// Generates a CA and a node certificate for `host`, unless there is a certificate. One that was generated earlier is
 /// reissued if it lacks the host.
-pub fn ensure(folder: &Path, host: &str, node: u32) -> Result<(), Exit> {
+pub fn ensure(folder: &Path, host: &str, node: u64) -> Result<(), Exit> {
     let request = |mut names: Vec<String>| {
         let host = host.trim_matches(['[', ']']);
         let address = host.parse::<std::net::IpAddr>().ok();
@@ -73,11 +73,31 @@ pub fn ensure(folder: &Path, host: &str, node: u32) -> Result<(), Exit> {
         return Ok(());
     }
     std::fs::create_dir_all(folder).map_err(|error| from_io(folder, "create", &error))?;
-    let mut names = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
-    names.push(transport::node_name(u64::from(node)));
     let authority = Authority::create(OWN_DAYS)?;
     authority.write(folder, "")?;
-    authority.issue(folder, &request(names))
+    authority.issue(folder, &request(own_names(node)))
+}
+
+fn own_names(node: u64) -> Vec<String> {
+    ["localhost", "127.0.0.1", "::1", &transport::node_name(node)].map(str::to_owned).to_vec()
+}
+
+/// Replaces the certificate in `folder` with one for `node` and `hosts` from the CA in `ca_directory`.
+pub fn issue_own(
+    ca_directory: &Path,
+    folder: &Path,
+    hosts: &[String],
+    node: u64,
+) -> Result<(), Exit> {
+    let (authority, mut names) = (Authority::read(ca_directory)?, own_names(node));
+    for host in hosts {
+        let host = host.trim_matches(['[', ']']).to_owned();
+        names.extend((!names.contains(&host)).then_some(host));
+    }
+    files::make_directory(folder)?;
+    let subject = OWN_SUBJECT.to_owned();
+    authority.issue(folder, &Request { kind: Kind::Node, subject, names, days: OWN_DAYS })?;
+    revocation::copy_list(ca_directory, folder)
 }
 
 /// What the SQL listener presents: TLS 1.2 and 1.3, with ALPN `postgresql` for direct negotiation. With `authorities`

@@ -10,6 +10,8 @@ use rcgen::{
     RevokedCertParams, SanType, date_time_ymd,
 };
 use runtime::{Clock, SystemClock};
+use rustls::pki_types::PrivatePkcs1KeyDer;
+use rustls::pki_types::pem::PemObject;
 
 use crate::data_directory::write_private;
 use crate::exit::{Code, Exit, from_io};
@@ -91,6 +93,21 @@ fn date(params: &mut CertificateParams, days: u32) {
     params.not_after = epoch + now() + DAY * days;
 }
 
+/// Reads a PKCS #8 key, or an RSA key in PKCS #1 format, which Helm and cert-manager write.
+fn parse_key(pem: &str) -> Result<KeyPair, rcgen::Error> {
+    /// The start of a PrivateKeyInfo (RFC 5208): version 0, algorithm rsaEncryption.
+    const RSA: &[u8] = b"\x02\x01\x00\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
+    let Ok(key) = PrivatePkcs1KeyDer::from_pem_slice(pem.as_bytes()) else {
+        return KeyPair::from_pem(pem);
+    };
+    // Every usable RSA key needs a two-byte DER length.
+    let tagged = |tag: u8, body: &[u8]| {
+        let length = u16::try_from(body.len()).map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
+        Ok::<_, rcgen::Error>([&[tag, 0x82][..], &length.to_be_bytes(), body].concat())
+    };
+    KeyPair::try_from(tagged(0x30, &[RSA, &tagged(0x04, key.secret_pkcs1_der())?].concat())?)
+}
+
 impl Authority {
     pub fn create(days: u32) -> Result<Authority, Exit> {
         let key = KeyPair::generate().map_err(failed)?;
@@ -123,7 +140,7 @@ impl Authority {
             let shown = directory.display();
             Exit::new(Code::DataDirectory, format!("the CA in {shown} cannot be used: {error}"))
         };
-        let pair = KeyPair::from_pem(&key).map_err(|error| unusable(&error))?;
+        let pair = parse_key(&key).map_err(|error| unusable(&error))?;
         let issuer =
             Issuer::from_ca_cert_pem(&certificates, pair).map_err(|error| unusable(&error))?;
         Ok(Authority { issuer, certificates, key })

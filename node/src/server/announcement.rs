@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cli::StartOptions;
+use crate::cli::address::with_port;
 use crate::data_directory::DataDirectory;
 use crate::http::NodeStatus;
 use crate::server::certificate_folder;
@@ -19,13 +20,14 @@ pub fn announce(
     took: Duration,
 ) {
     let sql = &status.sql_addr;
-    let (host, port) = sql.rsplit_once(':').unwrap_or((sql, "5432"));
+    let port = sql.parse::<std::net::SocketAddr>().map_or(0, |address| address.port());
+    let address = with_port(&options.sql_addr.local_host(), port);
     let authority = certificate_folder(options).join("ca.crt");
     let parameters = match status.secure {
         true => format!("?sslmode=verify-full&sslrootcert={}", authority.display()),
         false => "?sslmode=disable".to_owned(),
     };
-    let url = format!("postgresql://admin@{host}:{port}/postgres{parameters}");
+    let url = format!("postgresql://admin@{address}/postgres{parameters}");
     let (backup, has_password_file) =
         (status.backup.status(), directory.file(bootstrap::PASSWORD_FILE).exists());
     if options.json || !std::io::stdout().is_terminal() {
@@ -56,7 +58,7 @@ pub fn announce(
     println!();
     match sql.is_empty() {
         true => println!("role       {} (does not serve SQL)", directory.identity.role.name()),
-        false => announce_sql(directory, status, &url, &authority),
+        false => announce_sql(directory, status, &address, &url, &authority),
     }
     println!("status     http://{}/api/v1/status", status.http_addr);
     println!("metrics    http://{}/metrics", status.http_addr);
@@ -88,13 +90,19 @@ pub fn announce(
 }
 
 #[expect(clippy::print_stdout, reason = "a part of the connection block")]
-fn announce_sql(directory: &DataDirectory, status: &NodeStatus, url: &str, authority: &Path) {
+fn announce_sql(
+    directory: &DataDirectory,
+    status: &NodeStatus,
+    address: &str,
+    url: &str,
+    authority: &Path,
+) {
     let mode = match status.secure {
         true => format!("&sslmode=verify-full&sslrootcert={}", authority.display()),
         false => "&sslmode=disable".to_owned(),
     };
     println!("sql        {url}");
-    println!("jdbc       jdbc:postgresql://{}/postgres?user=admin{mode}", status.sql_addr);
+    println!("jdbc       jdbc:postgresql://{address}/postgres?user=admin{mode}");
     println!("psql       psql '{url}'");
     println!("shell      quorate sql --data-dir {}", directory.path.display());
 }

@@ -4,15 +4,31 @@ use membership::identity::{ClusterConfig, JoinProgress};
 use membership::join::{self, Admission, JoinRequest};
 use membership::{Identity, Role};
 use protocol::share::Share;
+use tokio::net::TcpListener;
+use transport::discovery::answer_while_waiting;
 use transport::{CertificateFiles, CertificateStore, Security};
 
+use super::initialization::Initializer;
 use crate::cli::{StartOptions, validate_home_regions};
 use crate::data_directory::{self, CERTIFICATES, DataDirectory, DirectoryLock};
 use crate::exit::{Code, Exit};
 use crate::security::certificates;
+use crate::sql::bootstrap;
 
 /// The role and storage shard: from the data directory, or from the options for a new node.
 pub fn role(options: &StartOptions) -> Result<(Role, Share), Exit> {
+    let (role, share) = stored_or_requested_role(options)?;
+    let problem = if options.ephemeral && role.votes() {
+        "--ephemeral requires --role reader or --role gateway"
+    } else if options.init && role != Role::Full {
+        "--init requires --role full"
+    } else {
+        return Ok((role, share));
+    };
+    Err(Exit::new(Code::Usage, problem))
+}
+
+fn stored_or_requested_role(options: &StartOptions) -> Result<(Role, Share), Exit> {
     let usage = |message: String| Err(Exit::new(Code::Usage, message));
     if let Some((role, share)) = data_directory::role(&options.data_dir) {
         if options.role.unwrap_or(role) == role && options.share.unwrap_or(share) == share {
@@ -38,6 +54,19 @@ pub fn certificate_folder(options: &StartOptions) -> std::path::PathBuf {
     options.certs_dir.clone().unwrap_or_else(own)
 }
 
+/// Issues this node's certificate from `--ca-dir`, or generates a CA and a certificate if there is none.
+pub fn ensure_certificate(options: &StartOptions, node: u64) -> Result<(), Exit> {
+    let mut hosts = vec![options.sql_addr.local_host()];
+    let listening = [&options.http_addr].into_iter().chain(&options.reader_addr);
+    hosts.extend(listening.filter_map(|address| address.name().map(str::to_owned)));
+    hosts.extend(options.advertise_host.iter().chain(&options.cert_hosts).cloned());
+    let folder = certificate_folder(options);
+    match &options.ca_dir {
+        Some(authority) => certificates::issue_own(authority, &folder, &hosts, node),
+        None => hosts.iter().try_for_each(|host| certificates::ensure(&folder, host, node)),
+    }
+}
+
 pub fn security(options: &StartOptions) -> Result<Security, Exit> {
     if options.insecure {
         return Ok(Security::Insecure);
@@ -59,63 +88,90 @@ pub fn security(options: &StartOptions) -> Result<Security, Exit> {
 pub async fn open_directory(
     options: &StartOptions,
     request: &JoinRequest,
+    listener: &TcpListener,
 ) -> Result<(DataDirectory, Option<Admission>), Exit> {
-    let lock = DirectoryLock::take(&options.data_dir)?;
-    let known = lock.identity()?;
-    let unfinished =
-        known.as_ref().filter(|identity| identity.joined == Some(JoinProgress::Admitted));
-    if options.join.is_empty() && unfinished.is_some() {
-        return Err(Exit::new(
-            Code::Usage,
-            format!(
-                "{} has not finished joining; start it with --join",
-                options.data_dir.display()
-            ),
-        ));
-    }
-    let is_new = known.is_none();
+    let password =
+        options.admin_password_file.as_deref().map(bootstrap::read_password).transpose()?;
     let config = ClusterConfig {
         adjudicators: options.adjudicators,
         home_regions: validate_home_regions(&options.home_regions)?,
         secure: !options.insecure,
     };
-    let open = |lock: DirectoryLock| lock.open(&config, || Identity::new_cluster(&config));
-    if options.join.is_empty() || !(is_new || unfinished.is_some()) {
-        return Ok((open(lock)?, None));
+    let lock = DirectoryLock::take(&options.data_dir)?;
+    let admission = join_if_new(options, request, listener, &lock).await?;
+    let directory = match &admission {
+        Some(admission) => lock.open_admitted(&config, admission.identity().clone())?,
+        None => lock.open(&config, || Identity::new_cluster(&config))?,
+    };
+    if let Some(password) = password {
+        bootstrap::store_password(&directory, &password)?;
+    }
+    Ok((directory, admission))
+}
+
+/// Returns `None` for an existing member, and for a node that is to create the cluster.
+async fn join_if_new(
+    options: &StartOptions,
+    request: &JoinRequest,
+    listener: &TcpListener,
+    lock: &DirectoryLock,
+) -> Result<Option<Admission>, Exit> {
+    let starts_over = options.ephemeral && data_directory::has_left(&options.data_dir);
+    let known = if starts_over { None } else { lock.identity()? };
+    let is_unfinished =
+        known.as_ref().is_some_and(|one| one.joined == Some(JoinProgress::Admitted));
+    let path = options.data_dir.display();
+    if options.join.is_empty() && is_unfinished {
+        let message = format!("{path} has not finished joining; start it with --join");
+        return Err(Exit::new(Code::Usage, message));
+    }
+    let is_initialized = known.is_some() && lock.is_init_pending();
+    if options.join.is_empty() || !(known.is_none() || is_unfinished || is_initialized) {
+        return Ok(None);
+    }
+    let (security, node) = credentials(options, known.as_ref())?;
+    let request = JoinRequest { node, ..request.clone() };
+    let transport = join::transport_config(&request, &security);
+    let initializer = Initializer { options, lock, transport: &transport };
+    let may_create = known.is_none() && request.role == Role::Full;
+    let admitted = join::request_admission(&options.join, &request, &security, None, || false);
+    let admission = tokio::select! {
+        never = answer_while_waiting(transport.clone(), listener) => match never {},
+        confirmed = initializer.confirm(), if is_initialized => return confirmed.map(|()| None),
+        created = initializer.wait_for_init(), if may_create => return created.map(|()| None),
+        admission = admitted, if !is_initialized => admission?,
+    };
+    if let (Some(known), Some(admission)) = (known, &admission)
+        && let (own, other) = (known.cluster_id, admission.identity().cluster_id)
+        && own != other
+    {
+        let message =
+            format!("{path} belongs to cluster {own}, but --join points to cluster {other}");
+        return Err(Exit::new(Code::DataDirectory, message));
+    }
+    Ok(admission)
+}
+
+/// How a node that is not a member yet authenticates, and the id that it asks for.
+fn credentials(
+    options: &StartOptions,
+    known: Option<&Identity>,
+) -> Result<(Security, Option<u32>), Exit> {
+    let node = known.map(|identity| identity.node_id);
+    let is_first = known.is_some_and(|identity| identity.joined.is_none());
+    let issues_own = !options.insecure && (options.ca_dir.is_some() || is_first);
+    if issues_own {
+        ensure_certificate(options, node.map_or(join::UNASSIGNED_NODE, u64::from))?;
     }
     let security = security(options)?;
-    let mut request = request.clone();
-    request.node = match &security {
-        Security::Insecure => unfinished.map(|identity| identity.node_id),
-        Security::Tls(store) => match store.node().and_then(|node| u32::try_from(node).ok()) {
-            Some(node) => Some(node),
-            None => {
-                let message =
-                    "node.crt is not a node certificate; create one with quorate cert create-node";
-                return Err(Exit::new(Code::Usage, message));
-            }
-        },
+    let node = match &security {
+        Security::Tls(store) if !issues_own => {
+            let message =
+                "node.crt is not a node certificate; create one with quorate cert create-node";
+            let node = store.node().and_then(|node| u32::try_from(node).ok());
+            Some(node.ok_or_else(|| Exit::new(Code::Usage, message))?)
+        }
+        Security::Tls(_) | Security::Insecure => node,
     };
-    let is_initialized = || is_new && !matches!(lock.identity(), Ok(None));
-    let Some(admission) =
-        join::request_admission(&options.join, &request, &security, None, is_initialized).await?
-    else {
-        return Ok((open(lock)?, None));
-    };
-    let identity = admission.identity().clone();
-    if let Some(unfinished) =
-        unfinished.filter(|unfinished| unfinished.cluster_id != identity.cluster_id)
-    {
-        return Err(Exit::new(
-            Code::DataDirectory,
-            format!(
-                "{} belongs to cluster {}, but --join points to cluster {}",
-                options.data_dir.display(),
-                unfinished.cluster_id,
-                identity.cluster_id
-            ),
-        ));
-    }
-    let directory = lock.open(&config, || identity)?;
-    Ok((directory, Some(admission)))
+    Ok((security, node))
 }

@@ -10,6 +10,7 @@ use tokio::net::TcpListener;
 
 use super::serving::{SqlAddress, bind};
 use crate::cli::StartOptions;
+use crate::cli::address::{ListenAddress, with_port};
 use crate::exit::{Code, Exit};
 
 pub struct Listeners {
@@ -22,8 +23,8 @@ pub struct Listeners {
 impl Listeners {
     pub async fn bind(options: &StartOptions, role: Role) -> Result<Listeners, Exit> {
         if options.insecure {
-            let all = [options.sql_addr, options.http_addr, options.node_addr].into_iter();
-            for address in all.chain(options.reader_addr) {
+            let all = [&options.sql_addr, &options.http_addr, &options.node_addr].into_iter();
+            for address in all.chain(&options.reader_addr).map(|address| **address) {
                 if !address.ip().is_loopback() {
                     return Err(Exit::new(
                         Code::Usage,
@@ -33,8 +34,8 @@ impl Listeners {
             }
         }
         let endpoints = [
-            (Some(options.sql_addr), "--sql-addr", false),
-            (options.reader_addr, "--reader-addr", true),
+            (Some(*options.sql_addr), "--sql-addr", false),
+            (options.reader_addr.as_deref().copied(), "--reader-addr", true),
         ];
         let mut sql = Vec::new();
         for (address, flag, reads_only) in endpoints {
@@ -46,8 +47,8 @@ impl Listeners {
                 ));
             }
         }
-        let http = bind(options.http_addr, "--http-addr").await?;
-        Ok(Listeners { sql, http, nodes: bind(options.node_addr, "--node-addr").await? })
+        let http = bind(*options.http_addr, "--http-addr").await?;
+        Ok(Listeners { sql, http, nodes: bind(*options.node_addr, "--node-addr").await? })
     }
 
     /// How this node describes itself to the cluster.
@@ -57,15 +58,16 @@ impl Listeners {
         role: Role,
         share: Share,
     ) -> Result<JoinRequest, Exit> {
-        let sql_addr = self.sql.first().map(|(_, listener)| advertised(options, listener));
+        let sql_addr =
+            self.sql.first().map(|(_, listener)| advertised(options, &options.sql_addr, listener));
         Ok(JoinRequest {
             format: FORMAT,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             secure: !options.insecure,
             node: None,
-            node_addr: advertised(options, &self.nodes)?,
+            node_addr: advertised(options, &options.node_addr, &self.nodes)?,
             sql_addr: sql_addr.transpose()?.unwrap_or_default(),
-            http_addr: advertised(options, &self.http)?,
+            http_addr: advertised(options, &options.http_addr, &self.http)?,
             locality: options.locality.clone().unwrap_or_default(),
             role,
             tags: options.tags.clone(),
@@ -80,10 +82,14 @@ pub fn address_of(listener: &TcpListener) -> Result<SocketAddr, Exit> {
 }
 
 /// The address that others are told: the one listened on, or the same port of `--advertise-host`.
-fn advertised(options: &StartOptions, listener: &TcpListener) -> Result<String, Exit> {
+fn advertised(
+    options: &StartOptions,
+    given: &ListenAddress,
+    listener: &TcpListener,
+) -> Result<String, Exit> {
     let address = address_of(listener)?;
-    Ok(match &options.advertise_host {
-        Some(host) => format!("{host}:{}", address.port()),
+    Ok(match options.advertise_host.as_deref().or(given.name()) {
+        Some(host) => with_port(host, address.port()),
         None => address.to_string(),
     })
 }

@@ -1,5 +1,7 @@
 //! Initializes a new cluster's catalog with a generated admin password, and finishes a restore.
 
+use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 
 use query_processor::Services;
@@ -7,7 +9,7 @@ use query_processor::jobs::bootstrap::{initialize, is_initialized};
 use query_processor::jobs::restored;
 
 use crate::data_directory::{DataDirectory, write_private};
-use crate::exit::Exit;
+use crate::exit::{Code, Exit};
 use crate::origin::Origin;
 
 /// The file that keeps the generated password of role `admin`.
@@ -49,6 +51,29 @@ async fn finish_restore(
         restored::set_admin_password(services, password).await.map_err(failed)?;
     }
     origin.write(&directory.path).map(|()| password)
+}
+
+/// Reads `--admin-password-file`.
+pub fn read_password(file: &Path) -> Result<String, Exit> {
+    const MAXIMUM_BYTES: u64 = 1024;
+    let invalid = |reason: &str| {
+        Exit::new(Code::Usage, format!("--admin-password-file {}: {reason}", file.display()))
+    };
+    let mut text = String::new();
+    std::fs::File::open(file)
+        .and_then(|file| file.take(MAXIMUM_BYTES).read_to_string(&mut text))
+        .map_err(|error| invalid(&error.to_string()))?;
+    let password = text.trim_start_matches('\u{feff}').trim();
+    if password.lines().count() != 1 || text.len() as u64 == MAXIMUM_BYTES {
+        return Err(invalid("expected one line of less than 1 KiB"));
+    }
+    Ok(password.to_owned())
+}
+
+/// Keeps the password for [`ensure`] and for `quorate sql`. An existing file may be the only copy of another one, and stays.
+pub fn store_password(directory: &DataDirectory, password: &str) -> Result<(), Exit> {
+    let path = directory.file(PASSWORD_FILE);
+    if path.exists() { Ok(()) } else { write_private(&path, format!("{password}\n").as_bytes()) }
 }
 
 /// The password in the data directory, made if there is none: a first start that failed half-way keeps it.

@@ -211,6 +211,7 @@ impl Node {
                 Role::Witness => "membership: joined: witness",
                 Role::Storage => "membership: joined: storage node",
                 Role::Gateway => "membership: joined: gateway",
+                Role::Reader => "membership: joined: reader",
             });
         }
         self.is_ready.store(true, Ordering::SeqCst);

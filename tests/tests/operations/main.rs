@@ -2,11 +2,13 @@
 
 mod check;
 mod clocks;
+mod configuration;
 mod crash;
 mod definitions;
 mod disk;
 mod fake_kernel;
 mod formats;
+mod initialization;
 mod isolation;
 mod open_files;
 mod outcome_retention;

@@ -1,0 +1,137 @@
+//! Network addresses on the command line: `HOST:PORT`, where the host is a name or an IP address and the port is optional.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    #[error("expected HOST:PORT, such as db1.example.com:{0}, 0.0.0.0:{0} or [::1]:{0}")]
+    Syntax(u16),
+    #[error("could not resolve host name \"{host}\": {reason}")]
+    Unresolved { host: String, reason: String },
+}
+
+/// An address to listen on, and the host name that it was given as.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListenAddress {
+    socket: SocketAddr,
+    name: Option<String>,
+}
+
+impl ListenAddress {
+    /// `None` for an IP address and for `localhost`.
+    pub fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// The host that a client on this machine connects to, and finds in the node's certificate.
+    pub fn local_host(&self) -> String {
+        let ip = match self.socket.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            ip => ip,
+        };
+        self.name.clone().unwrap_or_else(|| ip.to_string())
+    }
+}
+
+impl std::ops::Deref for ListenAddress {
+    type Target = SocketAddr;
+
+    fn deref(&self) -> &SocketAddr {
+        &self.socket
+    }
+}
+
+/// A parser for listen addresses. A name with several addresses stands for its first IPv4 address.
+pub fn listen(default_port: u16) -> impl Fn(&str) -> Result<ListenAddress, AddressError> + Clone {
+    move |text| {
+        if let Ok(socket) = text.trim().parse() {
+            return Ok(ListenAddress { socket, name: None });
+        }
+        let (host, port) = split(text, default_port)?;
+        let unresolved = |reason| AddressError::Unresolved { host: host.to_owned(), reason };
+        let found =
+            (host, port).to_socket_addrs().map_err(|error| unresolved(error.to_string()))?;
+        let socket = found.min_by_key(SocketAddr::is_ipv6);
+        let socket = socket.ok_or_else(|| unresolved("it has no address".to_owned()))?;
+        let is_name = host.parse::<IpAddr>().is_err() && !host.eq_ignore_ascii_case("localhost");
+        Ok(ListenAddress { socket, name: is_name.then(|| host.to_owned()) })
+    }
+}
+
+/// A parser for the addresses of other nodes. Names are resolved at each connection, because they may not exist yet.
+pub fn peer(default_port: u16) -> impl Fn(&str) -> Result<String, AddressError> + Clone {
+    move |text| match text.trim() {
+        // What a trailing comma leaves.
+        "" => Ok(String::new()),
+        text if text.parse::<SocketAddr>().is_ok() => Ok(text.to_owned()),
+        text => split(text, default_port).map(|(host, port)| with_port(host, port)),
+    }
+}
+
+/// Parses a host name or an IP address without a port.
+pub fn host(text: &str) -> Result<String, &'static str> {
+    match split(text, 0) {
+        Ok((host, 0)) => Ok(host.to_owned()),
+        _ => Err("expected a host name or an IP address"),
+    }
+}
+
+/// `HOST:PORT`, with brackets around an IPv6 address.
+pub fn with_port(host: &str, port: u16) -> String {
+    match host.parse::<Ipv6Addr>() {
+        Ok(_) => format!("[{host}]:{port}"),
+        Err(_) => format!("{host}:{port}"),
+    }
+}
+
+fn split(text: &str, default_port: u16) -> Result<(&str, u16), AddressError> {
+    let (text, invalid) = (text.trim(), AddressError::Syntax(default_port));
+    let bare = text.trim_start_matches('[').trim_end_matches(']');
+    if bare.parse::<IpAddr>().is_ok() {
+        return Ok((bare, default_port));
+    }
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) => (host, port.parse().ok()),
+        None => (text, Some(default_port)),
+    };
+    // The resolver would read a lone port number as an IPv4 address.
+    let is_name = host.chars().any(char::is_alphabetic)
+        && host.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_' | '.'));
+    port.filter(|_| is_name).map(|port| (host, port)).ok_or(invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_is_a_name_or_an_address_with_an_optional_port() {
+        for (text, expected) in [
+            ("db1", "db1:7432"),
+            (" db-1.example.com:9\r", "db-1.example.com:9"),
+            ("10.0.0.1", "10.0.0.1:7432"),
+            ("::1", "[::1]:7432"),
+            ("[::1]", "[::1]:7432"),
+            ("[::1]:9", "[::1]:9"),
+        ] {
+            assert_eq!(peer(7432)(text).as_deref(), Ok(expected));
+        }
+        for text in ["7432", ":7432", "db1:", "db1:99999", "http://db1:1", "a b:1", "1.2.3:4"] {
+            assert_eq!(peer(7432)(text), Err(AddressError::Syntax(7432)), "{text}");
+        }
+    }
+
+    #[test]
+    fn local_clients_reach_a_wildcard_listener_through_loopback() {
+        for (text, socket, host) in [
+            ("localhost:9", "127.0.0.1:9", "127.0.0.1"),
+            ("0.0.0.0", "0.0.0.0:5432", "127.0.0.1"),
+            ("[::]:9", "[::]:9", "::1"),
+        ] {
+            let address = listen(5432)(text).expect("valid");
+            assert_eq!((&*address.to_string(), &*address.local_host()), (socket, host));
+            assert_eq!(address.name(), None);
+        }
+    }
+}

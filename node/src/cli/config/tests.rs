@@ -1,0 +1,123 @@
+//! Configuration files as people write them. Variables are tested on the binary, in `tests/tests/operations`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::*;
+use crate::cli::{self, StartOptions};
+
+/// Parses `quorate ARGUMENTS --config FILE`. The file's directory is written as `DIR` in the result.
+fn run(contents: &[u8], arguments: &[&str]) -> Result<(CommandLine, String), String> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("quorate.toml");
+    std::fs::write(&file, contents).expect("writable");
+    let words = ["quorate"].iter().chain(arguments).chain(&["--config"]).map(OsString::from);
+    let arguments: Vec<_> = words.chain([file.into()]).collect();
+    let shorten = |text: String| text.replace(&*directory.path().to_string_lossy(), "DIR");
+    let root = command();
+    let settings = settings_from_file(&root, &arguments).map_err(|one| shorten(one.to_string()))?;
+    let matches = root.clone().try_get_matches_from(with_settings(arguments, &settings));
+    let matches = matches.map_err(|error| error.to_string())?;
+    let (command, own) = selected(&root, &matches);
+    let described = shorten(describe(command, own, &settings));
+    Ok((CommandLine::from_arg_matches(&matches).expect("derived"), described))
+}
+
+fn start(contents: &[u8], flags: &[&str]) -> StartOptions {
+    match run(contents, &[&["start"], flags].concat()).expect("valid").0.command {
+        cli::Command::Start(options) => *options,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_extended_command_line_is_consistent() {
+    command().debug_assert();
+}
+
+#[test]
+fn values_take_their_natural_toml_types_and_flags_override_them() {
+    let file = br#"
+        data_dir = "/srv/quorate"
+        sql-addr = "localhost:6000"
+        join = ["db1", "db2:9"]
+        tags = "a,b"
+        insecure = true
+        json = "off"
+        cache = "1.5GiB"
+        row-cache = 1_024
+        archive-retention = "35d"
+        qp-max-age = 1.5
+        [locality]
+        region = "eu"
+        zone = 1
+    "#;
+    let options = start(file, &[]);
+    assert_eq!(options.data_dir, Path::new("/srv/quorate"));
+    assert_eq!(options.sql_addr.to_string(), "127.0.0.1:6000");
+    assert_eq!((options.join.join(" "), options.tags.len()), ("db1:7432 db2:9".to_owned(), 2));
+    assert_eq!((options.insecure, options.json), (true, false));
+    assert_eq!((options.cache, options.row_cache), (3 << 29, 1024));
+    assert_eq!(options.backup.archive_retention, Some(Duration::from_secs(35 * 86_400)));
+    assert_eq!(options.qp_max_age, Duration::from_millis(1500));
+    assert_eq!(options.locality.expect("set").to_string(), "region=eu,zone=1");
+    let options = start(file, &["--join", "db3", "--cache=1k"]);
+    assert_eq!((options.join, options.cache), (vec!["db3:7432".to_owned()], 1024));
+}
+
+#[test]
+fn byte_order_marks_and_line_endings_do_not_matter() {
+    let text = "\u{feff}# caf\u{e9}\r\ncache = '2k'\r\n";
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for contents in [text.as_bytes(), text.replace('\n', "").as_bytes(), &utf16] {
+        assert_eq!(start(contents, &[]).cache, 2048);
+    }
+}
+
+#[test]
+fn an_error_names_its_line_and_the_fix() {
+    for (contents, expected) in [
+        ("sql-adr = 'a'", "unknown key \"sql-adr\"; the nearest valid key is \"sql-addr\""),
+        ("QUORATE_CACHE = 1", "the nearest valid key is \"cache\""),
+        ("max_conections = 1", "the nearest valid key is \"max-connections\""),
+        ("[network]", "unknown table [network]"),
+        ("[localty]", "the nearest valid key is \"locality\""),
+        ("cache = 1.5GiB", "sizes and durations need quotes"),
+        ("cache = 'big'", "invalid value for \"cache\": expected a size"),
+        ("cache = [1]", "not an array"),
+        ("data-dir = { a = 1 }", "not a table"),
+        ("data-dir = ''", "a value is required"),
+        ("insecure = 2", "expected true, false"),
+        ("qp-isolation = 'vm'", "expected one of thread, process"),
+        ("row_cache = 2", "\"row_cache\" is already set on line 2"),
+    ] {
+        let contents = format!("\u{feff}# first\r\nrow-cache = 1\r\n{contents}\r\n");
+        let error = run(contents.as_bytes(), &["start"]).expect_err(&contents);
+        assert!(error.starts_with("DIR/quorate.toml, line 3: "), "{error}");
+        assert!(error.contains(expected), "{error}");
+    }
+    assert!(run(&vec![b' '; 2 << 20], &["start"]).expect_err("large").contains("1 MiB"));
+}
+
+#[test]
+fn other_commands_take_only_the_keys_that_mean_the_same_to_them() {
+    let file = b"data-dir = 'data'\ninsecure = true\nhttp-addr = '0.0.0.0'\n[sql]\nuser = 'ann'";
+    let described = |arguments: &[&str]| run(file, arguments).expect("valid").1;
+    let data_dir = "data-dir = \"DIR/data\"  # file, line 1";
+    for arguments in [&["node", "drain", "1"][..], &["status"], &["restore", "--archive", "a"]] {
+        assert!(described(arguments).contains(data_dir), "{arguments:?}");
+    }
+    assert!(described(&["init"]).contains("insecure = true"));
+    assert!(!described(&["status"]).contains("http-addr"));
+    let sql = described(&["sql"]);
+    assert!(sql.contains("insecure = false") && sql.contains("user = \"ann\""), "{sql}");
+    assert!(!described(&["sql", "--host", "db1"]).contains("data-dir"));
+}
+
+#[test]
+fn the_printed_configuration_is_a_valid_file() {
+    let flags = ["start", "--join", "a,b", "--insecure", "--data-dir", "/a \"b\""];
+    let printed = run(b"", &flags).expect("valid").1;
+    let options = start(printed.as_bytes(), &[]);
+    assert_eq!(format!("{options:?}"), format!("{:?}", start(b"", &flags[1..])));
+}

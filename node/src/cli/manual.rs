@@ -1,0 +1,23 @@
+//! `quorate completions` and `quorate man`: generated from the definition of the command line.
+
+use std::io::Write;
+use std::path::Path;
+
+use clap_complete::Shell;
+
+use super::config;
+use crate::exit::Exit;
+
+pub fn print_completions(shell: Shell) -> Result<(), Exit> {
+    // clap_complete panics if its output is closed.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut config::command(), "quorate", &mut script);
+    let written = std::io::stdout().write_all(&script);
+    written.map_err(|error| Exit::failure(format!("could not write the script: {error}")))
+}
+
+pub fn write_pages(directory: &Path) -> Result<(), Exit> {
+    std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(config::command(), directory))
+        .map_err(|error| Exit::failure(format!("could not write {}: {error}", directory.display())))
+}

@@ -1,0 +1,42 @@
+//! `--ephemeral`: a non-voting node that leaves the cluster when it is stopped, for autoscaling.
+
+use std::time::Duration;
+
+use membership::{ChangeError, Command, Member};
+
+/// Without a quorum the node stops as a member, and can start again on its directory.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Non-voters never count towards the required voters or replicas, so they may leave a degraded cluster.
+async fn decommission(member: &Member, nodes: Vec<u32>) -> Result<(), ChangeError> {
+    member.changes().execute(&Command::Decommission { nodes, force: true }).await.map(drop)
+}
+
+/// Removes earlier non-voters that advertised this node's address: they were killed before they could leave.
+pub async fn remove_predecessors(member: &Member, address: &str) {
+    let (own, mut nodes) = (member.membership().node_id(), member.membership().nodes());
+    nodes.retain(|one| one.node != own && one.node_addr == address && !one.role.votes());
+    if !nodes.is_empty()
+        && let Err(error) = decommission(member, nodes.iter().map(|one| one.node).collect()).await
+    {
+        tracing::warn!(%error, "could not decommission the earlier node at this address");
+    }
+}
+
+/// Returns whether the node has left.
+pub async fn leave(member: &Member) -> bool {
+    let leaving = async {
+        while !member.is_removed() && !member.try_leave().await {
+            if let Err(error) = decommission(member, vec![member.membership().node_id()]).await {
+                tracing::info!(%error, "could not start to leave the cluster; retrying");
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    };
+    let has_left = tokio::time::timeout(LEAVE_TIMEOUT, leaving).await.is_ok();
+    if !has_left {
+        tracing::warn!("could not leave the cluster; this node is still a member");
+    }
+    has_left
+}

@@ -1,0 +1,148 @@
+//! Decides whether a node that has a `--join` list may create a new cluster.
+//!
+//! The first node of a cluster looks new again when its disk is replaced, and the command that initialized it may run again.
+//! So the node asks every address in the list first:
+//!
+//! | answer | after `quorate init` | with `--init` |
+//! | --- | --- | --- |
+//! | waiting to join | creates the cluster | creates the cluster |
+//! | nothing listens | creates the cluster | asks again |
+//! | no answer, or a failed handshake | asks again | asks again |
+//! | member of a cluster | undoes `init` | joins |
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use transport::TransportConfig;
+use transport::discovery::{Presence, probe};
+
+use crate::cli::StartOptions;
+use crate::data_directory::DirectoryLock;
+use crate::exit::{Code, Exit};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict<'a> {
+    Create,
+    ClusterExists { member: &'a str },
+    Undecided { address: &'a str, reason: &'a str },
+}
+
+/// What to assume about an address where nothing listens.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Absent {
+    NotStartedYet,
+    MayBeMember,
+}
+
+fn decide<'a>(answers: &'a BTreeMap<&str, Presence>, absent: Absent) -> Verdict<'a> {
+    let mut verdict = Verdict::Create;
+    for (address, presence) in answers {
+        match presence {
+            Presence::Member => return Verdict::ClusterExists { member: address },
+            Presence::Unknown(reason) => verdict = Verdict::Undecided { address, reason },
+            Presence::Absent if absent == Absent::MayBeMember => {
+                verdict = Verdict::Undecided { address, reason: "it is not running" };
+            }
+            Presence::Absent | Presence::Waiting => {}
+        }
+    }
+    verdict
+}
+
+pub struct Initializer<'a> {
+    pub options: &'a StartOptions,
+    pub lock: &'a DirectoryLock,
+    pub transport: &'a TransportConfig,
+}
+
+impl Initializer<'_> {
+    /// Confirms a `quorate init` that ran before this start.
+    pub async fn confirm(&self) -> Result<(), Exit> {
+        let Some(member) = self.find_member(Absent::NotStartedYet).await else { return Ok(()) };
+        self.lock.undo_init()?;
+        let message = format!(
+            "{member} already belongs to another cluster, so quorate init was undone; start again to \
+             join that cluster"
+        );
+        Err(Exit::new(Code::DataDirectory, message))
+    }
+
+    /// Resolves when this new node is to create the cluster, which may be never.
+    pub async fn wait_for_init(&self) -> Result<(), Exit> {
+        if self.options.init {
+            tokio::select! {
+                member = self.find_member(Absent::MayBeMember) => if member.is_none() {
+                    return Ok(());
+                },
+                initialized = self.wait_for_command() => return initialized,
+            }
+        }
+        self.wait_for_command().await
+    }
+
+    async fn wait_for_command(&self) -> Result<(), Exit> {
+        loop {
+            if self.lock.is_init_pending() {
+                let Some(member) = self.find_member(Absent::NotStartedYet).await else {
+                    return Ok(());
+                };
+                self.lock.undo_init()?;
+                tracing::warn!(member, "quorate init was undone: a cluster already exists");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Asks until an address turns out to be a member, or none is.
+    async fn find_member(&self, absent: Absent) -> Option<String> {
+        let mut last_logged = String::new();
+        loop {
+            let addresses = self.options.join.iter().filter(|address| !address.is_empty());
+            let asked =
+                addresses.map(async |address| (&**address, probe(self.transport, address).await));
+            let answers = join_all(asked).await.into_iter().collect();
+            match decide(&answers, absent) {
+                Verdict::Create => return None,
+                Verdict::ClusterExists { member } => return Some(member.to_owned()),
+                Verdict::Undecided { address, reason } if last_logged != address => {
+                    tracing::warn!(
+                        address,
+                        reason,
+                        "not creating a cluster yet: this node may belong to one"
+                    );
+                    address.clone_into(&mut last_logged);
+                }
+                Verdict::Undecided { .. } => {}
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_member_forbids_a_new_cluster_and_one_doubt_postpones_it() {
+        let verdict = |other: Presence, third: Presence, absent| {
+            let answers = BTreeMap::from([("a", Presence::Waiting), ("b", other), ("c", third)]);
+            match decide(&answers, absent) {
+                Verdict::Create => "create".to_owned(),
+                Verdict::ClusterExists { member } => format!("member {member}"),
+                Verdict::Undecided { address, .. } => format!("ask {address}"),
+            }
+        };
+        let silent = || Presence::Unknown("timed out".to_owned());
+        for absent in [Absent::NotStartedYet, Absent::MayBeMember] {
+            assert_eq!(verdict(Presence::Waiting, Presence::Waiting, absent), "create");
+            assert_eq!(verdict(silent(), Presence::Member, absent), "member c");
+            assert_eq!(verdict(silent(), Presence::Waiting, absent), "ask b");
+        }
+        assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::NotStartedYet), "create");
+        assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::MayBeMember), "ask b");
+    }
+}

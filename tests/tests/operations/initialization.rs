@@ -1,0 +1,121 @@
+//! Nodes that share one `--join` list form one cluster, and a wiped first node does not create another.
+
+use rustix::process::Signal;
+use tests::command::run;
+use tests::connect::{connect, rows};
+use tests::forming::{status, voters, wait_formed};
+use tests::server::http_get;
+use tests::wait::poll;
+use tests::{Options, Server};
+
+use crate::LIMIT;
+
+const INIT: [&str; 4] = ["init", "--insecure", "--adjudicators", "1"];
+
+/// Three nodes that are not running yet.
+fn with_one_join_list() -> Vec<Server> {
+    let mut servers: Vec<_> = (0..3).map(|_| Server::prepare(Options::adjudicators(1))).collect();
+    let list = servers.iter().map(|one| format!("localhost:{}", one.node_address().port()));
+    let list = list.collect::<Vec<_>>().join(",");
+    for server in &mut servers {
+        server.options_mut().more.extend(["--join".to_owned(), list.clone()]);
+    }
+    servers
+}
+
+fn wait_ready(server: &Server) {
+    let is_ready = || matches!(http_get(server.http_address(), "/readyz"), Ok((200, _)));
+    assert!(poll(LIMIT, || is_ready().then_some(())).is_some(), "{}", server.log());
+}
+
+fn wait_for_log(server: &Server, text: &str, times: usize) {
+    let is_logged = || server.log().matches(text).count() >= times;
+    assert!(poll(LIMIT, || is_logged().then_some(())).is_some(), "{text}: {}", server.log());
+}
+
+fn wipe(server: &mut Server) {
+    server.kill();
+    std::fs::remove_dir_all(server.data_directory()).expect("removable");
+}
+
+#[test]
+fn init_on_a_wiped_first_node_is_undone() {
+    let mut servers = with_one_join_list();
+    servers.iter_mut().for_each(Server::spawn);
+    wait_for_log(&servers[0], "has not joined a cluster yet", 3);
+    let first = servers[0].data_directory();
+    assert_eq!(run(&first, &INIT).code, Some(0));
+    servers.iter().for_each(wait_ready);
+    wait_formed(&servers[1], 3);
+    let cluster = status(&servers[1])["cluster_id"].clone();
+
+    // Before the start, while the members do not answer at first.
+    wipe(&mut servers[0]);
+    assert_eq!(run(&first, &INIT).code, Some(0));
+    servers[1..].iter().for_each(|one| one.signal(Signal::STOP));
+    servers[0].spawn();
+    wait_for_log(&servers[0], "not creating a cluster yet", 1);
+    servers[2].kill();
+    servers[1].signal(Signal::CONT);
+    assert_eq!(servers[0].wait_exit().code(), Some(6));
+    assert!(servers[0].log().contains("quorate init was undone"), "{}", servers[0].log());
+
+    // While it waits for a cluster that has no quorum.
+    let before = servers[0].log().matches("has not joined a cluster yet").count();
+    servers[0].spawn();
+    wait_for_log(&servers[0], "has not joined a cluster yet", before + 1);
+    let refused = run(&first, &INIT);
+    assert_eq!(refused.code, Some(6), "{refused:?}");
+    assert!(refused.stderr.contains("no new cluster was created"), "{refused:?}");
+
+    // After it has joined as a new node.
+    servers[2].spawn();
+    wait_ready(&servers[0]);
+    assert_eq!(run(&first, &INIT).code, Some(6));
+    assert_eq!(status(&servers[0])["cluster_id"], cluster);
+}
+
+#[test]
+fn the_init_option_creates_no_cluster_while_a_listed_node_is_down() {
+    let mut servers = with_one_join_list();
+    servers[0].options_mut().more.push("--init".to_owned());
+    servers.iter_mut().for_each(Server::spawn);
+    servers.iter().for_each(wait_ready);
+    wait_formed(&servers[1], 3);
+    let cluster = status(&servers[1])["cluster_id"].clone();
+    servers[1..].iter_mut().for_each(Server::kill);
+    wipe(&mut servers[0]);
+    let before = servers[0].log().matches("it is not running").count();
+    servers[0].spawn();
+    wait_for_log(&servers[0], "it is not running", before + 1);
+    servers[1..].iter_mut().for_each(Server::spawn);
+    wait_ready(&servers[0]);
+    let joined = status(&servers[0]);
+    assert_eq!((&joined["cluster_id"], &joined["node_id"]), (&cluster, &4.into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ephemeral_reader_never_votes_and_leaves_no_member_behind() {
+    let first = Server::start(Options::adjudicators(1));
+    connect(&first).await.batch_execute("create table t as select 7 as n").await.expect("created");
+    let join = first.node_address().to_string();
+    let options = Options::default().with(&["--role", "reader", "--ephemeral", "--join", &join]);
+    let mut readers = [Server::start(options.clone()), Server::start(options)];
+    let wait_for_members = |expected: &[u64]| {
+        let members = || {
+            let nodes = status(&first)["nodes"].as_array().cloned().unwrap_or_default();
+            nodes.iter().filter_map(|node| node["node_id"].as_u64()).collect::<Vec<_>>()
+        };
+        assert!(poll(LIMIT, || (members() == expected).then_some(())).is_some(), "{:?}", members());
+    };
+    assert_eq!(rows(&connect(&readers[0]).await, "select n from t").await, ["7"]);
+    assert!(readers[0].stop().success(), "{}", readers[0].log());
+    wait_for_members(&[1, 3]);
+    readers[0].restart();
+    wait_for_members(&[1, 3, 4]);
+    wipe(&mut readers[1]);
+    readers[1].restart();
+    wait_for_members(&[1, 4, 5]);
+    assert_eq!(rows(&connect(&readers[1]).await, "select n from t").await, ["7"]);
+    assert_eq!(voters(&first), [1], "three full nodes would all vote");
+}
