@@ -58,6 +58,12 @@ impl Peer {
         Peer { plain: Some(stream), stream: None, tls: None }
     }
 
+    /// A stream inside this process, which needs no TLS and has no certificates.
+    pub fn in_process(stream: Box<dyn ByteStream>) -> Peer {
+        let tls = Encryption { scram: ScramServerAuth::new(), name: String::new(), client: None };
+        Peer { plain: None, stream: Some(stream), tls: Some(tls) }
+    }
+
     pub fn stream(&mut self) -> Result<&mut dyn ByteStream, Ended> {
         match (&mut self.plain, &mut self.stream) {
             (Some(plain), _) => Ok(plain),

@@ -1,5 +1,7 @@
 //! The listeners, and one task for each connection.
 
+mod in_process;
+
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use session::{
     Route, Served, SessionHandle, SessionState, StopReason,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -203,10 +205,11 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
         metrics::counter!("quorate_connections_total", "outcome" => "accepted").increment(1);
         socket_options::set_defaults(&stream);
         let serving = Arc::clone(&shared);
-        let visit = Visit { address, local_address: stream.local_addr().ok(), reads_only };
+        let local_address = stream.local_addr().ok();
+        let visit = Visit { address, local_address, reads_only, is_in_process: false };
         let spawned = shared
             .threads
-            .spawn(stream, move |stream| connection(serving, stream, visit, candidate));
+            .spawn(stream, move |stream| connection(serving, Peer::new(stream), visit, candidate));
         if let Err(error) = spawned {
             tracing::warn!(%address, %error, "could not serve a connection");
         }
@@ -219,14 +222,16 @@ struct Visit {
     address: SocketAddr,
     local_address: Option<SocketAddr>,
     reads_only: bool,
+    /// Made by [`Gateway::connect_in_process`].
+    is_in_process: bool,
 }
 
 /// Everything of one connection.
-async fn connection(shared: Arc<Shared>, stream: TcpStream, visit: Visit, candidate: Candidate) {
+async fn connection(shared: Arc<Shared>, peer: Peer, visit: Visit, candidate: Candidate) {
     let mut phase = shared.phase.subscribe();
     let deadline = Instant::now() + shared.config.authentication_deadline;
     let admitted = tokio::select! {
-        admitted = tokio::time::timeout_at(deadline, open(&shared, stream, visit)) => admitted,
+        admitted = tokio::time::timeout_at(deadline, open(&shared, peer, visit)) => admitted,
         _ = phase.wait_for(|phase| *phase != Phase::Open) => return,
     };
     drop(candidate);
@@ -280,8 +285,7 @@ struct Admitted {
 }
 
 /// From the first byte to a session; `None` if it does not come to one, which the client was told by then.
-async fn open(shared: &Shared, stream: TcpStream, visit: Visit) -> Option<Admitted> {
-    let mut peer = Peer::new(stream);
+async fn open(shared: &Shared, mut peer: Peer, visit: Visit) -> Option<Admitted> {
     let mut output = BytesMut::new();
     match prepare(shared, &mut peer, visit, &mut output).await {
         Ok(Some((state, session))) => {
@@ -397,7 +401,7 @@ async fn log_in(
             member_of: role.as_ref().map_or(&[], |role| &role.member_of),
         };
         let proof = authentication::check_rules(&access.rules, visitor, encryption)?;
-        if proof == Proof::Password {
+        if proof == Proof::Password || visit.is_in_process {
             let mock = authentication::mock_verifier(&shared.mock_secret, &startup.user);
             let verifier = authentication::effective_verifier(role.as_ref(), mock, now);
             let server = encryption.scram.clone();
@@ -426,7 +430,7 @@ async fn log_in(
     state.database_oid = terms.oid;
     state.protocol_minor = startup.minor;
     state.client = Some(visit.address);
-    state.tls = peer.tls.take().map(|encryption| encryption.name);
+    state.tls = peer.tls.take().filter(|_| !visit.is_in_process).map(|encryption| encryption.name);
     state.started_at = now;
     state.server = visit.local_address.map(|address| server_facts(shared, access, address));
     for (name, value) in &startup.settings {

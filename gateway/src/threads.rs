@@ -58,23 +58,32 @@ impl ConnectionThreads {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let least = self.threads.iter().min_by_key(|t| t.connections.load(Ordering::Relaxed));
-        let Some((thread, runtime)) = least.and_then(|t| Some((t, t.runtime.as_ref()?))) else {
-            tokio::spawn(serve(stream));
-            return Ok(());
-        };
         // The socket leaves this scheduler's event queue for the other's.
         let stream = stream.into_std()?;
-        thread.connections.fetch_add(1, Ordering::Relaxed);
-        let counted = Counted(Arc::clone(&thread.connections));
-        runtime.spawn(async move {
-            let _counted = counted;
+        self.spawn_task(async move {
             match tokio::net::TcpStream::from_std(stream) {
                 Ok(stream) => serve(stream).await,
                 Err(error) => tracing::warn!(%error, "could not serve a connection"),
             }
         });
         Ok(())
+    }
+
+    /// Runs a connection that is not tied to a scheduler.
+    pub fn spawn_task(&self, serve: impl Future<Output = ()> + Send + 'static) {
+        let least = self.threads.iter().min_by_key(|t| t.connections.load(Ordering::Relaxed));
+        let Some((thread, runtime)) = least.and_then(|t| Some((t, t.runtime.as_ref()?))) else {
+            tokio::spawn(serve);
+            return;
+        };
+        thread.connections.fetch_add(1, Ordering::Relaxed);
+        let counted = Counted(Arc::clone(&thread.connections));
+        // Boxed, so that the task does not hold the large future twice.
+        let serve = Box::pin(serve);
+        runtime.spawn(async move {
+            let _counted = counted;
+            serve.await;
+        });
     }
 }
 

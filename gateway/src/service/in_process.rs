@@ -1,0 +1,46 @@
+//! Connections that the node makes on behalf of a client, for the web console.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::io::DuplexStream;
+
+use super::{Gateway, Phase, Visit, connection};
+use crate::negotiation::Peer;
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+impl Gateway {
+    /// Opens an in-memory connection that starts with the startup message. Access rules and limits apply as if `client` had
+    /// connected to `listener` with TLS and no certificate. Unless the gateway is insecure, the role's password is always
+    /// required, even by a `trust` rule.
+    pub fn connect_in_process(
+        &self,
+        client: SocketAddr,
+        listener: SocketAddr,
+    ) -> io::Result<DuplexStream> {
+        let refused = |reason| io::Error::new(io::ErrorKind::ConnectionRefused, reason);
+        if *self.shared.phase.borrow() != Phase::Open {
+            return Err(refused("the node is draining"));
+        }
+        let candidate = self.shared.admission.enter(client.ip());
+        let candidate = candidate.ok_or_else(|| refused("too many connections are logging in"))?;
+        metrics::counter!("quorate_connections_total", "outcome" => "accepted").increment(1);
+        let visit = Visit {
+            address: client,
+            local_address: Some(listener),
+            reads_only: false,
+            is_in_process: true,
+        };
+        let (near, far) = tokio::io::duplex(BUFFER_BYTES);
+        let peer = Peer::in_process(Box::new(far));
+        self.shared.threads.spawn_task(connection(
+            Arc::clone(&self.shared),
+            peer,
+            visit,
+            candidate,
+        ));
+        Ok(near)
+    }
+}
