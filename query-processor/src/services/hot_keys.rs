@@ -87,10 +87,12 @@ struct QueueEntry<'a> {
     hot_keys: &'a HotKeyQueues,
     key: &'a Bytes,
     transaction: TransactionId,
+    since: Instant,
 }
 
 impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
+        metrics::histogram!("quorate_txn_hot_key_wait_seconds").record(self.since.elapsed());
         let mut queues = self.hot_keys.queues.lock();
         queues.waiting_for.remove(&self.transaction);
         let Some(queue) = queues.by_key.get_mut(self.key) else { return };
@@ -174,7 +176,12 @@ impl HotKeyQueues {
                 Attempt::Skip => return None,
                 Attempt::Wait => {
                     // Made once: a second one would take the place away when it is dropped.
-                    place.get_or_insert_with(|| QueueEntry { hot_keys: self, key, transaction });
+                    place.get_or_insert_with(|| QueueEntry {
+                        hot_keys: self,
+                        key,
+                        transaction,
+                        since: Instant::now(),
+                    });
                 }
             }
             let now = Instant::now();
