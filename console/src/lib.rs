@@ -1,1 +1,50 @@
-//! The web console.
+//! The web console: an embedded front end (`web/`) and the routes that it calls.
+//!
+//! ```text
+//! browser ─▶ listener ─▶ guard ─▶ assets
+//!            HTTP or     Host,  └▶ api ─▶ sessions ─▶ sql ───────▶ Host::connect   the role's own SQL session
+//!            HTTPS       Origin        └▶ history::collector ────▶ Host::reports   status and samples of each node
+//! ```
+//!
+//! The console has no privileges of its own. Table data, statement texts and cancellation go through SQL sessions of the role
+//! that signed in. The rest is what `/api/v1/status` and `/metrics` tell anyone.
+//!
+//! A node and `quorate demo` each implement [`Host`].
+
+mod api;
+mod assets;
+mod error;
+mod guard;
+pub mod history;
+mod host;
+mod listener;
+mod session;
+mod sessions;
+mod sql;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::serve::Listener;
+
+pub use crate::host::{
+    Demo, DemoAction, DemoNode, DemoState, Host, Report, Security, Stream, Survives, Tls,
+};
+use crate::listener::{Client, DualListener};
+
+/// Serves the console beside `routes`, which get none of its checks. In secure mode the listener also accepts HTTPS.
+pub async fn serve(
+    listener: impl Listener<Addr = std::net::SocketAddr>,
+    routes: Router,
+    host: Arc<dyn Host>,
+) -> std::io::Result<()> {
+    let state = Arc::new(api::ApiState::new(host.clone()));
+    let console = assets::router()
+        .merge(api::router(state.clone()))
+        .route_layer(axum::middleware::from_fn_with_state(host.clone(), guard::check));
+    let service = routes.merge(console).into_make_service_with_connect_info::<Client>();
+    tokio::select! {
+        served = axum::serve(DualListener::new(listener, host), service).into_future() => served,
+        never = state.expire_sessions() => match never {},
+    }
+}

@@ -1,0 +1,324 @@
+//! The JSON routes that the front end calls. They are private to it and may change in any release.
+//!
+//! | route | does |
+//! | --- | --- |
+//! | `GET mode` | says whether a password is needed |
+//! | `POST session`, `DELETE session` | signs in and out |
+//! | `GET cluster` | each node's status, and the history |
+//! | `GET views/NAME` | runs one of [`views`] |
+//! | `POST signal` | cancels or terminates an SQL session |
+//! | `POST sql`, `DELETE sql` | runs and cancels the editor's text |
+//! | `POST demo` | injects a fault |
+//!
+//! All but `GET mode` and `POST session` need `Authorization: Bearer TOKEN`.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{ConnectInfo, DefaultBodyLimit, FromRequestParts, Path, Query, State};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::error::ApiError;
+use crate::history::collector::{Collector, NodeReport, Point};
+use crate::host::{DemoAction, DemoState, Host, Security};
+use crate::listener::Client;
+use crate::session::{Credentials, Mode, Session, Target};
+use crate::sessions::{LoginQueue, Sessions};
+use crate::sql::{Table, views};
+
+pub const PREFIX: &str = "/console/api/";
+
+const MAXIMUM_SQL_BYTES: usize = 1 << 20;
+const MAXIMUM_BODY_BYTES: usize = 4 << 10;
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
+/// A slow answer is preceded by spaces at this interval, so that idle timeouts do not close its connection.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+
+pub struct ApiState {
+    host: Arc<dyn Host>,
+    sessions: Sessions,
+    logins: LoginQueue,
+    collector: Mutex<Collector>,
+}
+
+type Shared = State<Arc<ApiState>>;
+type Answer<T> = Result<Json<T>, ApiError>;
+
+pub fn router(state: Arc<ApiState>) -> Router {
+    let path = |name| format!("{PREFIX}{name}");
+    let sql = post(execute).delete(cancel).layer(DefaultBodyLimit::max(MAXIMUM_SQL_BYTES));
+    Router::new()
+        .route(&path("mode"), get(mode))
+        .route(&path("session"), post(sign_in).delete(sign_out))
+        .route(&path("cluster"), get(cluster))
+        .route(&path("views/{name}"), get(view))
+        .route(&path("signal"), post(signal))
+        .route(&path("sql"), sql)
+        .route(&path("demo"), post(demo))
+        .layer(DefaultBodyLimit::max(MAXIMUM_BODY_BYTES))
+        .with_state(state)
+}
+
+impl ApiState {
+    pub fn new(host: Arc<dyn Host>) -> ApiState {
+        let (sessions, logins) = (Sessions::default(), LoginQueue::default());
+        ApiState { host, sessions, logins, collector: Mutex::default() }
+    }
+
+    pub async fn expire_sessions(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            self.sessions.expire(Instant::now());
+        }
+    }
+
+    fn target(&self, node: Option<u32>, database: String) -> Result<Target, ApiError> {
+        refuse_nul(&database)?;
+        let node = node.or_else(|| self.host.sql_nodes().first().copied());
+        let reason = "SQL is not served here now; use the console of another node";
+        Ok(Target { node: node.ok_or_else(|| ApiError::Unavailable(reason.to_owned()))?, database })
+    }
+
+    /// Ends a session whose credentials the server no longer accepts.
+    fn check<T>(&self, user: &SignedIn, result: Result<T, ApiError>) -> Result<T, ApiError> {
+        if let Err(ApiError::Login(_)) = &result {
+            self.sessions.remove(user.token);
+        }
+        result
+    }
+}
+
+/// The protocol's strings end at a NUL.
+fn refuse_nul(text: &str) -> Result<(), ApiError> {
+    if text.contains('\0') {
+        let message = "text must not contain NUL characters".to_owned();
+        return Err(ApiError::Malformed(StatusCode::BAD_REQUEST, message));
+    }
+    Ok(())
+}
+
+struct SignedIn {
+    token: Uuid,
+    session: Arc<Session>,
+}
+
+impl FromRequestParts<Arc<ApiState>> for SignedIn {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        state: &Arc<ApiState>,
+    ) -> Result<Self, ApiError> {
+        let find = || {
+            let value = parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+            let token = value.strip_prefix("Bearer ")?.parse().ok()?;
+            let address = parts.extensions.get::<ConnectInfo<Client>>()?.address.ip();
+            Some(SignedIn { token, session: state.sessions.get(token, address, Instant::now())? })
+        };
+        find().ok_or(ApiError::NoSession)
+    }
+}
+
+async fn mode(State(state): Shared) -> Json<Value> {
+    let is_secure = state.host.security() == Security::Secure;
+    Json(json!({ "is_secure": is_secure, "is_demo": state.host.demo().is_some() }))
+}
+
+#[derive(Deserialize)]
+struct SignInRequest {
+    user: String,
+    #[serde(default)]
+    password: String,
+    database: String,
+}
+
+async fn sign_in(
+    State(state): Shared,
+    ConnectInfo(client): ConnectInfo<Client>,
+    request: Result<Json<SignInRequest>, JsonRejection>,
+) -> Answer<Value> {
+    let SignInRequest { user, password, database } = request?.0;
+    refuse_nul(&user)?;
+    let (security, browser) = (state.host.security(), client.address);
+    let password = (security == Security::Secure).then_some(password);
+    let mut session = Session::new(state.host.clone(), Credentials { user, password, browser });
+    // Without passwords there is nothing to check, so the status pages also work on a node that serves no SQL.
+    if security == Security::Secure || !state.host.sql_nodes().is_empty() {
+        let target = state.target(None, database)?;
+        state.logins.run(browser.ip(), session.log_in(&target)).await?;
+    }
+    let is_superuser = session.is_superuser();
+    let token = state.sessions.insert(session, Instant::now());
+    Ok(Json(json!({ "token": token, "is_superuser": is_superuser })))
+}
+
+async fn sign_out(State(state): Shared, user: SignedIn) -> Json<()> {
+    state.sessions.remove(user.token);
+    Json(())
+}
+
+#[derive(Deserialize)]
+struct ClusterQuery {
+    /// The length of the history.
+    seconds: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct ClusterDocument<'a> {
+    reports: &'a [NodeReport],
+    points: Vec<Point>,
+    sql_nodes: Vec<u32>,
+    demo: Option<DemoState>,
+}
+
+async fn cluster(
+    State(state): Shared,
+    _: SignedIn,
+    query: Result<Query<ClusterQuery>, QueryRejection>,
+) -> Result<Response, ApiError> {
+    let seconds = query?.seconds;
+    let mut collector = state.collector.lock().await;
+    collector.refresh(&*state.host).await;
+    let document = ClusterDocument {
+        reports: collector.reports(),
+        points: seconds.map_or_else(Vec::new, |seconds| collector.points(seconds)),
+        sql_nodes: state.host.sql_nodes(),
+        demo: state.host.demo().map(|demo| demo.state()),
+    };
+    Ok(Json(document).into_response())
+}
+
+#[derive(Deserialize)]
+struct ViewQuery {
+    node: Option<u32>,
+    database: String,
+    relation: Option<u32>,
+}
+
+async fn view(
+    State(state): Shared,
+    user: SignedIn,
+    Path(name): Path<String>,
+    query: Result<Query<ViewQuery>, QueryRejection>,
+) -> Answer<Table> {
+    let sql = views::find(&name).ok_or(ApiError::NotFound)?;
+    let ViewQuery { node, database, relation } = query?.0;
+    let parameters: Vec<String> = relation.iter().map(u32::to_string).collect();
+    let table = user.session.query(&state.target(node, database)?, sql, &parameters).await;
+    state.check(&user, table).map(Json)
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Signal {
+    Cancel,
+    Terminate,
+}
+
+#[derive(Deserialize)]
+struct SignalRequest {
+    node: Option<u32>,
+    database: String,
+    pid: i32,
+    signal: Signal,
+}
+
+async fn signal(
+    State(state): Shared,
+    user: SignedIn,
+    request: Result<Json<SignalRequest>, JsonRejection>,
+) -> Answer<Table> {
+    let SignalRequest { node, database, pid, signal } = request?.0;
+    let sql = match signal {
+        Signal::Cancel => views::CANCEL,
+        Signal::Terminate => views::TERMINATE,
+    };
+    let table = user.session.query(&state.target(node, database)?, sql, &[pid.to_string()]).await;
+    state.check(&user, table).map(Json)
+}
+
+#[derive(Deserialize)]
+struct ExecuteRequest {
+    node: Option<u32>,
+    database: String,
+    sql: String,
+    #[serde(default)]
+    mode: Mode,
+}
+
+async fn execute(
+    State(state): Shared,
+    user: SignedIn,
+    request: Result<Json<ExecuteRequest>, JsonRejection>,
+) -> Result<Response, ApiError> {
+    let ExecuteRequest { node, database, sql, mode } = request?.0;
+    refuse_nul(&sql)?;
+    let target = state.target(node, database)?;
+    let (mut sender, receiver) = oneshot::channel();
+    // A task outlives a browser that goes away, and can then cancel the statement.
+    tokio::spawn(async move {
+        let outcome = user.session.execute(&target, &sql, mode, sender.closed()).await;
+        let _ = sender.send(state.check(&user, outcome));
+    });
+    Ok(slow_response(receiver))
+}
+
+async fn cancel(user: SignedIn) -> Json<()> {
+    user.session.cancel();
+    Json(())
+}
+
+async fn demo(
+    State(state): Shared,
+    user: SignedIn,
+    action: Result<Json<DemoAction>, JsonRejection>,
+) -> Result<Response, ApiError> {
+    state.host.demo().ok_or(ApiError::NotFound)?;
+    if !user.session.is_superuser() {
+        return Err(ApiError::Forbidden("only a superuser can control the demo"));
+    }
+    let (action, (sender, receiver)) = (action?.0, oneshot::channel());
+    // An action runs to its end, even if the browser goes away.
+    tokio::spawn(async move {
+        let Some(demo) = state.host.demo() else { return };
+        let done = demo.act(action).await.map(|message| json!({ "message": message }));
+        let _ = sender.send(done.map_err(ApiError::Conflict));
+    });
+    Ok(slow_response(receiver))
+}
+
+/// Answers 200 at once. The body follows when it is ready: `{"ok": ...}` or `{"error": ...}`.
+fn slow_response<T>(receiver: oneshot::Receiver<Result<T, ApiError>>) -> Response
+where
+    T: Serialize + Send + 'static,
+{
+    #[derive(Serialize)]
+    struct Success<T> {
+        ok: T,
+    }
+    let chunks = futures::stream::unfold(Some(receiver), |receiver| async {
+        let mut receiver = receiver?;
+        let Ok(received) = tokio::time::timeout(KEEPALIVE_INTERVAL, &mut receiver).await else {
+            return Some((Ok(b" ".to_vec()), Some(receiver)));
+        };
+        let body = match received {
+            Ok(Ok(ok)) => serde_json::to_vec(&Success { ok }),
+            Ok(Err(error)) => serde_json::to_vec(&error),
+            Err(_) => serde_json::to_vec(&ApiError::Unavailable("the request failed".to_owned())),
+        };
+        Some((body, None))
+    });
+    ([(header::CONTENT_TYPE, "application/json")], Body::from_stream(chunks)).into_response()
+}

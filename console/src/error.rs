@@ -1,0 +1,91 @@
+//! Why a request failed, and the JSON that tells the browser.
+
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use serde::{Serialize, Serializer};
+
+use crate::sql::{ConnectionError, ServerMessage};
+
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    #[error("{1}")]
+    Malformed(StatusCode, String),
+    #[error("not signed in, or the session has expired")]
+    NoSession,
+    /// The role's credentials were refused.
+    #[error("{}", .0.message)]
+    Login(ServerMessage),
+    #[error("{0}")]
+    Forbidden(&'static str),
+    #[error("no such view or action")]
+    NotFound,
+    #[error("{0}")]
+    Conflict(String),
+    #[error("too many sign-in attempts; try again later")]
+    TooManyLogins,
+    #[error("{}", .0.message)]
+    Sql(ServerMessage),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// The SQLSTATE class "invalid authorization specification".
+const AUTHORIZATION_CLASS: &str = "28";
+
+impl ApiError {
+    fn status(&self) -> StatusCode {
+        match self {
+            ApiError::Malformed(status, _) => *status,
+            ApiError::NoSession | ApiError::Login(_) => StatusCode::UNAUTHORIZED,
+            ApiError::Forbidden(_) => StatusCode::FORBIDDEN,
+            ApiError::NotFound => StatusCode::NOT_FOUND,
+            ApiError::Conflict(_) => StatusCode::CONFLICT,
+            ApiError::TooManyLogins => StatusCode::TOO_MANY_REQUESTS,
+            ApiError::Sql(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            ApiError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+impl From<ConnectionError> for ApiError {
+    fn from(error: ConnectionError) -> ApiError {
+        match error {
+            ConnectionError::Fatal(message) if message.code.starts_with(AUTHORIZATION_CLASS) => {
+                ApiError::Login(*message)
+            }
+            ConnectionError::Fatal(message) => ApiError::Sql(*message),
+            other => ApiError::Unavailable(other.to_string()),
+        }
+    }
+}
+
+impl From<JsonRejection> for ApiError {
+    fn from(rejection: JsonRejection) -> ApiError {
+        ApiError::Malformed(rejection.status(), rejection.body_text())
+    }
+}
+
+impl From<QueryRejection> for ApiError {
+    fn from(rejection: QueryRejection) -> ApiError {
+        ApiError::Malformed(rejection.status(), rejection.body_text())
+    }
+}
+
+/// `{"error": {"message": ...}}`, with all the fields of an SQL error if it is one.
+impl Serialize for ApiError {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let error = match self {
+            ApiError::Login(message) | ApiError::Sql(message) => serde_json::json!(message),
+            other => serde_json::json!({ "message": other.to_string() }),
+        };
+        serde_json::json!({ "error": error }).serialize(serializer)
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        (self.status(), Json(&self)).into_response()
+    }
+}

@@ -1,0 +1,187 @@
+//! The checks that every console request passes, and the headers that every response gets.
+//!
+//! | check | stops |
+//! | --- | --- |
+//! | `Host` is an IP address, `localhost` or one of the node's names | DNS rebinding |
+//! | in secure mode, TLS or a loopback client | passwords and tokens in the clear |
+//! | for the API, `Origin` and `Sec-Fetch-Site` name this origin if they are present | requests from other sites |
+//!
+//! The session token is sent in a header and never in a cookie, so a browser does not add it to another site's requests.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Redirect, Response};
+
+use crate::error::ApiError;
+use crate::host::{Host, Security};
+use crate::listener::Client;
+
+const RESPONSE_HEADERS: [(&str, &str); 7] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Transport {
+    Tls,
+    Loopback,
+    Network,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Refusal {
+    UnknownHost,
+    Cleartext { authority: Authority },
+    CrossOrigin,
+}
+
+pub async fn check(
+    State(host): State<Arc<dyn Host>>,
+    ConnectInfo(client): ConnectInfo<Client>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let transport = match (client.is_encrypted(), client.address.ip().to_canonical().is_loopback())
+    {
+        (true, _) => Transport::Tls,
+        (false, true) => Transport::Loopback,
+        (false, false) => Transport::Network,
+    };
+    let is_api = request.uri().path().starts_with(crate::api::PREFIX);
+    let is_own_name = |name: &str| {
+        host.advertised_host().is_some_and(|own| matches_name(own, name))
+            || host.tls().is_some_and(|tls| tls.names.iter().any(|own| matches_name(own, name)))
+    };
+    let checked = check_host(request.headers(), is_own_name).and_then(|authority| {
+        if host.security() == Security::Secure && transport == Transport::Network {
+            return Err(Refusal::Cleartext { authority });
+        }
+        if is_api { check_origin(request.headers(), &authority, transport) } else { Ok(()) }
+    });
+    let forbidden = |reason| ApiError::Forbidden(reason).into_response();
+    let mut response = match checked {
+        Ok(()) => next.run(request).await,
+        Err(Refusal::Cleartext { authority }) if !is_api => {
+            Redirect::temporary(&format!("https://{authority}/")).into_response()
+        }
+        Err(Refusal::Cleartext { .. }) => {
+            forbidden("the console needs HTTPS, except on loopback; use https:// on the same port")
+        }
+        Err(Refusal::UnknownHost) => forbidden(
+            "unknown host name; use an IP address, --advertise-host or a name in the node's certificate",
+        ),
+        Err(Refusal::CrossOrigin) => forbidden("cross-origin requests are not allowed"),
+    };
+    for (name, value) in RESPONSE_HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Any IP address passes, because only a name can be pointed at another server later.
+fn check_host(
+    headers: &HeaderMap,
+    is_own_name: impl Fn(&str) -> bool,
+) -> Result<Authority, Refusal> {
+    let value = headers.get(header::HOST).and_then(|value| value.to_str().ok());
+    let authority = value.filter(|text| !text.contains('@')).and_then(|text| text.parse().ok());
+    let authority: Authority = authority.ok_or(Refusal::UnknownHost)?;
+    let name = authority.host();
+    let is_known = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || name.eq_ignore_ascii_case("localhost")
+        || is_own_name(name);
+    if is_known { Ok(authority) } else { Err(Refusal::UnknownHost) }
+}
+
+/// As in certificates, `*` stands for one label.
+fn matches_name(pattern: &str, name: &str) -> bool {
+    match (pattern.strip_prefix("*."), name.split_once('.')) {
+        (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest),
+        _ => pattern.eq_ignore_ascii_case(name),
+    }
+}
+
+fn check_origin(
+    headers: &HeaderMap,
+    authority: &Authority,
+    transport: Transport,
+) -> Result<(), Refusal> {
+    let is_own_origin = |origin: &HeaderValue| {
+        // An HTTPS page may reach us in the clear through a proxy on this machine, but not the reverse.
+        match origin.to_str().ok().and_then(|origin| origin.split_once("://")) {
+            Some(("https", rest)) => authority == rest,
+            Some(("http", rest)) => authority == rest && transport != Transport::Tls,
+            _ => false,
+        }
+    };
+    let is_allowed = headers.get_all(header::ORIGIN).iter().all(is_own_origin)
+        && headers.get("sec-fetch-site").is_none_or(|site| site == "same-origin" || site == "none");
+    if is_allowed { Ok(()) } else { Err(Refusal::CrossOrigin) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(name: &'static str, value: &'static str) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        headers.insert(name, HeaderValue::from_static(value));
+        headers
+    }
+
+    #[test]
+    fn only_addresses_and_own_names_are_accepted_as_host() {
+        let is_own =
+            |name: &str| ["db.test", "*.pods.test"].iter().any(|own| matches_name(own, name));
+        let passes = |host| check_host(&headers("host", host), is_own).is_ok();
+        for host in ["127.0.0.1:1", "[::1]:1", "LOCALHOST:1", "DB.test", "a.pods.test:1"] {
+            assert!(passes(host), "{host}");
+        }
+        for host in [
+            "",
+            "other.test",
+            "localhost.other.test",
+            "127.0.0.1.other.test",
+            "db.test.other.test",
+            "pods.test",
+            "a.b.pods.test",
+            "other.test@localhost",
+            "localhost/other.test",
+        ] {
+            assert!(!passes(host), "{host}");
+        }
+        assert_eq!(check_host(&HeaderMap::new(), is_own), Err(Refusal::UnknownHost));
+    }
+
+    #[test]
+    fn an_origin_must_have_the_same_host_and_port_and_no_weaker_scheme() {
+        let authority = Authority::from_static("localhost:1");
+        let passes = |name, value, transport| {
+            check_origin(&headers(name, value), &authority, transport).is_ok()
+        };
+        assert!(passes("origin", "http://localhost:1", Transport::Loopback));
+        assert!(passes("origin", "https://localhost:1", Transport::Tls));
+        assert!(!passes("origin", "http://localhost:1", Transport::Tls));
+        for origin in ["null", "http://localhost:2", "http://localhost", "http://other.test:1"] {
+            assert!(!passes("origin", origin, Transport::Loopback), "{origin}");
+        }
+        assert!(passes("sec-fetch-site", "same-origin", Transport::Loopback));
+        for site in ["same-site", "cross-site"] {
+            assert!(!passes("sec-fetch-site", site, Transport::Loopback), "{site}");
+        }
+    }
+}

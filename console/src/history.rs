@@ -1,0 +1,88 @@
+//! The last hour of throughput, latency and conflicts.
+//!
+//! Time is divided into slots. Every node's [`Recorder`] keeps what its own metrics counted in each slot, whether or not a
+//! console is open. A console's collector copies the new samples of all nodes when a browser asks, and adds them up. It keeps
+//! its copies, so a node that fails does not vanish from the past.
+
+pub(crate) mod collector;
+mod recorder;
+mod series;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::recorder::Recorder;
+
+/// The length of a slot.
+pub const INTERVAL: Duration = Duration::from_secs(2);
+/// Slots that are kept: one hour.
+const SLOTS: usize = 1_800;
+/// Nodes whose samples a collector keeps.
+const MAXIMUM_NODES: usize = 128;
+const MAXIMUM_BYTES: usize = 32 << 20;
+
+const _: () = assert!((MAXIMUM_NODES + 1) * SLOTS * size_of::<Sample>() <= MAXIMUM_BYTES);
+
+/// The upper bounds, in seconds, of the commit latency buckets. Slower commits count in the last.
+const LATENCY_BOUNDS: [f64; 15] = [
+    0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
+    10.0,
+];
+
+/// Positions in [`Sample::counts`]. Samples travel between nodes, so positions never change.
+#[derive(Clone, Copy)]
+enum Counter {
+    Reads,
+    Writes,
+    Rollbacks,
+    DataConflicts,
+    SchemaConflicts,
+    EarlyConflicts,
+    HotKeyWaits,
+    HotKeyWaitSeconds,
+    CommitSeconds,
+    /// Followed by the other buckets.
+    FirstLatencyBucket,
+}
+
+const COUNTERS: usize = Counter::FirstLatencyBucket as usize + LATENCY_BOUNDS.len();
+
+/// What one node counted in one slot.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    /// The end of the slot, in intervals since the Unix epoch.
+    slot: u64,
+    counts: [f32; COUNTERS],
+}
+
+/// The newest samples of one node, oldest first.
+struct Ring(VecDeque<Sample>);
+
+impl Default for Ring {
+    fn default() -> Ring {
+        Ring(VecDeque::with_capacity(SLOTS))
+    }
+}
+
+impl Ring {
+    fn newest_slot(&self) -> Option<u64> {
+        self.0.back().map(|sample| sample.slot)
+    }
+
+    /// Ignores a sample that is not newer than the last.
+    fn push(&mut self, sample: Sample) {
+        if self.newest_slot().is_some_and(|newest| sample.slot <= newest) {
+            return;
+        }
+        if self.0.len() == SLOTS {
+            self.0.pop_front();
+        }
+        self.0.push_back(sample);
+    }
+
+    fn after(&self, slot: u64) -> impl Iterator<Item = &Sample> {
+        self.0.range(self.0.partition_point(|sample| sample.slot <= slot)..)
+    }
+}

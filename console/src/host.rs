@@ -1,0 +1,127 @@
+//! What the console needs from the process that serves it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::history::Sample;
+
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Security {
+    /// Roles need their password, and browsers need TLS or loopback.
+    Secure,
+    /// `--insecure`: a role's name is enough.
+    Insecure,
+}
+
+/// The server side of HTTPS.
+pub struct Tls {
+    pub config: Arc<rustls::ServerConfig>,
+    /// The names in the certificate.
+    pub names: Vec<String>,
+}
+
+/// A node, or the demo.
+pub trait Host: Send + Sync {
+    fn security(&self) -> Security;
+
+    /// Called for each TLS connection and for each request to a host name, so it must be cheap.
+    fn tls(&self) -> Option<Arc<Tls>>;
+
+    /// The host name that the process advertises, if any.
+    fn advertised_host(&self) -> Option<&str>;
+
+    /// The reports of all nodes that answer within about a second, by node; the serving node's comes first. Each has the
+    /// samples after the slot that `known` gives for it.
+    fn reports<'a>(&'a self, known: &'a BTreeMap<u32, u64>) -> BoxFuture<'a, Vec<(u32, Report)>>;
+
+    /// A connection to a node's gateway, ready for the startup message. Access rules must see `browser` as its origin.
+    fn connect(&self, node: u32, browser: SocketAddr)
+    -> BoxFuture<'_, io::Result<Box<dyn Stream>>>;
+
+    /// The nodes that [`Host::connect`] may reach now, best first.
+    fn sql_nodes(&self) -> Vec<u32>;
+
+    fn demo(&self) -> Option<&dyn Demo>;
+}
+
+/// One node's view of itself and its cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Report {
+    /// The document of `/api/v1/status`.
+    pub status: Box<RawValue>,
+    pub topology: Option<topology::Topology>,
+    pub survives: Survives,
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub samples: Vec<Sample>,
+}
+
+/// Whether the cluster can still read and commit everything after losing, in addition to the nodes that are down now:
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survives {
+    pub nothing: bool,
+    pub any_zone: bool,
+    pub any_region: bool,
+}
+
+/// The fault injection of `quorate demo`.
+pub trait Demo: Send + Sync {
+    /// Must not wait for a running action.
+    fn state(&self) -> DemoState;
+
+    /// What was done, or why it was not.
+    fn act(&self, action: DemoAction) -> BoxFuture<'_, Result<String, String>>;
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct DemoState {
+    pub nodes: Vec<DemoNode>,
+    pub cut_links: Vec<(u32, u32)>,
+    pub is_workload_running: bool,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct DemoNode {
+    /// Unique in the demo; node ids are unique only within a cluster.
+    pub number: u32,
+    pub region: String,
+    pub http_addr: String,
+    pub is_running: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
+pub enum DemoAction {
+    Kill {
+        node: u32,
+    },
+    Restart {
+        node: u32,
+    },
+    /// Cuts the link between two nodes.
+    Partition {
+        node: u32,
+        other: u32,
+    },
+    /// Cuts all links of a node.
+    Isolate {
+        node: u32,
+    },
+    Heal,
+    /// Makes the standby cluster of this node the primary.
+    Switchover {
+        node: u32,
+    },
+    StartWorkload,
+    StopWorkload,
+}

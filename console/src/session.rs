@@ -1,0 +1,242 @@
+//! One signed-in browser tab and its two SQL connections.
+//!
+//! The *editor* connection holds the user's transaction and settings. The *monitor* connection fills the pages, so they work
+//! while a statement runs. Both are opened when first needed, with the password given at sign-in, so the server checks the role
+//! again each time.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use tokio::sync::{Mutex, Notify};
+use tokio::time::{Instant, timeout};
+
+use crate::error::ApiError;
+use crate::host::Host;
+use crate::sql::{
+    CancelKey, Connection, ConnectionError, Login, Outcome, ServerMessage, Table,
+    TransactionStatus, views,
+};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Longer than a connection attempt and the monitor's `statement_timeout`.
+const MONITOR_TIMEOUT: Duration = Duration::from_secs(30);
+/// An unused monitor connection is closed, so that it does not block DROP DATABASE.
+const MONITOR_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A cancel request that arrives between two statements has no effect, so it is repeated.
+const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
+/// After so many the connection is dropped.
+const CANCEL_ATTEMPTS: u32 = 10;
+
+/// Where a statement runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    pub node: u32,
+    pub database: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    #[default]
+    Run,
+    Explain,
+    Analyze,
+}
+
+pub struct Credentials {
+    pub user: String,
+    /// `None` with `--insecure`.
+    pub password: Option<String>,
+    pub browser: SocketAddr,
+}
+
+struct Open {
+    target: Target,
+    connection: Connection,
+    used: Instant,
+}
+
+pub struct Session {
+    host: Arc<dyn Host>,
+    credentials: Credentials,
+    /// As of sign-in. It only unlocks the demo's controls, which must work while no node serves SQL.
+    is_superuser: bool,
+    monitor: Mutex<Option<Open>>,
+    editor: Mutex<Option<Open>>,
+    cancel: Notify,
+}
+
+impl Session {
+    pub fn new(host: Arc<dyn Host>, credentials: Credentials) -> Session {
+        let (monitor, editor) = (Mutex::default(), Mutex::default());
+        Session { host, credentials, is_superuser: false, monitor, editor, cancel: Notify::new() }
+    }
+
+    pub async fn log_in(&mut self, target: &Target) -> Result<(), ApiError> {
+        let open = self.connect(target, views::SETTINGS).await?;
+        self.is_superuser = open.connection.is_superuser();
+        *self.monitor.get_mut() = Some(open);
+        Ok(())
+    }
+
+    pub fn user(&self) -> &str {
+        &self.credentials.user
+    }
+
+    pub fn browser(&self) -> SocketAddr {
+        self.credentials.browser
+    }
+
+    pub fn is_superuser(&self) -> bool {
+        self.is_superuser
+    }
+
+    async fn connect(&self, target: &Target, settings: &[(&str, &str)]) -> Result<Open, ApiError> {
+        let Credentials { user, password, browser } = &self.credentials;
+        let login =
+            Login { user, password: password.as_deref(), database: &target.database, settings };
+        let connect = async {
+            Connection::open(self.host.connect(target.node, *browser).await?, &login).await
+        };
+        let connection =
+            timeout(CONNECT_TIMEOUT, connect).await.map_err(|_| no_answer(target))??;
+        Ok(Open { target: target.clone(), connection, used: Instant::now() })
+    }
+
+    /// Runs one of the console's own statements.
+    pub async fn query(
+        &self,
+        target: &Target,
+        sql: &str,
+        parameters: &[String],
+    ) -> Result<Table, ApiError> {
+        let query = async {
+            let mut slot = self.monitor.lock().await;
+            // The connection is put back only after a complete answer, because this future may be dropped.
+            let kept = slot.take().filter(|open| open.target == *target);
+            let kept = kept.and_then(|mut open| (!open.connection.is_closed()).then_some(open));
+            let mut open = match kept {
+                Some(open) => open,
+                None => self.connect(target, views::SETTINGS).await?,
+            };
+            let mut outcome = open.connection.run_statement(sql, parameters).await?;
+            *slot = Some(Open { used: Instant::now(), ..open });
+            match outcome.error {
+                Some(error) => Err(ApiError::Sql(error)),
+                None => Ok(outcome.results.pop().unwrap_or_default()),
+            }
+        };
+        timeout(MONITOR_TIMEOUT, query).await.map_err(|_| no_answer(target))?
+    }
+
+    pub fn close_idle_monitor(&self) {
+        if let Ok(mut slot) = self.monitor.try_lock() {
+            slot.take_if(|open| open.used.elapsed() >= MONITOR_IDLE_TIMEOUT);
+        }
+    }
+
+    /// Runs the user's text, and never repeats it. It is cancelled by [`Session::cancel`], or when `abandoned` resolves.
+    pub async fn execute(
+        &self,
+        target: &Target,
+        sql: &str,
+        mode: Mode,
+        abandoned: impl Future<Output = ()>,
+    ) -> Result<Outcome, ApiError> {
+        let cancelled = self.cancel.notified();
+        let busy = |_| ApiError::Conflict("a statement is already running".to_owned());
+        let mut slot = self.editor.try_lock().map_err(busy)?;
+        let (mut open, notice) = self.take_editor(&mut slot, target).await?;
+        let key = open.connection.cancel_key();
+        let cancel = async {
+            tokio::select! {
+                () = cancelled => {}
+                () = abandoned => {}
+            }
+            self.send_cancels(target, key).await;
+        };
+        let answered = tokio::select! {
+            answered = run(&mut open.connection, sql, mode) => answered,
+            () = cancel => Err(ConnectionError::Protocol("the statement could not be cancelled")),
+        };
+        let mut outcome = answered.map_err(|error| {
+            ApiError::Unavailable(format!(
+                "the SQL session ended: {error}. The statement may or may not have taken effect."
+            ))
+        })?;
+        outcome.notices.splice(..0, notice);
+        *slot = Some(open);
+        Ok(outcome)
+    }
+
+    /// The editor's connection, or a new one with a notice. A statement meant for a transaction never runs outside it.
+    async fn take_editor(
+        &self,
+        slot: &mut Option<Open>,
+        target: &Target,
+    ) -> Result<(Open, Option<ServerMessage>), ApiError> {
+        let Some(mut open) = slot.take() else {
+            return Ok((self.connect(target, &[]).await?, None));
+        };
+        let is_idle = open.connection.transaction() == TransactionStatus::Idle;
+        match (open.connection.is_closed(), open.target == *target, is_idle) {
+            (false, true, _) => Ok((open, None)),
+            (_, _, true) => {
+                let text =
+                    "this is a new SQL session; earlier settings and temporary tables are gone";
+                Ok((self.connect(target, &[]).await?, Some(ServerMessage::new("NOTICE", text))))
+            }
+            (true, _, false) => Err(ApiError::Unavailable(
+                "the SQL session ended and its transaction was rolled back; nothing was run"
+                    .to_owned(),
+            )),
+            (false, false, false) => {
+                let Target { node, database } = &slot.insert(open).target;
+                Err(ApiError::Conflict(format!(
+                    "a transaction is open in database \"{database}\" on node {node}; end it first"
+                )))
+            }
+        }
+    }
+
+    async fn send_cancels(&self, target: &Target, key: CancelKey) {
+        for _ in 0..CANCEL_ATTEMPTS {
+            let next = Instant::now() + CANCEL_INTERVAL;
+            let send =
+                async { key.send(self.host.connect(target.node, self.browser()).await?).await };
+            if let Ok(Err(error)) = tokio::time::timeout_at(next, send).await {
+                tracing::debug!(%error, "could not cancel a console statement");
+            }
+            tokio::time::sleep_until(next).await;
+        }
+    }
+
+    /// Cancels the editor's running statement, if there is one.
+    pub fn cancel(&self) {
+        self.cancel.notify_waiters();
+    }
+}
+
+/// A plan is asked for with the extended protocol, which refuses a second statement instead of running it.
+async fn run(
+    connection: &mut Connection,
+    sql: &str,
+    mode: Mode,
+) -> Result<Outcome, ConnectionError> {
+    let prefix = match mode {
+        Mode::Run => return connection.run_script(sql).await,
+        Mode::Explain => "EXPLAIN (FORMAT JSON) ",
+        Mode::Analyze => "EXPLAIN (ANALYZE, FORMAT JSON) ",
+    };
+    let mut outcome = connection.run_statement(&format!("{prefix}{sql}"), &[]).await?;
+    if let Some(error) = &mut outcome.error {
+        error.position = error.position.and_then(|at| at.checked_sub(prefix.len() as u32));
+    }
+    Ok(outcome)
+}
+
+fn no_answer(target: &Target) -> ApiError {
+    ApiError::Unavailable(format!("node {} did not answer in time", target.node))
+}

@@ -1,0 +1,224 @@
+//! The sessions by token, their expiry, and the pacing of sign-in attempts.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::error::ApiError;
+use crate::session::Session;
+
+const MAXIMUM_SESSIONS: usize = 64;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const MAXIMUM_AGE: Duration = Duration::from_secs(12 * 60 * 60);
+
+/// Sign-ins that run at once. The node derives a key for each, which an SQL client would do itself.
+const CONCURRENT_LOGINS: usize = 2;
+const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
+/// After a failure, the next attempt from the same address waits this long.
+const FAILURE_DELAY: Duration = Duration::from_millis(250);
+
+struct Entry {
+    session: Arc<Session>,
+    created: Instant,
+    used: Instant,
+}
+
+impl Entry {
+    fn is_expired(&self, now: Instant) -> bool {
+        now - self.used >= IDLE_TIMEOUT || now - self.created >= MAXIMUM_AGE
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.session.cancel();
+    }
+}
+
+/// A token is 122 random bits. The map's hash is keyed, so the time of a lookup says nothing about other tokens.
+#[derive(Default)]
+pub struct Sessions(Mutex<HashMap<Uuid, Entry>>);
+
+impl Sessions {
+    /// Returns the token. When full, the role with the most sessions loses its least recently used one.
+    pub fn insert(&self, session: Session, now: Instant) -> Uuid {
+        let mut entries = self.0.lock();
+        if entries.len() == MAXIMUM_SESSIONS {
+            let held_by = |user| entries.values().filter(|one| one.session.user() == user).count();
+            let evicted = entries
+                .iter()
+                .max_by_key(|(_, entry)| (held_by(entry.session.user()), now - entry.used));
+            let evicted = *evicted.expect("the map is full").0;
+            entries.remove(&evicted);
+        }
+        let token = Uuid::new_v4();
+        entries.insert(token, Entry { session: Arc::new(session), created: now, used: now });
+        token
+    }
+
+    /// A session only serves the address that signed in, because access rules were checked for that address.
+    pub fn get(&self, token: Uuid, address: IpAddr, now: Instant) -> Option<Arc<Session>> {
+        let mut entries = self.0.lock();
+        let entry = entries.get_mut(&token)?;
+        if entry.is_expired(now) || entry.session.browser().ip() != address {
+            return None;
+        }
+        entry.used = now;
+        Some(entry.session.clone())
+    }
+
+    pub fn remove(&self, token: Uuid) {
+        self.0.lock().remove(&token);
+    }
+
+    pub fn expire(&self, now: Instant) {
+        let mut entries = self.0.lock();
+        entries.retain(|_, entry| !entry.is_expired(now));
+        entries.values().for_each(|entry| entry.session.close_idle_monitor());
+    }
+}
+
+/// Each address signs in one attempt at a time, so one client cannot crowd out the others.
+pub struct LoginQueue {
+    running: Semaphore,
+    by_address: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
+}
+
+impl Default for LoginQueue {
+    fn default() -> LoginQueue {
+        LoginQueue { running: Semaphore::new(CONCURRENT_LOGINS), by_address: Mutex::default() }
+    }
+}
+
+impl LoginQueue {
+    pub async fn run(
+        &self,
+        address: IpAddr,
+        login: impl Future<Output = Result<(), ApiError>>,
+    ) -> Result<(), ApiError> {
+        let own = queue_of(&mut self.by_address.lock(), address);
+        let permits = async { (own.acquire_owned().await, self.running.acquire().await) };
+        let permits = tokio::time::timeout(LOGIN_QUEUE_TIMEOUT, permits).await;
+        let (own_permit, running_permit) = permits.map_err(|_| ApiError::TooManyLogins)?;
+        // The delay is served by a task, so that a client cannot skip it by hanging up.
+        let (succeeded, success) = tokio::sync::oneshot::channel();
+        tokio::spawn(async move {
+            if success.await.is_err() {
+                tokio::time::sleep(FAILURE_DELAY).await;
+            }
+            drop(own_permit);
+        });
+        login.await?;
+        drop(running_permit);
+        // The task only ends early when the runtime does.
+        let _ = succeeded.send(());
+        Ok(())
+    }
+}
+
+fn queue_of(queues: &mut HashMap<IpAddr, Weak<Semaphore>>, key: IpAddr) -> Arc<Semaphore> {
+    queues.retain(|_, queue| queue.strong_count() > 0);
+    queues.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+        let queue = Arc::new(Semaphore::new(1));
+        queues.insert(key, Arc::downgrade(&queue));
+        queue
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use futures::future::BoxFuture;
+
+    use super::*;
+    use crate::host::{Demo, Host, Report, Security, Stream, Tls};
+    use crate::session::Credentials;
+
+    const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    struct NoNodes;
+
+    impl Host for NoNodes {
+        fn security(&self) -> Security {
+            Security::Secure
+        }
+        fn tls(&self) -> Option<Arc<Tls>> {
+            None
+        }
+        fn advertised_host(&self) -> Option<&str> {
+            None
+        }
+        fn reports(&self, _: &BTreeMap<u32, u64>) -> BoxFuture<'_, Vec<(u32, Report)>> {
+            Box::pin(async { Vec::new() })
+        }
+        fn connect(
+            &self,
+            _: u32,
+            _: SocketAddr,
+        ) -> BoxFuture<'_, std::io::Result<Box<dyn Stream>>> {
+            Box::pin(async { Err(std::io::ErrorKind::NotFound.into()) })
+        }
+        fn sql_nodes(&self) -> Vec<u32> {
+            Vec::new()
+        }
+        fn demo(&self) -> Option<&dyn Demo> {
+            None
+        }
+    }
+
+    fn session(user: &str) -> Session {
+        let (user, browser) = (user.to_owned(), SocketAddr::new(HERE, 1));
+        Session::new(Arc::new(NoNodes), Credentials { user, password: None, browser })
+    }
+
+    #[test]
+    fn a_session_expires_when_idle_and_when_old() {
+        let (sessions, start) = (Sessions::default(), Instant::now());
+        let (idle, busy) =
+            (sessions.insert(session("a"), start), sessions.insert(session("a"), start));
+        let mut now = start;
+        while now < start + MAXIMUM_AGE {
+            assert!(sessions.get(busy, HERE, now).is_some());
+            now += IDLE_TIMEOUT / 2;
+        }
+        assert!(sessions.get(idle, HERE, start + IDLE_TIMEOUT).is_none());
+        assert!(sessions.get(busy, HERE, now).is_none());
+        sessions.expire(now);
+        assert!(sessions.0.lock().is_empty());
+    }
+
+    #[test]
+    fn a_token_is_useless_from_another_address() {
+        let (sessions, now) = (Sessions::default(), Instant::now());
+        let token = sessions.insert(session("a"), now);
+        assert!(sessions.get(token, Ipv4Addr::new(127, 0, 0, 2).into(), now).is_none());
+        assert!(sessions.get(token, HERE, now).is_some());
+    }
+
+    #[test]
+    fn a_role_with_many_sessions_evicts_only_its_own() {
+        let (sessions, start) = (Sessions::default(), Instant::now());
+        let admin = sessions.insert(session("admin"), start);
+        let at = |second| start + Duration::from_secs(second);
+        let tokens: Vec<Uuid> = (1..200).map(|n| sessions.insert(session("many"), at(n))).collect();
+        assert_eq!(sessions.0.lock().len(), MAXIMUM_SESSIONS);
+        let is_live = |token| sessions.get(token, HERE, at(200)).is_some();
+        assert_eq!([admin, tokens[0], tokens[198]].map(is_live), [true, false, true]);
+    }
+
+    #[tokio::test]
+    async fn a_failed_login_delays_the_next_from_that_address() {
+        let (queue, start) = (LoginQueue::default(), Instant::now());
+        assert!(queue.run(HERE, async { Err(ApiError::NoSession) }).await.is_err());
+        assert!(queue.run(HERE, async { Ok(()) }).await.is_ok());
+        assert!(start.elapsed() >= FAILURE_DELAY);
+    }
+}

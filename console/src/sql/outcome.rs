@@ -1,0 +1,182 @@
+//! What the server answered to one request, cut to a bounded size.
+
+use std::io;
+
+use fallible_iterator::FallibleIterator;
+use postgres_protocol::message::backend::{DataRowBody, ErrorFields, RowDescriptionBody};
+use serde::Serialize;
+
+/// Rows kept of each statement.
+const MAXIMUM_ROWS: usize = 1_000;
+/// Bytes kept of all rows, column names and notices together.
+pub const MAXIMUM_BYTES: usize = 2 << 20;
+/// What a value costs besides its text.
+const VALUE_OVERHEAD_BYTES: usize = size_of::<Option<String>>();
+/// Results kept of a script: the first ones, and the last.
+const MAXIMUM_TABLES: usize = 100;
+const MAXIMUM_NOTICES: usize = 100;
+/// The built-in integer, floating-point and numeric types.
+const NUMERIC_TYPES: [u32; 7] = [20, 21, 23, 26, 700, 701, 1700];
+
+/// An ErrorResponse or a NoticeResponse.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct ServerMessage {
+    pub severity: String,
+    pub code: String,
+    pub message: String,
+    pub detail: Option<String>,
+    pub hint: Option<String>,
+    /// In characters of the request, from 1.
+    pub position: Option<u32>,
+}
+
+impl ServerMessage {
+    pub fn parse(mut fields: ErrorFields<'_>) -> io::Result<ServerMessage> {
+        let mut parsed = ServerMessage::default();
+        while let Some(field) = fields.next()? {
+            let text = String::from_utf8_lossy(field.value_bytes()).into_owned();
+            match field.type_() {
+                b'S' => parsed.severity = text,
+                b'C' => parsed.code = text,
+                b'M' => parsed.message = text,
+                b'D' => parsed.detail = Some(text),
+                b'H' => parsed.hint = Some(text),
+                b'P' => parsed.position = text.parse().ok(),
+                // The protocol asks clients to ignore other fields.
+                _ => {}
+            }
+        }
+        Ok(parsed)
+    }
+
+    pub fn new(severity: &str, message: &str) -> ServerMessage {
+        let (severity, message) = (severity.to_owned(), message.to_owned());
+        ServerMessage { severity, message, ..ServerMessage::default() }
+    }
+
+    pub fn is_fatal(&self) -> bool {
+        matches!(self.severity.as_str(), "FATAL" | "PANIC")
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.message.len() + self.detail.iter().chain(&self.hint).map(String::len).sum::<usize>()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TransactionStatus {
+    #[default]
+    Idle,
+    Open,
+    Failed,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Column {
+    name: String,
+    is_numeric: bool,
+}
+
+/// The result of one statement.
+#[derive(Debug, Default, Serialize)]
+pub struct Table {
+    columns: Vec<Column>,
+    rows: Vec<Vec<Option<String>>>,
+    /// Rows after `rows` that did not fit.
+    omitted_rows: u64,
+    tag: String,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct Outcome {
+    pub results: Vec<Table>,
+    /// Results before the last one that did not fit.
+    omitted_results: u64,
+    pub notices: Vec<ServerMessage>,
+    omitted_notices: u64,
+    pub error: Option<ServerMessage>,
+    pub transaction: TransactionStatus,
+    pub elapsed_ms: f64,
+    #[serde(skip)]
+    current: Table,
+    #[serde(skip)]
+    used_bytes: usize,
+}
+
+impl Outcome {
+    fn reserve(&mut self, bytes: usize) -> bool {
+        let fits = self.used_bytes + bytes <= MAXIMUM_BYTES;
+        if fits {
+            self.used_bytes += bytes;
+        }
+        fits
+    }
+
+    pub fn begin_rows(&mut self, description: &RowDescriptionBody) -> io::Result<()> {
+        let columns = description.fields().map(|field| {
+            let is_numeric = NUMERIC_TYPES.contains(&field.type_oid());
+            Ok(Column { name: field.name().to_owned(), is_numeric })
+        });
+        let columns: Vec<Column> = columns.collect()?;
+        if self.reserve(columns.iter().map(|one| one.name.len() + size_of::<Column>()).sum()) {
+            self.current.columns = columns;
+        }
+        Ok(())
+    }
+
+    /// `COPY TO STDOUT` is shown as one column of lines.
+    pub fn begin_copy(&mut self) {
+        self.current.columns = vec![Column { name: "COPY".to_owned(), is_numeric: false }];
+    }
+
+    pub fn push_copy_line(&mut self, line: &[u8]) {
+        if self.admit_row(line.len() + VALUE_OVERHEAD_BYTES) {
+            let line = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(line));
+            self.current.rows.push(vec![Some(line.into_owned())]);
+        }
+    }
+
+    pub fn push_row(&mut self, row: &DataRowBody) -> io::Result<()> {
+        let bytes = row.buffer();
+        if self.admit_row(bytes.len() + self.current.columns.len() * VALUE_OVERHEAD_BYTES) {
+            let text = |range| String::from_utf8_lossy(&bytes[range]).into_owned();
+            self.current.rows.push(row.ranges().map(|range| Ok(range.map(text))).collect()?);
+        }
+        Ok(())
+    }
+
+    /// After one omitted row all are omitted, so that what is shown is a prefix of the result.
+    fn admit_row(&mut self, bytes: usize) -> bool {
+        let Table { columns, rows, omitted_rows, .. } = &self.current;
+        let has_room = !columns.is_empty() && *omitted_rows == 0 && rows.len() < MAXIMUM_ROWS;
+        let is_admitted = has_room && self.reserve(bytes);
+        if !is_admitted {
+            self.omit_row();
+        }
+        is_admitted
+    }
+
+    pub fn omit_row(&mut self) {
+        self.current.omitted_rows += 1;
+    }
+
+    pub fn complete(&mut self, tag: &str) {
+        if self.results.len() == MAXIMUM_TABLES {
+            self.results.pop();
+            self.omitted_results += 1;
+        }
+        self.results.push(Table { tag: tag.to_owned(), ..std::mem::take(&mut self.current) });
+    }
+
+    pub fn push_notice(&mut self, notice: ServerMessage) {
+        match self.notices.len() < MAXIMUM_NOTICES && self.reserve(notice.size_bytes()) {
+            true => self.notices.push(notice),
+            false => self.omit_notice(),
+        }
+    }
+
+    pub fn omit_notice(&mut self) {
+        self.omitted_notices += 1;
+    }
+}

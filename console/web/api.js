@@ -1,0 +1,142 @@
+// Calls to the console's routes, and the session that they need.
+
+/** @import { Mode, Outcome, Row, ServerMessage, Snapshot, Table } from "./types.js" */
+
+/** @typedef {{ token: string, user: string, database: string, is_superuser: boolean }} Session */
+/** @typedef {{ node?: number, database?: string }} Target */
+
+// Unlike a cookie, session storage is private to this port and is never sent by the browser itself.
+const STORAGE_KEY = "quorate.session";
+const SNAPSHOT_TIMEOUT_MS = 8000;
+
+export class ApiError extends Error {
+  /** @param {ServerMessage} fields */
+  constructor(fields) {
+    super(fields.message);
+    this.fields = fields;
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @returns {ServerMessage}
+ */
+export function describe(error) {
+  return error instanceof ApiError ? error.fields : { message: String(error) };
+}
+
+/** @returns {Session | null} */
+export function session() {
+  return JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "null");
+}
+
+/**
+ * @param {string} method
+ * @param {string} path
+ * @param {unknown} [body]
+ * @param {AbortSignal} [signal]
+ */
+async function call(method, path, body, signal) {
+  const token = session()?.token;
+  const headers = { "Content-Type": "application/json", ...(token && { Authorization: `Bearer ${token}` }) };
+  let response, answer;
+  try {
+    response = await fetch(`/console/api/${path}`, { method, headers, body: JSON.stringify(body), signal });
+    answer = await response.json();
+  } catch {
+    throw new ApiError({ message: `No answer from ${location.host}.` });
+  }
+  if (response.status === 401 && token) {
+    // Reloading stops all polling and removes the role's data from the page.
+    sessionStorage.removeItem(STORAGE_KEY);
+    location.reload();
+  }
+  if (answer?.error) throw new ApiError(answer.error);
+  return answer;
+}
+
+/** @returns {Promise<Mode>} */
+export function getMode() {
+  return call("GET", "mode");
+}
+
+/**
+ * @param {string} user
+ * @param {string} password
+ * @param {string} database
+ */
+export async function signIn(user, password, database) {
+  const answer = await call("POST", "session", { user, password, database });
+  sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ ...answer, user, database }));
+}
+
+export async function signOut() {
+  try {
+    await call("DELETE", "session");
+  } finally {
+    sessionStorage.removeItem(STORAGE_KEY);
+  }
+}
+
+/**
+ * @param {number} [seconds] the length of the history
+ * @returns {Promise<Snapshot>}
+ */
+export function snapshot(seconds) {
+  const path = seconds ? `cluster?seconds=${seconds}` : "cluster";
+  return call("GET", path, undefined, AbortSignal.timeout(SNAPSHOT_TIMEOUT_MS));
+}
+
+/** @param {Target} target */
+function resolve({ node, database }) {
+  return { ...(node !== undefined && { node }), database: database ?? session()?.database ?? "" };
+}
+
+/**
+ * @param {string} name
+ * @param {Target} target
+ * @param {string} [relation] an OID
+ * @returns {Promise<{ rows: Row[], omitted: number }>}
+ */
+export async function view(name, target, relation) {
+  const parameters = Object.entries({ ...resolve(target), ...(relation && { relation }) });
+  const query = new URLSearchParams(parameters.map(([key, value]) => [key, String(value)]));
+  /** @type {Table} */
+  const table = await call("GET", `views/${name}?${query}`);
+  const rows = table.rows.map((row) => Object.fromEntries(table.columns.map((column, at) => [column.name, row[at]])));
+  return { rows, omitted: table.omitted_rows };
+}
+
+/**
+ * @param {"cancel" | "terminate"} signal
+ * @param {number} pid
+ * @param {Target} target
+ * @returns {Promise<boolean>} whether the session was found
+ */
+export async function signalSession(signal, pid, target) {
+  /** @type {Table} */
+  const table = await call("POST", "signal", { ...resolve(target), signal, pid });
+  return table.rows[0]?.[0] === "t";
+}
+
+/**
+ * @param {string} sql
+ * @param {"run" | "explain" | "analyze"} mode
+ * @param {Target} target
+ * @returns {Promise<Outcome>}
+ */
+export async function execute(sql, mode, target) {
+  return (await call("POST", "sql", { ...resolve(target), sql, mode })).ok;
+}
+
+export function cancel() {
+  return call("DELETE", "sql");
+}
+
+/**
+ * @param {object} action
+ * @returns {Promise<string>} what was done
+ */
+export async function controlDemo(action) {
+  return (await call("POST", "demo", action)).ok.message;
+}
