@@ -72,7 +72,7 @@ impl Measure {
             Outcome::Refused(Refusal::Expired) => &self.expired,
             Outcome::Refused(Refusal::Unavailable { .. } | Refusal::DiskFull) => &self.unavailable,
             // Refused before it reaches an adjudicator.
-            Outcome::Refused(Refusal::KeyTooLong { .. }) => return,
+            Outcome::Refused(Refusal::KeyTooLong { .. } | Refusal::ReadOnly) => return,
         };
         counter.increment(1);
     }

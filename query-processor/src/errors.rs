@@ -76,6 +76,10 @@ pub fn from_refusal(
                 None => error,
             }
         }
+        Refusal::ReadOnly => SqlError::new(
+            sqlstate::READ_ONLY_SQL_TRANSACTION,
+            "cannot commit writes: this cluster is not the primary",
+        ),
         Refusal::DiskFull => {
             SqlError::new(sqlstate::DISK_FULL, "could not write to the journal: no space left")
                 .detail("The transaction was rolled back.")

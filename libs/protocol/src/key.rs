@@ -42,6 +42,8 @@ pub const JOB_TABLE: TableId = TableId(8);
 pub const LOCK_TABLE: TableId = TableId(9);
 /// The cluster's backup settings. `archive/src/source.rs` lists the system tables that a backup leaves out.
 pub const BACKUP_TABLE: TableId = TableId(10);
+/// The cluster's role in a global database, and a standby's checkpoint.
+pub const REPLICATION_TABLE: TableId = TableId(11);
 
 /// The prefix that starts every key of `index` of `table`.
 pub fn prefix(table: TableId, index: u16) -> [u8; PREFIX_BYTES] {

@@ -165,6 +165,8 @@ pub enum Refusal {
     KeyTooLong { key_bytes: u64 },
     /// The disk has no room for the commit: 53100.
     DiskFull,
+    /// The cluster is not the primary: 25006. Raised by the submitting node, and never sent to another.
+    ReadOnly,
 }
 
 /// Cluster version 1 has no [`Refusal::DiskFull`]. It travels as `Unavailable` with this code in the reason.

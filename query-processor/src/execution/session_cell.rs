@@ -215,6 +215,11 @@ impl SessionCell {
         self.xid.lock().take()
     }
 
+    /// Called between transactions only.
+    pub fn set_standby(&self, is_standby: bool) {
+        self.inner.lock().settings.set_standby(is_standby);
+    }
+
     pub fn request_read_only(&self) {
         self.read_only_requested.store(true, Ordering::Relaxed);
     }

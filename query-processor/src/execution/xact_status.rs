@@ -17,6 +17,10 @@ impl StatementEnvironment {
     /// The id of the session's transaction, assigned on first use.
     pub fn xid(&self) -> SqlResult<Xid> {
         self.session.xid_or_assign(|| {
+            if self.services.node.is_standby() {
+                let message = "cannot execute pg_current_xact_id() during recovery";
+                return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message));
+            }
             let xid = self.services.shared.ids.xid(&self.services)?;
             if let Some(live) = self.services.activity.get(self.handle.process_id) {
                 live.set_transaction_number(Some(xid.0));
@@ -66,8 +70,9 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     // Past the age limit it cannot commit, even if its session has not noticed that the client is gone.
     let age_limit = u64::try_from(services.config.transaction_age.as_nanos()).unwrap_or(u64::MAX);
     let running = Request::Sessions(SessionFilter::Transaction(xid.0));
-    if xid >= Xid::first_at(now.minus_nanos(age_limit))
-        && !environment.ask_cluster(running)?.into_sessions().is_empty()
+    if services.node.is_standby()
+        || xid >= Xid::first_at(now.minus_nanos(age_limit))
+            && !environment.ask_cluster(running)?.into_sessions().is_empty()
     {
         return Ok(Status::InProgress);
     }
@@ -82,11 +87,18 @@ async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status
             None => (vec![records::aborted(xid)], (Status::Aborted, tau)),
         })
     };
-    let (status, tau) = services.run_small(make).await.map_err(|error| match error.sqlstate() {
+    let (status, tau) = match services.run_small(make).await {
+        Ok(decided) => decided,
+        // Only the primary can decide it.
+        Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
+            return Ok(Status::InProgress);
+        }
         // It is the abort that is in doubt, not the transaction of the caller.
-        sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => errors::no_fresh_snapshot(),
-        _ => error,
-    })?;
+        Err(error) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {
+            return Err(errors::no_fresh_snapshot());
+        }
+        Err(error) => return Err(error),
+    };
     services.until_certain(tau).await;
     Ok(status)
 }

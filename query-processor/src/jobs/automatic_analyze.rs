@@ -60,6 +60,9 @@ impl Job {
         }
         self.seen = changed;
         let analyzed = services.statistics.compare(services)?;
+        if services.node.is_standby() {
+            return Ok(());
+        }
         let tau = services.storage.watermark();
         let catalogs = services.all_catalogs(tau)?;
         if self.rounds.is_multiple_of(CLEANING_ROUNDS) {

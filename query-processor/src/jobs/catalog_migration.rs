@@ -61,6 +61,7 @@ impl Migrator {
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<bool> {
         // An online schema change holds a copy of its table's descriptor.
         if !services.allows(ClusterVersion::V2)
+            || services.node.is_standby()
             || job_record::all(services)?.iter().any(|job| job.state == State::Running)
         {
             return Ok(false);

@@ -2,6 +2,8 @@
 //!
 //! Deletion is delayed until no open snapshot can read them, and uses ordinary small transactions. After a crash, a scan of the
 //! stored tables and of this node's temporary table ranges finds what was left.
+//!
+//! A standby deletes only its own temporary rows. The rest is the primary's to judge, and is scanned for after a promotion.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, prefix_end};
+use protocol::key::{
+    FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, is_temporary, prefix_end,
+};
 use protocol::storage::{Direction, ScanRequest};
 use protocol::transaction::{CommitRequest, Outcome, Write};
 use protocol::{Timestamp, TransactionId};
@@ -20,6 +24,8 @@ use crate::services::{Services, temporary_tables};
 
 /// Nobody reads a snapshot older than the transaction age limit and its margin.
 const DELAY: Duration = Duration::from_secs(400);
+/// How often the cluster's role is checked.
+const ROLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Keys removed by one transaction.
 const BATCH_KEYS: usize = 5_000;
 
@@ -47,16 +53,23 @@ impl GarbageCollector {
         self.wake.notify_one();
     }
 
-    /// Runs until the runtime ends; sleeps while there is nothing to do.
+    /// Runs until the runtime ends.
     pub async fn run(self: Arc<Self>, services: Arc<Services>) {
-        self.find_leftovers(&services);
         remove_abandoned(&services).await;
+        let mut scanned_epoch = None;
         loop {
+            let (is_standby, epoch) = (services.node.is_standby(), Some(services.node.epoch()));
+            if !is_standby && std::mem::replace(&mut scanned_epoch, epoch) != epoch {
+                self.find_leftovers(&services);
+            }
             let next = self.waiting.lock().front().cloned();
             match next {
-                None => self.wake.notified().await,
+                None => drop(tokio::time::timeout(ROLE_INTERVAL, self.wake.notified()).await),
                 Some((due, _)) if due > Instant::now() => {
                     tokio::time::sleep_until(due.into()).await;
+                }
+                Some((_, prefix)) if is_standby && !is_temporary(&prefix) => {
+                    self.waiting.lock().pop_front();
                 }
                 Some((_, prefix)) => {
                     // A commit whose outcome was unknown here may name the range, so the catalog must be current.

@@ -21,6 +21,7 @@ pub mod automatic_analyze;
 mod backfill;
 pub mod bootstrap;
 mod catalog_migration;
+pub mod commit_description;
 pub mod garbage;
 pub mod restored;
 mod rewrite;
@@ -79,6 +80,10 @@ impl Default for Worker {
 
 impl Worker {
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<()> {
+        if services.node.is_standby() {
+            self.watched.clear();
+            return Ok(());
+        }
         // Not every job begins with a change of the catalog, and other nodes' jobs tell nobody here. The rows are few.
         let mut open = job_record::all(services)?;
         open.retain(|job| job.state == State::Running);

@@ -20,6 +20,8 @@ pub struct SystemSession {
     pub services: Arc<Services>,
     cell: Arc<SessionCell>,
     handle: SessionHandle,
+    /// It runs a schema change, which passes to the new primary after a switchover.
+    needs_primary: bool,
 }
 
 impl Drop for SystemSession {
@@ -36,10 +38,12 @@ impl SystemSession {
         let has_it = |catalog: &&Arc<Catalog>| catalog.relation(relation).is_some();
         // What was dropped meanwhile is in none.
         let catalog = catalogs.iter().find(has_it).unwrap_or(&catalogs[0]);
-        match catalog.relation(relation) {
+        let mut session = match catalog.relation(relation) {
             Some(relation) => SystemSession::with_role(services, catalog, relation.owner),
             None => SystemSession::in_database(services, catalog),
-        }
+        }?;
+        session.needs_primary = true;
+        Ok(session)
     }
 
     /// For work in the database of this catalog, as a superuser: it must not evaluate users' expressions.
@@ -66,11 +70,15 @@ impl SystemSession {
         let state = SessionState::new(handle.process_id, name, role, oid);
         let mailbox = services.shared.notifications.mailbox(handle.process_id, database);
         let cell = Arc::new(SessionCell::new(&state, superuser, mailbox));
-        Ok(SystemSession { services: Arc::clone(services), cell, handle })
+        Ok(SystemSession { services: Arc::clone(services), cell, handle, needs_primary: false })
     }
 
     /// A transaction as of now.
     pub async fn begin(&self) -> SqlResult<Arc<StatementEnvironment>> {
+        if self.needs_primary && self.services.node.is_standby() {
+            let message = "jobs run only on the primary cluster";
+            return Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message));
+        }
         let tau = self.services.fresh_snapshot(Timestamp::ZERO).await?;
         Ok(self.begin_over(tau, self.catalog_at(tau)?))
     }

@@ -26,7 +26,7 @@ use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of everything in this file.
-const NUMBER: u32 = 6;
+const NUMBER: u32 = 7;
 /// The longest message: a commit of 64 MiB in a million keys fits.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 256 << 20;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
@@ -88,6 +88,8 @@ pub struct NodeProgress {
     pub clock: runtime::clock::ClockState,
     pub cluster_version: ClusterVersion,
     pub others_commit: bool,
+    pub is_standby: bool,
+    pub commits_are_paused: bool,
 }
 
 pub const PROGRESS_BYTES: usize = 105;
@@ -104,6 +106,8 @@ impl NodeProgress {
             clock: services.clock.export(),
             cluster_version: services.node.cluster_version(),
             others_commit: services.node.others_commit(),
+            is_standby: services.node.is_standby(),
+            commits_are_paused: services.node.commits_are_paused(),
         }
     }
 
@@ -120,7 +124,9 @@ impl NodeProgress {
         {
             place.copy_from_slice(&number.to_le_bytes());
         }
-        bytes[PROGRESS_BYTES - 1] = u8::from(self.others_commit);
+        bytes[PROGRESS_BYTES - 1] = u8::from(self.others_commit)
+            | u8::from(self.is_standby) << 1
+            | u8::from(self.commits_are_paused) << 2;
         bytes
     }
 
@@ -136,7 +142,9 @@ impl NodeProgress {
             statistics: number(3),
             clock: std::array::from_fn(|word| number(5 + word)),
             cluster_version: ClusterVersion(u32::try_from(number(4)).unwrap_or_default()),
-            others_commit: bytes[PROGRESS_BYTES - 1] != 0,
+            others_commit: bytes[PROGRESS_BYTES - 1] & 1 != 0,
+            is_standby: bytes[PROGRESS_BYTES - 1] & 2 != 0,
+            commits_are_paused: bytes[PROGRESS_BYTES - 1] & 4 != 0,
         }
     }
 }

@@ -84,6 +84,14 @@ impl NodeView for RemoteNodeView {
         self.rpc.known.others_commit()
     }
 
+    fn is_standby(&self) -> bool {
+        self.rpc.known.is_standby()
+    }
+
+    fn commits_are_paused(&self) -> bool {
+        self.rpc.known.commits_are_paused()
+    }
+
     /// The node learns of readers by what they wait for.
     fn reader_begins(&self) -> Timestamp {
         self.rpc.known.floor()

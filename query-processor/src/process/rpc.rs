@@ -142,6 +142,8 @@ pub struct KnownProgress {
     catalog_changed_at: AtomicU64,
     statistics: AtomicU64,
     others_commit: AtomicBool,
+    is_standby: AtomicBool,
+    commits_are_paused: AtomicBool,
     cluster_version: ActiveVersion,
     /// The highest floor that a commit was refused for.
     floor: AtomicU64,
@@ -156,6 +158,8 @@ impl KnownProgress {
             catalog_changed_at: AtomicU64::new(0),
             statistics: AtomicU64::new(0),
             others_commit: AtomicBool::new(false),
+            is_standby: AtomicBool::new(false),
+            commits_are_paused: AtomicBool::new(false),
             cluster_version: ActiveVersion::new(progress.cluster_version),
             floor: AtomicU64::new(0),
             clock: Arc::new(SystemClock::new(0)),
@@ -176,6 +180,8 @@ impl KnownProgress {
     pub fn note(&self, progress: NodeProgress) {
         self.clock.import(progress.clock);
         self.others_commit.store(progress.others_commit, Ordering::Relaxed);
+        self.is_standby.store(progress.is_standby, Ordering::Relaxed);
+        self.commits_are_paused.store(progress.commits_are_paused, Ordering::Relaxed);
         self.cluster_version.advance(progress.cluster_version);
         self.statistics.fetch_max(progress.statistics, Ordering::Relaxed);
         // Before the watermark: who sees that sees these.
@@ -202,6 +208,14 @@ impl KnownProgress {
 
     pub fn cluster_version(&self) -> ClusterVersion {
         self.cluster_version.get()
+    }
+
+    pub fn is_standby(&self) -> bool {
+        self.is_standby.load(Ordering::Relaxed)
+    }
+
+    pub fn commits_are_paused(&self) -> bool {
+        self.commits_are_paused.load(Ordering::Relaxed)
     }
 
     pub fn others_commit(&self) -> bool {

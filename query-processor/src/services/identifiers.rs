@@ -91,7 +91,7 @@ pub struct LocalIds {
 impl IdAllocator for LocalIds {
     fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid> {
         outcome::expire_periodically(services);
-        Ok(self.xids.next(outcome::now(services), services.node.number()))
+        Ok(self.xids.next(outcome::now(services), services.node.number(), services.node.epoch()))
     }
 
     fn temporary_table(&self, services: &Services) -> SqlResult<TableId> {

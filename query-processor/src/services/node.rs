@@ -76,6 +76,21 @@ pub trait NodeView: Send + Sync {
         false
     }
 
+    /// Whether the cluster is not the primary of its global database, as far as the node knows. Commits are checked anyway.
+    fn is_standby(&self) -> bool {
+        false
+    }
+
+    /// Whether sessions must wait before they commit writes, because all standbys lag by more than the RPO limit.
+    fn commits_are_paused(&self) -> bool {
+        false
+    }
+
+    /// Rises with each switchover or failover. Only the node's own process is asked.
+    fn epoch(&self) -> u64 {
+        1
+    }
+
     /// A transaction begins that wants to see what others have committed: their promises had better be here before the
     /// next one. With a snapshot below the answer it could not commit.
     fn reader_begins(&self) -> Timestamp {

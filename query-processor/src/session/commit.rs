@@ -177,6 +177,9 @@ impl Session {
             READ_ONLY_COMMITTED.increment(1);
             return self.commit_xid().await;
         }
+        if self.services.node.commits_are_paused() {
+            Box::pin(self.wait_for_standby()).await?;
+        }
         let mut id = transaction.id(self.services.clock.now().latest);
         let mut request = transaction.commit_request();
         self.order_against_ddl(&transaction, &mut request).await?;

@@ -16,6 +16,7 @@ mod prepared;
 pub(crate) mod retry;
 mod snapshot;
 mod stale_reads;
+mod standby;
 pub(crate) mod state;
 pub(crate) mod state_sync;
 mod statement_log;
@@ -146,6 +147,7 @@ impl Session {
 
     /// Opens an implicit block if none is open.
     pub fn ensure_block(&mut self) -> &mut Block {
+        self.follow_cluster_role();
         let services = &self.services;
         let cell = &self.cell;
         self.block.get_or_insert_with(|| {

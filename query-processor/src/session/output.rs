@@ -30,6 +30,8 @@ impl Session {
     pub fn send_error(&mut self, error: &SqlError, text: &str) {
         let promoted = self.settings.exit_on_error.then(|| error.clone().severity(Severity::Fatal));
         let error = promoted.as_ref().unwrap_or(error);
+        let redirected = self.name_primary(error);
+        let error = redirected.as_ref().unwrap_or(error);
         self.log_error(error, text);
         wire::error(&mut self.connection.output, error, text, self.settings.charset);
         if matches!(error.fields().severity, Severity::Fatal | Severity::Panic) {
@@ -53,6 +55,7 @@ impl Session {
 
     /// Tells the client of settings that changed.
     pub fn send_reports(&mut self) {
+        self.follow_cluster_role();
         let Some(reports) = self.cell.take_reports() else { return };
         self.settings = self.cell.with_settings(|settings| settings.connection());
         self.connection.set_keepalive(self.settings.keepalive);

@@ -171,6 +171,8 @@ pub struct Settings {
     modes: Modes,
     connection: ConnectionSettings,
     is_replica: bool,
+    /// The cluster is not the primary, which overrides `in_hot_standby`.
+    is_standby: bool,
     work_mem_bytes: usize,
     /// Grows with every change.
     epoch: u64,
@@ -227,7 +229,13 @@ impl Settings {
         self.work_mem_bytes
     }
 
-    /// Whether the session came in where nobody writes.
+    pub fn set_standby(&mut self, is_standby: bool) {
+        if std::mem::replace(&mut self.is_standby, is_standby) != is_standby {
+            self.refresh();
+        }
+    }
+
+    /// Whether the session came in through the reader address, or the cluster is not the primary.
     pub fn reads_only(&self) -> bool {
         self.is_on("in_hot_standby")
     }
@@ -244,6 +252,7 @@ impl Settings {
                 let set = self.values.get(setting.name).or_else(|| self.reset.get(setting.name));
                 Some(match (set, setting.name) {
                     (Some(value), _) => value,
+                    (None, "in_hot_standby") if self.is_standby => "on",
                     // What a transaction begins with.
                     (None, "transaction_read_only") if self.modes.read_only => "on",
                     (None, "transaction_isolation") => self.get("default_transaction_isolation")?,

@@ -172,7 +172,10 @@ impl Session {
                         return Err(unsupported(
                             "cannot set transaction read-write mode during recovery",
                         )
-                        .hint("Connections to --reader-addr are read-only."));
+                        .hint(match self.services.node.is_standby() {
+                            true => "A standby cluster is read-only.",
+                            false => "Connections to --reader-addr are read-only.",
+                        }));
                     }
                     if !*on && matches!(block.age, Age::At(_)) {
                         return Err(SqlError::new(

@@ -327,6 +327,7 @@ impl World {
                     Refusal::Fenced { .. } => "refused: fenced",
                     Refusal::TooOld { .. } => "refused: too old",
                     Refusal::KeyTooLong { .. } => "refused: key too long",
+                    Refusal::ReadOnly => "refused: read only",
                     Refusal::Expired => "refused: votes expired",
                     Refusal::Unavailable { .. } | Refusal::DiskFull => "refused: unavailable",
                     Refusal::Schema { .. } => "refused: definition",

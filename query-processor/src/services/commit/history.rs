@@ -74,6 +74,7 @@ fn conflict(refusal: &Refusal) -> Option<(&'static str, u32, Bytes, Option<Trans
         | Refusal::Expired
         | Refusal::KeyTooLong { .. }
         | Refusal::Unavailable { .. }
+        | Refusal::ReadOnly
         | Refusal::DiskFull => return None,
     })
 }

@@ -125,6 +125,9 @@ impl Services {
             let id = request.id;
             match self.commit_visibly(request).await {
                 Ok(_) => return Ok(result),
+                Err(CommitFailure::Refused(refusal @ Refusal::ReadOnly)) => {
+                    return Err(errors::from_refusal(refusal, |_, _| None));
+                }
                 Err(CommitFailure::Refused(refusal)) => last = Some(refusal),
                 Err(CommitFailure::Unknown { attempt, reason }) => {
                     return Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason));

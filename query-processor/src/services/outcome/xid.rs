@@ -8,6 +8,11 @@ use uuid::Uuid;
 
 const NODE_BITS: u32 = 12;
 const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
+/// The low bits of the microseconds are those of the global database's epoch, so that a new primary whose clock is behind
+/// repeats none of its predecessors' last ids.
+const EPOCH_MASK: i64 = 0b11;
+/// From one id of a node to its next.
+const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
 /// 2020-01-01 in Unix microseconds. The 51 bits above the node last until 2091.
 const EPOCH_MICROS: u64 = 1_577_836_800_000_000;
 /// Version 8 (custom) and the RFC 9562 variant.
@@ -48,9 +53,13 @@ pub struct XidAllocator {
 }
 
 impl XidAllocator {
-    pub fn next(&self, now: Timestamp, node: u32) -> Xid {
-        self.next.fetch_max(Xid::first_at(now).0, Ordering::Relaxed);
-        Xid(self.next.fetch_add(1 << NODE_BITS, Ordering::Relaxed) | (i64::from(node) & NODE_MASK))
+    pub fn next(&self, now: Timestamp, node: u32, epoch: u64) -> Xid {
+        self.next.fetch_max(
+            Xid::first_at(now).0.saturating_add(STEP - 1) / STEP * STEP,
+            Ordering::Relaxed,
+        );
+        let origin = (epoch.cast_signed() & EPOCH_MASK) << NODE_BITS | i64::from(node) & NODE_MASK;
+        Xid(self.next.fetch_add(STEP, Ordering::Relaxed) | origin)
     }
 }
 
@@ -63,10 +72,12 @@ mod tests {
     #[test]
     fn ids_increase_when_the_clock_does_not_and_differ_between_nodes() {
         let allocator = XidAllocator::default();
-        let ids = [NOW, NOW, NOW.minus_nanos(1_000_000)].map(|now| allocator.next(now, 3));
+        let ids = [NOW, NOW, NOW.minus_nanos(1_000_000)].map(|now| allocator.next(now, 3, 1));
         assert!(Xid::first_at(NOW) <= ids[0] && ids[0] < ids[1] && ids[1] < ids[2]);
         assert!(ids.iter().all(|xid| xid.is_from(3) && !xid.is_from(4)));
-        assert!(!ids.contains(&XidAllocator::default().next(NOW, 4)));
+        assert!(!ids.contains(&XidAllocator::default().next(NOW, 4, 1)));
+        let successor = XidAllocator::default();
+        assert!((0..8).all(|_| !ids.contains(&successor.next(NOW, 3, 2))));
     }
 
     #[test]
