@@ -9,6 +9,7 @@ mod check;
 mod compatibility_tests;
 pub mod config;
 mod demo;
+mod endpoint;
 mod http_client;
 mod local_node;
 mod manual;
@@ -80,6 +81,8 @@ enum Command {
     Clone(restore::RestoreOptions),
     /// Switch a running node's query processors to another binary without disconnecting clients.
     Upgrade(UpgradeOptions),
+    /// Serve stable writer and reader addresses, as a TCP proxy and as DNS.
+    Endpoint(Box<endpoint::EndpointOptions>),
     /// Run a query processor for the parent node.
     #[command(hide = true)]
     QueryProcessor(QueryProcessorOptions),
@@ -239,6 +242,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             restore::run(Method::Clone, options).await.map(|()| ExitCode::SUCCESS)
         }
         Command::Demo(options) => demo::run(options).await,
+        Command::Endpoint(options) => endpoint::run(*options).await.map(|()| ExitCode::SUCCESS),
         Command::Status(options) => show(options, status::Part::Node).await,
         Command::Upgrade(options) => {
             processors::upgrade(&options.data_dir, &options.binary)?;

@@ -1,0 +1,45 @@
+//! What an endpoint is started with.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::routes::Service;
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// HTTP addresses of any nodes of one global database. The other nodes are discovered.
+    pub seeds: Vec<String>,
+    /// The proxy's listen addresses. Port 0 picks a free port.
+    pub listeners: Vec<(Service, SocketAddr)>,
+    pub dns_addr: Option<SocketAddr>,
+    pub dns_zone: String,
+    pub preferences: Preferences,
+    /// How long a new connection waits for a node before it fails with 57P03.
+    pub hold: Duration,
+    /// Open and waiting connections of all listeners together.
+    pub max_connections: usize,
+}
+
+/// Which of the usable nodes get connections.
+#[derive(Clone, Debug, Default)]
+pub struct Preferences {
+    /// Nodes of other regions are used only when this one has none.
+    pub region: Option<String>,
+    /// Standbys that are further behind get no new connections.
+    pub max_lag: Option<Duration>,
+}
+
+impl Config {
+    /// A writer address on a free loopback port.
+    pub fn new(seeds: Vec<String>) -> Config {
+        Config {
+            seeds,
+            listeners: vec![(Service::Writer, SocketAddr::from(([127, 0, 0, 1], 0)))],
+            dns_addr: None,
+            dns_zone: "quorate.internal".to_owned(),
+            preferences: Preferences::default(),
+            hold: Duration::from_secs(30),
+            max_connections: 10_000,
+        }
+    }
+}

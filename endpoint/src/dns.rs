@@ -1,0 +1,198 @@
+//! An authoritative DNS server for `writer.ZONE`, `reader.ZONE` and `TAG.tag.ZONE`.
+//!
+//! A service without a node is answered with SERVFAIL, because resolvers would cache an empty answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use hickory_server::Server;
+use hickory_server::net::runtime::Time;
+use hickory_server::proto::op::{Header, HeaderCounts, Metadata, OpCode, ResponseCode};
+use hickory_server::proto::rr::rdata::{A, AAAA, SOA};
+use hickory_server::proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
+use hickory_server::zone_handler::MessageResponseBuilder;
+use tokio::net::{TcpListener, UdpSocket, lookup_host};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::error::Error;
+use crate::routes::{Routes, Service};
+
+const TTL_SECONDS: u32 = 5;
+/// So many addresses fit a 512-byte datagram. Larger sets are served in rotation.
+const MAXIMUM_RECORDS: usize = 15;
+const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const TCP_QUEUED_RESPONSES: usize = 32;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) fn parse_zone(text: &str) -> Result<Name, Error> {
+    let parsed = Name::from_ascii(text).ok().filter(|name| name.num_labels() > 0);
+    let mut zone = parsed.ok_or_else(|| Error::InvalidZone(text.to_owned()))?;
+    zone.set_fqdn(true);
+    Ok(zone)
+}
+
+/// The IP addresses of each name, relative to the zone and in lower case.
+type Table = BTreeMap<String, Vec<IpAddr>>;
+
+/// Serves until the future is dropped.
+pub(crate) async fn serve(
+    zone: Name,
+    sockets: (UdpSocket, TcpListener),
+    mut routes: watch::Receiver<Arc<Routes>>,
+) {
+    let names = ["writer", "reader"].map(|name| (name.to_owned(), Vec::new()));
+    let (publisher, table) = watch::channel(Table::from(names));
+    let mut server = Server::new(Zone { zone, table, rotation: AtomicUsize::new(0) });
+    server.register_socket(sockets.0);
+    server.register_listener(sockets.1, TCP_IDLE_TIMEOUT, TCP_QUEUED_RESPONSES);
+    let mut hosts = BTreeMap::new();
+    loop {
+        let current = routes.borrow_and_update().clone();
+        if !current.backends.is_empty() {
+            hosts = resolve(&current, hosts).await;
+            publisher.send_replace(table_of(&current, &hosts));
+        }
+        let refresh = Duration::from_secs(TTL_SECONDS.into());
+        if let Ok(Err(_stopped)) = timeout(refresh, routes.changed()).await {
+            return;
+        }
+    }
+}
+
+/// Looks up the nodes that advertise host names. A failed lookup keeps the previous result.
+async fn resolve(
+    routes: &Routes,
+    previous: BTreeMap<String, Vec<IpAddr>>,
+) -> BTreeMap<String, Vec<IpAddr>> {
+    let backends = routes.backends.values().flatten();
+    let addresses: BTreeSet<String> = backends.map(|backend| backend.address.clone()).collect();
+    let previous = &previous;
+    let lookups = addresses.into_iter().map(|address| async move {
+        let found = match timeout(LOOKUP_TIMEOUT, lookup_host(address.clone())).await {
+            Ok(Ok(found)) => found.map(|one| one.ip()).collect(),
+            Ok(Err(_)) | Err(_) => previous.get(&address).cloned().unwrap_or_default(),
+        };
+        (address, found)
+    });
+    join_all(lookups).await.into_iter().collect()
+}
+
+fn table_of(routes: &Routes, hosts: &BTreeMap<String, Vec<IpAddr>>) -> Table {
+    let mut table = Table::new();
+    for (service, backends) in &routes.backends {
+        let name = match service {
+            Service::Writer => "writer".to_owned(),
+            Service::Reader => "reader".to_owned(),
+            Service::Tag(tag) => format!("{}.tag", tag.to_ascii_lowercase()),
+        };
+        let addresses = table.entry(name).or_default();
+        addresses.extend(backends.iter().filter_map(|one| hosts.get(&one.address)).flatten());
+        addresses.sort_unstable();
+        addresses.dedup();
+    }
+    table
+}
+
+struct Zone {
+    zone: Name,
+    table: watch::Receiver<Table>,
+    rotation: AtomicUsize,
+}
+
+impl Zone {
+    fn answer(&self, request: &Request) -> Result<Vec<Record>, ResponseCode> {
+        if request.metadata.op_code != OpCode::Query {
+            return Err(ResponseCode::NotImp);
+        }
+        let query = request.request_info().map_err(|_| ResponseCode::FormErr)?.query;
+        let name = query.original().name();
+        if query.query_class() != DNSClass::IN || !self.zone.zone_of(name) {
+            return Err(ResponseCode::Refused);
+        }
+        let labels = name.iter().take(name.iter().len() - self.zone.iter().len());
+        let labels: Vec<_> = labels.map(String::from_utf8_lossy).collect();
+        let relative = labels.join(".").to_ascii_lowercase();
+        let table = self.table.borrow();
+        let is_above = |other: &String| other.ends_with(&format!(".{relative}"));
+        match table.get(&relative) {
+            Some(addresses) if addresses.is_empty() => Err(ResponseCode::ServFail),
+            Some(addresses) => Ok(self.records(name, query.query_type(), addresses)),
+            None if relative.is_empty() && query.query_type() == RecordType::SOA => {
+                Ok(vec![self.soa()])
+            }
+            // NXDOMAIN would also deny the names below this one (RFC 8020).
+            None if relative.is_empty() || table.keys().any(is_above) => Ok(Vec::new()),
+            None => Err(ResponseCode::NXDomain),
+        }
+    }
+
+    fn records(&self, name: &Name, wanted: RecordType, addresses: &[IpAddr]) -> Vec<Record> {
+        let record = |address: &IpAddr| {
+            let data = match *address {
+                IpAddr::V4(address) => RData::A(A(address)),
+                IpAddr::V6(address) => RData::AAAA(AAAA(address)),
+            };
+            Record::from_rdata(name.clone(), TTL_SECONDS, data)
+        };
+        let is_wanted =
+            |record: &Record| wanted == RecordType::ANY || record.record_type() == wanted;
+        let mut records: Vec<Record> = addresses.iter().map(record).filter(is_wanted).collect();
+        if !records.is_empty() {
+            // Hashed, because a counter that several names share would step through some of them in lockstep.
+            let step = self.rotation.fetch_add(1, Ordering::Relaxed) as u64;
+            let first = (step.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) as usize % records.len();
+            records.rotate_left(first);
+        }
+        records.truncate(MAXIMUM_RECORDS);
+        records
+    }
+
+    /// Its last field limits how long resolvers cache a negative answer.
+    fn soa(&self) -> Record {
+        let soa = SOA::new(self.zone.clone(), self.zone.clone(), 1, 60, 60, 60, TTL_SECONDS);
+        Record::from_rdata(self.zone.clone(), TTL_SECONDS, RData::SOA(soa))
+    }
+
+    async fn respond(&self, request: &Request, mut handler: impl ResponseHandler) -> ResponseInfo {
+        let mut metadata = Metadata::response_from_request(&request.metadata);
+        let answers = self.answer(request).unwrap_or_else(|code| {
+            metadata.response_code = code;
+            Vec::new()
+        });
+        metadata.authoritative =
+            matches!(metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+        let soa: Vec<Record> = (metadata.authoritative && answers.is_empty())
+            .then(|| self.soa())
+            .into_iter()
+            .collect();
+        let builder = MessageResponseBuilder::from_message_request(request);
+        let response = builder.build(metadata, &answers, [], &soa, []);
+        handler.send_response(response).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "could not send a DNS response");
+            Header { metadata, counts: HeaderCounts::default() }.into()
+        })
+    }
+}
+
+impl RequestHandler for Zone {
+    // The signature that `async_trait` gives the trait's method.
+    fn handle_request<'zone, 'request, 'future, R, T>(
+        &'zone self,
+        request: &'request Request,
+        handler: R,
+    ) -> BoxFuture<'future, ResponseInfo>
+    where
+        R: ResponseHandler + 'future,
+        T: Time + 'future,
+        'zone: 'future,
+        'request: 'future,
+    {
+        Box::pin(self.respond(request, handler))
+    }
+}

@@ -1,0 +1,217 @@
+//! Polls every known node for its topology, feeds the router and publishes the routes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http_body_util::{BodyExt, Limited};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::{Request, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use topology::Topology;
+
+use crate::config::Config;
+use crate::error::Error;
+use crate::router::Router;
+use crate::routes::Routes;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_secs(2);
+const MAXIMUM_DOCUMENT_BYTES: usize = 1 << 20;
+/// How many results are applied before the routes are computed again.
+const BATCH: usize = 256;
+
+#[derive(Debug, thiserror::Error)]
+enum PollError {
+    #[error("no answer within {TIMEOUT:?}")]
+    TimedOut,
+    #[error(transparent)]
+    Connect(#[from] std::io::Error),
+    #[error("{0}; is this the node's --http-addr?")]
+    Http(#[from] hyper::Error),
+    #[error("GET {} returned {}", topology::PATH, .0)]
+    Status(StatusCode),
+    #[error("invalid topology document: {0}")]
+    Document(Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// A persistent HTTP connection to one node.
+struct NodeClient {
+    address: String,
+    sender: Option<SendRequest<String>>,
+    connection: JoinSet<hyper::Result<()>>,
+}
+
+impl NodeClient {
+    fn new(address: &str) -> NodeClient {
+        NodeClient { address: address.to_owned(), sender: None, connection: JoinSet::new() }
+    }
+
+    async fn poll(&mut self) -> Result<Topology, PollError> {
+        tokio::time::timeout(TIMEOUT, self.fetch()).await.unwrap_or(Err(PollError::TimedOut))
+    }
+
+    async fn fetch(&mut self) -> Result<Topology, PollError> {
+        let mut sender = match self.sender.take().filter(|sender| !sender.is_closed()) {
+            Some(sender) => sender,
+            None => {
+                self.connection = JoinSet::new();
+                let stream = TcpStream::connect(&self.address).await?;
+                let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+                self.connection.spawn(connection);
+                sender
+            }
+        };
+        let request = Request::get(topology::PATH).header(header::HOST, &self.address);
+        let request = request.body(String::new()).map_err(std::io::Error::other)?;
+        sender.ready().await?;
+        let response = sender.send_request(request).await?;
+        if response.status() != StatusCode::OK {
+            return Err(PollError::Status(response.status()));
+        }
+        let body = Limited::new(response.into_body(), MAXIMUM_DOCUMENT_BYTES).collect().await;
+        let body = body.map_err(PollError::Document)?.to_bytes();
+        self.sender = Some(sender);
+        serde_json::from_slice(&body).map_err(|error| PollError::Document(error.into()))
+    }
+}
+
+type Polled = (String, Result<Topology, PollError>);
+
+pub(crate) struct Poller {
+    router: Router,
+    routes: watch::Sender<Arc<Routes>>,
+    problems: Problems,
+}
+
+impl Poller {
+    /// Waits until a seed answers, and publishes the first routes. Also returns the id of the global database.
+    pub(crate) async fn bootstrap(
+        config: &Config,
+        routes: watch::Sender<Arc<Routes>>,
+    ) -> Result<(Poller, String), Error> {
+        let mut problems = Problems::default();
+        let (global_id, polled) = loop {
+            let polled = poll_once(config.seeds.iter()).await;
+            if let Some(global_id) = common_global_id(&polled)? {
+                break (global_id, polled);
+            }
+            for (address, result) in polled {
+                problems.record(address, result.err().map(|error| error.to_string()));
+            }
+            tokio::time::sleep(INTERVAL).await;
+        };
+        let router = Router::new(global_id.clone(), &config.seeds, config.preferences.clone());
+        let mut poller = Poller { router, routes, problems };
+        poller.apply(polled);
+        // The seeds may all belong to a former primary, which only the nodes that they list can reveal.
+        let discovered = poller.router.addresses().filter(|one| !config.seeds.contains(one));
+        let polled = poll_once(discovered).await;
+        poller.apply(polled);
+        poller.publish();
+        Ok((poller, global_id))
+    }
+
+    pub(crate) async fn run(mut self) {
+        let (sender, mut receiver) = mpsc::channel(BATCH);
+        let mut tasks = JoinSet::new();
+        let mut running: HashMap<String, AbortHandle> = HashMap::new();
+        loop {
+            let mut previous = std::mem::take(&mut running);
+            for address in self.router.addresses() {
+                let start = || tasks.spawn(poll_forever(NodeClient::new(address), sender.clone()));
+                running.insert(address.clone(), previous.remove(address).unwrap_or_else(start));
+            }
+            for (address, task) in previous {
+                task.abort();
+                self.problems.0.remove(&address);
+            }
+            while tasks.try_join_next().is_some() {}
+            let mut polled = Vec::new();
+            receiver.recv_many(&mut polled, BATCH).await;
+            self.apply(polled);
+            self.publish();
+        }
+    }
+
+    fn apply(&mut self, polled: Vec<Polled>) {
+        let now = Instant::now();
+        for (address, result) in polled {
+            let problem = match result {
+                Ok(topology) => {
+                    let rejected = self.router.answered(now, &address, &topology).err();
+                    rejected.map(|rejected| rejected.to_string())
+                }
+                Err(error) => {
+                    self.router.failed(now, &address);
+                    Some(error.to_string())
+                }
+            };
+            self.problems.record(address, problem);
+        }
+    }
+
+    fn publish(&self) {
+        let routes = self.router.routes();
+        if **self.routes.borrow() != routes {
+            self.routes.send_replace(Arc::new(routes));
+        }
+    }
+}
+
+/// The current problem of each address, so that it is logged once.
+#[derive(Default)]
+struct Problems(HashMap<String, String>);
+
+impl Problems {
+    fn record(&mut self, address: String, problem: Option<String>) {
+        match problem {
+            Some(problem) if self.0.get(&address) == Some(&problem) => {}
+            Some(problem) => {
+                tracing::warn!(address, "skipping a node: {problem}");
+                self.0.insert(address, problem);
+            }
+            None if self.0.remove(&address).is_some() => {
+                tracing::info!(address, "the node answers again");
+            }
+            None => {}
+        }
+    }
+}
+
+async fn poll_once(addresses: impl Iterator<Item = &String>) -> Vec<Polled> {
+    let poll = |address: String| async move {
+        let result = NodeClient::new(&address).poll().await;
+        (address, result)
+    };
+    futures::future::join_all(addresses.cloned().map(poll)).await
+}
+
+async fn poll_forever(mut client: NodeClient, results: mpsc::Sender<Polled>) {
+    loop {
+        let result = client.poll().await;
+        if results.send((client.address.clone(), result)).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// `None` if no seed answered.
+fn common_global_id(polled: &[Polled]) -> Result<Option<String>, Error> {
+    let mut ids =
+        polled.iter().filter_map(|(seed, result)| Some((seed, &result.as_ref().ok()?.global_id)));
+    let Some((first_seed, first_id)) = ids.next() else { return Ok(None) };
+    match ids.find(|(_, id)| *id != first_id) {
+        None => Ok(Some(first_id.clone())),
+        Some((second_seed, second_id)) => Err(Error::MixedSeeds {
+            first_seed: first_seed.clone(),
+            first_id: first_id.clone(),
+            second_seed: second_seed.clone(),
+            second_id: second_id.clone(),
+        }),
+    }
+}

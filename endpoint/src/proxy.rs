@@ -1,0 +1,316 @@
+//! The TCP proxy. It reads a client's unencrypted first packets, picks a node, and then only copies bytes.
+//!
+//! Until a node has answered, the client has seen nothing of it, so a node that fails to answer is replaced by another.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use rustix::net::sockopt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::packets::{self, DECLINED, Kind, Packet};
+use crate::routes::{Backend, Routes, Service};
+
+const PACKET_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than a node waits for its peer when it passes a cancel request on.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// A GSSENCRequest, an SSLRequest and the startup message.
+const MAXIMUM_PACKETS: usize = 3;
+/// Connections beyond the limit that are told so, or that carry a cancel request. Further ones are closed.
+const MAXIMUM_OVERFLOW: usize = 128;
+/// As on the nodes: a dead peer is noticed after about a minute.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_PROBES: u32 = 3;
+
+/// The connection limit, shared by all listeners.
+#[derive(Clone)]
+pub(crate) struct Slots {
+    sessions: Arc<Semaphore>,
+    overflow: Arc<Semaphore>,
+}
+
+impl Slots {
+    pub(crate) fn new(max_connections: usize) -> Slots {
+        let slots = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
+        Slots { sessions: slots(max_connections), overflow: slots(MAXIMUM_OVERFLOW) }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("sorry, too many clients already")]
+    TooManyClients,
+    #[error("the endpoint found no {0} that is ready within {1:?}")]
+    NoNode(Service, Duration),
+    #[error("the endpoint accepts unencrypted connections only from its own host")]
+    Unencrypted,
+}
+
+impl Refusal {
+    fn sqlstate(&self) -> &'static str {
+        match self {
+            Refusal::TooManyClients => "53300",
+            Refusal::NoNode(..) => "57P03",
+            Refusal::Unencrypted => "28000",
+        }
+    }
+}
+
+/// A connection to a node.
+struct Upstream {
+    stream: TcpStream,
+    backend: Backend,
+    epoch: u64,
+}
+
+pub(crate) struct Proxy {
+    service: Service,
+    routes: watch::Receiver<Arc<Routes>>,
+    hold: Duration,
+    round_robin: AtomicUsize,
+}
+
+impl Proxy {
+    pub(crate) fn new(
+        service: Service,
+        routes: watch::Receiver<Arc<Routes>>,
+        hold: Duration,
+    ) -> Arc<Proxy> {
+        Arc::new(Proxy { service, routes, hold, round_robin: AtomicUsize::new(0) })
+    }
+
+    /// Accepts clients. Dropping the future closes their connections.
+    pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener, slots: Slots) {
+        let mut connections = JoinSet::new();
+        loop {
+            let (client, peer) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "could not accept a connection");
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            };
+            while connections.try_join_next().is_some() {}
+            let session = slots.sessions.clone().try_acquire_owned();
+            let is_admitted = session.is_ok();
+            let Ok(slot) = session.or_else(|_| slots.overflow.clone().try_acquire_owned()) else {
+                continue;
+            };
+            let proxy = self.clone();
+            connections.spawn(async move {
+                let _slot = slot;
+                let served = match is_admitted {
+                    true => proxy.serve(client, peer.ip().to_canonical().is_loopback()).await,
+                    false => proxy.turn_away(client).await,
+                };
+                if let Err(error) = served {
+                    tracing::debug!(%peer, %error, "a connection failed");
+                }
+            });
+        }
+    }
+
+    async fn serve(&self, mut client: TcpStream, is_local: bool) -> io::Result<()> {
+        configure(&client);
+        let mut upstream: Option<Upstream> = None;
+        for _ in 0..MAXIMUM_PACKETS {
+            let packet = read_packet(&mut client).await?;
+            if packet.kind == Kind::Cancel {
+                self.cancel(&packet).await;
+                return Ok(());
+            }
+            // A secure node demands TLS. An insecure one accepts only loopback clients, which the proxy would appear to be.
+            if packet.kind == Kind::Startup && !is_local {
+                return self.refuse(client, packet, Refusal::Unencrypted).await;
+            }
+            let mut node = match upstream.take() {
+                Some(mut node) => {
+                    node.stream.write_all(&packet.bytes).await?;
+                    node
+                }
+                None => {
+                    let opened = tokio::select! {
+                        opened = self.open(&packet) => opened,
+                        () = closed(&client) => return Ok(()),
+                    };
+                    let Some(node) = opened else {
+                        let refusal = Refusal::NoNode(self.service.clone(), self.hold);
+                        return self.refuse(client, packet, refusal).await;
+                    };
+                    node
+                }
+            };
+            if packet.kind != Kind::EncryptionRequest {
+                return self.relay(client, node).await;
+            }
+            let answer = timeout(PACKET_TIMEOUT, node.stream.read_u8()).await??;
+            client.write_u8(answer).await?;
+            if answer != DECLINED {
+                return self.relay(client, node).await;
+            }
+            upstream = Some(node);
+        }
+        Ok(())
+    }
+
+    /// Sends the first packet to a node. `None` if no node took it within the hold time.
+    async fn open(&self, packet: &Packet) -> Option<Upstream> {
+        let mut routes = self.routes.clone();
+        let mut expired = std::pin::pin!(sleep(self.hold));
+        loop {
+            let current = routes.borrow_and_update().clone();
+            let backends = current.backends(&self.service);
+            let first = self.round_robin.fetch_add(1, Ordering::Relaxed) % backends.len().max(1);
+            for backend in backends[first..].iter().chain(&backends[..first]) {
+                let is_withdrawn = |now: &Routes| !now.backends(&self.service).contains(backend);
+                let attempt = tokio::select! {
+                    biased;
+                    () = self.until(is_withdrawn) => continue,
+                    attempt = timeout(PACKET_TIMEOUT, greet(&backend.address, packet)) => attempt,
+                };
+                match attempt.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                    Ok(stream) => {
+                        let backend = backend.clone();
+                        return Some(Upstream { stream, backend, epoch: current.epoch });
+                    }
+                    Err(error) => tracing::debug!(backend.address, %error, "could not connect"),
+                }
+                if expired.deadline() <= tokio::time::Instant::now() {
+                    return None;
+                }
+            }
+            tokio::select! {
+                biased;
+                () = &mut expired => return None,
+                changed = routes.changed() => changed.ok()?,
+                () = sleep(RETRY_PAUSE), if !backends.is_empty() => {}
+            }
+        }
+    }
+
+    async fn relay(&self, mut client: TcpStream, node: Upstream) -> io::Result<()> {
+        let Upstream { mut stream, backend, epoch } = node;
+        let (mut from_client, mut to_client) = client.split();
+        let (mut from_node, mut to_node) = stream.split();
+        let requests = async {
+            // Only the other direction ends the relay, so that the node's last message is delivered.
+            drop(tokio::io::copy(&mut from_client, &mut to_node).await);
+            drop(to_node.shutdown().await);
+            std::future::pending().await
+        };
+        tokio::select! {
+            responses = tokio::io::copy(&mut from_node, &mut to_client) => responses.map(drop),
+            never = requests => never,
+            () = self.until(|routes| !routes.keeps(&self.service, &backend, epoch)) => Ok(()),
+        }
+    }
+
+    /// Resolves when the routes meet the condition, or the endpoint stops.
+    async fn until(&self, condition: impl Fn(&Routes) -> bool) {
+        drop(self.routes.clone().wait_for(|routes| condition(routes)).await);
+    }
+
+    /// The session's cluster is unknown, so every cluster gets the request. Its key matches in one of them.
+    async fn cancel(&self, packet: &Packet) {
+        let routes = self.routes.borrow().clone();
+        let deliveries = routes.cancel_addresses.iter().map(|address| {
+            timeout(CANCEL_TIMEOUT, async move {
+                let mut stream = TcpStream::connect(address).await?;
+                stream.write_all(&packet.bytes).await?;
+                // Clients take the end of the connection as proof that the request cannot hit their next statement.
+                stream.read(&mut [0]).await
+            })
+        });
+        futures::future::join_all(deliveries).await;
+    }
+
+    async fn turn_away(&self, mut client: TcpStream) -> io::Result<()> {
+        let packet = read_packet(&mut client).await?;
+        self.refuse(client, packet, Refusal::TooManyClients).await
+    }
+
+    /// The endpoint has no certificate, so it declines encryption in order to send its error.
+    async fn refuse(
+        &self,
+        mut client: TcpStream,
+        mut packet: Packet,
+        refusal: Refusal,
+    ) -> io::Result<()> {
+        tracing::info!("refusing a connection: {refusal}");
+        for _ in 0..MAXIMUM_PACKETS {
+            match packet.kind {
+                Kind::EncryptionRequest => client.write_u8(DECLINED).await?,
+                Kind::Startup => {
+                    let error = packets::fatal(refusal.sqlstate(), &refusal.to_string());
+                    return client.write_all(&error).await;
+                }
+                Kind::Cancel => {
+                    self.cancel(&packet).await;
+                    break;
+                }
+                Kind::DirectTls => break,
+            }
+            packet = read_packet(&mut client).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn read_packet(client: &mut TcpStream) -> io::Result<Packet> {
+    timeout(PACKET_TIMEOUT, packets::read(client)).await?
+}
+
+/// Connects and sends the packet. If the packet is complete, waits until the node's answer can be read.
+async fn greet(address: &str, packet: &Packet) -> io::Result<TcpStream> {
+    let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+    configure(&stream);
+    stream.write_all(&packet.bytes).await?;
+    if packet.kind != Kind::DirectTls && stream.peek(&mut [0]).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(stream)
+}
+
+/// Resolves when a waiting client gives up. Never resolves for one that has sent more.
+async fn closed(client: &TcpStream) {
+    if matches!(client.peek(&mut [0]).await, Ok(1..)) {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// An option that the system rejects only delays the detection of a dead peer.
+fn configure(socket: &TcpStream) {
+    let _ = socket.set_nodelay(true);
+    let _ = sockopt::set_socket_keepalive(socket, true);
+    let _ = sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE);
+    let _ = sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL);
+    let _ = sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_remote_client_without_tls_is_refused() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        client.write_all(b"\0\0\0\x09\0\x03\0\0\0").await.unwrap();
+        let (_sender, routes) = watch::channel(Arc::default());
+        let proxy = Proxy::new(Service::Writer, routes, Duration::ZERO);
+        proxy.serve(listener.accept().await.unwrap().0, false).await.unwrap();
+        let mut answer = Vec::new();
+        client.read_to_end(&mut answer).await.unwrap();
+        assert_eq!(answer, packets::fatal("28000", &Refusal::Unencrypted.to_string()));
+    }
+}

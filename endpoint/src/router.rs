@@ -1,0 +1,254 @@
+//! Turns the nodes' topology documents into routes. A state machine without I/O.
+//!
+//! A node's role and readiness are taken only from its own document. What it says about other nodes serves to discover
+//! them. A node is *usable* if it answered the last poll, is ready and is in the highest epoch ever seen.
+//!
+//! | service | usable nodes |
+//! | --- | --- |
+//! | writer | of the primary, unless one of them reports a switchover |
+//! | reader | with a reader address, or of a standby; if there are none, those of the primary |
+//! | tag | with that tag |
+//!
+//! If the preferred region has candidates, only they count.
+//!
+//! Example: A is primary in epoch 1 and loses its link to standby B, which is promoted to epoch 2. A still reports itself
+//! as primary. After one answer from B, nothing goes to A. If B then crashes, connections wait: the epoch never goes
+//! back, because commits on A would be lost when it rejoins.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use topology::{Cluster, ClusterRole, Node, Topology};
+
+use crate::config::Preferences;
+use crate::routes::{Backend, NodeKey, Routes, Service};
+
+/// Connections to a node are closed when its polls have failed for this long.
+const ABANDON_AFTER: Duration = Duration::from_secs(8);
+/// An address that no node lists is polled until it has failed for this long.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+const MAXIMUM_ADDRESSES: usize = 1_024;
+
+/// Why a document is ignored.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Rejected {
+    #[error("the node belongs to another global database, {0}")]
+    Foreign(String),
+    #[error("the node is missing from its own topology")]
+    Incomplete,
+}
+
+/// What a node last said about itself.
+struct Report {
+    received: Instant,
+    epoch: u64,
+    key: NodeKey,
+    role: ClusterRole,
+    lag_seconds: Option<f64>,
+    node: Node,
+    /// The HTTP addresses of all nodes that it knows.
+    listed: Vec<String>,
+}
+
+/// One polled HTTP address.
+#[derive(Default)]
+struct Target {
+    is_seed: bool,
+    report: Option<Report>,
+    /// The first and the last of the failures since the last answer. Silence is measured between them, not up to the
+    /// present, so that a pause of this process does not count against the nodes.
+    failing: Option<(Instant, Instant)>,
+}
+
+impl Target {
+    fn failing_for(&self) -> Option<Duration> {
+        self.failing.map(|(first, last)| last.duration_since(first))
+    }
+
+    fn current_report(&self) -> Option<&Report> {
+        self.report.as_ref().filter(|_| self.failing.is_none())
+    }
+}
+
+pub(crate) struct Router {
+    global_id: String,
+    preferences: Preferences,
+    epoch: u64,
+    targets: BTreeMap<String, Target>,
+}
+
+impl Router {
+    pub(crate) fn new(global_id: String, seeds: &[String], preferences: Preferences) -> Router {
+        let seed = |seed: &String| (seed.clone(), Target { is_seed: true, ..Target::default() });
+        Router { global_id, preferences, epoch: 0, targets: seeds.iter().map(seed).collect() }
+    }
+
+    /// The HTTP addresses to poll.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &String> {
+        self.targets.keys()
+    }
+
+    /// Records the answer to a poll. A rejected document counts as a failed poll.
+    pub(crate) fn answered(
+        &mut self,
+        now: Instant,
+        address: &str,
+        topology: &Topology,
+    ) -> Result<(), Rejected> {
+        let report =
+            self.read(now, address, topology).inspect_err(|_| self.failed(now, address))?;
+        self.epoch = self.epoch.max(report.epoch);
+        for listed in &report.listed {
+            if self.targets.len() < MAXIMUM_ADDRESSES && !self.targets.contains_key(listed) {
+                self.targets.insert(listed.clone(), Target::default());
+            }
+        }
+        if let Some(target) = self.targets.get_mut(address) {
+            (target.report, target.failing) = (Some(report), None);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn failed(&mut self, now: Instant, address: &str) {
+        let Some(target) = self.targets.get_mut(address) else { return };
+        target.failing = Some((target.failing.map_or(now, |(first, _)| first), now));
+        if target.is_seed || target.failing_for() < Some(FORGET_AFTER) {
+            return;
+        }
+        // While no node answers, every known address may be the one that returns.
+        let mut reports = self.targets.values().filter_map(Target::current_report).peekable();
+        if reports.peek().is_some() && !reports.any(|one| one.listed.iter().any(|a| a == address)) {
+            self.targets.remove(address);
+        }
+    }
+
+    fn read(&self, now: Instant, address: &str, topology: &Topology) -> Result<Report, Rejected> {
+        if topology.global_id != self.global_id {
+            return Err(Rejected::Foreign(topology.global_id.clone()));
+        }
+        let cluster: &Cluster = topology.own_cluster().ok_or(Rejected::Incomplete)?;
+        let own = cluster.nodes.iter().find(|node| node.id == topology.node_id);
+        let mut node = own.ok_or(Rejected::Incomplete)?.clone();
+        for listener in [&mut node.sql_addr, &mut node.reader_addr].into_iter().flatten() {
+            if let (Some(port), Some((host, _))) =
+                (wildcard_port(listener), address.rsplit_once(':'))
+            {
+                *listener = format!("{host}:{port}");
+            }
+        }
+        let nodes = topology.clusters.iter().flat_map(|cluster| &cluster.nodes);
+        let listed = nodes.map(|node| node.http_addr.clone());
+        Ok(Report {
+            received: now,
+            epoch: topology.epoch,
+            key: NodeKey { cluster: cluster.id.clone(), id: node.id },
+            role: cluster.role,
+            lag_seconds: cluster.lag_seconds,
+            node,
+            listed: listed.filter(|one| !one.is_empty() && wildcard_port(one).is_none()).collect(),
+        })
+    }
+
+    pub(crate) fn routes(&self) -> Routes {
+        let mut routes = Routes { epoch: self.epoch, ..Routes::default() };
+        let mut cancel_addresses = BTreeMap::new();
+        let mut usable = Vec::new();
+        for (target, report) in self.nodes() {
+            if target.failing_for() >= Some(ABANDON_AFTER) || report.role == ClusterRole::Fenced {
+                routes.abandoned.insert(report.key.clone());
+            }
+            for tag in &report.node.tags {
+                routes.backends.entry(Service::Tag(tag.clone())).or_default();
+            }
+            let Some(sql_addr) = &report.node.sql_addr else { continue };
+            if target.failing.is_none() && report.node.ready {
+                cancel_addresses.entry(&report.key.cluster).or_insert(sql_addr);
+                if report.epoch == self.epoch && self.serves_reads(report) {
+                    usable.push(report);
+                }
+            }
+        }
+        routes.cancel_addresses = cancel_addresses.into_values().cloned().collect();
+        let writers = writers(&usable);
+        routes.primary = writers.first().map(|report| report.key.cluster.clone());
+        routes.backends.insert(Service::Writer, Vec::new());
+        routes.backends.insert(Service::Reader, Vec::new());
+        for (service, backends) in &mut routes.backends {
+            let members = match service {
+                Service::Writer => self.nearest(&writers),
+                Service::Reader => readers(&self.nearest(&usable)),
+                Service::Tag(tag) => {
+                    self.nearest(&select(&usable, |report| report.node.tags.contains(tag)))
+                }
+            };
+            *backends = members.iter().filter_map(|one| one.backend(service)).collect();
+        }
+        routes
+    }
+
+    /// The best report of each node. A node has several if a seed is not its advertised address.
+    fn nodes(&self) -> impl Iterator<Item = (&Target, &Report)> {
+        let rank = |target: &Target, report: &Report| (target.failing.is_none(), report.received);
+        let mut nodes: BTreeMap<&NodeKey, (&Target, &Report)> = BTreeMap::new();
+        for target in self.targets.values() {
+            let Some(report) = &target.report else { continue };
+            let best = nodes.entry(&report.key).or_insert((target, report));
+            if rank(target, report) > rank(best.0, best.1) {
+                *best = (target, report);
+            }
+        }
+        nodes.into_values()
+    }
+
+    fn serves_reads(&self, report: &Report) -> bool {
+        match report.role {
+            ClusterRole::Primary | ClusterRole::Switching => true,
+            ClusterRole::Standby => self.preferences.max_lag.is_none_or(|limit| {
+                report.lag_seconds.is_some_and(|lag| lag <= limit.as_secs_f64())
+            }),
+            ClusterRole::Seeding | ClusterRole::Fenced => false,
+        }
+    }
+
+    fn nearest<'a>(&self, reports: &[&'a Report]) -> Vec<&'a Report> {
+        let region = self.preferences.region.as_ref();
+        let local = select(reports, |report| Some(&report.node.region) == region);
+        if local.is_empty() { reports.to_vec() } else { local }
+    }
+}
+
+impl Report {
+    fn backend(&self, service: &Service) -> Option<Backend> {
+        let read_only = self.node.reader_addr.as_ref().filter(|_| *service != Service::Writer);
+        let address = read_only.or(self.node.sql_addr.as_ref())?.clone();
+        Some(Backend { node: self.key.clone(), address })
+    }
+}
+
+fn select<'a>(reports: &[&'a Report], wanted: impl Fn(&Report) -> bool) -> Vec<&'a Report> {
+    reports.iter().copied().filter(|report| wanted(report)).collect()
+}
+
+fn writers<'a>(usable: &[&'a Report]) -> Vec<&'a Report> {
+    let writers = select(usable, |report| report.role == ClusterRole::Primary);
+    let clusters: BTreeSet<&String> = writers.iter().map(|report| &report.key.cluster).collect();
+    let is_switching = usable.iter().any(|report| report.role == ClusterRole::Switching);
+    // Two standbys that were promoted independently can share an epoch. Writes to either may be lost.
+    if is_switching || clusters.len() > 1 { Vec::new() } else { writers }
+}
+
+fn readers<'a>(usable: &[&'a Report]) -> Vec<&'a Report> {
+    let read_only = select(usable, |report| {
+        report.role == ClusterRole::Standby || report.node.reader_addr.is_some()
+    });
+    if read_only.is_empty() { usable.to_vec() } else { read_only }
+}
+
+/// The port of an address such as `0.0.0.0:5432`, which names no host.
+fn wildcard_port(address: &str) -> Option<u16> {
+    let address = address.parse::<std::net::SocketAddr>().ok()?;
+    address.ip().is_unspecified().then(|| address.port())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,216 @@
+//! The routing rules. Node 2 of cluster `a` has the addresses `a2:1` (SQL), `a2:2` (reader) and `a2:3` (HTTP).
+
+use topology::ClusterRole::{Fenced, Primary, Seeding, Standby, Switching};
+
+use super::*;
+
+fn node(cluster: &str, id: u32) -> Node {
+    let document = serde_json::json!({
+        "id": id, "region": cluster, "zone": "z", "ready": true,
+        "sql_addr": format!("{cluster}{id}:1"), "reader_addr": null,
+        "http_addr": format!("{cluster}{id}:3"), "node_addr": format!("{cluster}{id}:4"),
+    });
+    serde_json::from_value(document).unwrap()
+}
+
+fn topology(cluster: &str, role: ClusterRole, epoch: u64, nodes: &[Node]) -> Topology {
+    let document = serde_json::json!({
+        "global_id": "g", "epoch": epoch, "cluster_id": cluster, "node_id": nodes[0].id,
+        "clusters": [{
+            "id": cluster, "role": role, "connected": true, "nodes": nodes,
+            "lag_seconds": (role == Standby).then_some(2.0),
+        }],
+    });
+    serde_json::from_value(document).unwrap()
+}
+
+struct Fixture {
+    router: Router,
+    now: Instant,
+}
+
+impl Fixture {
+    fn new(preferences: Preferences) -> Fixture {
+        let seeds = ["a1:3".to_owned(), "seed:3".to_owned()];
+        Fixture { router: Router::new("g".to_owned(), &seeds, preferences), now: Instant::now() }
+    }
+
+    fn hear(&mut self, cluster: &str, id: u32, role: ClusterRole, epoch: u64) {
+        self.hear_node(cluster, node(cluster, id), role, epoch);
+    }
+
+    fn hear_node(&mut self, cluster: &str, node: Node, role: ClusterRole, epoch: u64) {
+        let address = node.http_addr.clone();
+        self.answer(&address, &topology(cluster, role, epoch, &[node])).unwrap();
+    }
+
+    fn answer(&mut self, address: &str, topology: &Topology) -> Result<(), Rejected> {
+        self.now += Duration::from_millis(1);
+        self.router.answered(self.now, address, topology)
+    }
+
+    fn fail(&mut self, after: Duration, address: &str) {
+        self.now += after;
+        self.router.failed(self.now, address);
+    }
+
+    fn addresses(&self, service: Service) -> String {
+        let routes = self.router.routes();
+        let all: Vec<&str> = routes.backends(&service).iter().map(|one| &*one.address).collect();
+        all.join(" ")
+    }
+
+    fn first(&self, service: Service) -> Backend {
+        self.router.routes().backends(&service)[0].clone()
+    }
+}
+
+fn primary_and_standby() -> Fixture {
+    let mut fixture = Fixture::new(Preferences::default());
+    fixture.hear("a", 1, Primary, 1);
+    fixture.hear("a", 2, Primary, 1);
+    fixture.hear("b", 1, Standby, 1);
+    fixture
+}
+
+#[test]
+fn a_switchover_has_no_writer_until_the_new_primary_answers() {
+    let mut fixture = primary_and_standby();
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
+    assert_eq!(fixture.addresses(Service::Reader), "b1:1");
+    let open = fixture.first(Service::Writer);
+    fixture.hear("a", 2, Switching, 1);
+    assert_eq!(fixture.addresses(Service::Writer), "");
+    assert!(fixture.router.routes().keeps(&Service::Writer, &open, 1));
+    fixture.hear("b", 1, Primary, 2);
+    assert_eq!(fixture.addresses(Service::Writer), "b1:1");
+    assert!(!fixture.router.routes().keeps(&Service::Writer, &open, 1));
+    assert!(fixture.router.routes().keeps(&Service::Reader, &open, 1));
+    fixture.hear("a", 1, Standby, 2);
+    assert_eq!(fixture.addresses(Service::Reader), "a1:1");
+}
+
+#[test]
+fn an_abandoned_switchover_returns_to_the_same_primary() {
+    let mut fixture = primary_and_standby();
+    fixture.hear("a", 1, Switching, 1);
+    fixture.hear("a", 1, Primary, 1);
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
+}
+
+#[test]
+fn a_former_primary_is_not_used_when_the_new_one_is_down() {
+    let mut fixture = primary_and_standby();
+    fixture.hear("b", 1, Primary, 2);
+    fixture.fail(Duration::ZERO, "b1:3");
+    fixture.hear("a", 1, Primary, 1);
+    assert_eq!(fixture.addresses(Service::Writer), "");
+    assert_eq!(fixture.addresses(Service::Reader), "");
+}
+
+#[test]
+fn two_primaries_of_one_epoch_get_no_writes() {
+    let mut fixture = primary_and_standby();
+    fixture.hear("b", 1, Primary, 2);
+    fixture.hear("c", 1, Primary, 2);
+    assert_eq!(fixture.addresses(Service::Writer), "");
+}
+
+#[test]
+fn unready_seeding_and_fenced_nodes_get_no_connections() {
+    let mut fixture = primary_and_standby();
+    let (writer, reader) = (fixture.first(Service::Writer), fixture.first(Service::Reader));
+    fixture.hear_node("a", Node { ready: false, ..node("a", 1) }, Primary, 1);
+    fixture.hear_node("a", Node { sql_addr: None, ..node("a", 3) }, Primary, 1);
+    fixture.hear("b", 1, Fenced, 1);
+    fixture.hear("c", 1, Seeding, 1);
+    assert_eq!(fixture.addresses(Service::Writer), "a2:1");
+    assert_eq!(fixture.addresses(Service::Reader), "a2:1");
+    assert!(fixture.router.routes().keeps(&Service::Writer, &writer, 1));
+    assert!(!fixture.router.routes().keeps(&Service::Reader, &reader, 1));
+}
+
+#[test]
+fn a_silent_node_is_skipped_at_once_and_disconnected_later() {
+    let mut fixture = primary_and_standby();
+    let open = fixture.first(Service::Writer);
+    fixture.fail(Duration::from_secs(3_600), "a1:3");
+    assert_eq!(fixture.addresses(Service::Writer), "a2:1");
+    assert_eq!(fixture.router.routes().cancel_addresses, ["a2:1", "b1:1"]);
+    assert!(fixture.router.routes().keeps(&Service::Writer, &open, 1));
+    fixture.fail(ABANDON_AFTER, "a1:3");
+    assert!(!fixture.router.routes().keeps(&Service::Writer, &open, 1));
+    fixture.hear("a", 1, Primary, 1);
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
+}
+
+#[test]
+fn the_region_and_the_lag_limit_narrow_the_readers() {
+    let with = |region: &str, max_lag_seconds| {
+        let max_lag = Some(Duration::from_secs(max_lag_seconds));
+        let mut fixture = Fixture::new(Preferences { region: Some(region.to_owned()), max_lag });
+        let reader = Node { reader_addr: Some("a1:2".to_owned()), ..node("a", 1) };
+        fixture.hear_node("a", reader, Primary, 1);
+        fixture.hear("b", 1, Standby, 1);
+        assert_eq!(fixture.addresses(Service::Writer), "a1:1");
+        fixture.addresses(Service::Reader)
+    };
+    assert_eq!(with("b", 2), "b1:1");
+    assert_eq!(with("b", 1), "a1:2");
+    assert_eq!(with("elsewhere", 2), "a1:2 b1:1");
+}
+
+#[test]
+fn a_tag_never_falls_back_to_other_nodes() {
+    let mut fixture = primary_and_standby();
+    let tag = || Service::Tag("batch".to_owned());
+    fixture.hear_node("a", Node { tags: vec!["batch".to_owned()], ..node("a", 2) }, Primary, 1);
+    assert_eq!(fixture.addresses(tag()), "a2:1");
+    fixture.fail(Duration::ZERO, "a2:3");
+    assert_eq!(fixture.addresses(tag()), "");
+}
+
+#[test]
+fn a_node_of_another_database_changes_neither_epoch_nor_addresses() {
+    let mut fixture = primary_and_standby();
+    let mut foreign = topology("x", Primary, 9, &[node("x", 1)]);
+    foreign.global_id = "other".to_owned();
+    assert_eq!(fixture.answer("a1:3", &foreign), Err(Rejected::Foreign("other".to_owned())));
+    assert_eq!(fixture.addresses(Service::Writer), "a2:1");
+    assert!(!fixture.router.addresses().any(|address| address == "x1:3"));
+}
+
+#[test]
+fn a_node_with_two_addresses_counts_once() {
+    let mut fixture = primary_and_standby();
+    fixture.answer("seed:3", &topology("a", Primary, 1, &[node("a", 1)])).unwrap();
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
+    fixture.fail(Duration::ZERO, "seed:3");
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
+}
+
+#[test]
+fn a_wildcard_listener_is_reached_at_the_polled_host() {
+    let mut fixture = Fixture::new(Preferences::default());
+    let (sql_addr, http_addr) = (Some("0.0.0.0:1".to_owned()), "[::]:3".to_owned());
+    let own = Node { sql_addr, http_addr, ..node("a", 1) };
+    fixture.answer("seed:3", &topology("a", Primary, 1, &[own])).unwrap();
+    assert_eq!(fixture.addresses(Service::Writer), "seed:1");
+    assert_eq!(fixture.router.addresses().count(), 2);
+}
+
+#[test]
+fn a_removed_node_is_forgotten_only_while_another_answers() {
+    let mut fixture = Fixture::new(Preferences::default());
+    let is_polled = |fixture: &Fixture| fixture.router.addresses().any(|one| one == "a2:3");
+    fixture.answer("a1:3", &topology("a", Primary, 1, &[node("a", 1), node("a", 2)])).unwrap();
+    fixture.fail(Duration::ZERO, "a2:3");
+    fixture.fail(FORGET_AFTER, "a2:3");
+    assert!(is_polled(&fixture), "it is still listed");
+    fixture.fail(Duration::ZERO, "a1:3");
+    fixture.fail(Duration::ZERO, "a2:3");
+    assert!(is_polled(&fixture), "no node answers");
+    fixture.hear("a", 1, Primary, 1);
+    fixture.fail(Duration::ZERO, "a2:3");
+    assert!(!is_polled(&fixture));
+}

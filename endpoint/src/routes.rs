@@ -1,0 +1,66 @@
+//! The router's output: where new connections go, and which open ones must end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// What a client asks for by its choice of address.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Service {
+    Writer,
+    Reader,
+    /// The nodes with this tag.
+    Tag(String),
+}
+
+impl fmt::Display for Service {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Service::Writer => formatter.write_str("writer"),
+            Service::Reader => formatter.write_str("reader"),
+            Service::Tag(tag) => write!(formatter, "node with tag \"{tag}\""),
+        }
+    }
+}
+
+/// Node ids are unique only within a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NodeKey {
+    pub(crate) cluster: String,
+    pub(crate) id: u32,
+}
+
+/// An SQL address of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backend {
+    pub(crate) node: NodeKey,
+    pub address: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Routes {
+    /// The highest epoch that any node has reported.
+    pub epoch: u64,
+    /// The cluster of the writers. `None` during a switch.
+    pub primary: Option<String>,
+    /// Has an entry, possibly empty, for every tag of a known node.
+    pub(crate) backends: BTreeMap<Service, Vec<Backend>>,
+    /// One answering node of each cluster. It passes a cancel request on to the node that has the session.
+    pub(crate) cancel_addresses: Vec<String>,
+    /// Nodes that are silent or fenced.
+    pub(crate) abandoned: BTreeSet<NodeKey>,
+}
+
+impl Routes {
+    pub fn backends(&self, service: &Service) -> &[Backend] {
+        self.backends.get(service).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a connection that was routed in `epoch` may stay open. Nodes that merely get no new connections keep
+    /// theirs, so that a drain or an abandoned switchover interrupts no transaction.
+    pub(crate) fn keeps(&self, service: &Service, backend: &Backend, epoch: u64) -> bool {
+        let is_superseded = *service == Service::Writer
+            && self.epoch > epoch
+            && self.primary.as_ref() != Some(&backend.node.cluster);
+        !is_superseded && !self.abandoned.contains(&backend.node)
+    }
+}
