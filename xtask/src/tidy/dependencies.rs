@@ -30,6 +30,8 @@ enum Layer {
     Replication,
     QueryProcessor,
     Client,
+    /// Published by itself, so it imports nothing of ours.
+    Driver,
     Node,
     Simulation,
     BlackBox,
@@ -49,6 +51,7 @@ fn layer(folder: &str) -> Option<Layer> {
         "adjudicator" | "journal" | "crossbar" | "storage" | "supervisor" | "gateway" => {
             Layer::Role
         }
+        "clients/rust" => Layer::Driver,
         "node" => Layer::Node,
         "xtask" => Layer::Chores,
         "tests" => Layer::BlackBox,
@@ -65,7 +68,8 @@ fn layer(folder: &str) -> Option<Layer> {
 /// The whole rule, as a table: what may import what.
 fn may_import(importer: Layer, imported: Layer) -> bool {
     match importer {
-        Layer::Library | Layer::Role | Layer::BlackBox => imported == Layer::Library,
+        Layer::Library | Layer::Role => imported == Layer::Library,
+        Layer::BlackBox => matches!(imported, Layer::Library | Layer::Driver),
         // One way to connect serves all of them.
         Layer::Client => matches!(imported, Layer::Library | Layer::Client),
         Layer::Engine => matches!(imported, Layer::Library | Layer::Engine),
@@ -86,7 +90,7 @@ fn may_import(importer: Layer, imported: Layer) -> bool {
             matches!(imported, Layer::Library | Layer::BlackBox | Layer::Simulation)
         }
         Layer::Speed => matches!(imported, Layer::BlackBox | Layer::Consistency),
-        Layer::Chores => false,
+        Layer::Driver | Layer::Chores => false,
     }
 }
 

@@ -1,0 +1,153 @@
+//! Opens connections to one address, and closes them when the node falls silent.
+
+use std::fmt;
+use std::pin::Pin;
+use std::time::Duration;
+
+use deadpool_postgres::{Connect, Manager, ManagerConfig};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_postgres::Client;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::config::Config;
+
+/// Probes use their own connection, so only TCP notices when the network drops a single connection.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Address {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+impl Address {
+    /// `None` also for an address such as `0.0.0.0:5432`, which names no host.
+    pub(crate) fn parse(text: &str) -> Option<Address> {
+        let (host, port) = text.rsplit_once(':')?;
+        let host = host.trim_matches(['[', ']']).to_owned();
+        let port = port.parse().ok()?;
+        (!["", "0.0.0.0", "::"].contains(&host.as_str())).then_some(Address { host, port })
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(formatter, "[{}]:{}", self.host, self.port),
+            false => write!(formatter, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
+/// The way to one address.
+#[derive(Clone)]
+pub(crate) struct Connector {
+    postgres: tokio_postgres::Config,
+    tls: MakeRustlsConnect,
+}
+
+impl Connector {
+    pub(crate) fn new(config: &Config, address: &Address) -> Connector {
+        let mut postgres = without_hosts(&config.postgres);
+        postgres.host(&address.host).port(address.port);
+        Connector { postgres, tls: MakeRustlsConnect::new(config.tls.clone()) }
+    }
+
+    /// Limits a whole login. tokio-postgres applies it only to the TCP handshake.
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.postgres.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
+    }
+
+    /// The connection lasts until `closed` resolves or the task is aborted. Its running statements then fail.
+    pub(crate) async fn open(
+        &self,
+        closed: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
+        let (client, connection) = self.postgres.connect(self.tls.clone()).await?;
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                // An error of the connection reaches the application through its client.
+                _ = connection => {}
+                () = closed => {}
+            }
+        });
+        Ok((client, task))
+    }
+
+    pub(crate) fn pool(self, max_size: usize, silence: Silence) -> deadpool_postgres::Pool {
+        let postgres = self.postgres.clone();
+        let connect = PoolConnector { connector: self, silence };
+        let manager = Manager::from_connect(postgres, connect, ManagerConfig::default());
+        let builder = deadpool_postgres::Pool::builder(manager).max_size(max_size);
+        builder.build().expect("a pool without timeouts needs no runtime")
+    }
+}
+
+/// Whether a node is silent.
+#[derive(Clone)]
+pub(crate) struct Silence(pub(crate) watch::Receiver<bool>);
+
+impl Silence {
+    pub(crate) async fn begins(mut self) {
+        if self.0.wait_for(|is_silent| *is_silent).await.is_err() {
+            // A borrowed connection outlives its pool.
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+struct PoolConnector {
+    connector: Connector,
+    silence: Silence,
+}
+
+type Opened = Result<(Client, JoinHandle<()>), tokio_postgres::Error>;
+
+impl Connect for PoolConnector {
+    fn connect(
+        &self,
+        _: &tokio_postgres::Config,
+    ) -> Pin<Box<dyn Future<Output = Opened> + Send + '_>> {
+        Box::pin(self.connector.open(self.silence.clone().begins()))
+    }
+}
+
+/// tokio-postgres cannot remove hosts from a configuration.
+fn without_hosts(source: &tokio_postgres::Config) -> tokio_postgres::Config {
+    let mut config = tokio_postgres::Config::new();
+    let is_default_idle = source.get_keepalives_idle() == config.get_keepalives_idle();
+    config
+        .application_name(source.get_application_name().unwrap_or("quorate-client"))
+        .ssl_mode(source.get_ssl_mode())
+        .ssl_negotiation(source.get_ssl_negotiation())
+        .channel_binding(source.get_channel_binding())
+        .connect_timeout(source.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT))
+        .tcp_user_timeout(source.get_tcp_user_timeout().copied().unwrap_or(TCP_USER_TIMEOUT))
+        .keepalives(source.get_keepalives())
+        .keepalives_idle(if is_default_idle {
+            KEEPALIVE_IDLE
+        } else {
+            source.get_keepalives_idle()
+        })
+        .keepalives_interval(source.get_keepalives_interval().unwrap_or(KEEPALIVE_INTERVAL));
+    if let Some(user) = source.get_user() {
+        config.user(user);
+    }
+    if let Some(password) = source.get_password() {
+        config.password(password);
+    }
+    if let Some(database) = source.get_dbname() {
+        config.dbname(database);
+    }
+    if let Some(options) = source.get_options() {
+        config.options(options);
+    }
+    if let Some(retries) = source.get_keepalives_retries() {
+        config.keepalives_retries(retries);
+    }
+    config
+}

@@ -1,0 +1,62 @@
+//! The errors of a pool, by what they say about the transaction.
+
+use std::error::Error as StdError;
+
+/// Why an operation failed. Only after [`Error::OutcomeUnknown`] can a transaction have committed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The URL or an option is invalid, or the seeds belong to different global databases.
+    #[error("invalid configuration: {0}")]
+    Config(String),
+    /// No suitable node gave a connection in time. The text has the state of each node.
+    #[error("no node is available: {0}")]
+    Unavailable(String),
+    /// A statement or a login failed, and a retry would not help.
+    #[error("{}", describe(.0))]
+    Database(#[from] tokio_postgres::Error),
+    /// The transaction kept failing with retryable errors until the timeout.
+    #[error("the transaction failed {attempts} times, last with: {}", describe(.source))]
+    RetriesExhausted {
+        /// How often the transaction ran.
+        attempts: u32,
+        /// The last failure.
+        source: tokio_postgres::Error,
+    },
+    /// The answer to COMMIT was lost, and no node could tell the outcome in time. Do not run the transaction again before
+    /// [`Pool::committed`](crate::Pool::committed) has returned `false`.
+    #[error("the outcome of transaction {transaction_id} is unknown: {reason}")]
+    OutcomeUnknown {
+        /// The argument for `pg_xact_status`.
+        transaction_id: u64,
+        /// Why the last status query gave no answer.
+        reason: String,
+    },
+    /// The transaction's body gave up, and the transaction was rolled back.
+    #[error(transparent)]
+    Application(Box<dyn StdError + Send + Sync>),
+}
+
+impl Error {
+    /// Wraps an error of the application, for a transaction's body to return.
+    pub fn application(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Error {
+        Error::Application(error.into())
+    }
+
+    /// The SQLSTATE that the server sent, if any.
+    pub fn code(&self) -> Option<&tokio_postgres::error::SqlState> {
+        match self {
+            Error::Database(source) | Error::RetriesExhausted { source, .. } => source.code(),
+            _ => None,
+        }
+    }
+}
+
+/// tokio-postgres displays only the kind of an error, such as "db error".
+pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
+    match (error.as_db_error(), error.source()) {
+        (Some(error), _) => format!("{} (SQLSTATE {})", error.message(), error.code().code()),
+        (None, Some(source)) => format!("{error}: {source}"),
+        (None, None) => error.to_string(),
+    }
+}

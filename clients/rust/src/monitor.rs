@@ -1,0 +1,167 @@
+//! Probes every known address on a connection of its own.
+//!
+//! A slow statement does not delay that connection, so a missing answer means that the node or the network has stopped.
+//! Only then are the node's pooled connections closed. A node that refuses connections or answers with an error is merely
+//! not chosen: it may be draining, and its open transactions can finish.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use deadpool_postgres::ClientWrapper;
+use tokio::sync::{Notify, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use crate::config::Config;
+use crate::connector::{Address, Connector, Silence};
+use crate::error::describe;
+use crate::probe::{self, Report};
+use crate::routing::Routing;
+
+/// The silence timeout is waited in steps, so that a pause of this process uses up only one of them.
+const SILENCE_STEPS: u32 = 4;
+/// The shortest pause between two probes, when failures of pooled connections ask for them.
+const MINIMUM_PAUSE: Duration = Duration::from_millis(50);
+
+/// The pooled connections to one address.
+#[derive(Clone)]
+pub(crate) struct Node {
+    pub(crate) pool: deadpool_postgres::Pool,
+    pub(crate) silence: Silence,
+    probe_now: Arc<Notify>,
+}
+
+/// What the monitors and the pool share.
+pub(crate) struct Cluster {
+    pub(crate) config: Config,
+    pub(crate) routing: watch::Sender<Routing>,
+    nodes: Mutex<BTreeMap<Address, Node>>,
+}
+
+impl Cluster {
+    pub(crate) fn new(config: Config, seeds: Vec<Address>) -> Arc<Cluster> {
+        let routing = watch::Sender::new(Routing::new(&config, seeds));
+        Arc::new(Cluster { config, routing, nodes: Mutex::default() })
+    }
+
+    pub(crate) fn node(&self, address: &Address) -> Option<Node> {
+        self.nodes().get(address).cloned()
+    }
+
+    fn nodes(&self) -> MutexGuard<'_, BTreeMap<Address, Node>> {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Avoids the address until a probe has succeeded, and asks for that probe.
+    pub(crate) fn suspect(&self, address: &Address, reason: String) {
+        self.failed(address, reason);
+        if let Some(node) = self.node(address) {
+            node.probe_now.notify_one();
+        }
+    }
+
+    fn failed(&self, address: &Address, reason: String) {
+        self.routing.send_modify(|routing| routing.failed(address, reason));
+    }
+
+    /// Keeps one monitor running for each known address, until the future is dropped.
+    pub(crate) async fn supervise(self: Arc<Self>) {
+        let mut routing = self.routing.subscribe();
+        let mut tasks = JoinSet::new();
+        let mut running: BTreeMap<Address, AbortHandle> = BTreeMap::new();
+        loop {
+            let wanted: Vec<Address> = routing.borrow_and_update().addresses().cloned().collect();
+            let mut previous = std::mem::take(&mut running);
+            for address in wanted {
+                let start = || tasks.spawn(self.monitor(&address).run());
+                let task = previous.remove(&address).unwrap_or_else(start);
+                running.insert(address, task);
+            }
+            for (address, task) in previous {
+                task.abort();
+                self.nodes().remove(&address);
+            }
+            while tasks.try_join_next().is_some() {}
+            routing.changed().await.expect("the cluster owns the sender");
+        }
+    }
+
+    fn monitor(self: &Arc<Self>, address: &Address) -> Monitor {
+        let (is_silent, silence) = watch::channel(false);
+        let connector = Connector::new(&self.config, address);
+        let silence = Silence(silence);
+        let pool = connector.clone().pool(self.config.max_size, silence.clone());
+        let probe_now = Arc::new(Notify::new());
+        self.nodes().insert(address.clone(), Node { pool, silence, probe_now: probe_now.clone() });
+        Monitor { cluster: self.clone(), address: address.clone(), connector, is_silent, probe_now }
+    }
+}
+
+struct Monitor {
+    cluster: Arc<Cluster>,
+    address: Address,
+    connector: Connector,
+    is_silent: watch::Sender<bool>,
+    probe_now: Arc<Notify>,
+}
+
+impl Monitor {
+    async fn run(self) {
+        let mut connection = None;
+        loop {
+            let limit =
+                self.connector.connect_timeout().max(self.cluster.config.silence_timeout * 2);
+            let result = tokio::select! {
+                result = timeout(limit, self.probe(&mut connection)) => result,
+                never = self.watch_for_silence() => never,
+            };
+            match result {
+                Ok(Ok(report)) => {
+                    self.is_silent.send_replace(false);
+                    self.cluster.routing.send_modify(|all| all.answered(&self.address, report));
+                }
+                Ok(Err(reason)) => self.cluster.failed(&self.address, reason),
+                Err(_) => {
+                    connection = None;
+                    self.cluster.failed(&self.address, format!("no answer within {limit:?}"));
+                }
+            }
+            sleep(MINIMUM_PAUSE).await;
+            let rest = self.cluster.config.probe_interval.saturating_sub(MINIMUM_PAUSE);
+            drop(timeout(rest, self.probe_now.notified()).await);
+        }
+    }
+
+    /// The probe goes on afterwards, since a distant node may need longer for a login.
+    async fn watch_for_silence<Never>(&self) -> Never {
+        for _ in 0..SILENCE_STEPS {
+            sleep(self.cluster.config.silence_timeout / SILENCE_STEPS).await;
+        }
+        self.cluster.routing.send_modify(|routing| routing.fell_silent(&self.address));
+        self.is_silent.send_replace(true);
+        std::future::pending().await
+    }
+
+    async fn probe(&self, connection: &mut Option<ClientWrapper>) -> Result<Report, String> {
+        let failed = |error| describe(&error);
+        let client = match connection.take().filter(|client| !client.is_closed()) {
+            Some(client) => connection.insert(client),
+            None => connection.insert(self.connect().await.map_err(failed)?),
+        };
+        let sent = Instant::now();
+        client.check_connection().await.map_err(failed)?;
+        let round_trip = sent.elapsed();
+        let messages = client.simple_query(probe::QUERY).await.map_err(failed)?;
+        Report::parse(&messages, round_trip).ok_or("the node is missing from sys.topology".into())
+    }
+
+    async fn connect(&self) -> Result<ClientWrapper, tokio_postgres::Error> {
+        let (client, task) = self.connector.open(std::future::pending()).await?;
+        let client = ClientWrapper::new(client, task);
+        // A node that waits for a quorum then answers with an error, and is not taken for silent.
+        let limit = (self.cluster.config.silence_timeout / 2).as_millis().clamp(1, 60_000);
+        client.batch_execute(&format!("SET statement_timeout = {limit}")).await?;
+        Ok(client)
+    }
+}

@@ -1,0 +1,137 @@
+//! The pool: hands out connections to writers and readers.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use deadpool_postgres::PoolError;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::config::Config;
+use crate::connector::Address;
+use crate::error::{Error, describe};
+use crate::monitor::{Cluster, Node};
+use crate::routing::{Access, Startup};
+
+/// A pooled connection. It dereferences to [`tokio_postgres::Client`], and returns to the pool when dropped.
+pub type Connection = deadpool_postgres::Client;
+
+/// Connections to all nodes of a global database. Clones share them, and the last one to be dropped closes them.
+#[derive(Clone)]
+pub struct Pool {
+    cluster: Arc<Cluster>,
+    round_robin: Arc<AtomicUsize>,
+    _monitors: Arc<JoinSet<()>>,
+}
+
+impl Pool {
+    /// Probes the seeds and the nodes that they list. Fails if no seed accepts the login.
+    pub async fn connect(config: Config) -> Result<Pool, Error> {
+        let seeds = config.validate()?;
+        let cluster = Cluster::new(config, seeds);
+        let mut monitors = JoinSet::new();
+        monitors.spawn(cluster.clone().supervise());
+        let mut routing = cluster.routing.subscribe();
+        let probed = routing.wait_for(|routing| routing.startup() != Startup::Probing);
+        drop(timeout(cluster.config.timeout, probed).await);
+        let (startup, nodes) = {
+            let routing = routing.borrow();
+            (routing.startup(), routing.describe())
+        };
+        match startup {
+            Startup::Ready => {
+                // Short-lived processes would otherwise all choose the same node.
+                let round_robin = Arc::new(AtomicUsize::new(rand::random::<u16>().into()));
+                Ok(Pool { cluster, round_robin, _monitors: Arc::new(monitors) })
+            }
+            Startup::Probing | Startup::Failed => Err(Error::Unavailable(nodes)),
+            Startup::MixedSeeds => {
+                Err(Error::Config(format!("the seeds belong to different databases: {nodes}")))
+            }
+        }
+    }
+
+    /// A connection to a near node of the primary cluster. Its statements are not retried.
+    pub async fn writer(&self) -> Result<Connection, Error> {
+        Ok(self.acquire(Access::Write, self.config().timeout).await?.1)
+    }
+
+    /// A connection to a near reader or standby, or to a writer if none is near. Its statements are not retried.
+    pub async fn reader(&self) -> Result<Connection, Error> {
+        Ok(self.acquire(Access::Read, self.config().timeout).await?.1)
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.cluster.config
+    }
+
+    pub(crate) fn suspect(&self, address: &Address, error: &tokio_postgres::Error) {
+        self.cluster.suspect(address, describe(error));
+    }
+
+    pub(crate) async fn acquire(
+        &self,
+        access: Access,
+        limit: Duration,
+    ) -> Result<(Address, Connection), Error> {
+        timeout(limit, self.wait_for_connection(access)).await.unwrap_or_else(|_| {
+            let routing = self.cluster.routing.borrow();
+            let cause = match routing.choose(access).is_empty() {
+                true => "no suitable node",
+                false => "no free connection",
+            };
+            Err(Error::Unavailable(format!("{cause} within {limit:?}; {}", routing.describe())))
+        })
+    }
+
+    async fn wait_for_connection(&self, access: Access) -> Result<(Address, Connection), Error> {
+        let mut routing = self.cluster.routing.subscribe();
+        loop {
+            routing.mark_unchanged();
+            let Some((address, node)) = self.choose(access) else {
+                routing.changed().await.expect("the cluster owns the sender");
+                continue;
+            };
+            let pooled = tokio::select! {
+                pooled = node.pool.get() => pooled,
+                () = node.silence.clone().begins() => continue,
+            };
+            match pooled {
+                Ok(connection) => return Ok((address, connection)),
+                Err(PoolError::Backend(error)) if is_login_refused(&error) => {
+                    return Err(error.into());
+                }
+                Err(PoolError::Backend(error)) => self.suspect(&address, &error),
+                Err(error) => self.cluster.suspect(&address, error.to_string()),
+            }
+        }
+    }
+
+    /// The node with the fewest borrowed connections and waiters. Ties take turns.
+    fn choose(&self, access: Access) -> Option<(Address, Node)> {
+        let addresses: Vec<Address> =
+            self.cluster.routing.borrow().choose(access).into_iter().cloned().collect();
+        let first =
+            self.round_robin.fetch_add(1, Ordering::Relaxed).checked_rem(addresses.len())?;
+        let rotated = addresses[first..].iter().chain(&addresses[..first]);
+        let nodes =
+            rotated.filter_map(|address| Some((address.clone(), self.cluster.node(address)?)));
+        nodes.min_by_key(|(_, node)| {
+            let status = node.pool.status();
+            status.size.saturating_sub(status.available) + status.waiting
+        })
+    }
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("Pool").field(&self.cluster.routing.borrow().describe()).finish()
+    }
+}
+
+/// Wrong credentials, a missing database or privilege: every node would say the same.
+fn is_login_refused(error: &tokio_postgres::Error) -> bool {
+    error.code().is_some_and(|code| matches!(code.code().get(..2), Some("28" | "3D" | "42")))
+}

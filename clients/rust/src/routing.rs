@@ -1,0 +1,214 @@
+//! Chooses addresses from the results of probes. A state machine without I/O.
+//!
+//! An address is usable if its last probe succeeded, and its node is ready and in the highest epoch ever seen. Writes go to
+//! the nearest usable addresses of the primary. Reads go to the nearest usable addresses, preferably read-only ones.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use crate::config::Config;
+use crate::connector::Address;
+use crate::probe::{Report, Role};
+
+/// Addresses within this much of the shortest round trip count as equally near.
+const LATENCY_WINDOW: Duration = Duration::from_millis(15);
+/// An address's round trip is the shortest of this many, since load only ever adds to it.
+const ROUND_TRIP_SAMPLES: usize = 16;
+const MAXIMUM_ADDRESSES: usize = 1_024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Write,
+    Read,
+}
+
+#[derive(Default)]
+enum Health {
+    #[default]
+    Unprobed,
+    Up(Report),
+    Silent,
+    Down(String),
+    /// The address belongs to the global database with this id.
+    Foreign(String),
+}
+
+#[derive(Default)]
+struct Target {
+    is_seed: bool,
+    health: Health,
+    round_trips: VecDeque<Duration>,
+}
+
+/// Progress of the first probes.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Startup {
+    Probing,
+    Ready,
+    Failed,
+    MixedSeeds,
+}
+
+struct Candidate<'a> {
+    address: &'a Address,
+    report: &'a Report,
+    round_trip: Duration,
+}
+
+pub(crate) struct Routing {
+    region: Option<String>,
+    max_lag: Option<Duration>,
+    discovery: bool,
+    global_id: Option<String>,
+    epoch: u64,
+    targets: BTreeMap<Address, Target>,
+}
+
+impl Routing {
+    pub(crate) fn new(config: &Config, seeds: Vec<Address>) -> Routing {
+        let seed = |address| (address, Target { is_seed: true, ..Target::default() });
+        Routing {
+            region: config.region.clone(),
+            max_lag: config.max_lag,
+            discovery: config.discovery,
+            global_id: None,
+            epoch: 0,
+            targets: seeds.into_iter().map(seed).collect(),
+        }
+    }
+
+    /// The addresses to probe.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &Address> {
+        self.targets.keys()
+    }
+
+    pub(crate) fn answered(&mut self, address: &Address, report: Report) {
+        if *self.global_id.get_or_insert_with(|| report.global_id.clone()) != report.global_id {
+            return self.set_unusable(address, Health::Foreign(report.global_id));
+        }
+        self.epoch = self.epoch.max(report.epoch);
+        for listed in &report.listed {
+            if self.discovery && self.targets.len() < MAXIMUM_ADDRESSES {
+                self.targets.entry(listed.clone()).or_default();
+            }
+        }
+        let Some(target) = self.targets.get_mut(address) else { return };
+        target.round_trips.push_front(report.round_trip);
+        target.round_trips.truncate(ROUND_TRIP_SAMPLES);
+        target.health = Health::Up(report);
+    }
+
+    /// The address is not used until its next probe succeeds.
+    pub(crate) fn failed(&mut self, address: &Address, reason: String) {
+        self.set_unusable(address, Health::Down(reason));
+    }
+
+    pub(crate) fn fell_silent(&mut self, address: &Address) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.health = Health::Silent;
+        }
+    }
+
+    /// Also forgets a discovered address that the other nodes no longer list.
+    fn set_unusable(&mut self, address: &Address, health: Health) {
+        let Some(target) = self.targets.get_mut(address) else { return };
+        target.health = health;
+        let is_seed = target.is_seed;
+        let is_unlisted = self.reports().next().is_some()
+            && self.reports().all(|report| !report.listed.contains(address));
+        if !is_seed && is_unlisted {
+            self.targets.remove(address);
+        }
+    }
+
+    fn reports(&self) -> impl Iterator<Item = &Report> {
+        self.targets.values().filter_map(|target| match &target.health {
+            Health::Up(report) => Some(report),
+            _ => None,
+        })
+    }
+
+    /// Waits for the discovered addresses too, because the seeds may all belong to a former primary.
+    pub(crate) fn startup(&self) -> Startup {
+        let any = |wanted: fn(&Target) -> bool| self.targets.values().any(wanted);
+        if any(|target| target.is_seed && matches!(target.health, Health::Foreign(_))) {
+            Startup::MixedSeeds
+        } else if any(|target| matches!(target.health, Health::Unprobed)) {
+            Startup::Probing
+        } else if self.global_id.is_some() {
+            Startup::Ready
+        } else if any(|target| matches!(target.health, Health::Silent)) {
+            Startup::Probing
+        } else {
+            Startup::Failed
+        }
+    }
+
+    pub(crate) fn choose(&self, access: Access) -> Vec<&Address> {
+        let mut usable = self.usable();
+        if access == Access::Write {
+            let is_switching = usable.iter().any(|one| one.report.role == Role::Switching);
+            usable.retain(|one| one.report.role == Role::Primary && !one.report.is_read_only);
+            // Two standbys that were promoted independently can share an epoch. Writes to either may be lost.
+            let clusters: BTreeSet<_> = usable.iter().map(|one| &one.report.cluster_id).collect();
+            if is_switching || clusters.len() > 1 {
+                return Vec::new();
+            }
+        }
+        let is_local = |one: &Candidate<'_>| Some(&one.report.region) == self.region.as_ref();
+        if usable.iter().any(is_local) {
+            usable.retain(is_local);
+        } else if let Some(shortest) = usable.iter().map(|one| one.round_trip).min() {
+            usable.retain(|one| one.round_trip <= shortest + LATENCY_WINDOW);
+        }
+        if usable.iter().any(|one| one.report.is_read_only) {
+            usable.retain(|one| one.report.is_read_only);
+        }
+        usable.into_iter().map(|one| one.address).collect()
+    }
+
+    /// At most one writable and one read-only address of each node. An advertised address beats a seed, which may be a
+    /// load balancer.
+    fn usable(&self) -> Vec<Candidate<'_>> {
+        let mut candidates = BTreeMap::new();
+        for (address, target) in &self.targets {
+            let Health::Up(report) = &target.health else { continue };
+            if !report.is_ready || report.epoch < self.epoch || !self.serves_reads(report) {
+                continue;
+            }
+            let key = (&report.cluster_id, report.node_id, report.is_read_only);
+            if !candidates.contains_key(&key) || report.listed.contains(address) {
+                let round_trip = target.round_trips.iter().min().copied().unwrap_or_default();
+                candidates.insert(key, Candidate { address, report, round_trip });
+            }
+        }
+        candidates.into_values().collect()
+    }
+
+    fn serves_reads(&self, report: &Report) -> bool {
+        match report.role {
+            Role::Primary | Role::Switching => true,
+            Role::Standby => self.max_lag.is_none_or(|limit| {
+                report.lag_seconds.is_some_and(|lag| lag <= limit.as_secs_f64())
+            }),
+            Role::Unusable => false,
+        }
+    }
+
+    /// The state of every address, for error messages.
+    pub(crate) fn describe(&self) -> String {
+        let describe = |(address, target): (&Address, &Target)| match &target.health {
+            Health::Unprobed | Health::Silent => format!("{address}: no answer"),
+            Health::Down(reason) => format!("{address}: {reason}"),
+            Health::Foreign(id) => format!("{address}: belongs to global database {id}"),
+            Health::Up(Report { is_ready: false, .. }) => format!("{address}: not ready"),
+            Health::Up(Report { role, epoch, .. }) => {
+                format!("{address}: {} in epoch {epoch}", format!("{role:?}").to_lowercase())
+            }
+        };
+        self.targets.iter().map(describe).collect::<Vec<_>>().join("; ")
+    }
+}
+
+#[cfg(test)]
+mod tests;

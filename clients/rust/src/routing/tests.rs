@@ -1,0 +1,133 @@
+//! The routing rules. The address `a2` is node 2 of cluster `a`, in region `a`.
+
+use super::*;
+
+fn address(host: &str) -> Address {
+    Address { host: host.to_owned(), port: 5432 }
+}
+
+fn report(host: &str, role: Role, epoch: u64) -> Report {
+    Report {
+        global_id: "g".to_owned(),
+        epoch,
+        cluster_id: host[..1].to_owned(),
+        node_id: host[1..].parse().unwrap(),
+        role,
+        lag_seconds: (role == Role::Standby).then_some(2.0),
+        region: host[..1].to_owned(),
+        is_ready: true,
+        is_read_only: role != Role::Primary,
+        listed: ["a1", "a2", "b1"].map(address).to_vec(),
+        round_trip: Duration::from_millis(1),
+    }
+}
+
+fn hear(routing: &mut Routing, host: &str, role: Role, epoch: u64) {
+    routing.answered(&address(host), report(host, role, epoch));
+}
+
+fn chosen(routing: &Routing, access: Access) -> String {
+    routing.choose(access).iter().map(|one| one.host.as_str()).collect::<Vec<_>>().join(" ")
+}
+
+fn unprobed(configure: impl FnOnce(&mut Config)) -> Routing {
+    let mut config: Config = "postgresql://a1,alias".parse().unwrap();
+    configure(&mut config);
+    Routing::new(&config, config.validate().unwrap())
+}
+
+fn primary_and_standby(configure: impl FnOnce(&mut Config)) -> Routing {
+    let mut routing = unprobed(configure);
+    hear(&mut routing, "a1", Role::Primary, 1);
+    hear(&mut routing, "a2", Role::Primary, 1);
+    hear(&mut routing, "b1", Role::Standby, 1);
+    routing
+}
+
+#[test]
+fn writes_follow_the_highest_epoch_and_never_return() {
+    let mut routing = primary_and_standby(|_| {});
+    assert_eq!(chosen(&routing, Access::Write), "a1 a2");
+    assert_eq!(chosen(&routing, Access::Read), "b1");
+    hear(&mut routing, "a1", Role::Switching, 1);
+    assert_eq!(chosen(&routing, Access::Write), "");
+    hear(&mut routing, "b1", Role::Primary, 2);
+    assert_eq!(chosen(&routing, Access::Write), "b1");
+    routing.fell_silent(&address("b1"));
+    assert_eq!(chosen(&routing, Access::Write), "");
+    assert_eq!(chosen(&routing, Access::Read), "");
+}
+
+#[test]
+fn two_primaries_of_one_epoch_get_no_writes() {
+    let mut routing = primary_and_standby(|_| {});
+    hear(&mut routing, "b1", Role::Primary, 1);
+    assert_eq!(chosen(&routing, Access::Write), "");
+}
+
+#[test]
+fn a_near_writer_serves_reads_rather_than_a_distant_standby() {
+    let mut routing = primary_and_standby(|_| {});
+    let distant =
+        Report { round_trip: Duration::from_millis(80), ..report("b1", Role::Standby, 1) };
+    routing.answered(&address("b1"), distant.clone());
+    assert_eq!(chosen(&routing, Access::Read), "b1", "one slow probe changes nothing");
+    for _ in 1..ROUND_TRIP_SAMPLES {
+        routing.answered(&address("b1"), distant.clone());
+    }
+    assert_eq!(chosen(&routing, Access::Read), "a1 a2");
+}
+
+#[test]
+fn the_region_and_the_lag_limit_exclude_a_standby() {
+    let routing = primary_and_standby(|config| config.region = Some("a".to_owned()));
+    assert_eq!(chosen(&routing, Access::Read), "a1 a2");
+    let routing = primary_and_standby(|config| config.max_lag = Some(Duration::from_secs(1)));
+    assert_eq!(chosen(&routing, Access::Read), "a1 a2");
+}
+
+#[test]
+fn a_seed_is_used_only_while_the_advertised_address_is_down() {
+    let mut routing = primary_and_standby(|_| {});
+    routing.answered(&address("alias"), report("a2", Role::Primary, 1));
+    assert_eq!(chosen(&routing, Access::Write), "a1 a2");
+    routing.failed(&address("a2"), "refused".to_owned());
+    assert_eq!(chosen(&routing, Access::Write), "a1 alias");
+}
+
+#[test]
+fn without_discovery_only_seeds_are_used() {
+    let routing = primary_and_standby(|config| config.discovery = false);
+    assert_eq!(chosen(&routing, Access::Read), "a1");
+}
+
+#[test]
+fn a_removed_node_is_forgotten() {
+    let mut routing = primary_and_standby(|_| {});
+    routing.failed(&address("a2"), "refused".to_owned());
+    routing.failed(&address("b1"), "refused".to_owned());
+    assert_eq!(routing.addresses().count(), 4);
+    let shrunk = Report { listed: vec![address("a1")], ..report("a1", Role::Primary, 1) };
+    routing.answered(&address("a1"), shrunk);
+    routing.failed(&address("b1"), "refused".to_owned());
+    assert_eq!(routing.addresses().count(), 3);
+}
+
+#[test]
+fn startup_waits_for_every_address_and_refuses_mixed_seeds() {
+    let mut routing = unprobed(|_| {});
+    routing.failed(&address("a1"), "refused".to_owned());
+    routing.fell_silent(&address("alias"));
+    assert_eq!(routing.startup(), Startup::Probing);
+    routing.failed(&address("alias"), "refused".to_owned());
+    assert_eq!(routing.startup(), Startup::Failed);
+    hear(&mut routing, "a1", Role::Primary, 1);
+    assert_eq!(routing.startup(), Startup::Probing);
+    hear(&mut routing, "a2", Role::Primary, 1);
+    routing.fell_silent(&address("b1"));
+    assert_eq!(routing.startup(), Startup::Ready);
+    let foreign = Report { global_id: "other".to_owned(), ..report("x1", Role::Primary, 9) };
+    routing.answered(&address("alias"), foreign);
+    assert_eq!(routing.startup(), Startup::MixedSeeds);
+    assert_eq!(chosen(&routing, Access::Write), "a1 a2");
+}

@@ -1,0 +1,278 @@
+//! Runs a transaction until it has been applied exactly once.
+//!
+//! A transaction that fails before COMMIT was sent has not committed, and can run again. So the last statement before
+//! COMMIT fetches the transaction's id. If COMMIT then gets no definite answer, `pg_xact_status` on any node of the primary
+//! gives a final one.
+//!
+//! Example: the network drops the COMMIT, and the node does not notice that the client is gone. The status stays
+//! `in progress` until the idle timeout that was set with the id ends the session. Then it is `aborted`, and the body runs
+//! again. Had the COMMIT arrived, the status would be `committed`, and the body's first result would be returned.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use deadpool_postgres::ClientWrapper;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_postgres::IsolationLevel;
+use tokio_postgres::error::Severity;
+
+use crate::error::Error;
+use crate::pool::{Connection, Pool};
+use crate::probe;
+use crate::routing::Access;
+
+/// Also fails if the body has swallowed an error, where COMMIT would roll back silently.
+const BEFORE_COMMIT: &str = "SELECT pg_current_xact_id(), \
+    set_config('idle_in_transaction_session_timeout', '5s', true)";
+const FIRST_BACKOFF: Duration = Duration::from_millis(2);
+const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
+const STATUS_PAUSE: Duration = Duration::from_millis(100);
+/// Each follows a probe that found the node writable. More mean that the role or the body is read-only.
+const MAXIMUM_READ_ONLY_ERRORS: u32 = 4;
+const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The open transaction that a body works in. It dereferences to [`tokio_postgres::Client`].
+///
+/// The body must not run COMMIT or ROLLBACK. Savepoints are allowed.
+#[derive(Clone, Debug)]
+pub struct Transaction(Arc<Lease>);
+
+#[derive(Debug)]
+struct Lease {
+    connection: Option<Connection>,
+    is_reusable: AtomicBool,
+}
+
+impl Transaction {
+    fn new(connection: Connection) -> Transaction {
+        let lease = Lease { connection: Some(connection), is_reusable: AtomicBool::new(false) };
+        Transaction(Arc::new(lease))
+    }
+
+    async fn end(&self, statement: &str) -> Result<(), tokio_postgres::Error> {
+        let ended = self.batch_execute(statement).await;
+        let is_idle = ended.as_ref().err().is_none_or(|error| !is_disconnected(error));
+        // A handle that the body has kept could start anything on the connection.
+        self.0.is_reusable.store(is_idle && Arc::strong_count(&self.0) == 1, Ordering::Relaxed);
+        ended
+    }
+}
+
+impl Deref for Transaction {
+    type Target = ClientWrapper;
+
+    fn deref(&self) -> &ClientWrapper {
+        self.0.connection.as_ref().expect("taken only on drop")
+    }
+}
+
+impl Drop for Lease {
+    /// Closes the connection of a transaction whose future was dropped, which rolls it back.
+    fn drop(&mut self) {
+        if !*self.is_reusable.get_mut() {
+            drop(self.connection.take().map(Connection::take));
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Retry {
+    Conflict,
+    /// The cluster may have stopped being primary.
+    ReadOnly,
+    NodeFailure,
+}
+
+fn is_disconnected(error: &tokio_postgres::Error) -> bool {
+    let severity = error.as_db_error().and_then(|error| error.parsed_severity());
+    error.is_closed() || matches!(severity, Some(Severity::Fatal | Severity::Panic))
+}
+
+fn retry_of(error: &tokio_postgres::Error) -> Option<Retry> {
+    match error.code().map(|code| code.code()) {
+        Some("40001" | "40P01") => Some(Retry::Conflict),
+        Some("25006") => Some(Retry::ReadOnly),
+        Some("08000" | "08006" | "08007" | "57P01" | "57P02" | "57P03") => Some(Retry::NodeFailure),
+        Some(_) => None,
+        None => error.is_closed().then_some(Retry::NodeFailure),
+    }
+}
+
+/// Whether this error of a COMMIT proves that nothing was committed.
+fn proves_abort(error: &tokio_postgres::Error) -> bool {
+    let is_violation = error.code().is_some_and(|code| code.code().starts_with("23"));
+    is_violation || matches!(retry_of(error), Some(Retry::Conflict | Retry::ReadOnly))
+}
+
+/// An attempt that did not commit, unless the error is [`Error::OutcomeUnknown`].
+enum Failure {
+    Retryable(Retry, tokio_postgres::Error),
+    Final(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        match error {
+            Error::Database(error) => error.into(),
+            error => Failure::Final(error),
+        }
+    }
+}
+
+impl From<tokio_postgres::Error> for Failure {
+    fn from(error: tokio_postgres::Error) -> Failure {
+        match retry_of(&error) {
+            Some(retry) => Failure::Retryable(retry, error),
+            None => Failure::Final(error.into()),
+        }
+    }
+}
+
+impl Pool {
+    /// Runs `body` in a transaction on the primary, and commits it exactly once.
+    ///
+    /// **The body may run several times**, after a conflict, a node failure or a switchover, so it must have no effects
+    /// outside the database. The result is that of the run that committed.
+    ///
+    /// After any error but [`Error::OutcomeUnknown`], nothing was committed. Dropping the future rolls the transaction back,
+    /// unless COMMIT was already sent.
+    pub async fn transaction<T, F>(&self, body: impl FnMut(Transaction) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        self.run(Access::Write, body).await
+    }
+
+    /// Runs `body` in a read-only transaction on a [reader](Pool::reader), with the same retries. A standby may not have
+    /// the latest commits yet.
+    pub async fn read<T, F>(&self, body: impl FnMut(Transaction) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        self.run(Access::Read, body).await
+    }
+
+    /// Whether the transaction with this `pg_current_xact_id()` committed. Either answer is final. Without one within the
+    /// timeout, fails with [`Error::OutcomeUnknown`].
+    pub async fn committed(&self, transaction_id: u64) -> Result<bool, Error> {
+        let mut reason = None;
+        let resolve = async {
+            loop {
+                match self.status(transaction_id).await.as_ref().map(Option::as_deref) {
+                    Ok(Some("committed")) => return Some(true),
+                    Ok(Some("aborted")) => return Some(false),
+                    Ok(Some(status)) => reason = Some(format!("its status is \"{status}\"")),
+                    Ok(None) => {
+                        reason = Some("the database no longer has its status".to_owned());
+                        return None;
+                    }
+                    Err(error) => reason = Some(error.to_string()),
+                }
+                sleep(STATUS_PAUSE).await;
+            }
+        };
+        let outcome = timeout(self.config().timeout, resolve).await;
+        outcome.ok().flatten().ok_or_else(|| Error::OutcomeUnknown {
+            transaction_id,
+            reason: reason.unwrap_or_else(|| "no node of the primary answered".to_owned()),
+        })
+    }
+
+    async fn status(&self, transaction_id: u64) -> Result<Option<String>, Error> {
+        let query = format!("SELECT pg_xact_status('{transaction_id}')");
+        let messages = self.writer().await?.simple_query(&query).await?;
+        Ok(probe::rows(&messages).next().and_then(|row| row.get(0)).map(str::to_owned))
+    }
+
+    async fn run<T, F>(
+        &self,
+        access: Access,
+        mut body: impl FnMut(Transaction) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (mut attempts, mut read_only_errors) = (0, 0);
+        let mut first_failure = None;
+        let mut backoff = FIRST_BACKOFF;
+        loop {
+            let (address, connection) = self.acquire(access, self.config().timeout).await?;
+            attempts += 1;
+            let (retry, error) = match self.attempt(access, connection, &mut body).await {
+                Ok(result) => return Ok(result),
+                Err(Failure::Final(error)) => return Err(error),
+                Err(Failure::Retryable(retry, error)) => (retry, error),
+            };
+            if retry == Retry::ReadOnly {
+                read_only_errors += 1;
+                if access == Access::Read || read_only_errors > MAXIMUM_READ_ONLY_ERRORS {
+                    return Err(error.into());
+                }
+            }
+            if retry != Retry::Conflict {
+                self.suspect(&address, &error);
+            }
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= self.config().timeout {
+                return Err(Error::RetriesExhausted { attempts, source: error });
+            }
+            let least = if retry == Retry::ReadOnly { READ_ONLY_PAUSE } else { Duration::ZERO };
+            sleep(least * read_only_errors + backoff.mul_f64(rand::random())).await;
+            backoff = MAXIMUM_BACKOFF.min(backoff * 2);
+        }
+    }
+
+    async fn attempt<T, F>(
+        &self,
+        access: Access,
+        connection: Connection,
+        body: &mut impl FnMut(Transaction) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let transaction = Transaction::new(connection);
+        let prepare = async {
+            transaction.batch_execute(&begin(access, self.config().isolation)).await?;
+            let result = body(transaction.clone()).await?;
+            let check = if access == Access::Write { BEFORE_COMMIT } else { "SELECT" };
+            let messages = transaction.simple_query(check).await?;
+            let id =
+                probe::rows(&messages).next().and_then(|row| row.try_get(0).ok()??.parse().ok());
+            Ok::<(T, Option<u64>), Error>((result, id))
+        };
+        let (result, id) = match prepare.await {
+            Ok((_, None)) if access == Access::Write => {
+                let message = "the server returned no transaction id".to_owned();
+                return Err(Failure::Final(Error::Unavailable(message)));
+            }
+            Ok(prepared) => prepared,
+            Err(error) => {
+                // If this fails, the connection is closed, which also rolls back.
+                drop(transaction.end("ROLLBACK").await);
+                return Err(error.into());
+            }
+        };
+        let Err(error) = transaction.end("COMMIT").await else { return Ok(result) };
+        // The status query may need this slot of the pool.
+        drop(transaction);
+        match id {
+            Some(id) if !proves_abort(&error) && self.committed(id).await? => Ok(result),
+            _ if is_disconnected(&error) => Err(Failure::Retryable(Retry::NodeFailure, error)),
+            _ => Err(error.into()),
+        }
+    }
+}
+
+fn begin(access: Access, isolation: Option<IsolationLevel>) -> String {
+    let level = match isolation {
+        None => "",
+        Some(IsolationLevel::ReadUncommitted) => " ISOLATION LEVEL READ UNCOMMITTED",
+        Some(IsolationLevel::ReadCommitted) => " ISOLATION LEVEL READ COMMITTED",
+        Some(IsolationLevel::RepeatableRead) => " ISOLATION LEVEL REPEATABLE READ",
+        // The enum is not exhaustive, and no level is stronger than this one.
+        Some(_) => " ISOLATION LEVEL SERIALIZABLE",
+    };
+    format!("BEGIN{level}{}", if access == Access::Read { " READ ONLY" } else { "" })
+}
