@@ -14,6 +14,7 @@ mod http_client;
 mod local_node;
 mod manual;
 mod restore;
+mod rollout;
 mod start_options;
 mod status;
 
@@ -83,6 +84,11 @@ enum Command {
     Upgrade(UpgradeOptions),
     /// Serve stable writer and reader addresses, as a TCP proxy and as DNS.
     Endpoint(Box<endpoint::EndpointOptions>),
+    /// Upgrade clusters ring by ring and node by node, with health gates and rollback.
+    Rollout(rollout::RolloutOptions),
+    /// Answer one request of a rollout that runs on another host.
+    #[command(hide = true)]
+    RolloutAgent,
     /// Run a query processor for the parent node.
     #[command(hide = true)]
     QueryProcessor(QueryProcessorOptions),
@@ -241,6 +247,8 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Clone(options) => {
             restore::run(Method::Clone, options).await.map(|()| ExitCode::SUCCESS)
         }
+        Command::Rollout(options) => rollout::run(options).await.map(|()| ExitCode::SUCCESS),
+        Command::RolloutAgent => rollout::serve_request().await.map(|()| ExitCode::SUCCESS),
         Command::Demo(options) => demo::run(options).await,
         Command::Endpoint(options) => endpoint::run(*options).await.map(|()| ExitCode::SUCCESS),
         Command::Status(options) => show(options, status::Part::Node).await,

@@ -1,1 +1,35 @@
-//! Blue/green deployments and staged upgrades of clusters.
+//! Staged upgrades of clusters (`quorate rollout`), and the guardrails of blue/green deployments.
+//!
+//! ```text
+//!  policy ──▶ preflight ──▶ machine ──actions──▶ runner ──▶ agent ──▶ node
+//!                            ▲   │                  │      (on the node's host)
+//!                            │   └─▶ state file     │
+//!                            └── time, observations ┘
+//! ```
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`policy`] | the policy file and its maintenance windows |
+//! | [`observation`], [`health`] | what is known of a node, and the health gates |
+//! | [`preflight`] | what is refused before anything changes |
+//! | [`machine`], [`progress`] | the decisions, without I/O, and their durable state |
+//! | [`runner`] | the loop that observes, saves and acts |
+//! | [`agent`] | observes, stops and starts one node |
+//! | [`guardrails`] | when a blue/green switch is refused |
+//!
+//! The state is saved before each action, and every action can be repeated. If the command is killed after it has stopped
+//! node 2, the next run finds the stage `restart` in the state file and no process on the data directory. It starts the
+//! node from the command line that the agent recorded before the stop.
+
+pub mod agent;
+mod command;
+mod files;
+pub mod guardrails;
+pub mod health;
+pub mod machine;
+pub mod observation;
+pub mod policy;
+pub mod preflight;
+pub mod progress;
+pub mod runner;
+pub mod time;

@@ -18,6 +18,7 @@
 //! | [`golden`] | data directories of earlier releases, and the scripts that write and read them |
 //! | [`command`] | other subcommands of the program, run against a node |
 //! | [`pgbench`] | pgbench through restarts, and that all it counted is stored |
+//! | [`upgrades`] | other binaries, nodes that the program starts, and a load that reconnects |
 //! | [`wait`] | polling with a deadline |
 //!
 //! `QUORATE_BIN` names the program; without it, cargo builds it. `QUORATE_TEST_URL=HOST:PORT` lets those tests that only
@@ -38,6 +39,7 @@ mod ports;
 pub mod script;
 pub mod server;
 pub mod setup;
+pub mod upgrades;
 pub mod wait;
 pub mod wire;
 pub mod writers;

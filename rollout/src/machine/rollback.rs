@@ -1,0 +1,119 @@
+//! Returns a cluster's upgraded nodes to their previous binaries.
+//!
+//! The cluster is unhealthy by assumption, so the order differs from an upgrade's. Nodes that are down are restarted first and
+//! without waiting, because the quorum may need all of them. Nodes that still serve follow one at a time, and never at the cost
+//! of the quorum. Draining is tried, but a broken binary may be unable to commit it.
+
+use super::upgrade::{Context, Upgrade};
+use super::{Operation, Outcome, Step};
+use crate::health;
+use crate::observation::{Binary, Observation};
+use crate::progress::Phase;
+
+impl Upgrade {
+    /// The binary to restart the node on, if that is still to do.
+    fn restore_target(&self, node: &Observation) -> Option<&Binary> {
+        let id = node.identity.node_id;
+        let previous = self.progress.previous.get(&id);
+        previous.filter(|previous| !node.runs(previous) && !self.restored.contains(&id))
+    }
+
+    fn restore(&self, node: &Observation) -> Option<Step> {
+        let binary = self.restore_target(node)?.clone();
+        Some(self.act(node.identity.node_id, Operation::Restore(binary)))
+    }
+
+    pub fn roll_back(&mut self, context: &Context<'_>) -> Step {
+        let mut down = context.view.observed().filter(|node| !node.is_up());
+        if let Some(step) = down.find_map(|node| self.restore(node)) {
+            return step;
+        }
+        if let Some(error) = self.restore_error.clone() {
+            return self.blocked(context, &error);
+        }
+        let elapsed = self.attempt.stage.elapsed(context.now);
+        let is_late = elapsed > context.gates.timeout.saturating_add(context.gates.drain);
+        let remaining = context.view.observed().filter(|node| self.restore_target(node).is_some());
+        let next = remaining.max_by_key(|node| node.is_drained());
+        let drained = context.view.observed().find(|node| {
+            self.progress.drained.contains(&node.identity.node_id)
+                && node.is_drained()
+                && self.restore_target(node).is_none()
+        });
+        let problem = match (drained, self.obstacle(context, next), next) {
+            (Some(node), ..) if !is_late && (next.is_none() || elapsed < context.gates.drain) => {
+                return self.act(node.identity.node_id, Operation::Undrain);
+            }
+            (_, Some(problem), _) => problem,
+            (_, None, Some(node)) => return self.drain_and_restore(context, node),
+            (Some(node), None, None) => format!("node {} is drained", node.identity.node_id),
+            (None, None, None) => return self.finish(context),
+        };
+        if is_late { self.blocked(context, &problem) } else { context.wait(&problem) }
+    }
+
+    /// Why `next` may not be stopped now or, without a next node, why the rollback is not complete.
+    fn obstacle(&self, context: &Context<'_>, next: Option<&Observation>) -> Option<String> {
+        let view = context.view;
+        let unobserved = || view.nodes.iter().find_map(|node| node.as_ref().err().cloned());
+        for (id, previous) in &self.progress.previous {
+            let Some(node) = view.node(*id) else {
+                // Without an error, the node has been removed from the cluster and the policy.
+                match unobserved() {
+                    Some(reason) => return Some(reason),
+                    None => continue,
+                }
+            };
+            if !node.is_up() {
+                return health::of_node(node);
+            }
+            if self.restore_target(node).is_none() && !node.runs(previous) {
+                return Some(format!("node {id} does not run {previous}"));
+            }
+        }
+        let status = next?.status.as_ref()?;
+        let down = || view.observed().filter(|node| !node.is_up()).find_map(health::of_node);
+        let problem = unobserved().or_else(down)?;
+        let missing = view.nodes.len() - view.observed().filter(|node| node.is_up()).count();
+        let noticed = status.nodes.iter().filter(|peer| peer.state == "unreachable").count();
+        let is_safe = status.fault_tolerance.spare_nodes as usize > missing.saturating_sub(noticed);
+        (!is_safe).then(|| format!("{problem}, so node {} cannot be spared", status.node_id))
+    }
+
+    fn drain_and_restore(&mut self, context: &Context<'_>, node: &Observation) -> Step {
+        let id = node.identity.node_id;
+        let is_patient = self.attempt.drain.elapsed(context.now) < context.gates.drain;
+        match node.status.as_ref().filter(|_| is_patient) {
+            Some(status) if status.is_drained() && !status.is_idle() => {
+                context.wait(&format!("node {id} has sessions or leads journals"))
+            }
+            Some(status) if !status.is_drained() && status.can_drain() => {
+                self.progress.drained.insert(id);
+                self.act(id, Operation::Drain)
+            }
+            _ => self.restore(node).expect("the node is still to be restored"),
+        }
+    }
+
+    fn reason(&self) -> &str {
+        let Phase::RollingBack { reason } = &self.progress.phase else {
+            unreachable!("only a failed cluster is rolled back")
+        };
+        reason
+    }
+
+    fn finish(&mut self, context: &Context<'_>) -> Step {
+        self.enter(Phase::RolledBack { reason: self.reason().to_owned() });
+        context.advanced(match self.progress.previous.is_empty() {
+            true => "no node was restarted",
+            false => "rolled back",
+        })
+    }
+
+    fn blocked(&self, context: &Context<'_>, problem: &str) -> Step {
+        let (name, reason) = (context.name, self.reason());
+        Step::Finished(Outcome::Blocked(format!(
+            "cluster {name}: {reason}; its rollback cannot continue: {problem}"
+        )))
+    }
+}

@@ -1,0 +1,173 @@
+//! Rollouts over simulated clusters: order, time, defects, and a kill at every step.
+
+mod fleet;
+
+use std::time::Duration;
+
+use self::fleet::{Defect, Fleet, NEW, OLD};
+use super::{Operation, Outcome};
+use crate::time::Time;
+
+const PROD: usize = 0;
+const DEV_A: usize = 1;
+const DEV_B: usize = 2;
+const QA: usize = 3;
+
+const DEFECTS: [(Defect, &str); 7] = [
+    (Defect::DiesAtStart, "node 1 exited: last words"),
+    (Defect::NeverReady, "node 1 is starting, after 1m"),
+    (Defect::DiskFull, "the storage of node 1 is full"),
+    (Defect::FailsCheck, "the check failed: wrong answer"),
+    (Defect::DiesLater, "exited: last words"),
+    (Defect::PanicsLater, "crashed on node 1"),
+    (Defect::CannotCommitLater, "the storage of node 1 is full"),
+];
+
+fn upgrades(fleet: &Fleet, cluster: usize) -> Vec<Time> {
+    let own = fleet.log.iter().filter(|(_, action)| action.cluster == cluster);
+    own.filter(|(_, action)| matches!(action.operation, Operation::Upgrade(_)))
+        .map(|one| one.0)
+        .collect()
+}
+
+fn assert_upgraded(fleet: &Fleet) {
+    let [prod, dev_a, dev_b, qa] = [PROD, DEV_A, DEV_B, QA].map(|at| upgrades(fleet, at));
+    assert_eq!([prod.len(), dev_a.len(), dev_b.len(), qa.len()], [3, 3, 1, 3]);
+    assert!(dev_a[2] < dev_b[0]);
+    assert!(qa[0].since(dev_b[0]) >= Duration::from_secs(7_200), "dev bakes for two hours");
+    assert!(prod[0].to_string().starts_with("2026-03-24T06:00"), "{}", prod[0]);
+    let finalized = fleet.log.iter().find(|(_, action)| action.operation == Operation::Finalize);
+    assert!(finalized.expect("finalized").0 > prod[2]);
+    assert!((0..4).all(|cluster| fleet.serves(cluster, NEW)) && fleet.versions == [2; 4]);
+}
+
+fn assert_contained(fleet: &Fleet, outcome: &Outcome, cause: &str) {
+    let is_right = |reason: &str| reason.starts_with("cluster dev-a: ") && reason.contains(cause);
+    assert!(matches!(outcome, Outcome::Stopped(reason) if is_right(reason)), "{outcome:?}");
+    assert!(fleet.serves(DEV_A, OLD), "{:?}: {:?}", fleet.defect, fleet.log);
+    assert!(fleet.log.iter().all(|(_, action)| [DEV_A, DEV_B].contains(&action.cluster)));
+    assert_eq!(fleet.versions, [1; 4]);
+}
+
+/// Kills the first run at its `point`th chance, and repeats it. `None` if it ended before that.
+fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
+    let (mut fleet, mut chances) = (Fleet::new(defect), 0..);
+    let rollout = fleet.prepare(NEW).expect("accepted");
+    if fleet.drive(rollout, |_| chances.next() == Some(point)).is_some() {
+        return None;
+    }
+    // A rollout that has ended is tried again from its start, which the first run covers.
+    let clusters = &fleet.saved.as_ref()?.clusters;
+    (clusters["dev-a"].state() != "rolled_back").then_some(())?;
+    let outcome = fleet.run();
+    Some((fleet, outcome))
+}
+
+#[test]
+fn rings_are_upgraded_in_order_after_their_bake_time_and_in_their_window() {
+    let mut fleet = Fleet::new(Defect::None);
+    assert_eq!(fleet.run(), Outcome::Done);
+    assert_upgraded(&fleet);
+    let (actions, now) = (fleet.log.len(), fleet.now);
+    assert_eq!(
+        (fleet.run(), fleet.log.len(), fleet.now),
+        (Outcome::Done, actions, now),
+        "repeated"
+    );
+}
+
+#[test]
+fn a_broken_binary_is_rolled_back_and_never_leaves_the_first_ring() {
+    for (defect, cause) in DEFECTS {
+        let mut fleet = Fleet::new(defect);
+        let outcome = fleet.run();
+        assert_contained(&fleet, &outcome, cause);
+    }
+}
+
+#[test]
+fn a_rollout_that_is_killed_at_any_step_ends_the_same() {
+    let runs = (0..).map_while(|point| killed_at(Defect::None, point));
+    let runs = runs.inspect(|(fleet, outcome)| {
+        assert_eq!(*outcome, Outcome::Done);
+        assert_upgraded(fleet);
+    });
+    assert!(runs.count() > 150);
+    for (defect, _) in DEFECTS {
+        let runs = (0..).map_while(|point| killed_at(defect, point));
+        let runs = runs.inspect(|(fleet, outcome)| assert_contained(fleet, outcome, ""));
+        assert!(runs.count() > 8, "{defect:?}");
+    }
+}
+
+#[test]
+fn a_window_that_closes_pauses_the_cluster_between_nodes() {
+    let mut fleet = Fleet::new(Defect::None);
+    fleet.policy.rings[2].schedule.windows = vec!["Tue 02:00-02:01".parse().expect("a window")];
+    fleet.policy.gates.settle = Duration::from_secs(40);
+    assert_eq!(fleet.run(), Outcome::Done);
+    let days: Vec<_> =
+        upgrades(&fleet, PROD).iter().map(|at| at.to_string()[5..10].to_owned()).collect();
+    assert_eq!(days, ["03-24", "03-24", "03-31"]);
+}
+
+#[test]
+fn a_rollback_waits_for_a_node_without_which_it_would_lose_the_quorum() {
+    let mut fleet = Fleet::new(Defect::None);
+    let outcome = fleet.drive(fleet.prepare(NEW).expect("accepted"), |fleet| {
+        fleet.nodes[DEV_A][2].is_running &= !fleet.nodes[DEV_A][1].is_drained;
+        false
+    });
+    let is_right =
+        |reason: &str| reason.contains("node 3 is not running, so node 1 cannot be spared");
+    assert!(matches!(&outcome, Some(Outcome::Blocked(reason)) if is_right(reason)), "{outcome:?}");
+    fleet.nodes[DEV_A][2].is_running = true;
+    let outcome = fleet.run();
+    assert_contained(&fleet, &outcome, "node 3 is not running");
+}
+
+#[test]
+fn an_abort_at_any_step_restores_the_first_ring() {
+    for point in 0.. {
+        let (mut fleet, mut chances) = (Fleet::new(Defect::None), 0..);
+        fleet.drive(fleet.prepare(NEW).expect("accepted"), |_| chances.next() == Some(point));
+        let mut rollout = fleet.prepare(NEW).expect("accepted");
+        if !rollout.abort() {
+            assert!(point > 40 && rollout.progress().clusters["dev-a"].state() == "done");
+            return;
+        }
+        let outcome = fleet.drive(rollout, |_| false).expect("not killed");
+        assert_contained(&fleet, &outcome, "aborted");
+        assert!(fleet.serves(DEV_B, OLD));
+    }
+}
+
+#[test]
+fn wrong_clusters_and_binaries_are_refused() {
+    let cases: [(fn(&mut Fleet), &str); 7] = [
+        (
+            |fleet| fleet.policy.clusters[QA].id = Some("other".to_owned()),
+            "belongs to cluster qa, not other",
+        ),
+        (
+            |fleet| fleet.policy.clusters[PROD].tag = Some("dev".to_owned()),
+            "nodes are tagged production",
+        ),
+        (|fleet| fleet.policy.clusters[QA].tag = None, "has no ring's tag"),
+        (|fleet| fleet.nodes[QA][1].is_running = false, "no node is running on /2"),
+        (|fleet| fleet.versions[QA] = 3, "versions 1 to 2, but the cluster is at 3"),
+        (|fleet| fleet.versions[QA] = 0, "versions 1 to 2, but the cluster is at 0"),
+        (
+            |fleet| {
+                fleet.drive(fleet.prepare("other").expect("accepted"), |_| true);
+            },
+            "cluster dev-a is partly upgraded",
+        ),
+    ];
+    for (change, cause) in cases {
+        let mut fleet = Fleet::new(Defect::None);
+        change(&mut fleet);
+        let refusal = fleet.prepare(NEW).err().expect(cause).to_string();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+}

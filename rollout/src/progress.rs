@@ -1,0 +1,96 @@
+//! The durable state of a rollout: the contents of the state file.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::observation::{Binary, ProcessId};
+use crate::time::Time;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Progress {
+    pub binary: Binary,
+    /// By name.
+    pub clusters: BTreeMap<String, ClusterProgress>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClusterProgress {
+    pub id: String,
+    pub tag: String,
+    pub phase: Phase,
+    pub hold: Hold,
+    /// What each restarted node ran before.
+    pub previous: BTreeMap<u32, Binary>,
+    /// Nodes that this rollout may have drained.
+    pub drained: BTreeSet<u32>,
+    /// The process of each upgraded node, to notice its exit.
+    pub processes: BTreeMap<u32, ProcessId>,
+    pub exits: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// No node is being worked on; some may have been upgraded.
+    #[default]
+    Pending,
+    Upgrading {
+        node: u32,
+        stage: Stage,
+    },
+    Baking {
+        since: Time,
+    },
+    Done,
+    RollingBack {
+        reason: String,
+    },
+    RolledBack {
+        reason: String,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    Drain,
+    Restart,
+    Start,
+    Verify,
+}
+
+/// The hold on the cluster version, which keeps a rollback possible.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Hold {
+    /// The binary has no newer cluster version, or that was finalized.
+    #[default]
+    Unneeded,
+    Needed,
+    Held,
+}
+
+impl ClusterProgress {
+    /// Whether its nodes may be drained, stopped or on different binaries because of this rollout.
+    pub fn is_unfinished(&self) -> bool {
+        match self.phase {
+            Phase::Pending => !self.previous.is_empty(),
+            Phase::Upgrading { .. } | Phase::RollingBack { .. } => true,
+            Phase::Baking { .. } | Phase::Done | Phase::RolledBack { .. } => false,
+        }
+    }
+
+    /// The phase as reports show it.
+    pub fn state(&self) -> &'static str {
+        match self.phase {
+            Phase::Pending if self.previous.is_empty() => "pending",
+            Phase::Pending | Phase::Upgrading { .. } => "upgrading",
+            Phase::Baking { .. } => "baking",
+            Phase::Done => "done",
+            Phase::RollingBack { .. } => "rolling_back",
+            Phase::RolledBack { .. } if self.previous.is_empty() => "unchanged",
+            Phase::RolledBack { .. } => "rolled_back",
+        }
+    }
+}

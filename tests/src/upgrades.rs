@@ -1,0 +1,143 @@
+//! What tests of rollouts and blue/green deployments share: other binaries, nodes that the program starts, and a load that
+//! reconnects.
+//!
+//! `TESTS_OLD_BIN` names an earlier build to upgrade from; by default that is the program under test.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::task::JoinHandle;
+use tokio_postgres::{Config, NoTls};
+
+use crate::bank::{self, Tally};
+use crate::server::program;
+use crate::wait::{poll, poll_async};
+
+const LIMIT: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(20);
+const TRANSFERS_OF_PROGRESS: u64 = 10;
+
+pub fn old_binary() -> PathBuf {
+    std::env::var_os("TESTS_OLD_BIN").map_or_else(|| program().to_owned(), PathBuf::from)
+}
+
+/// A copy of the program with another hash.
+pub fn new_binary(folder: &Path) -> PathBuf {
+    let path = folder.join("new quorate");
+    write_executable(&path, "cp \"$2\" \"$1\" && echo another build >> \"$1\"", program());
+    path
+}
+
+/// A shell script.
+pub fn script(path: PathBuf, text: &str) -> PathBuf {
+    write_executable(&path, "printf '#!/bin/sh\\n%s\\n' \"$2\" > \"$1\"", text);
+    path
+}
+
+/// A child writes the file: a descriptor of ours could leak into another test's fork, and make it busy for `exec`.
+fn write_executable(path: &Path, command: &str, source: impl AsRef<std::ffi::OsStr>) {
+    let status = Command::new("sh").args(["-c", command, "sh"]).arg(path).arg(source).status();
+    assert!(status.expect("sh runs").success());
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).expect("our file");
+}
+
+/// A binary that runs `on_start` before `quorate start`, and otherwise is the program.
+pub fn broken_binary(path: PathBuf, on_start: &str) -> PathBuf {
+    let program = program().display();
+    script(path, &format!("if [ \"$1\" = start ]; then {on_start}; fi\nexec '{program}' \"$@\""))
+}
+
+/// The process that has the data directory locked.
+pub fn process_of(data_dir: &Path) -> Option<i32> {
+    let lock = std::fs::File::open(data_dir.join("lock")).ok()?;
+    lock.try_lock_shared().err()?;
+    std::io::read_to_string(lock).ok()?.trim().parse().ok()
+}
+
+/// Whether the node of a data directory runs this very file.
+pub fn runs(data_dir: &Path, binary: &Path) -> bool {
+    let file = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    process_of(data_dir)
+        .is_some_and(|pid| file(format!("/proc/{pid}/exe").as_ref()) == file(binary))
+}
+
+/// Kills the node of a data directory when dropped, although it is no child of the test.
+pub struct Detached(pub PathBuf);
+
+impl Detached {
+    pub fn kill(&self) {
+        if let Some(pid) = process_of(&self.0).and_then(Pid::from_raw) {
+            // It may have exited meanwhile.
+            let _ = kill_process(pid, Signal::KILL);
+            poll(LIMIT, || process_of(&self.0).is_none().then_some(()));
+        }
+    }
+}
+
+impl Drop for Detached {
+    fn drop(&mut self) {
+        self.kill();
+        if std::thread::panicking() {
+            let log = std::fs::read(self.0.with_added_extension("log")).unwrap_or_default();
+            let _ = std::io::stderr().write_all(&log[log.len().saturating_sub(4_000)..]);
+        }
+    }
+}
+
+/// A client that makes [`bank`] transfers, and moves to the next address when it loses its connection.
+pub struct ReconnectingLoad {
+    stop: Arc<AtomicBool>,
+    answered: Arc<AtomicU64>,
+    task: JoinHandle<Tally>,
+}
+
+impl ReconnectingLoad {
+    pub fn start(addresses: Vec<SocketAddr>) -> ReconnectingLoad {
+        let (stop, answered) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+        let task = tokio::spawn(write(addresses, stop.clone(), answered.clone()));
+        ReconnectingLoad { stop, answered, task }
+    }
+
+    /// Waits for some more transfers to be acknowledged.
+    pub async fn progress(&self) {
+        let wanted = self.answered.load(Ordering::Relaxed) + TRANSFERS_OF_PROGRESS;
+        let is_reached =
+            || async { (self.answered.load(Ordering::Relaxed) >= wanted).then_some(()) };
+        poll_async(LIMIT, is_reached).await.expect("transfers are acknowledged");
+    }
+
+    pub async fn end(self) -> Tally {
+        self.progress().await;
+        self.stop.store(true, Ordering::Relaxed);
+        self.task.await.expect("the client does not panic")
+    }
+}
+
+async fn write(
+    addresses: Vec<SocketAddr>,
+    stop: Arc<AtomicBool>,
+    answered: Arc<AtomicU64>,
+) -> Tally {
+    let (next, mut total) = (Arc::<AtomicU64>::default(), Tally::default());
+    for address in addresses.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+        let mut config = Config::new();
+        config.hostaddr(address.ip()).port(address.port()).user("admin").dbname("postgres");
+        let Ok((client, connection)) = config.connect(NoTls).await else {
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+        tokio::spawn(connection);
+        let seed = next.load(Ordering::Relaxed);
+        let tally = bank::write(client, seed, stop.clone(), next.clone(), answered.clone()).await;
+        total.acknowledged.extend(tally.acknowledged);
+        total.strange.extend(tally.strange);
+    }
+    total
+}
