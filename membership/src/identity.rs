@@ -44,6 +44,9 @@ pub struct Identity {
     /// An operator has turned automatic finalization off.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hold_version: bool,
+    /// On the first node of a cluster that was created as a standby: the id of its global database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby_of: Option<Uuid>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -92,6 +95,7 @@ impl Identity {
             gone: false,
             cluster_version: ClusterVersion::V1,
             hold_version: false,
+            standby_of: None,
         };
         identity.activate(version);
         identity

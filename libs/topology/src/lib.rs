@@ -35,10 +35,11 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClusterRole {
     /// Accepts writes.
+    #[default]
     Primary,
     /// A primary that has stopped writes for a switchover whose outcome is not yet known.
     Switching,
@@ -66,6 +67,27 @@ pub struct Node {
     /// The node's `--tags`.
     #[serde(default)]
     pub tags: Vec<String>,
+}
+
+impl ClusterRole {
+    pub const ALL: [ClusterRole; 5] = [
+        ClusterRole::Primary,
+        ClusterRole::Switching,
+        ClusterRole::Standby,
+        ClusterRole::Seeding,
+        ClusterRole::Fenced,
+    ];
+
+    /// As in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            ClusterRole::Primary => "primary",
+            ClusterRole::Switching => "switching",
+            ClusterRole::Standby => "standby",
+            ClusterRole::Seeding => "seeding",
+            ClusterRole::Fenced => "fenced",
+        }
+    }
 }
 
 impl Topology {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::certificates::{is_of_node, server_name};
 use crate::config::{Class, Security, TransportConfig};
-use crate::hello::{Answer, HELLO_BYTES_MAX, Hello, TurnedAway};
+use crate::hello::{Answer, HELLO_BYTES_MAX, Hello, OTHER_CLUSTER, TurnedAway};
 use crate::sockets::{Io, Sockets};
 
 /// A connection whose peer is known.
@@ -22,8 +22,10 @@ pub(crate) struct Introduced {
     pub node: u64,
     pub class: Class,
     pub version: u16,
-    /// The dialer does not know its cluster yet.
+    /// The dialer is no member of the acceptor's cluster.
     pub is_stranger: bool,
+    /// It is a member of another one.
+    pub is_remote: bool,
     /// From hello to answer.
     pub round_trip: Duration,
 }
@@ -166,9 +168,9 @@ pub(crate) async fn introduce(
     greet(config, io, certificate, node, class).await
 }
 
-/// A dialer that does not know yet to which cluster it belongs.
+/// A dialer that has no cluster yet, or another one.
 fn is_stranger(config: &TransportConfig, node: u64) -> bool {
-    config.identity.cluster == [0; 16] && node == 0
+    [[0; 16], OTHER_CLUSTER].contains(&config.identity.cluster) && node == 0
 }
 
 /// Hello, and what the peer says to it.
@@ -208,7 +210,8 @@ async fn greet(
             if (there == node || is_stranger)
                 && (identity.oldest..=identity.newest).contains(&version) =>
         {
-            Ok(Introduced { io, node: there, class, version, is_stranger, round_trip })
+            let is_remote = identity.cluster == OTHER_CLUSTER;
+            Ok(Introduced { io, node: there, class, version, is_stranger, is_remote, round_trip })
         }
         Some(Answer::Welcome { node: there, version }) => {
             let reason = format!("node {node}: node {there} answered with version {version}");
@@ -300,9 +303,17 @@ async fn hear(
     io.flush().await.map_err(failed)?;
     match answer {
         Answer::Welcome { version, .. } => {
-            let is_stranger = hello.is_strangers();
+            let (is_stranger, is_remote) = (hello.is_strangers(), hello.cluster == OTHER_CLUSTER);
             let Hello { from: node, class, .. } = hello;
-            Ok(Introduced { io, node, class, version, is_stranger, round_trip: Duration::ZERO })
+            Ok(Introduced {
+                io,
+                node,
+                class,
+                version,
+                is_stranger,
+                is_remote,
+                round_trip: Duration::ZERO,
+            })
         }
         Answer::TurnedAway { reason, .. } => Err(format!("node {}: {reason}", hello.from)),
     }

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A stranger, that is a node which does not know its cluster yet, says `cluster` 0 and `to` 0; it is heard by
-//! [`STRANGERS`](crate::STRANGERS) and by no other service.
+//! [`STRANGERS`](crate::STRANGERS) and by no other service. A node of another cluster says `cluster` all ones and `to` 0,
+//! and is heard by [`OTHER_CLUSTERS`](crate::OTHER_CLUSTERS).
 //!
 //! The layout never changes; what a later version appends is skipped by an earlier one. The acceptor chooses the newest
 //! version that both know, so neighbouring versions talk to each other.
@@ -18,6 +19,8 @@ use crate::config::Class;
 
 /// A hello or an answer is not longer; a peer that claims more is turned away before anything is kept.
 pub const HELLO_BYTES_MAX: usize = 1024;
+/// What a node of another cluster gives as its cluster.
+pub(crate) const OTHER_CLUSTER: [u8; 16] = [0xFF; 16];
 const MAGIC: &[u8; 4] = b"QNTP";
 
 /// What the dialer says.
@@ -99,9 +102,9 @@ impl Hello {
         })
     }
 
-    /// Whether the dialer does not know yet to which cluster it belongs.
+    /// Whether the dialer is no member: it has no cluster yet, or another one.
     pub fn is_strangers(&self) -> bool {
-        self.cluster == [0; 16] && self.to == 0
+        [[0; 16], OTHER_CLUSTER].contains(&self.cluster) && self.to == 0
     }
 
     /// `body` is what follows the length.
@@ -185,7 +188,7 @@ impl Identity {
             let reason = format!("this is node {}, not node {}", self.node, hello.to);
             return away(TurnedAway::Node, reason);
         }
-        if hello.from == self.node {
+        if hello.from == self.node && hello.cluster != OTHER_CLUSTER {
             let reason = format!("node id {} is already in use", self.node);
             return away(TurnedAway::Node, reason);
         }

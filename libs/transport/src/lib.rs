@@ -10,6 +10,7 @@
 //! - [`service`] is the contract: requests with a deadline, messages without answer, streams with back-pressure.
 //! - [`network`] keeps one connection per peer and class of traffic, dialed when first wanted and again when it breaks,
 //!   through a third node if the direct link is cut; [`in_process`] is the same by function calls.
+//! - [`RemoteLink`] is a connection to a node of another cluster, for standbys.
 //! - [`sockets`] is where connections come from if not from TCP: a simulated network.
 //! - `link` is one connection, [`frame`] and [`hello`] its bytes, [`certificates`] who may speak.
 //! - [`config`] has every limit.
@@ -35,6 +36,7 @@ pub mod in_process;
 mod link;
 pub mod network;
 mod outbox;
+mod remote;
 pub mod service;
 pub mod sockets;
 pub mod stream;
@@ -49,6 +51,7 @@ pub use config::{Class, Dismissals, Security, TransportConfig};
 pub use error::{CallError, OpenError, Refusal};
 pub use in_process::{InProcess, InProcessNode};
 pub use network::{Network, Unheard, is_foreign, knock, knock_over};
-pub use service::{Caller, Route, STRANGERS, Service, Services, Transport};
+pub use remote::RemoteLink;
+pub use service::{Caller, OTHER_CLUSTERS, Route, STRANGERS, Service, Services, Transport};
 pub use sockets::{Io, Sockets};
 pub use stream::{Stream, StreamEnded, StreamReceiver, StreamSender};

@@ -24,7 +24,7 @@ use crate::error::{CallError, OpenError, Refusal};
 use crate::handshake::{self, Accepted, Failure, Introduced};
 use crate::hello::TurnedAway;
 use crate::link::{Link, Pace};
-use crate::service::{Caller, Route, STRANGERS, Services, Transport};
+use crate::service::{Caller, OTHER_CLUSTERS, Route, STRANGERS, Services, Transport};
 use crate::sockets::Sockets;
 use crate::stream::Stream;
 
@@ -311,8 +311,18 @@ impl Inner {
     }
 
     async fn serve(&self, introduced: Introduced) {
-        let Introduced { io, node, class, version, is_stranger, .. } = introduced;
+        let Introduced { io, node, class, version, is_stranger, is_remote, .. } = introduced;
         let caller = Caller { node, version };
+        if is_remote {
+            let link =
+                Link::new(class, false, caller, self.services.only(OTHER_CLUSTERS), self.pace());
+            let mut closing = self.closing.subscribe();
+            tokio::select! {
+                () = link.clone().run(io, BytesMut::new()) => {}
+                _ = closing.wait_for(|closing| *closing) => link.close("the node is shutting down"),
+            }
+            return;
+        }
         if is_stranger {
             let services = self.services.only(STRANGERS);
             let link = Link::new(class, false, caller, services, self.pace());

@@ -30,6 +30,8 @@ pub struct Route {
 
 /// The service that hears nodes which do not know their cluster yet; they reach no other.
 pub const STRANGERS: u16 = 0;
+/// The service that hears nodes of other clusters; they reach no other.
+pub const OTHER_CLUSTERS: u16 = u16::MAX - 1;
 
 /// Carries messages to other nodes. Messages of one caller on one route arrive in the order of the calls; requests are
 /// carried out concurrently all the same. Nothing is repeated: a message arrives once or not at all.
