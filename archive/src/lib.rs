@@ -55,7 +55,7 @@ pub use crate::error::{Error, Result};
 pub use crate::image::{Image, Rows};
 pub use crate::layer::KeyRange;
 pub use crate::manifest::{ClusterShape, Manifest, Parent, PinKind};
-pub use crate::source::Source;
+pub use crate::source::{Source, is_archived, seeding_key};
 pub use crate::store::Location;
 pub use crate::summary::{Backup, Summary, Window};
 pub use crate::time::{Target, WallTime};

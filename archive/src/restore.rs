@@ -50,8 +50,17 @@ fn check_version(archive: &Archive) -> Result<()> {
     Ok(())
 }
 
+fn check_consistent(image: &Image) -> Result<()> {
+    match image.row(&crate::seeding_key())? {
+        None => Ok(()),
+        Some(_) => Err(Error::Invalid(
+            "at that time the cluster was a standby that was copying its primary's rows; choose another time".to_owned(),
+        )),
+    }
+}
+
 /// Runs `work` on the image at `at`, pinned as `name`. Without write access it reruns `work` when layers are compacted away.
-pub(crate) fn with_pin<T>(
+pub fn with_pin<T>(
     archive: &Archive,
     name: &str,
     at: Timestamp,
@@ -98,6 +107,7 @@ pub fn restore(
 ) -> Result<()> {
     with_pin(archive, name, at, |image| {
         image.check(0)?;
+        check_consistent(image)?;
         load(image, None, engine, tables, on_progress)
     })
 }
@@ -109,6 +119,7 @@ pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) 
     let prepare = || {
         let image = archive.image(at)?;
         image.check(CLONE_CHECK_BYTES)?;
+        check_consistent(&image)?;
         set_base_name(engine, name)?;
         load(&image, Some(BASE_START.to_vec()), engine, &|_| false, &mut |_| {})
     };

@@ -28,7 +28,7 @@ use self::election::Election;
 use self::settings::{Destination, Settings};
 pub use self::settings::{SettingsChange, check_retention};
 pub use self::status::{Health, Status};
-use crate::stream::StreamPosition;
+use crate::stream::{Holder, Retention, StreamPosition};
 use crate::verify::Digest;
 use crate::{
     Archive, Archiver, ClusterShape, Error, Key, Location, Result, Source, Summary, WallTime,
@@ -64,6 +64,7 @@ pub struct Config {
     pub cluster: Arc<dyn Cluster>,
     pub source: Source,
     pub journals: Arc<journal::Node>,
+    pub retention: Arc<Retention>,
     pub clock: Arc<dyn Clock>,
     /// Used if the path in the cluster's settings does not exist on this node.
     pub key_file: Option<PathBuf>,
@@ -180,7 +181,9 @@ impl BackupService {
 
     fn tick(&self) {
         let mut state = self.state.lock();
-        if !self.config.is_witness {
+        if self.config.is_witness {
+            self.config.retention.set(Holder::Backup, None);
+        } else {
             self.follow_settings(&mut state);
             self.report(&mut state);
             self.retain_journals(&mut state);
@@ -228,9 +231,9 @@ impl BackupService {
     }
 
     fn retain_journals(&self, state: &mut State) {
-        let Config { journals, cluster, node, .. } = &self.config;
+        let Config { journals, retention, cluster, node, .. } = &self.config;
         if state.settings.destination.is_none() || !cluster.candidates().contains(node) {
-            return journals.retain_after(None);
+            return retention.set(Holder::Backup, None);
         }
         let mut keep_after =
             state.report.as_ref().map(|report| report.tip.positions.clone()).unwrap_or_default();
@@ -243,7 +246,7 @@ impl BackupService {
         if is_over_budget && !std::mem::replace(&mut state.is_over_budget, true) {
             tracing::error!("{}", status::OVER_BUDGET);
         }
-        journals.retain_after(Some(&keep_after));
+        retention.set(Holder::Backup, Some(&keep_after));
     }
 
     /// Takes another node's broadcast.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::key::{
     BACKUP_TABLE, FIRST_TEMPORARY_TABLE, LOCK_TABLE, NODE_TABLE, NOTIFICATION_TABLE, PREFIX_BYTES,
-    PRIMARY_INDEX, SEQUENCE_TABLE, is_temporary, prefix, table_of,
+    PRIMARY_INDEX, REPLICATION_TABLE, SEQUENCE_TABLE, is_temporary, prefix, table_of,
 };
 use protocol::paging::Page;
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
@@ -18,11 +18,17 @@ use crate::stream::{JournalReader, StreamPosition};
 /// In the sequence table, the rows that assign ranges of temporary table ids to nodes.
 const TEMPORARY_RANGE_TAG: u8 = 2;
 
+/// Has a row while a standby copies its primary's rows, which are inconsistent until it is done.
+pub fn seeding_key() -> Bytes {
+    Bytes::copy_from_slice(&prefix(REPLICATION_TABLE, PRIMARY_INDEX))
+}
+
 /// Leaves out what belongs to the source's nodes and sessions. A restored cluster must not contact those nodes, wait for
-/// their locks, or write to their archive.
+/// their locks, write to their archive, or take their place in a global database.
 pub fn is_archived(key: &[u8]) -> bool {
     match table_of(key) {
         Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE) => false,
+        Some(REPLICATION_TABLE) => key == prefix(REPLICATION_TABLE, PRIMARY_INDEX),
         Some(SEQUENCE_TABLE) if key.starts_with(&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)) => {
             key.get(PREFIX_BYTES) != Some(&TEMPORARY_RANGE_TAG)
         }
@@ -41,7 +47,7 @@ pub struct Source {
 
 impl Source {
     /// Where local storage is in the commit stream.
-    pub(crate) fn position(&self) -> StreamPosition {
+    pub fn position(&self) -> StreamPosition {
         let mut applied = self.storage.applied();
         for journal in self.journals.journals() {
             applied.positions.entry(journal).or_default();

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crossbar::{Merge, MergeError};
+use parking_lot::Mutex;
 use protocol::adjudication::Promise;
 use protocol::delivery::DeliveredTransaction;
 use protocol::journal::{JournalEntry, Position};
@@ -43,12 +44,52 @@ impl JournalReader for journal::Node {
     }
 }
 
+/// A journal that is not listed is at its beginning.
+pub type Positions = BTreeMap<JournalId, Position>;
+
+/// For each journal, the earlier of the two.
+pub fn earliest(mut one: Positions, other: Positions) -> Positions {
+    for (journal, position) in &mut one {
+        *position = other.get(journal).copied().unwrap_or_default().min(*position);
+    }
+    one
+}
+
+/// A consumer of the stream that holds back trimming.
+#[derive(Clone, Copy, Debug)]
+pub enum Holder {
+    Backup,
+    Standbys,
+}
+
+/// Keeps a node's journals for all holders. Each keeps everything until it has said what it needs.
+pub struct Retention {
+    journals: Arc<journal::Node>,
+    needed: Mutex<[Option<Positions>; 2]>,
+}
+
+impl Retention {
+    /// Must be called before the journals are first trimmed.
+    pub fn new(journals: Arc<journal::Node>) -> Arc<Retention> {
+        journals.retain_after(Some(&Positions::new()));
+        let needed = Mutex::new([Some(Positions::new()), Some(Positions::new())]);
+        Arc::new(Retention { journals, needed })
+    }
+
+    /// The holder needs the entries after these positions, or none.
+    pub fn set(&self, holder: Holder, after: Option<&Positions>) {
+        let mut needed = self.needed.lock();
+        needed[holder as usize] = after.cloned();
+        self.journals.retain_after(needed.iter().flatten().cloned().reduce(earliest).as_ref());
+    }
+}
+
 /// A consistent cut of the stream. It means the same on every node of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StreamPosition {
     pub watermark: Timestamp,
     /// For each journal, an entry up to which no commit is after the watermark.
-    pub positions: BTreeMap<JournalId, Position>,
+    pub positions: Positions,
     /// Tells this history from that of a copied data directory.
     pub last_commit: Option<(TransactionId, Timestamp)>,
 }

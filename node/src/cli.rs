@@ -13,6 +13,7 @@ mod endpoint;
 mod http_client;
 mod local_node;
 mod manual;
+pub mod replication;
 mod restore;
 mod rollout;
 mod start_options;

@@ -3,6 +3,7 @@
 pub mod admin;
 pub mod backup;
 pub mod check;
+pub mod replication;
 mod status;
 
 pub use self::status::{

@@ -13,11 +13,13 @@ mod platform;
 pub mod restart;
 mod serving;
 mod sql;
+mod standby;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::time::Instant;
 
+use archive::stream::Retention;
 use membership::hooks::NoHooks;
 use membership::join::{self, JoinRequest};
 use membership::member::{ClockSource, MemberConfig, Opened};
@@ -74,6 +76,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         biased;
         error = server.member.failed() => Err(error.into()),
         error = join::detect_foreign_cluster(&server.transport, peers, own) => Err(error.into()),
+        exit = standby::detect_wrong_primary(&server) => Err(exit),
         ended = server.serve(sql, &mut stops) => ended,
     };
     server.finish(ended).await
@@ -91,6 +94,7 @@ impl Server {
         let listeners = Listeners::bind(&options, role).await?;
         let files = FileBudget::claim(options.max_connections, options.qp_isolation)?;
         let description = listeners.describe(&options, role, share)?;
+        let reader_addr = listeners.advertised_reader(&options)?;
         let opened = stops
             .interrupt(identity::open_directory(&options, &description, &listeners.nodes))
             .await;
@@ -134,6 +138,17 @@ impl Server {
             }
         };
         let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
+        let retention = Retention::new(member.journals().clone());
+        let replication = standby::start(
+            &options,
+            &directory,
+            &member,
+            &transport,
+            retention.clone(),
+            space.clone(),
+            reader_addr,
+            &rpc,
+        )?;
         let status = Arc::new(NodeStatus {
             phase: AtomicU8::new(Phase::Starting as u8),
             started,
@@ -146,7 +161,8 @@ impl Server {
             http_addr,
             data_dir: directory.path.display().to_string(),
             member: member.clone(),
-            backup: backup::start(&options, &directory, &member, space.clone(), &rpc)?,
+            backup: backup::start(&options, &directory, &member, space.clone(), retention, &rpc)?,
+            replication,
             access,
             space,
             sessions: Arc::default(),
@@ -176,6 +192,10 @@ impl Server {
         let router = http::router(self.status.clone())
             .merge(self.checks.router())
             .merge(http::backup::router(self.status.clone(), command_token.clone()))
+            .merge(http::replication::router(
+                self.status.replication.clone(),
+                command_token.clone(),
+            ))
             .merge(admin::router(self.member.clone(), command_token.clone()));
         tokio::spawn(async move { axum::serve(listener, router).await });
         let ca_file = self.options.certs_dir.as_ref().map(|folder| folder.join("ca.crt"));
@@ -196,6 +216,9 @@ impl Server {
             ready = member.become_ready() => ready?,
             () = stops.wait() => return Ok(Ended::Stopped),
         }
+        let Some(seeding_run) = stops.interrupt(standby::prepare(self)).await.transpose()? else {
+            return Ok(Ended::Stopped);
+        };
         let (mut sql, mut password) = (None, None);
         if !listeners.is_empty() {
             let (open, generated) = sql::start(self).await?;
@@ -219,7 +242,11 @@ impl Server {
                 announce(options, directory, status, password.as_deref(), status.started.elapsed());
             }
         };
-        serving::serve(member, status, sql, stops, ready).await
+        tokio::select! {
+            biased;
+            exit = standby::until_reseeded(self, seeding_run) => Err(exit),
+            ended = serving::serve(member, status, sql, stops, ready) => ended,
+        }
     }
 
     async fn finish(mut self, ended: Result<Ended, Exit>) -> Result<(), Exit> {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use units::parse_duration;
 
 use super::backup::{self, BackupOptions};
+use super::replication::{ReplicationCommand, RpoLimit};
 use super::{http_client, status};
 use crate::data_directory::{self, Running};
 use crate::exit::{Code, Exit};
@@ -98,6 +99,9 @@ pub enum ClusterChange {
         /// Encrypt a new archive with the secret in this file, which every node needs.
         #[arg(long, value_name = "FILE")]
         archive_key_file: Option<PathBuf>,
+        /// Pause commits while all standbys lag by more than TIME; or "off". Set it on the primary.
+        #[arg(long, value_parser = RpoLimit::parse, value_name = "TIME")]
+        rpo_limit: Option<RpoLimit>,
         #[command(flatten)]
         target: Target,
     },
@@ -117,6 +121,8 @@ pub enum ClusterChange {
         #[command(flatten)]
         target: Target,
     },
+    #[command(flatten)]
+    Replication(ReplicationCommand),
 }
 
 impl ClusterChange {
@@ -128,6 +134,7 @@ impl ClusterChange {
             ClusterChange::Finalize(target) => {
                 return run_upgrade(&target, UpgradeCommand::Finalize).await;
             }
+            ClusterChange::Replication(command) => return command.run().await,
             ClusterChange::Recover { lost, target } => (Command::Recover { lost }, target),
             ClusterChange::Set {
                 journal_replicas,
@@ -135,15 +142,20 @@ impl ClusterChange {
                 archive,
                 archive_retention,
                 archive_key_file,
+                rpo_limit,
                 target,
             } => {
                 let change =
                     BackupOptions { archive, archive_retention, archive_key_file }.change()?;
+                let has_others = change != Default::default() || rpo_limit.is_some();
+                if let Some(limit) = rpo_limit {
+                    limit.set(&target.data_dir, target.wait).await?;
+                }
                 if change != Default::default() {
                     backup::configure(&running_node(&target.data_dir)?, change).await?;
-                    if journal_replicas.is_none() && leader_region.is_none() {
-                        return Ok(());
-                    }
+                }
+                if has_others && journal_replicas.is_none() && leader_region.is_none() {
+                    return Ok(());
                 }
                 let leader_regions = leader_region.map(|regions| {
                     let names = regions.split(',').map(str::trim).filter(|name| !name.is_empty());

@@ -197,6 +197,8 @@ pub struct StartOptions {
     )]
     pub max_connections: usize,
     #[command(flatten)]
+    pub standby: super::replication::StandbyOptions,
+    #[command(flatten)]
     pub backup: super::backup::BackupOptions,
     /// Log level: error, warn, info, debug or trace.
     #[arg(long, env = "QUORATE_LOG_LEVEL", default_value = "warn", value_name = "LEVEL")]

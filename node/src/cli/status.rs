@@ -148,6 +148,22 @@ fn show(document: &StatusDocument, json: bool) {
         println!("upgrade        to cluster version {}: {pending}", version.supported);
     }
     println!("sql            {}", document.sql_addr);
+    let replication = &document.replication;
+    if !replication.standbys.is_empty() {
+        println!("replication    {replication}");
+    }
+    for standby in &replication.standbys {
+        let lag = standby.lag_seconds.map(|lag| format!(", lag {lag:.3} s")).unwrap_or_default();
+        println!("               {} {}{lag}", standby.role.name(), standby.cluster_id);
+    }
+    if let Some((count, file)) =
+        replication.lost_transactions.zip(replication.lost_transactions_file.as_ref())
+    {
+        println!(
+            "               {count} transactions lost in a failover are in {}",
+            file.display()
+        );
+    }
     println!("http           {}", document.http_addr);
     println!("sessions       {}", document.sessions);
     for one in &document.processors {

@@ -15,6 +15,7 @@ use membership::fault_tolerance::{FaultTolerance, minimum_replicas};
 use membership::{ClusterSettings, Member, NodeState, Role};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::storage::ReadStorage;
+use replication::Replication;
 use serde::{Deserialize, Serialize};
 use session::CancelRegistry;
 use storage::Condition;
@@ -60,6 +61,7 @@ pub struct NodeStatus {
     pub data_dir: String,
     pub member: Arc<Member>,
     pub backup: Arc<BackupService>,
+    pub replication: Arc<Replication>,
     pub access: Arc<Access>,
     pub space: Arc<SpaceGuard>,
     pub sessions: Arc<CancelRegistry>,
@@ -94,6 +96,8 @@ pub struct StatusDocument {
     pub storage: StorageStatus,
     #[serde(default)]
     pub backup: backup::Status,
+    #[serde(default)]
+    pub replication: replication::Status,
     pub fault_tolerance: FaultTolerance,
     pub settings: ClusterSettings,
     /// The cluster's nodes as this one knows them.
@@ -185,9 +189,14 @@ impl NodeStatus {
         }
     }
 
+    pub fn is_ready(&self) -> bool {
+        self.not_ready().is_none()
+    }
+
     /// Why the node is not ready; `None` if it is.
     fn not_ready(&self) -> Option<String> {
         match self.phase() {
+            _ if self.replication.is_seeding() => Some("seeding".to_owned()),
             Phase::Starting => Some("starting".to_owned()),
             Phase::Draining => Some("draining".to_owned()),
             Phase::Drained => Some("drained".to_owned()),
@@ -292,6 +301,8 @@ impl NodeStatus {
             messages.push(format!("Backup is {}: see quorate backup status.", backup.state.name()));
         }
         messages.extend(backup.warnings.iter().map(|warning| format!("Backup: {warning}.")));
+        let replication = self.replication.status();
+        messages.extend(replication.warnings());
         StatusDocument {
             state: self.not_ready().unwrap_or_else(|| "ready".to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -314,6 +325,7 @@ impl NodeStatus {
                 watermark: self.member.storage().watermark().0,
             },
             backup,
+            replication,
             fault_tolerance: FaultTolerance::of(&running, &voters),
             settings: self.member.membership().settings(),
             nodes,
@@ -394,6 +406,7 @@ async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     let lag =
         status.member.clock().now().latest.0.saturating_sub(status.member.storage().watermark().0);
     metrics::gauge!("quorate_storage_watermark_lag_seconds").set(lag as f64 / 1e9);
+    status.replication.record_metrics();
     status.prometheus.run_upkeep();
     let head = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     (head, status.prometheus.render()).into_response()

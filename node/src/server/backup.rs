@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use archive::service::{BackupService, Cluster, Config, IfUnavailable, SettingsChange};
+use archive::stream::Retention;
 use archive::{ClusterShape, Key, Source};
 use bytes::Bytes;
 use membership::trimming::retention;
@@ -95,6 +96,7 @@ pub fn start(
     directory: &DataDirectory,
     member: &Arc<Member>,
     space: Arc<SpaceGuard>,
+    retention: Arc<Retention>,
     rpc: &transport::Services,
 ) -> Result<Arc<BackupService>, Exit> {
     let identity = &directory.identity;
@@ -120,6 +122,7 @@ pub fn start(
             rows: member.rows(),
         },
         journals: member.journals().clone(),
+        retention,
         clock: member.clock().clone(),
         key_file: options.backup.change()?.key_file,
         is_witness: identity.role == Role::Witness,

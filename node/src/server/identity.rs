@@ -9,6 +9,7 @@ use transport::discovery::answer_while_waiting;
 use transport::{CertificateFiles, CertificateStore, Security};
 
 use super::initialization::Initializer;
+use super::standby;
 use crate::cli::{StartOptions, validate_home_regions};
 use crate::data_directory::{self, CERTIFICATES, DataDirectory, DirectoryLock};
 use crate::exit::{Code, Exit};
@@ -101,6 +102,13 @@ pub async fn open_directory(
     let admission = join_if_new(options, request, listener, &lock).await?;
     let directory = match &admission {
         Some(admission) => lock.open_admitted(&config, admission.identity().clone())?,
+        None if !options.standby.addresses().is_empty() && lock.identity()?.is_none() => {
+            if !options.insecure && options.ca_dir.is_some() {
+                ensure_certificate(options, 1)?;
+            }
+            let identity = standby::new_identity(options, &config, security(options)?).await?;
+            lock.open(&config, || identity)?
+        }
         None => lock.open(&config, || Identity::new_cluster(&config))?,
     };
     if let Some(password) = password {

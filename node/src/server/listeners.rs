@@ -51,6 +51,12 @@ impl Listeners {
         Ok(Listeners { sql, http, nodes: bind(*options.node_addr, "--node-addr").await? })
     }
 
+    /// The read-only SQL address that others are told.
+    pub fn advertised_reader(&self, options: &StartOptions) -> Result<Option<String>, Exit> {
+        let reader = options.reader_addr.as_ref().zip(self.sql.get(1));
+        reader.map(|(given, (_, listener))| advertised(options, given, listener)).transpose()
+    }
+
     /// How this node describes itself to the cluster.
     pub fn describe(
         &self,

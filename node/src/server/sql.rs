@@ -5,12 +5,13 @@ use std::sync::Arc;
 use gateway::{Entrance, Gateway, GatewayConfig};
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings};
+use replication::Gate;
 use session::CancelRegistry;
 use supervisor::Fleet;
 
 use super::open_files::FileBudget;
 use super::serving::OpenGateway;
-use super::{Server, restart};
+use super::{Server, restart, standby};
 use crate::cli::StartOptions;
 use crate::exit::Exit;
 use crate::security::access::Access;
@@ -26,6 +27,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     if directory.identity.joined.is_none() {
         password = bootstrap::ensure(&services, directory).await?;
     }
+    status.replication.set_describer(standby::describer(&services));
     server.checks.enable_sql(&services);
     restart::reap_inherited_children();
     let processors = Processors::start(options, &services).await?;
@@ -55,6 +57,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         shards: member.shards(),
         ahead: member.ahead().clone(),
         backup: status.backup.clone(),
+        replication: status.replication.clone(),
         access: status.access.clone(),
         start: uuid::Uuid::new_v4().as_u64_pair().0,
     };
@@ -63,9 +66,11 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         spill_directory,
         ..ProcessorConfig::default()
     };
+    let attempt_ids = |id| query_processor::attempt_ids(id).collect();
+    let gate = Gate::new(member.commits().clone(), member.storage().clone(), attempt_ids);
     let services = Services::new(
         rows,
-        member.commits().clone(),
+        Arc::new(gate),
         member.clock().clone(),
         status.sessions.clone(),
         Arc::new(view),

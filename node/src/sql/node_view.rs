@@ -12,6 +12,7 @@ use protocol::storage::ReadStorage;
 use protocol::{ClusterVersion, JournalId, ShardId, TableId, Timestamp};
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{NodeView, Start};
+use replication::Replication;
 use types::{Array, Datum, oid};
 
 use crate::security::access::Access;
@@ -32,6 +33,7 @@ pub struct View {
     pub shards: ShardMap,
     pub ahead: Arc<Ahead>,
     pub backup: Arc<BackupService>,
+    pub replication: Arc<Replication>,
     pub access: Arc<Access>,
     /// Drawn when the process started.
     pub start: u64,
@@ -66,6 +68,32 @@ impl View {
             vec![name, kind, time(one.time), time(one.time), number(one.size_bytes), Datum::Null]
         }));
         rows
+    }
+
+    /// The rows of `sys.topology`.
+    fn topology(&self) -> Vec<Vec<Datum>> {
+        let topology = self.replication.topology();
+        let text = |text: &str| Datum::text(text);
+        let row = |cluster: &topology::Cluster, node: &topology::Node| {
+            vec![
+                text(&topology.global_id),
+                number(topology.epoch),
+                text(&cluster.id),
+                text(cluster.role.name()),
+                Datum::Bool(cluster.connected),
+                cluster.lag_seconds.map_or(Datum::Null, Datum::Float8),
+                Datum::Int4(node.id.cast_signed()),
+                text(&node.region),
+                text(&node.zone),
+                node.sql_addr.as_deref().map_or(Datum::Null, text),
+                node.reader_addr.as_deref().map_or(Datum::Null, text),
+                text(&node.http_addr),
+                Datum::Bool(node.ready),
+                Datum::Bool(cluster.id == topology.cluster_id && node.id == topology.node_id),
+            ]
+        };
+        let clusters = topology.clusters.iter();
+        clusters.flat_map(|cluster| cluster.nodes.iter().map(|node| row(cluster, node))).collect()
     }
 
     /// The rows of `sys.nodes`.
@@ -156,6 +184,7 @@ impl NodeView for View {
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
         match relation {
             "backups" => Some(self.backups()),
+            "topology" => Some(self.topology()),
             "nodes" => Some(self.nodes()),
             "shards" => Some(self.shards.shards().map(|shard| self.shard(shard)).collect()),
             "cluster_version" => {
@@ -187,6 +216,18 @@ impl NodeView for View {
 
     fn others_commit(&self) -> bool {
         self.membership.is_multi_node()
+    }
+
+    fn is_standby(&self) -> bool {
+        self.replication.is_read_only()
+    }
+
+    fn commits_are_paused(&self) -> bool {
+        self.replication.is_paused()
+    }
+
+    fn epoch(&self) -> u64 {
+        self.replication.epoch()
     }
 
     fn reader_begins(&self) -> Timestamp {

@@ -70,18 +70,28 @@ struct Block {
     /// What the reservation wrote. While storage says the same, this is the cluster's newest block.
     stored: Stored,
     epoch_checked_at: Timestamp,
+    /// After a switchover and back, the other cluster has given out later values.
+    primary_epoch: u64,
     size: i64,
     reserved_at: Instant,
 }
 
 impl Block {
-    fn new(definition: &Sequence, stored: Stored, first: i64, count: i64, size: i64) -> Block {
+    fn new(
+        services: &Services,
+        definition: &Sequence,
+        stored: Stored,
+        first: i64,
+        count: i64,
+        size: i64,
+    ) -> Block {
         let increment = definition.increment;
         Block {
             unused: ValueRange { block_id: rand::random(), first, count, increment },
             definition: definition.clone(),
             stored,
             epoch_checked_at: Timestamp::ZERO,
+            primary_epoch: services.node.epoch(),
             size,
             reserved_at: Instant::now(),
         }
@@ -93,7 +103,7 @@ impl Block {
         oid: Oid,
         definition: &Sequence,
     ) -> SqlResult<bool> {
-        if self.definition != *definition {
+        if self.definition != *definition || self.primary_epoch != services.node.epoch() {
             return Ok(false);
         }
         if services.storage.changed_at() > self.epoch_checked_at {
@@ -167,7 +177,10 @@ impl SequenceAllocator for Blocks {
                 let (first, count, counter) = reserve(from, definition, size.max(definition.cache))
                     .ok_or_else(|| limit_error(definition, name))?;
                 let stored = stored.advanced_to(counter);
-                Ok((stored.update(oid), Block::new(definition, stored, first, count, size)))
+                Ok((
+                    stored.update(oid),
+                    Block::new(services, definition, stored, first, count, size),
+                ))
             }),
         )?;
         Ok(held.insert(block).unused.take(wanted))
@@ -216,7 +229,8 @@ impl SequenceAllocator for Blocks {
         let mut held = interruptible::lock(&slot)?;
         interruptible::block_on(services, services.run_small(|_| Ok((stored.update(oid), ()))))?;
         let next = value.wrapping_add(definition.increment);
-        *held = is_called.then(|| Block::new(definition, stored, next, 0, SMALLEST_BLOCK));
+        *held =
+            is_called.then(|| Block::new(services, definition, stored, next, 0, SMALLEST_BLOCK));
         Ok(())
     }
 

@@ -1,0 +1,62 @@
+//! `GET /api/v1/topology`, and the node's side of switchover and failover: `POST /api/v1/replication`, with the command token.
+//!
+//! A command is answered with JSON lines: its progress, then its report. It goes on if the client disconnects.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::routing::{get, post};
+use futures::StreamExt;
+use replication::{Command, Replication, Report};
+use serde::{Deserialize, Serialize};
+use topology::Topology;
+
+use super::admin;
+
+pub const PATH: &str = "/api/v1/replication";
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Line {
+    Progress { progress: String },
+    Report(Report),
+}
+
+type Shared = (Arc<Replication>, String);
+
+pub fn router(replication: Arc<Replication>, token: String) -> Router {
+    Router::new()
+        .route(topology::PATH, get(show))
+        .route(PATH, post(execute))
+        .with_state((replication, token))
+}
+
+async fn show(State((replication, _)): State<Shared>) -> axum::Json<Topology> {
+    axum::Json(replication.topology())
+}
+
+async fn execute(
+    State((replication, token)): State<Shared>,
+    headers: HeaderMap,
+    body: String,
+) -> Result<Body, (StatusCode, String)> {
+    admin::authorize(&headers, &token)?;
+    let command: Command = serde_json::from_str(&body)
+        .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
+    let (sender, lines) = futures::channel::mpsc::unbounded();
+    tokio::spawn(async move {
+        let progress = |progress| drop(sender.unbounded_send(Line::Progress { progress }));
+        let report = replication.execute(&command, &progress).await;
+        if !command.dry_run {
+            tracing::warn!(operation = ?command.operation, outcome = ?report.outcome, "{}", report.message);
+        }
+        drop(sender.unbounded_send(Line::Report(report)));
+    });
+    let encode =
+        |line| Ok::<_, Infallible>(serde_json::to_string(&line).expect("plain data") + "\n");
+    Ok(Body::from_stream(lines.map(encode)))
+}

@@ -1,0 +1,224 @@
+//! Connects [`Replication`] to a node, and applies `--standby-of` and `--seed-from`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::stream::Retention;
+use archive::{Archive, Location, WallTime};
+use membership::identity::ClusterConfig;
+use membership::trimming::retention;
+use membership::{Identity, Member};
+use protocol::ClusterVersion;
+use protocol::transaction::DecidedTransaction;
+use query_processor::Services;
+use query_processor::jobs::commit_description;
+use replication::service::{Config, Describer, describe};
+use replication::{Description, Replication};
+use transport::{Security, TransportConfig};
+
+use super::Server;
+use super::disk_space::SpaceGuard;
+use crate::cli::StartOptions;
+use crate::data_directory::DataDirectory;
+use crate::exit::{Code, Exit};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const LOST_TRANSACTIONS: &str = "lost-transactions";
+
+fn seed_archive(
+    options: &StartOptions,
+) -> Result<Option<(Location, Option<std::path::PathBuf>)>, Exit> {
+    let Some(url) = &options.standby.seed_from else { return Ok(None) };
+    Ok(Some((url.parse()?, options.backup.change()?.key_file)))
+}
+
+/// Waits until one of the addresses answers, and fails if it can never be followed.
+async fn find_primary(addresses: &[String], config: &TransportConfig) -> Result<Description, Exit> {
+    let mut last_logged = std::collections::HashMap::new();
+    loop {
+        for address in addresses {
+            match describe(config, address).await {
+                Ok(description) => return Ok(description),
+                Err(replication::Error::Unavailable(reason)) => {
+                    if last_logged.insert(address, reason.clone()).as_ref() != Some(&reason) {
+                        tracing::warn!(
+                            address,
+                            reason,
+                            "--standby-of does not answer yet; retrying"
+                        );
+                    }
+                }
+                Err(error) => return Err(Exit::failure(format!("--standby-of: {error}"))),
+            }
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// The first node of a new standby cluster. Everything that can be refused is refused here, before it is stored.
+pub async fn new_identity(
+    options: &StartOptions,
+    config: &ClusterConfig,
+    security: Security,
+) -> Result<Identity, Exit> {
+    let node = match &security {
+        Security::Insecure => Some(1),
+        Security::Tls(store) => store.node().and_then(|node| u32::try_from(node).ok()),
+    };
+    let node_id = node.ok_or_else(|| {
+        Exit::new(
+            Code::Usage,
+            "node.crt is not a node certificate; create one with quorate cert create-node",
+        )
+    })?;
+    let transport = TransportConfig {
+        detours: options.reach.iter().cloned().collect(),
+        ..TransportConfig::new([0; 16], node_id.into(), security)
+    };
+    let primary = find_primary(&options.standby.addresses(), &transport).await?;
+    primary.check_admits().map_err(|error| Exit::failure(format!("--standby-of: {error}")))?;
+    if !config.home_regions.is_empty() && config.home_regions != primary.home_regions {
+        let message = format!(
+            "a standby has the home regions of its primary ({:?}); omit --home-regions",
+            primary.home_regions
+        );
+        return Err(Exit::new(Code::Usage, message));
+    }
+    if let Some((location, key_file)) = seed_archive(options)? {
+        let open = move || {
+            let archive = Archive::connect(&location, key_file.as_deref())?;
+            archive.manifest().resolve(&archive::Target::Latest).map(|_| archive.cluster_id())
+        };
+        let owner = archive::service::blocking(open).await?;
+        if !primary.clusters.contains(&owner) {
+            return Err(Exit::failure(format!(
+                "--seed-from: wrong cluster: the archive is of cluster {owner}, which is not part of global database {}",
+                primary.global_id
+            )));
+        }
+    }
+    let config = ClusterConfig { home_regions: primary.home_regions, ..config.clone() };
+    Ok(Identity {
+        node_id,
+        standby_of: Some(primary.global_id),
+        // A newer standby must not write formats that the primary cannot follow after a switchover.
+        hold_version: primary.version < ClusterVersion::LATEST,
+        ..Identity::at_version(&config, primary.version)
+    })
+}
+
+pub fn start(
+    options: &StartOptions,
+    directory: &DataDirectory,
+    member: &Arc<Member>,
+    transport: &TransportConfig,
+    retention: Arc<Retention>,
+    space: Arc<SpaceGuard>,
+    reader_addr: Option<String>,
+    rpc: &transport::Services,
+) -> Result<Arc<Replication>, Exit> {
+    let (storage, limit) = (member.storage().clone(), options.max_journal_retention);
+    let budget = move || {
+        if space.is_low() { 0 } else { retention::limit_bytes(limit, storage.approximate_bytes()) }
+    };
+    let folder = directory.file(LOST_TRANSACTIONS);
+    let config = Config {
+        identity: directory.identity.clone(),
+        member: member.clone(),
+        transport: transport.clone(),
+        retention,
+        journal_budget_bytes: Box::new(budget),
+        upstream: options.standby.addresses(),
+        seed_archive: seed_archive(options)?,
+        reader_addr,
+        export_folder: std::path::absolute(&folder).unwrap_or(folder),
+    };
+    Replication::start(config, rpc).map_err(failed)
+}
+
+fn failed(error: replication::Error) -> Exit {
+    Exit::failure(format!("could not start replication: {error}"))
+}
+
+/// Takes the cluster's role, and waits until its rows are consistent. Returns the argument for [`until_reseeded`].
+pub(super) async fn prepare(server: &Server) -> Result<u64, Exit> {
+    let Server { options, directory, member, status, .. } = server;
+    let replication = &status.replication;
+    if directory.identity.role == membership::Role::Witness {
+        replication.activate(readiness(server)).await;
+        return Ok(0);
+    }
+    replication.initialize().await.map_err(failed)?;
+    if !options.standby.addresses().is_empty() && !replication.is_global() {
+        return Err(wrong_cluster(directory, "is of a cluster that is not a standby"));
+    }
+    if replication.is_seeding() {
+        member.register(&server.description).await?;
+    }
+    replication.activate(readiness(server)).await;
+    Ok(replication.until_seeded().await)
+}
+
+fn readiness(server: &Server) -> impl Fn() -> bool + Send + Sync + 'static {
+    let status = Arc::downgrade(&server.status);
+    move || status.upgrade().is_some_and(|status| status.is_ready())
+}
+
+fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
+    let path = directory.path.display();
+    Exit::new(
+        Code::DataDirectory,
+        format!("wrong cluster: {path} {problem}; omit --standby-of, or use an empty --data-dir"),
+    )
+}
+
+/// Resolves if `--standby-of` names a cluster of another global database than the data directory's.
+pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
+    let (addresses, replication) =
+        (&server.options.standby.addresses(), &server.status.replication);
+    if !addresses.is_empty()
+        && replication.is_global()
+        && let Ok(primary) = find_primary(addresses, &server.transport).await
+        && let own = replication.topology()
+        && own.global_id != primary.global_id.to_string()
+        // The address of a cluster that was replaced may have a new owner.
+        && replication.status().role != topology::ClusterRole::Primary
+    {
+        let problem = format!(
+            "belongs to global database {}, but --standby-of to {}",
+            own.global_id, primary.global_id
+        );
+        return wrong_cluster(&server.directory, &problem);
+    }
+    std::future::pending().await
+}
+
+/// Sessions, caches and reserved sequence values do not survive a new copy of the rows, so the process starts again.
+pub(super) async fn until_reseeded(server: &Server, run: u64) -> Exit {
+    if !server.directory.identity.role.serves_sql() {
+        return std::future::pending().await;
+    }
+    server.status.replication.until_reseeded(run).await;
+    Exit::new(Code::Restart, "the cluster is copying the primary's rows again")
+}
+
+pub fn describer(services: &Arc<Services>) -> Describer {
+    #[derive(serde::Serialize)]
+    struct Line {
+        commit_time: WallTime,
+        commit_id: String,
+        #[serde(flatten)]
+        description: commit_description::CommitDescription,
+    }
+    let services = services.clone();
+    Arc::new(move |commit: &DecidedTransaction| {
+        let ahead = u64::try_from(services.clock.ahead_of_wall().as_nanos()).unwrap_or(0);
+        let commit_time = WallTime::from_nanos(commit.tau_commit.minus_nanos(ahead).0);
+        let description =
+            commit_description::describe(&services, commit).map_err(|error| error.to_string())?;
+        let line =
+            |description| Line { commit_time, commit_id: commit.id.to_string(), description };
+        Ok(description
+            .map(|description| serde_json::to_string(&line(description)).expect("plain data")))
+    })
+}

@@ -1,0 +1,268 @@
+//! Turns the commit stream into batches of whole transactions, and batches into one commit. No I/O.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use archive::stream::StreamPosition;
+use bytes::Bytes;
+use encoding::deltas::add_to_columns;
+use protocol::key::{REPLICATION_TABLE, table_of};
+use protocol::transaction::{Addition, DecidedTransaction, Delta, Write};
+use protocol::{Timestamp, TransactionId};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::store;
+use crate::timeline::Checkpoint;
+
+/// A batch ends at the first new timestamp beyond this size.
+pub const BATCH_BYTES: usize = 1 << 20;
+/// A standby that is behind merges batches up to this size.
+const COMMIT_BYTES: usize = 4 << 20;
+/// What a change counts beyond its key and value.
+const CHANGE_OVERHEAD: usize = 64;
+
+/// Everything that is backed up, except what describes this cluster's own role.
+pub fn is_replicated(key: &[u8]) -> bool {
+    table_of(key) != Some(REPLICATION_TABLE) && archive::is_archived(key)
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    Put(Bytes),
+    Delete,
+    /// Not idempotent.
+    Add(Vec<Delta>),
+}
+
+impl Change {
+    fn size_bytes(&self, key: &[u8]) -> usize {
+        CHANGE_OVERHEAD + key.len() + if let Change::Put(value) = self { value.len() } else { 0 }
+    }
+
+    fn then(&mut self, later: Change) -> Result<()> {
+        let broken = |why: String| Error::Refused(format!("could not apply a delta: {why}"));
+        match (self, later) {
+            (Change::Add(sums), Change::Add(deltas)) => {
+                for delta in deltas {
+                    match sums.iter_mut().find(|sum| sum.column == delta.column) {
+                        Some(sum) => sum.amount = sum.amount.wrapping_add(delta.amount),
+                        None => sums.push(delta),
+                    }
+                }
+            }
+            (Change::Put(row), Change::Add(deltas)) => {
+                let amounts = deltas.iter().map(|delta| (delta.column, delta.amount));
+                *row =
+                    add_to_columns(row, amounts).map_err(|error| broken(error.to_string()))?.into();
+            }
+            (Change::Delete, Change::Add(_)) => {
+                return Err(broken("the row is deleted".to_owned()));
+            }
+            (earlier, later @ (Change::Put(_) | Change::Delete)) => *earlier = later,
+        }
+        Ok(())
+    }
+}
+
+/// The replicated changes of a transaction, in the order in which storage applies them.
+pub fn changes_of(commit: &DecidedTransaction) -> impl Iterator<Item = (Bytes, Change)> {
+    let writes = commit.writes.iter().filter(|write| is_replicated(&write.key));
+    let additions = commit.additions.iter().filter(|addition| is_replicated(&addition.key));
+    writes
+        .map(|write| (write.key.clone(), write.value.clone().map_or(Change::Delete, Change::Put)))
+        .chain(
+            additions.map(|addition| (addition.key.clone(), Change::Add(addition.deltas.clone()))),
+        )
+}
+
+/// The transactions between the previous batch's end and this one's. Without any, it is a heartbeat.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Batch {
+    pub changes: Vec<(Bytes, Change)>,
+    pub commits: Vec<TransactionId>,
+    pub end: Checkpoint,
+}
+
+/// Follows one timeline through its primary's commit stream.
+pub struct Batcher {
+    end: Checkpoint,
+    until: Timestamp,
+    is_over: bool,
+}
+
+impl Batcher {
+    pub fn new(from: Checkpoint, until: Option<Timestamp>) -> Batcher {
+        Batcher { end: from, until: until.unwrap_or(Timestamp::MAX), is_over: false }
+    }
+
+    /// The timeline has ended, or `until` is reached. What follows in the journals must not be sent.
+    pub fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// Takes the next commits and the stream's position after them. Returns at least one batch.
+    pub fn cut<'a>(
+        &mut self,
+        commits: impl IntoIterator<Item = &'a DecidedTransaction>,
+        reached: &StreamPosition,
+    ) -> Result<Vec<Batch>> {
+        let (mut batches, mut changes, mut ids, mut bytes) =
+            (Vec::new(), Vec::new(), Vec::new(), 0);
+        // A checkpoint inside a journal entry makes the stream repeat that entry.
+        let done = self.end.position.watermark;
+        for commit in commits.into_iter().filter(|commit| commit.tau_commit > done) {
+            let (tau, state) = (commit.tau_commit, store::state_written_by(commit)?);
+            if tau > self.until
+                || state.as_ref().is_some_and(|new| new.timeline() != self.end.timeline)
+            {
+                let watermark = &mut self.end.position.watermark;
+                *watermark = tau.previous().min(self.until).max(*watermark);
+                self.is_over = true;
+                break;
+            }
+            if bytes >= BATCH_BYTES && tau > self.end.position.watermark {
+                let (changes, commits) = (std::mem::take(&mut changes), std::mem::take(&mut ids));
+                batches.push(Batch { changes, commits, end: self.end.clone() });
+                bytes = 0;
+            }
+            let before = changes.len();
+            changes.extend(
+                changes_of(commit).inspect(|(key, change)| bytes += change.size_bytes(key)),
+            );
+            if changes.len() > before {
+                ids.push(commit.id);
+                self.end.last_write = tau;
+            }
+            self.end.marker = state.map_or(self.end.marker, |new| new.marker());
+            self.end.position.watermark = tau;
+            self.end.position.last_commit = Some((commit.id, tau));
+        }
+        if !self.is_over {
+            self.end.position.positions.clone_from(&reached.positions);
+            self.end.position.watermark = reached.watermark.min(self.until).max(done);
+            self.is_over = reached.watermark >= self.until;
+        }
+        batches.push(Batch { changes, commits: ids, end: self.end.clone() });
+        Ok(batches)
+    }
+}
+
+/// The net effect of a sequence of changes: at most one for each key.
+#[derive(Default)]
+pub struct Changes {
+    by_key: BTreeMap<Bytes, Change>,
+    size_bytes: usize,
+}
+
+impl Changes {
+    pub const NONE: &Changes = &Changes { by_key: BTreeMap::new(), size_bytes: 0 };
+
+    pub fn push(&mut self, key: Bytes, change: Change) -> Result<()> {
+        self.size_bytes += change.size_bytes(&key);
+        match self.by_key.entry(key) {
+            Entry::Occupied(mut earlier) => return earlier.get_mut().then(change),
+            Entry::Vacant(place) => place.insert(change),
+        };
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.size_bytes >= COMMIT_BYTES
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
+    /// The writes are unchecked: the checkpoint orders the commits of a standby.
+    pub fn to_request(&self) -> (Vec<Write>, Vec<Addition>) {
+        let (mut writes, mut additions) = (Vec::new(), Vec::new());
+        for (key, change) in &self.by_key {
+            let key = key.clone();
+            match change {
+                Change::Put(row) => {
+                    writes.push(Write { key, value: Some(row.clone()), class: None })
+                }
+                Change::Delete => writes.push(Write { key, value: None, class: None }),
+                Change::Add(deltas) => additions.push(Addition { key, deltas: deltas.clone() }),
+            }
+        }
+        (writes, additions)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::key::{LOCK_TABLE, PRIMARY_INDEX, prefix};
+    use protocol::transaction::DecidedWrite;
+    use protocol::{JournalId, TableId};
+    use types::{Datum, oid};
+
+    use super::*;
+    use crate::timeline::TimelineId;
+
+    fn key(table: TableId) -> Bytes {
+        Bytes::copy_from_slice(&prefix(table, PRIMARY_INDEX))
+    }
+
+    fn commit(tau: u64, table: TableId, bytes: usize) -> DecidedTransaction {
+        DecidedTransaction {
+            id: TransactionId(uuid::Uuid::from_u128(tau.into())),
+            tau_start: Timestamp::ZERO,
+            tau_commit: Timestamp(tau),
+            writes: vec![DecidedWrite { key: key(table), value: Some(vec![0; bytes].into()) }],
+            additions: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn batches_end_between_timestamps_and_leave_out_local_and_repeated_commits() {
+        let at = |tau, position| StreamPosition {
+            watermark: Timestamp(tau),
+            positions: [(JournalId(0), protocol::journal::Position(position))].into(),
+            last_commit: None,
+        };
+        let mut batcher =
+            Batcher::new(Checkpoint::of_snapshot(TimelineId::default(), at(10, 1)), None);
+        let user = |tau| commit(tau, TableId(2_000), BATCH_BYTES);
+        let commits = [user(10), user(11), user(11), user(12), commit(13, LOCK_TABLE, 1)];
+        let batches = batcher.cut(&commits, &at(20, 5)).expect("valid");
+        let outline = |batch: &Batch| {
+            let Checkpoint { position, last_write, .. } = &batch.end;
+            (
+                batch.changes.len(),
+                last_write.0,
+                position.watermark.0,
+                position.positions[&JournalId(0)].0,
+            )
+        };
+        assert_eq!(
+            Vec::from_iter(batches.iter().map(outline)),
+            [(2, 11, 11, 1), (1, 12, 12, 1), (0, 12, 20, 5)]
+        );
+    }
+
+    #[test]
+    fn deltas_are_summed_or_folded_into_the_row_that_precedes_them() {
+        let row = |value| {
+            let mut bytes = Vec::new();
+            encoding::encode_row(&[Datum::Int8(value)], &[oid::INT8], &mut bytes).expect("fits");
+            Change::Put(bytes.into())
+        };
+        let add = |amount| Change::Add(vec![Delta { column: 0, amount }]);
+        for (mut earlier, later, expected) in [
+            (add(2), add(3), Some(add(5))),
+            (row(2), add(3), Some(row(5))),
+            (add(2), row(3), Some(row(3))),
+            (add(2), Change::Delete, Some(Change::Delete)),
+            (Change::Delete, add(1), None),
+        ] {
+            assert_eq!(earlier.then(later).ok().map(|()| earlier), expected);
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Operator commands and their reports, as the admin route and `--json` carry them.
+
+use std::time::Duration;
+
+use archive::WallTime;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Operation {
+    Switchover,
+    Failover,
+    RemoveStandby,
+    Rejoin,
+    SetRpoLimit,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Command {
+    pub operation: Operation,
+    #[serde(default)]
+    pub dry_run: bool,
+    pub timeout_ms: Option<u64>,
+    /// A switchover is refused above this lag.
+    pub max_lag_ms: Option<u64>,
+    /// The standby to remove.
+    pub cluster: Option<Uuid>,
+    /// The new RPO limit; `None` turns it off.
+    pub rpo_limit_ms: Option<u64>,
+}
+
+impl Command {
+    pub fn new(operation: Operation) -> Command {
+        let (dry_run, timeout_ms, max_lag_ms, cluster, rpo_limit_ms) = Default::default();
+        Command { operation, dry_run, timeout_ms, max_lag_ms, cluster, rpo_limit_ms }
+    }
+
+    pub fn timeout(&self) -> Duration {
+        self.timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis).min(MAX_TIMEOUT)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    Done,
+    /// It was done already.
+    Unchanged,
+    /// It would have been attempted.
+    DryRun,
+    /// Nothing has changed.
+    Refused,
+    /// The command can be repeated.
+    TimedOut,
+}
+
+/// What the old primary committed after `after` is not on the new one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LossWindow {
+    pub after: WallTime,
+    /// From `after` to the failover.
+    pub seconds: f64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Report {
+    pub operation: Operation,
+    pub outcome: Outcome,
+    pub message: String,
+    /// With `primary`, the state after the command; 0 and `None` if no node answered.
+    pub epoch: u64,
+    pub primary: Option<String>,
+    pub previous_primary: Option<String>,
+    pub lag_seconds: Option<f64>,
+    /// An upper bound on the time in which neither cluster accepted writes.
+    pub write_gap_seconds: Option<f64>,
+    pub loss_window: Option<LossWindow>,
+}
+
+impl Report {
+    pub fn new(operation: Operation, outcome: Outcome, message: impl Into<String>) -> Report {
+        Report {
+            operation,
+            outcome,
+            message: message.into(),
+            epoch: 0,
+            primary: None,
+            previous_primary: None,
+            lag_seconds: None,
+            write_gap_seconds: None,
+            loss_window: None,
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The members and settings of a global database. The primary changes them, and the others keep a copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use topology::{ClusterRole, Node};
+use uuid::Uuid;
+
+use crate::error::{Error, Result};
+use crate::peers::Summary;
+use crate::timeline::TimelineId;
+
+pub const MAX_STANDBYS: usize = 10;
+
+/// The timeline in which the directory was last changed, and a counter.
+pub type Revision = (TimelineId, u64);
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Member {
+    /// Without what changes often: readiness and reader addresses.
+    pub nodes: Vec<Node>,
+    /// It has streamed since the last failover, and so counts for the RPO limit.
+    pub has_streamed: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Directory {
+    pub global_id: Uuid,
+    revision: Revision,
+    rpo_limit: Option<Duration>,
+    /// Including the primary.
+    members: BTreeMap<Uuid, Member>,
+    removed: BTreeSet<Uuid>,
+}
+
+pub fn too_many_standbys() -> Error {
+    Error::Refused(format!(
+        "the global database already has {MAX_STANDBYS} standbys; remove one with quorate cluster remove-standby"
+    ))
+}
+
+impl Directory {
+    pub fn new(global_id: Uuid) -> Directory {
+        let (revision, rpo_limit, members, removed) = Default::default();
+        Directory { global_id, revision, rpo_limit, members, removed }
+    }
+
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    pub fn rpo_limit(&self) -> Option<Duration> {
+        self.rpo_limit
+    }
+
+    pub fn members(&self) -> &BTreeMap<Uuid, Member> {
+        &self.members
+    }
+
+    pub fn is_removed(&self, cluster: Uuid) -> bool {
+        self.removed.contains(&cluster)
+    }
+
+    /// Whether a cluster on `timeline` takes a directory of this revision instead.
+    pub fn is_outdated_by(&self, other: Revision, timeline: TimelineId) -> bool {
+        other.0 == timeline && other > self.revision
+    }
+
+    fn changed(&self, timeline: TimelineId, change: impl FnOnce(&mut Directory)) -> Directory {
+        let mut next = Directory { revision: (timeline, self.revision.1 + 1), ..self.clone() };
+        change(&mut next);
+        next
+    }
+
+    /// Admits a cluster, or notes its addresses. `None` if nothing changes.
+    pub fn observe(&self, summary: &Summary, timeline: TimelineId) -> Result<Option<Directory>> {
+        let peer = &summary.announcement;
+        let known = self.members.get(&peer.cluster);
+        let standbys = self.members.keys().filter(|member| **member != timeline.primary).count();
+        if known.is_none() && peer.cluster != timeline.primary && standbys >= MAX_STANDBYS {
+            return Err(too_many_standbys());
+        }
+        let stable = |node: &Node| Node { ready: false, reader_addr: None, ..node.clone() };
+        let is_streaming = peer.timeline == timeline
+            && matches!(peer.role, ClusterRole::Standby | ClusterRole::Primary);
+        let member = Member {
+            nodes: summary.nodes.iter().map(stable).collect(),
+            has_streamed: is_streaming || known.is_some_and(|known| known.has_streamed),
+        };
+        Ok((known != Some(&member)).then(|| {
+            self.changed(timeline, |next| drop(next.members.insert(peer.cluster, member)))
+        }))
+    }
+
+    /// After a failover the other clusters may be lost, and must not pause the new primary's commits.
+    pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
+        self.changed(timeline, |next| {
+            next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);
+        })
+    }
+
+    pub fn without(&self, cluster: Uuid, timeline: TimelineId) -> Directory {
+        self.changed(timeline, |next| {
+            next.members.remove(&cluster);
+            next.removed.insert(cluster);
+        })
+    }
+
+    pub fn with_rpo_limit(&self, limit: Option<Duration>, timeline: TimelineId) -> Directory {
+        self.changed(timeline, |next| next.rpo_limit = limit)
+    }
+}

@@ -1,0 +1,51 @@
+//! Errors of replication. They also travel between clusters.
+
+use protocol::storage::ReadError;
+use serde::{Deserialize, Serialize};
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Error {
+    /// Retrying may help. A commit may or may not have happened.
+    #[error("{0}")]
+    Unavailable(String),
+    /// An operator must act.
+    #[error("{0}")]
+    Refused(String),
+    #[error("this cluster was removed from its global database")]
+    Removed,
+    /// The standby must copy the rows again.
+    #[error("the journals no longer reach back to the checkpoint")]
+    Trimmed,
+    #[error(
+        "the timelines have diverged: this standby has commits that the primary lacks, so the primary's data directory was \
+         rolled back or copied; fail over to this standby, or discard its rows with quorate cluster rejoin --allow-data-loss"
+    )]
+    Diverged,
+}
+
+impl Error {
+    pub(crate) fn unavailable(reason: impl ToString) -> Error {
+        Error::Unavailable(reason.to_string())
+    }
+
+    pub(crate) fn refused(reason: impl ToString) -> Error {
+        Error::Refused(reason.to_string())
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Error {
+        Error::unavailable(error)
+    }
+}
+
+impl From<archive::Error> for Error {
+    fn from(error: archive::Error) -> Error {
+        match error {
+            archive::Error::Trimmed => Error::Trimmed,
+            other => Error::unavailable(other),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The write fence between SQL and the commit path.
+//!
+//! A commit of replicated rows must find the `read-only` row absent in its snapshot, and declares that it depends on the schema
+//! of the replication table. The commit that writes that row changes this schema on every shard. So the adjudicators either
+//! order a commit before it or refuse the commit, whatever its node has heard.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use membership::commit::AttemptIds;
+use protocol::TransactionId;
+use protocol::adjudication::Commit;
+use protocol::journal::BoxFuture;
+use protocol::key::REPLICATION_TABLE;
+use protocol::storage::{ReadError, ReadStorage};
+use protocol::transaction::{CommitRequest, Outcome, Refusal, SchemaUse, TransactionStatus};
+
+use crate::batch::is_replicated;
+use crate::error::Result;
+use crate::{outcomes, store};
+
+/// The time in a commit id may be later than the commit's timestamp by the clock's error.
+const ID_MARGIN_NANOS: u64 = 1_000_000_000;
+
+#[derive(Clone)]
+pub struct Gate {
+    commits: Arc<dyn Commit>,
+    storage: Arc<dyn ReadStorage>,
+    attempt_ids: AttemptIds,
+    read_only_key: Bytes,
+}
+
+impl Gate {
+    pub fn new(
+        commits: Arc<dyn Commit>,
+        storage: Arc<dyn ReadStorage>,
+        attempt_ids: AttemptIds,
+    ) -> Gate {
+        Gate { commits, storage, attempt_ids, read_only_key: store::read_only_key() }
+    }
+
+    /// Adds what other clusters have committed to what this one knows of its own commits.
+    async fn resolve(&self, id: TransactionId) -> Result<TransactionStatus> {
+        // Read first: a promotion in between must not turn a status from before it into a final one.
+        let before = store::read(&*self.storage, self.storage.watermark())?;
+        let own = self.commits.status(id).await;
+        let now = self.storage.watermark();
+        let Some(record) = store::read(&*self.storage, now)? else { return Ok(own) };
+        let (state, seeded) = (&record.state, record.state.seeded());
+        let is_before_seeding = outcomes::created_at(id)
+            .is_none_or(|time| time < seeded.source_time.plus_nanos(ID_MARGIN_NANOS));
+        Ok(match own {
+            // Earlier ones may have been lost in a failover and overwritten.
+            TransactionStatus::Committed { tau_commit } if tau_commit > seeded.local_time => own,
+            _ if outcomes::contains(&*self.storage, seeded.run, &(self.attempt_ids)(id))? => {
+                TransactionStatus::Committed { tau_commit: now }
+            }
+            _ if !state.is_writable()
+                || before.is_some_and(|before| !before.state.is_writable()) =>
+            {
+                TransactionStatus::InProgress
+            }
+            TransactionStatus::InProgress => own,
+            TransactionStatus::NotCommitted if !is_before_seeding => own,
+            TransactionStatus::Committed { .. }
+            | TransactionStatus::NotCommitted
+            | TransactionStatus::Forgotten => TransactionStatus::Forgotten,
+        })
+    }
+}
+
+impl Commit for Gate {
+    fn commit(&self, mut request: CommitRequest) -> BoxFuture<Outcome> {
+        let added = request.additions.iter().map(|addition| &addition.key);
+        if !request.writes.iter().map(|write| &write.key).chain(added).any(|key| is_replicated(key))
+        {
+            return self.commits.commit(request);
+        }
+        let refusal = match self.storage.get(&self.read_only_key, request.tau_start) {
+            Ok(None) => {
+                request.schema.push(SchemaUse::Rows(REPLICATION_TABLE));
+                return self.commits.commit(request);
+            }
+            Ok(Some(_)) => Refusal::ReadOnly,
+            Err(ReadError::TooOld { oldest }) => Refusal::TooOld { floor: oldest },
+            Err(ReadError::NotYet { .. }) => {
+                let gate = self.clone();
+                return Box::pin(async move {
+                    match gate.storage.wait_for(request.tau_start).await {
+                        Ok(()) => gate.commit(request).await,
+                        Err(error) => {
+                            Outcome::Refused(Refusal::Unavailable { reason: error.to_string() })
+                        }
+                    }
+                });
+            }
+            Err(error) => Refusal::Unavailable { reason: error.to_string() },
+        };
+        Box::pin(std::future::ready(Outcome::Refused(refusal)))
+    }
+
+    fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus> {
+        let gate = self.clone();
+        Box::pin(async move { gate.resolve(id).await.unwrap_or(TransactionStatus::InProgress) })
+    }
+}

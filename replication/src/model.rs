@@ -1,0 +1,134 @@
+//! A model check and a seeded simulation of switchover and failover, on the real [`State`](crate::state::State), batcher and rows.
+//!
+//! The network keeps every announcement ever made and may deliver any of them at any time, or never. A crash may come between
+//! any two steps.
+//!
+//! | property | holds |
+//! | --- | --- |
+//! | at most one cluster is writable, and it has every acknowledged write | always, without a failover |
+//! | every readable cluster has a prefix of the acknowledged writes | always, without a failover |
+//! | one primary remains and all clusters have its rows | once faults stop |
+//! | the primary has a prefix of the old one's writes, and the export exactly the rest | after one failover |
+
+#![expect(clippy::print_stdout, reason = "the sizes of the runs are their result")]
+
+mod world;
+
+use std::cell::Cell;
+use std::collections::{HashSet, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use self::world::{Budget, World};
+use crate::state::Mutation;
+
+thread_local! {
+    static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
+}
+
+pub fn is_mutated(mutation: Mutation) -> bool {
+    MUTATION.get() == Some(mutation)
+}
+
+fn variable(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
+
+/// Visits every reachable state. Returns their number and the highest epoch, or the shortest trace to a violation.
+fn explore(clusters: usize, budget: Budget) -> Result<(usize, u64), String> {
+    let fingerprint = |world: &World| {
+        let mut hasher = DefaultHasher::new();
+        world.hash(&mut hasher);
+        hasher.finish()
+    };
+    let mut queue = VecDeque::from([(World::new(clusters, budget), Vec::new())]);
+    let (mut seen, mut epoch) = (HashSet::new(), 0);
+    while let Some((world, trace)) = queue.pop_front() {
+        epoch = world.epoch().max(epoch);
+        for action in world.actions() {
+            let Some(next) = world.after(action).filter(|next| seen.insert(fingerprint(next)))
+            else {
+                continue;
+            };
+            let trace = [&trace[..], &[action]].concat();
+            next.check().map_err(|violation| format!("{violation} after {trace:?}"))?;
+            queue.push_back((next, trace));
+        }
+    }
+    Ok((seen.len(), epoch))
+}
+
+fn model_budget() -> Budget {
+    let requests = variable("MODEL_REQUESTS").map_or(2, |requests| requests as u8);
+    Budget { writes: 1, requests, failovers: 0, reseeds: 0 }
+}
+
+/// One random run. Returns the last epoch and how many writes were exported.
+fn simulate(seed: u64) -> Result<(u64, usize), String> {
+    let mut random = StdRng::seed_from_u64(seed);
+    let failovers = [0, 0, 1, 1, 3][random.random_range(0..5)];
+    let budget = Budget { writes: 40, requests: 12, failovers, reseeds: 1 };
+    let mut world = World::new(random.random_range(2..=4), budget);
+    for _ in 0..random.random_range(20..300) {
+        let action = *world
+            .actions()
+            .choose_weighted(&mut random, |action| world.weight(*action))
+            .expect("some");
+        if let Some(next) = world.after(action) {
+            next.check()?;
+            world = next;
+        }
+    }
+    world.settle()
+}
+
+fn seeds() -> std::ops::Range<u64> {
+    variable("SEED").map_or(0..variable("SEEDS").unwrap_or(150), |seed| seed..seed + 1)
+}
+
+#[test]
+fn no_interleaving_of_switchovers_has_two_primaries_or_loses_a_write() {
+    let (states, epoch) =
+        explore(2, model_budget()).unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{states} states");
+    assert_eq!(epoch, 1 + u64::from(model_budget().requests), "every request can succeed");
+}
+
+#[test]
+fn two_standbys_that_request_at_once_do_not_both_take_over() {
+    let budget = Budget { writes: 0, ..model_budget() };
+    let (states, epoch) = explore(3, budget).unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{states} states");
+    assert!(epoch > 1);
+}
+
+#[test]
+fn random_faults_end_with_one_primary_and_account_for_every_write() {
+    let replay = |seed| format!("replay with SEED={seed} cargo test -p replication random_faults");
+    let run =
+        |seed| simulate(seed).unwrap_or_else(|violation| panic!("{violation}; {}", replay(seed)));
+    let runs: Vec<(u64, usize)> = seeds().map(run).collect();
+    let (changes, exports) =
+        runs.iter().fold((0, 0), |sum, run| (sum.0 + run.0 - 1, sum.1 + run.1));
+    println!("{} runs, {changes} changes of primary, {exports} exported writes", runs.len());
+    assert!(
+        runs.len() == 1 || changes >= runs.len() as u64 && exports > 0,
+        "the runs are too tame"
+    );
+}
+
+#[test]
+fn mutants_are_caught_by_the_model_check_and_the_simulation() {
+    for mutation in [Mutation::NoMarker, Mutation::NoEpochCheck, Mutation::AnyMarker] {
+        MUTATION.set(Some(mutation));
+        let violation = explore(2, model_budget()).expect_err("the mutant survived");
+        println!("{mutation:?}: {violation}");
+        assert!(
+            (0..2_000).any(|seed| simulate(seed).is_err()),
+            "{mutation:?} survived the simulation"
+        );
+    }
+}

@@ -1,0 +1,87 @@
+//! The ids of the primary's commits that a standby has applied, so that `sys.transaction_status` knows them after a promotion.
+//!
+//! ```text
+//!  replication ‖ 2 ‖ seeding run ‖ second in which the ids were made ‖ first id   →   ids, 16 bytes each
+//! ```
+//!
+//! Ids from `pg_current_xact_id()` need none of this: their outcome records are replicated rows.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use protocol::key::{REPLICATION_TABLE, prefix};
+use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
+use protocol::transaction::OUTCOME_RETENTION_NANOS;
+use protocol::{Timestamp, TransactionId};
+
+use crate::batch::{Change, Changes};
+use crate::error::Result;
+
+const INDEX: u16 = 2;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+/// Rows deleted with one commit.
+const EXPIRY_ROWS: usize = 10_000;
+
+/// Rounded down to a second; `None` for an id without a time.
+pub fn created_at(id: TransactionId) -> Option<Timestamp> {
+    let (seconds, _) = id.0.get_timestamp()?.to_unix();
+    Some(Timestamp(seconds.saturating_mul(NANOS_PER_SECOND)))
+}
+
+fn key(run: u64, time: Timestamp) -> Vec<u8> {
+    let second = time.0 / NANOS_PER_SECOND;
+    [&prefix(REPLICATION_TABLE, INDEX)[..], &run.to_be_bytes(), &second.to_be_bytes()].concat()
+}
+
+fn scan(
+    storage: &dyn ReadStorage,
+    start: Vec<u8>,
+    end: Vec<u8>,
+    limit: usize,
+) -> Result<Vec<StoredRow>> {
+    let mut cursor = storage.scan(ScanRequest {
+        start: start.into(),
+        end: end.into(),
+        tau: storage.watermark(),
+        direction: Direction::Ascending,
+        filter: None,
+        limit: Some(limit as u64),
+    })?;
+    let mut rows = Vec::new();
+    while cursor.next_batch(&mut rows, EXPIRY_ROWS)? {}
+    Ok(rows)
+}
+
+pub fn record(run: u64, commits: &[TransactionId], changes: &mut Changes) -> Result<()> {
+    let mut by_second: BTreeMap<Timestamp, Vec<u8>> = BTreeMap::new();
+    for id in commits {
+        if let Some(second) = created_at(*id) {
+            by_second.entry(second).or_default().extend(id.0.as_bytes());
+        }
+    }
+    by_second.into_iter().try_for_each(|(second, ids)| {
+        let key = [&key(run, second), &ids[..16]].concat();
+        changes.push(Bytes::from(key), Change::Put(ids.into()))
+    })
+}
+
+/// Deletes some rows of earlier runs, and those that are older than outcomes are kept.
+pub fn expire(
+    storage: &dyn ReadStorage,
+    run: u64,
+    now: Timestamp,
+    changes: &mut Changes,
+) -> Result<()> {
+    let end = key(run, now.minus_nanos(OUTCOME_RETENTION_NANOS));
+    let old = scan(storage, key(0, Timestamp::ZERO), end, EXPIRY_ROWS)?;
+    old.into_iter().try_for_each(|row| changes.push(row.key, Change::Delete))
+}
+
+/// Whether one of a commit's attempts was applied here. They all carry the same time.
+pub fn contains(storage: &dyn ReadStorage, run: u64, attempts: &[TransactionId]) -> Result<bool> {
+    let Some(second) = attempts.first().and_then(|id| created_at(*id)) else { return Ok(false) };
+    let rows =
+        scan(storage, key(run, second), key(run, second.plus_nanos(NANOS_PER_SECOND)), usize::MAX)?;
+    let mut ids = rows.iter().flat_map(|row| row.value.chunks(16));
+    Ok(ids.any(|id| attempts.iter().any(|attempt| attempt.0.as_bytes() == id)))
+}

@@ -1,0 +1,161 @@
+//! What a node has heard of the other clusters, and what follows from it: journal retention, the RPO limit and the topology.
+//!
+//! Times are readings of a monotonic clock. Nothing here is durable, so each answer is cautious about a cluster not yet heard.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use archive::stream::Positions;
+use protocol::{ClusterVersion, Timestamp};
+use serde::{Deserialize, Serialize};
+use topology::{Cluster, ClusterRole, Node};
+use uuid::Uuid;
+
+use crate::state::Announcement;
+use crate::store::Record;
+use crate::timeline::TimelineId;
+
+/// A cluster that was not heard for this long is shown as disconnected.
+const SILENCE: Duration = Duration::from_secs(4);
+
+/// A cluster as one of its nodes describes it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Summary {
+    pub announcement: Announcement,
+    pub nodes: Vec<Node>,
+    /// A standby has every commit of its checkpoint's timeline up to here.
+    pub complete: Option<Timestamp>,
+    pub lag_seconds: Option<f64>,
+    pub active_version: ClusterVersion,
+    pub supported_version: ClusterVersion,
+}
+
+/// A summary that is passed on, with its age.
+pub type Relayed = (Summary, Duration);
+
+#[derive(Default)]
+pub struct Peers {
+    heard: BTreeMap<Uuid, (Summary, Duration)>,
+}
+
+impl Peers {
+    pub fn note(&mut self, mut summary: Summary, at: Duration) {
+        summary.announcement.history = None;
+        let cluster = summary.announcement.cluster;
+        let is_older = self.heard.get(&cluster).is_some_and(|(known, known_at)| {
+            (summary.announcement.timeline, at) < (known.announcement.timeline, *known_at)
+        });
+        if !is_older {
+            self.heard.insert(cluster, (summary, at));
+        }
+    }
+
+    pub fn note_relayed(&mut self, relayed: Vec<Relayed>, now: Duration) {
+        relayed.into_iter().for_each(|(summary, age)| self.note(summary, now.saturating_sub(age)));
+    }
+
+    pub fn relay(&self, record: &Record, now: Duration) -> Vec<Relayed> {
+        let heard = record.others().filter_map(|cluster| self.heard.get(&cluster));
+        heard.map(|(summary, at)| (summary.clone(), now.saturating_sub(*at))).collect()
+    }
+
+    pub fn get(&self, cluster: Uuid) -> Option<&Summary> {
+        self.heard.get(&cluster).map(|(summary, _)| summary)
+    }
+
+    pub fn timeline(&self, cluster: Uuid) -> TimelineId {
+        self.get(cluster).map(|summary| summary.announcement.timeline).unwrap_or_default()
+    }
+
+    pub fn age(&self, cluster: Uuid, now: Duration) -> Duration {
+        self.heard.get(&cluster).map_or(Duration::MAX, |(_, at)| now.saturating_sub(*at))
+    }
+
+    pub fn nodes<'a>(&'a self, record: &'a Record, cluster: Uuid) -> &'a [Node] {
+        let stored = record.directory.members().get(&cluster).map(|member| &member.nodes);
+        self.get(cluster).map(|summary| &summary.nodes).or(stored).map_or(&[], Vec::as_slice)
+    }
+
+    /// What the other clusters may still read of this one's journals; `None` if nothing. Empty positions keep everything.
+    pub fn needed(&self, record: &Record) -> Option<Positions> {
+        let state = &record.state;
+        if state.role() == ClusterRole::Fenced {
+            return Some(Positions::new());
+        }
+        let own = || state.history().iter().filter(|one| one.id.primary == state.cluster());
+        own().next()?;
+        let needed_by = |cluster| {
+            let peer = self.get(cluster).map(|summary| &summary.announcement);
+            let Some(at) = peer.and_then(|peer| peer.checkpoint.as_ref()) else {
+                let may_be_reading = peer.is_none() || state.timeline().primary == state.cluster();
+                return may_be_reading.then(Positions::new);
+            };
+            let next = own().find(|one| one.id >= at.timeline)?;
+            Some(if next.id == at.timeline { &at.position } else { &next.start }.positions.clone())
+        };
+        record.others().filter_map(needed_by).reduce(archive::stream::earliest)
+    }
+
+    /// Whether this primary has standbys, and all of them lag by more than the RPO limit.
+    pub fn exceeds_rpo_limit(&self, record: &Record, now: Timestamp) -> bool {
+        let Record { state, directory } = record;
+        let (Some(limit), Some(timeline), true) =
+            (directory.rpo_limit(), state.history().last(), state.is_writable())
+        else {
+            return false;
+        };
+        let complete = |cluster: &Uuid| {
+            let summary = self.get(*cluster)?;
+            let at = summary.announcement.checkpoint.as_ref()?;
+            summary.complete.filter(|_| at.timeline == timeline.id)
+        };
+        let counted = directory.members().iter();
+        counted
+            .filter(|(cluster, member)| member.has_streamed && **cluster != state.cluster())
+            .map(|(cluster, _)| complete(cluster).unwrap_or(timeline.start.watermark))
+            .max()
+            .is_some_and(|best| Duration::from_nanos(now.nanos_since(best)) > limit)
+    }
+
+    /// The latest timeline heard of, and all clusters with this one first.
+    pub fn clusters(
+        &self,
+        record: &Record,
+        own: &Summary,
+        now: Duration,
+    ) -> (TimelineId, Vec<Cluster>) {
+        let timelines = record.others().map(|cluster| self.timeline(cluster));
+        let latest = timelines.fold(own.announcement.timeline, TimelineId::max);
+        let describe = |cluster: Uuid, summary: Option<&Summary>, age: Duration, nodes: &[Node]| {
+            let role = match summary.map(|one| (one.announcement.timeline, one.announcement.role)) {
+                Some((timeline, role)) if timeline == latest => role,
+                _ if cluster == latest.primary => ClusterRole::Primary,
+                Some((_, ClusterRole::Primary)) => ClusterRole::Fenced,
+                Some((_, role)) => role,
+                None => ClusterRole::Standby,
+            };
+            let connected = age < SILENCE;
+            let silence = if connected { 0.0 } else { age.as_secs_f64() };
+            let lag =
+                summary.and_then(|one| one.lag_seconds).filter(|_| role == ClusterRole::Standby);
+            let node = |node: &Node| Node { ready: node.ready && connected, ..node.clone() };
+            Cluster {
+                id: cluster.to_string(),
+                role,
+                lag_seconds: lag.map(|lag| lag + silence),
+                connected,
+                nodes: nodes.iter().map(node).collect(),
+            }
+        };
+        let first = describe(own.announcement.cluster, Some(own), Duration::ZERO, &own.nodes);
+        let others = record.others().map(|cluster| {
+            describe(
+                cluster,
+                self.get(cluster),
+                self.age(cluster, now),
+                self.nodes(record, cluster),
+            )
+        });
+        (latest, std::iter::once(first).chain(others).collect())
+    }
+}

@@ -1,0 +1,352 @@
+//! Replication on a running node.
+//!
+//! Every node keeps a copy of the cluster's record, answers other clusters and runs commands. One node, the *coordinator*,
+//! also contacts the other clusters and applies the primary's commits. If two nodes both take that role, their commits conflict.
+
+mod applier;
+mod commands;
+mod exchange;
+mod export;
+mod link;
+mod reports;
+mod seeding;
+mod sender;
+mod status;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use archive::stream::{Holder, Positions, Retention};
+use archive::{Location, Source};
+use membership::{Identity, Member};
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use protocol::storage::ReadStorage;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use topology::ClusterRole;
+use transport::TransportConfig;
+use uuid::Uuid;
+
+pub use self::export::Describer;
+use self::link::Link;
+pub use self::link::describe;
+use self::reports::Colleagues;
+pub use self::status::{StandbyStatus, Status};
+use crate::batch::Changes;
+use crate::directory::Directory;
+use crate::error::{Error, Result};
+use crate::peers::Peers;
+use crate::state::State;
+use crate::store::{self, Record, Store};
+use crate::timeline::TimelineId;
+
+const TICK: Duration = Duration::from_millis(250);
+/// A standby keeps its own journals at least this long, because it may be promoted before it next limits trimming.
+const RECENT: Duration = Duration::from_secs(10);
+/// How long a starting primary waits to hear whether it has been replaced.
+const STARTUP_CHECK: Duration = Duration::from_secs(2);
+
+pub struct Config {
+    pub identity: Identity,
+    pub member: Arc<Member>,
+    pub transport: TransportConfig,
+    pub retention: Arc<Retention>,
+    /// How much journal this node can afford to keep for other clusters now.
+    pub journal_budget_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
+    /// `--standby-of`.
+    pub upstream: Vec<String>,
+    /// `--seed-from`, with its key file.
+    pub seed_archive: Option<(Location, Option<PathBuf>)>,
+    pub reader_addr: Option<String>,
+    /// Where lost transactions are written.
+    pub export_folder: PathBuf,
+}
+
+/// Up to where the applier has every commit. Later than the checkpoint while the primary is idle.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+struct Progress {
+    timeline: TimelineId,
+    complete: Timestamp,
+}
+
+/// What a node remembers between ticks.
+#[derive(Default)]
+struct Memory {
+    peers: Peers,
+    colleagues: Colleagues,
+    /// With the time at which it last advanced.
+    progress: Option<(Progress, Duration)>,
+    /// Why the primary cannot be followed.
+    error: Option<Error>,
+    /// This node has heard from another cluster since its last report.
+    has_news: bool,
+    /// A timestamp at which the last change of the record, apart from its checkpoint, is visible.
+    changed_at: Timestamp,
+    /// This node's position about [`RECENT`] ago and a newer one, with the time of the latter.
+    recent: (Positions, Positions, Duration),
+}
+
+/// See the module.
+pub struct Replication {
+    config: Config,
+    store: Store,
+    started: Instant,
+    record: watch::Sender<Option<Arc<Record>>>,
+    memory: Mutex<Memory>,
+    /// By cluster; the nil id stands for `--standby-of`.
+    links: Mutex<BTreeMap<Uuid, Arc<Link>>>,
+    is_read_only: AtomicBool,
+    is_paused: AtomicBool,
+    epoch: AtomicU64,
+    /// Set once the node can commit.
+    is_ready: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    describer: OnceLock<Describer>,
+    /// The clusters that have gauges.
+    shown_standbys: Mutex<BTreeSet<String>>,
+}
+
+/// Runs reads of storage or journals from async code.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(Error::unavailable)?
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+impl Replication {
+    /// Begins to protect the journals and to listen to other nodes.
+    pub fn start(config: Config, rpc: &transport::Services) -> Result<Arc<Replication>> {
+        let member = &config.member;
+        let (journals, storage) = (member.journals().clone(), member.storage().clone());
+        let store = Store {
+            source: Source { journals, storage, rows: member.rows() },
+            commits: member.commits().clone(),
+            clock: member.clock().clone(),
+        };
+        let service = Arc::new(Replication {
+            config,
+            store,
+            started: Instant::now(),
+            record: watch::Sender::new(None),
+            memory: Mutex::default(),
+            links: Mutex::default(),
+            is_read_only: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
+            epoch: AtomicU64::new(1),
+            is_ready: OnceLock::new(),
+            describer: OnceLock::new(),
+            shown_standbys: Mutex::default(),
+        });
+        service.refresh()?;
+        rpc.register(reports::REPORT_SERVICE, Arc::new(reports::ReportService(service.clone())));
+        rpc.register(transport::OTHER_CLUSTERS, Arc::new(exchange::PeerService(service.clone())));
+        tokio::spawn(service.clone().tick());
+        Ok(service)
+    }
+
+    /// Makes the first node of a new standby cluster a standby, before anything else is committed.
+    pub async fn initialize(&self) -> Result<()> {
+        let Some(global_id) = self.config.identity.standby_of else { return self.refresh() };
+        let state = State::new_standby(self.cluster_id());
+        let first = Record { state, directory: Directory::new(global_id) };
+        while self.record().is_none() {
+            let create =
+                |record: Option<&Record>, _: &_| Ok(record.is_none().then(|| first.clone()));
+            self.store.update(Changes::NONE, create).await?;
+            self.refresh()?;
+        }
+        Ok(())
+    }
+
+    /// Lets a node that can commit take part. A primary first asks its standbys whether it still is one.
+    pub async fn activate(self: &Arc<Self>, is_ready: impl Fn() -> bool + Send + Sync + 'static) {
+        if self.is_ready.set(Box::new(is_ready)).is_err() || !self.serves_sql() {
+            return;
+        }
+        if self.record().is_some_and(|record| record.state.is_writable()) {
+            self.contact_all(STARTUP_CHECK).await;
+        }
+        tokio::spawn(self.clone().coordinate());
+        tokio::spawn(self.clone().follow());
+    }
+
+    /// Lets a fenced cluster export its lost transactions.
+    pub fn set_describer(&self, describer: Describer) {
+        self.describer.get_or_init(|| describer);
+    }
+
+    /// Whether the cluster is or was part of a global database with standbys.
+    pub fn is_global(&self) -> bool {
+        self.record.borrow().is_some()
+    }
+
+    pub fn is_seeding(&self) -> bool {
+        self.record().is_some_and(|record| record.state.role() == ClusterRole::Seeding)
+    }
+
+    /// Waits until the rows are consistent. Returns the argument for [`Replication::until_reseeded`].
+    pub async fn until_seeded(&self) -> u64 {
+        let is_seeded = |record: &Record| record.state.role() != ClusterRole::Seeding;
+        let record = self.until(|record| record.is_none_or(is_seeded)).await;
+        record.map_or(0, |record| record.state.seeded().run)
+    }
+
+    /// Resolves when the cluster has begun to copy its rows again. Whatever the node has cached of them is then invalid.
+    pub async fn until_reseeded(&self, run: u64) {
+        self.until(|record| record.is_some_and(|record| record.state.seeded().run != run)).await;
+    }
+
+    /// As far as this node knows. The [`crate::Gate`] decides.
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only.load(Ordering::Relaxed)
+    }
+
+    /// Whether commits must wait for a standby to come within the RPO limit.
+    pub fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
+    }
+
+    pub fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Relaxed)
+    }
+
+    fn cluster_id(&self) -> Uuid {
+        self.config.identity.cluster_id
+    }
+
+    fn serves_sql(&self) -> bool {
+        self.config.identity.role.serves_sql()
+    }
+
+    fn record(&self) -> Option<Arc<Record>> {
+        self.record.borrow().clone()
+    }
+
+    fn uptime(&self) -> Duration {
+        // Relayed times may be older than the process.
+        self.started.elapsed() + Duration::from_secs(86_400 * 365)
+    }
+
+    fn now(&self) -> Timestamp {
+        self.store.clock.now().latest
+    }
+
+    async fn until(&self, condition: impl Fn(Option<&Record>) -> bool) -> Option<Arc<Record>> {
+        let mut receiver = self.record.subscribe();
+        let met = receiver.wait_for(|record| condition(record.as_deref())).await;
+        met.expect("self is the sender").clone()
+    }
+
+    async fn tick(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(TICK).await;
+            if let Err(error) = self.refresh() {
+                self.set_error(Some(error));
+            }
+            self.report_if_due();
+        }
+    }
+
+    /// Reads the record from local storage, and updates what depends on it.
+    fn refresh(&self) -> Result<()> {
+        let mut memory = self.memory.lock();
+        if self.config.identity.role == membership::Role::Witness {
+            self.config.retention.set(Holder::Standbys, None);
+            return Ok(());
+        }
+        let watermark = self.store.source.storage.watermark();
+        let record = store::read(&*self.store.source.storage, watermark)?;
+        let needed = record.as_ref().map(|record| self.needed_journals(&mut memory, record));
+        self.config.retention.set(Holder::Standbys, needed.filter(|_| self.serves_sql()).as_ref());
+        let Some(record) = record else { return Ok(()) };
+        self.is_paused
+            .store(memory.peers.exceeds_rpo_limit(&record, self.now()), Ordering::Relaxed);
+        let is_news = self.publish(record);
+        if is_news {
+            memory.changed_at = watermark;
+            drop(memory);
+            self.report();
+        }
+        Ok(())
+    }
+
+    /// Returns whether more than the checkpoint has changed.
+    fn publish(&self, record: Record) -> bool {
+        let before = self.record();
+        if before.as_deref() == Some(&record) {
+            return false;
+        }
+        let outline = |record: &Record| {
+            (record.state.clone().with_checkpoint(None), record.directory.revision())
+        };
+        let is_news = before.as_deref().map(outline) != Some(outline(&record));
+        let (role, epoch) = (record.state.role(), record.state.timeline().epoch);
+        if before.is_some_and(|old| (old.state.role(), old.state.timeline().epoch) != (role, epoch))
+        {
+            tracing::warn!(epoch, role = role.name(), "the cluster's role or epoch has changed");
+        }
+        self.epoch.store(epoch, Ordering::Relaxed);
+        self.is_read_only.store(!record.state.is_writable(), Ordering::Relaxed);
+        self.record.send_replace(Some(Arc::new(record)));
+        is_news
+    }
+
+    /// Beyond the budget a standby is left behind, and copies the rows again when it returns.
+    fn needed_journals(&self, memory: &mut Memory, record: &Record) -> Positions {
+        let (older, newer, sampled_at) = &mut memory.recent;
+        if self.uptime() >= *sampled_at + RECENT {
+            *older = std::mem::replace(newer, self.store.source.position().positions);
+            *sampled_at = self.uptime();
+        }
+        let mut needed = match memory.peers.needed(record) {
+            Some(needed) => archive::stream::earliest(needed, older.clone()),
+            None => older.clone(),
+        };
+        let budget = (self.config.journal_budget_bytes)();
+        for (journal, affordable) in self.config.member.journals().positions_to_keep(budget) {
+            let position = needed.entry(journal).or_default();
+            *position = affordable.max(*position);
+        }
+        needed
+    }
+
+    /// Commits a transition of an existing record; returns the record as it is afterwards.
+    async fn update(
+        &self,
+        changes: &Changes,
+        decide: impl Fn(&Record, &archive::stream::StreamPosition) -> Result<Option<Record>>,
+    ) -> Result<Record> {
+        let decide = |record: Option<&Record>, position: &_| {
+            record.map_or(Ok(None), |record| decide(record, position))
+        };
+        let updated = self.store.update(changes, decide).await;
+        self.refresh()?;
+        updated?
+            .record
+            .ok_or_else(|| Error::refused("this cluster has no standbys and is not a standby"))
+    }
+
+    async fn transition(
+        &self,
+        step: impl Fn(&State, &archive::stream::StreamPosition) -> Option<State>,
+    ) -> Result<Record> {
+        let decide = |record: &Record, position: &_| {
+            Ok(step(&record.state, position).map(|state| record.with_state(state)))
+        };
+        self.update(Changes::NONE, decide).await
+    }
+
+    fn set_error(&self, error: Option<Error>) {
+        let before = std::mem::replace(&mut self.memory.lock().error, error.clone());
+        if let Some(error) = error.filter(|error| before.as_ref() != Some(error)) {
+            tracing::warn!(%error, "replication is interrupted");
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! The standby's side: the coordinator takes the state's next step, which is usually to apply the primary's commits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::Timestamp;
+use tokio::time::Instant;
+
+use super::{Progress, Replication, TICK, link};
+use crate::batch::{Batch, Changes};
+use crate::error::{Error, Result};
+use crate::outcomes;
+use crate::state::Step;
+use crate::store::Record;
+use crate::timeline::Checkpoint;
+use crate::wire::{self, Message, Subscription};
+
+/// The primary sends a heartbeat many times within this.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// While nothing is written, the checkpoint is stored this often, so that the primary can trim its journals.
+const IDLE_CHECKPOINT: Duration = Duration::from_secs(1);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// A standby that lacks the end of an earlier timeline waits this long for its primary before it copies the rows again.
+const FORMER_PRIMARY_WAIT: Duration = Duration::from_secs(5);
+
+/// Failures since the last progress.
+#[derive(Default)]
+struct Failures {
+    since: Option<Instant>,
+    /// Consecutive answers that the journals are trimmed. Each attempt begins with another node.
+    trimmed: usize,
+}
+
+impl Replication {
+    pub(super) async fn follow(self: Arc<Self>) {
+        let mut failures = Failures::default();
+        for turn in 0.. {
+            let is_following = |record: &Record| {
+                record.state.next_step() != Step::Lead && !record.state.history().is_empty()
+            };
+            let record =
+                self.until(|record| record.is_some_and(is_following)).await.expect("awaited");
+            if !self.is_coordinator() {
+                tokio::time::sleep(TICK).await;
+                continue;
+            }
+            let timeline = record.state.timeline();
+            let result = tokio::select! {
+                result = self.take_step(&record, turn, &mut failures) => result,
+                _ = self.until(|now| now.is_none_or(|now| now.state.timeline() != timeline)) => Ok(()),
+            };
+            let is_leading = self.record().is_some_and(|now| now.state.next_step() == Step::Lead);
+            let error = result.err().filter(|_| !is_leading);
+            self.set_error(error.clone());
+            if error.is_some() {
+                tokio::time::sleep(TICK).await;
+            } else {
+                failures = Failures::default();
+            }
+        }
+    }
+
+    async fn take_step(
+        self: &Arc<Self>,
+        record: &Record,
+        turn: usize,
+        failures: &mut Failures,
+    ) -> Result<()> {
+        let primary = record.state.timeline().primary;
+        let (from, until) = match record.state.next_step() {
+            Step::Lead => return Ok(()),
+            Step::Export { epoch, since } => return self.export(epoch, since).await,
+            Step::Seed => return self.seed(primary, turn).await,
+            Step::Stream { from, until } => (from, until),
+        };
+        let nodes = self.addresses(from.timeline.primary).len();
+        let Err(error) = self.apply_stream(from, until, turn, failures).await else {
+            return Ok(());
+        };
+        failures.trimmed = if error == Error::Trimmed { failures.trimmed + 1 } else { 0 };
+        let failing_for = failures.since.get_or_insert_with(Instant::now).elapsed();
+        if failures.trimmed >= nodes.max(1) || until.is_some() && failing_for >= FORMER_PRIMARY_WAIT
+        {
+            tracing::warn!(%error, "this standby cannot continue from its checkpoint");
+            return self.seed(primary, turn).await;
+        }
+        Err(error)
+    }
+
+    async fn apply_stream(
+        &self,
+        mut stored: Checkpoint,
+        until: Option<Timestamp>,
+        turn: usize,
+        failures: &mut Failures,
+    ) -> Result<()> {
+        // The node that applied the marker may have died before it took over.
+        self.take_over_if_marked().await?;
+        let source = stored.timeline.primary;
+        let subscription =
+            Subscription::Commits { header: self.header(source), from: stored.clone(), until };
+        let (config, addresses) = (&self.config.transport, self.addresses(source));
+        let mut stream = link::subscribe(config, &addresses, turn, &subscription, PATIENCE).await?;
+        let (mut stored_at, mut expired_at) = (Instant::now(), Instant::now());
+        loop {
+            let current = self.record().filter(|_| self.is_coordinator());
+            let Some(record) = current.filter(|record| record.state.checkpoint() == Some(&stored))
+            else {
+                return Ok(());
+            };
+            let first = stream.inbox.next().await?;
+            let mut pending = Pending::new(stored.clone());
+            pending.push(first)?;
+            while !pending.is_last
+                && !pending.changes.is_full()
+                && let Some(next) = stream.inbox.ready()
+            {
+                pending.push(next?)?;
+            }
+            let Pending { mut changes, commits, end, .. } = pending;
+            let is_due =
+                stored_at.elapsed() >= IDLE_CHECKPOINT || until.is_some() || pending.is_last;
+            if !changes.is_empty() || end.marker != stored.marker || is_due {
+                let (run, bytes) = (record.state.seeded().run, changes.size_bytes());
+                outcomes::record(run, &commits, &mut changes)?;
+                if expired_at.elapsed() >= EXPIRY_INTERVAL {
+                    outcomes::expire(
+                        &*self.store.source.storage,
+                        run,
+                        end.position.watermark,
+                        &mut changes,
+                    )?;
+                    expired_at = Instant::now();
+                }
+                if !self.commit_batch(&changes, &stored, &end).await? {
+                    return Ok(());
+                }
+                metrics::counter!("quorate_replication_applied_transactions_total")
+                    .increment(commits.len() as u64);
+                metrics::counter!("quorate_replication_applied_bytes_total")
+                    .increment(bytes as u64);
+                (stored, stored_at) = (end.clone(), Instant::now());
+                self.take_over_if_marked().await?;
+            }
+            self.note_progress(&end);
+            *failures = Failures::default();
+            if pending.is_last {
+                return Err(Error::unavailable(
+                    "the timeline has ended; waiting to hear of the next",
+                ));
+            }
+        }
+    }
+
+    /// Returns whether the checkpoint is now `to`. It is not if it has crossed a fork, or somebody else has moved it.
+    async fn commit_batch(
+        &self,
+        changes: &Changes,
+        from: &Checkpoint,
+        to: &Checkpoint,
+    ) -> Result<bool> {
+        if from == to {
+            return Ok(true);
+        }
+        let apply = |record: &Record, _: &_| {
+            Ok(record.state.apply(from, to).map(|state| record.with_state(state)))
+        };
+        Ok(self.update(changes, apply).await?.state.checkpoint() == Some(to))
+    }
+
+    async fn take_over_if_marked(&self) -> Result<()> {
+        let is_marked = |record: Arc<Record>| {
+            record
+                .state
+                .checkpoint()
+                .and_then(|at| at.marker)
+                .is_some_and(|attempt| attempt.target == self.cluster_id())
+        };
+        if self.record().is_some_and(is_marked) {
+            self.transition(|state, start| state.take_over(start)).await?;
+        }
+        Ok(())
+    }
+
+    fn note_progress(&self, at: &Checkpoint) {
+        let mut memory = self.memory.lock();
+        memory.advance(
+            Progress { timeline: at.timeline, complete: at.position.watermark },
+            self.uptime(),
+        );
+        (memory.error, memory.has_news) = (None, true);
+    }
+}
+
+/// Consecutive batches that become one commit.
+struct Pending {
+    changes: Changes,
+    commits: Vec<protocol::TransactionId>,
+    end: Checkpoint,
+    is_last: bool,
+}
+
+impl Pending {
+    fn new(end: Checkpoint) -> Pending {
+        Pending { changes: Changes::default(), commits: Vec::new(), end, is_last: false }
+    }
+
+    fn push(&mut self, message: Message) -> Result<()> {
+        match message {
+            Message::Batch(Batch { changes, commits, end }) => {
+                changes.into_iter().try_for_each(|(key, change)| self.changes.push(key, change))?;
+                self.commits.extend(commits);
+                self.end = end;
+            }
+            Message::End => self.is_last = true,
+            _ => return Err(wire::unexpected()),
+        }
+        Ok(())
+    }
+}

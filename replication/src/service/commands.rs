@@ -1,0 +1,418 @@
+//! Switchover, failover and the other operator commands. They check, commit a transition and wait for its effects.
+//!
+//! All progress is in the record, so a command that is interrupted completes or is given up without it, and can be repeated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::WallTime;
+use tokio::time::{Instant, sleep, timeout_at};
+use topology::ClusterRole;
+use uuid::Uuid;
+
+use super::{Replication, nanos};
+use crate::batch::Changes;
+use crate::command::{Command, LossWindow, Operation, Outcome, Report};
+use crate::error::{Error, Result};
+use crate::peers::Summary;
+use crate::state::Step;
+use crate::store::Record;
+use crate::wire::check_versions;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// For other clusters and nodes that may be down.
+const CONTACT_LIMIT: Duration = Duration::from_millis(1_500);
+/// Before a switchover stops writes, it waits up to [`CATCH_UP_LIMIT`] for the lag to fall below this.
+const SMALL_LAG_SECONDS: f64 = 1.0;
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
+/// A stream that has not advanced for this long counts as interrupted.
+const STALL: Duration = Duration::from_secs(2);
+/// Below this, heartbeats alone would pause commits.
+const MIN_RPO_LIMIT: Duration = Duration::from_secs(1);
+
+type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
+
+/// One run of a command.
+struct Run<'a> {
+    service: &'a Replication,
+    command: &'a Command,
+    progress: OnProgress<'a>,
+    deadline: Instant,
+}
+
+impl Replication {
+    /// The caller must not drop the future because its client has gone.
+    pub async fn execute(&self, command: &Command, progress: OnProgress<'_>) -> Report {
+        let run =
+            Run { service: self, command, progress, deadline: Instant::now() + command.timeout() };
+        let mut report = run.dispatch().await.unwrap_or_else(|error| match error {
+            Error::Unavailable(_) => run.report(Outcome::TimedOut, error),
+            _ => run.report(Outcome::Refused, error),
+        });
+        let status = self.status();
+        (report.epoch, report.primary) = (status.epoch, status.primary);
+        report.lag_seconds = report.lag_seconds.or(status.lag_seconds);
+        report
+    }
+}
+
+fn not_a_standby(role: ClusterRole) -> Error {
+    Error::refused(match role {
+        ClusterRole::Seeding => "this cluster is still copying the primary's rows",
+        ClusterRole::Fenced => {
+            "this cluster is a fenced former primary, and has not rejoined as a standby yet"
+        }
+        ClusterRole::Primary | ClusterRole::Switching => "this cluster is the primary",
+        ClusterRole::Standby => "this cluster is about to copy the primary's rows again",
+    })
+}
+
+impl Run<'_> {
+    fn report(&self, outcome: Outcome, message: impl ToString) -> Report {
+        Report::new(self.command.operation, outcome, message.to_string())
+    }
+
+    fn already_primary(&self) -> Report {
+        self.report(Outcome::Unchanged, "this cluster is already the primary")
+    }
+
+    /// Repeats `attempt` while it fails with [`Error::Unavailable`], until the deadline.
+    async fn retry<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> Result<T> {
+        let mut last = "timed out waiting for a quorum or another cluster".to_owned();
+        loop {
+            match timeout_at(self.deadline, attempt()).await {
+                Ok(Err(Error::Unavailable(reason))) if reason != last => {
+                    (self.progress)(format!("waiting: {reason}"));
+                    last = reason;
+                }
+                Ok(Err(Error::Unavailable(_))) => {}
+                Ok(result) => return result,
+                Err(_) => break,
+            }
+            if timeout_at(self.deadline, sleep(POLL_INTERVAL)).await.is_err() {
+                break;
+            }
+        }
+        Err(Error::Unavailable(last))
+    }
+
+    async fn dispatch(&self) -> Result<Report> {
+        let service = self.service;
+        if !service.serves_sql() {
+            return Err(Error::refused(
+                "this node serves no SQL; use the --data-dir of one that does",
+            ));
+        }
+        self.retry(|| async {
+            service.check_active()?;
+            service.store.present().await?;
+            service.refresh()
+        })
+        .await?;
+        match self.command.operation {
+            Operation::Switchover => self.switchover().await,
+            Operation::Failover => self.failover().await,
+            Operation::RemoveStandby => self.remove_standby().await,
+            Operation::Rejoin => self.rejoin().await,
+            Operation::SetRpoLimit => self.set_rpo_limit().await,
+        }
+    }
+
+    /// The record of a cluster that is not the primary. One that believes it is asks the others first.
+    async fn unless_primary(&self) -> Option<Arc<Record>> {
+        if self.service.record()?.state.next_step() == Step::Lead {
+            self.service.contact_all(CONTACT_LIMIT).await;
+        }
+        self.service.record().filter(|record| !record.state.is_writable())
+    }
+
+    /// The primary and the lag, if a switchover can begin now; `None` if this cluster is the primary.
+    async fn check_switchover(&self, catch_up_until: Instant) -> Result<Option<(Uuid, f64)>> {
+        let service = self.service;
+        let Some(record) = self.unless_primary().await else { return Ok(None) };
+        let (timeline, role) = (record.state.timeline(), record.state.role());
+        match role {
+            ClusterRole::Standby => {}
+            ClusterRole::Switching => {
+                return Err(Error::unavailable("an earlier switchover has not ended"));
+            }
+            ClusterRole::Primary | ClusterRole::Seeding | ClusterRole::Fenced => {
+                return Err(not_a_standby(role));
+            }
+        }
+        let primary =
+            service.contact(timeline.primary, false).await.map_err(|error| match error {
+                Error::Unavailable(reason) => {
+                    Error::Unavailable(format!("the primary is unreachable: {reason}"))
+                }
+                other => other,
+            })?;
+        check_versions(primary.active_version, protocol::ClusterVersion::LATEST)?;
+        check_versions(service.active_version(), primary.supported_version)?;
+        let is_resumed = record.state.request_deadline().is_some();
+        if primary.announcement.timeline != timeline
+            || primary.announcement.role != ClusterRole::Primary && !is_resumed
+        {
+            return Err(Error::unavailable("another switchover or failover is in progress"));
+        }
+        let (error, progress) = {
+            let memory = service.memory.lock();
+            (memory.error.clone(), memory.progress)
+        };
+        if let Some(error @ (Error::Diverged | Error::Refused(_))) = error {
+            return Err(error);
+        }
+        if !progress.is_some_and(|(progress, at)| {
+            progress.timeline == timeline && service.uptime() < at + STALL
+        }) {
+            return Err(Error::unavailable("this standby is not receiving the primary's commits"));
+        }
+        let lag = service.summary(&record, timeline).lag_seconds.unwrap_or_default();
+        if let Some(max) = self.command.max_lag_ms.filter(|max| lag * 1e3 > *max as f64) {
+            return Err(Error::Refused(format!(
+                "the lag of {lag:.3} s exceeds --max-lag ({max} ms)"
+            )));
+        }
+        if lag > SMALL_LAG_SECONDS && Instant::now() < catch_up_until {
+            return Err(Error::unavailable("this standby is catching up"));
+        }
+        Ok(Some((timeline.primary, lag)))
+    }
+
+    async fn switchover(&self) -> Result<Report> {
+        let service = self.service;
+        let catch_up_until = Instant::now() + CATCH_UP_LIMIT.min(self.command.timeout() / 4);
+        let checked = self.retry(|| self.check_switchover(catch_up_until)).await;
+        let Some((primary, lag)) = checked? else { return Ok(self.already_primary()) };
+        let finish = |report| Report {
+            lag_seconds: Some(lag),
+            previous_primary: Some(primary.to_string()),
+            ..report
+        };
+        if self.command.dry_run {
+            let message =
+                format!("this cluster can take over from {primary}; its lag is {lag:.3} s");
+            return Ok(finish(self.report(Outcome::DryRun, message)));
+        }
+        (self.progress)(format!("asking cluster {primary} to stop writes; the lag is {lag:.3} s"));
+        let deadline = service
+            .now()
+            .plus_nanos(nanos(self.deadline.saturating_duration_since(Instant::now())));
+        service.transition(|state, _| state.request(deadline)).await?;
+        let requested_at = Instant::now();
+        let ended = service
+            .until(|record| record.is_none_or(|record| record.state.request_deadline().is_none()));
+        tokio::select! {
+            _ = timeout_at(self.deadline, ended) => {}
+            () = self.press(primary) => {}
+        }
+        let record = match service.record().filter(|record| record.state.is_writable()) {
+            Some(record) => Record::clone(&record),
+            None => service.transition(|state, _| state.expire(deadline)).await?,
+        };
+        if !record.state.is_writable() {
+            return Ok(self.report(Outcome::TimedOut, self.release(primary, &record).await));
+        }
+        service.until_colleagues_agree(CONTACT_LIMIT).await;
+        let gap = requested_at.elapsed().as_secs_f64();
+        let epoch = record.state.timeline().epoch;
+        (self.progress)(format!("applied the marker and took epoch {epoch}; reversing the stream"));
+        service.contact_all(CONTACT_LIMIT).await;
+        let message = format!(
+            "this cluster is the primary in epoch {epoch}; writes stopped for at most {gap:.3} s"
+        );
+        Ok(finish(Report { write_gap_seconds: Some(gap), ..self.report(Outcome::Done, message) }))
+    }
+
+    /// Announces the request sooner than the coordinator would. Never returns.
+    async fn press(&self, primary: Uuid) {
+        let is_switching = |summary: Summary| summary.announcement.role == ClusterRole::Switching;
+        while !self.service.contact(primary, false).await.is_ok_and(is_switching) {
+            sleep(POLL_INTERVAL).await;
+        }
+        (self.progress)("the primary has stopped writes; applying its last commits".to_owned());
+        std::future::pending().await
+    }
+
+    /// Tells the primary that the attempt is given up, and says where that leaves things.
+    async fn release(&self, primary: Uuid, record: &Record) -> &'static str {
+        if record.state.request_deadline().is_some() {
+            return "timed out; another switchover command for this cluster is still running";
+        }
+        match tokio::time::timeout(CONTACT_LIMIT, self.service.contact(primary, false)).await {
+            Ok(Ok(summary)) if summary.announcement.role == ClusterRole::Primary => {
+                "the switchover was cancelled, and the primary accepts writes"
+            }
+            _ => {
+                "the switchover was cancelled; if the primary has stopped writes, it resumes when it hears of that"
+            }
+        }
+    }
+
+    async fn failover(&self) -> Result<Report> {
+        let service = self.service;
+        if !service.is_global() {
+            return Ok(self.already_primary());
+        }
+        (self.progress)("asking the other clusters for their epochs".to_owned());
+        let replies = service.contact_all(CONTACT_LIMIT).await;
+        let Some(before) = service.record().filter(|record| !record.state.is_writable()) else {
+            return Ok(self.already_primary());
+        };
+        let planned = before
+            .state
+            .fail_over(&Default::default())
+            .ok_or_else(|| not_a_standby(before.state.role()))?;
+        let is_removed = replies.iter().any(|(_, reply)| matches!(reply, Err(Error::Removed)));
+        let notes = failover_notes(&before, &replies, is_removed);
+        let mut complete = service.complete(&before.state);
+        let (mut outcome, mut epoch) = (Outcome::DryRun, planned.timeline().epoch);
+        if !self.command.dry_run {
+            let detached = crate::directory::Directory::new(Uuid::new_v4());
+            let promote = |record: &Record, start: &_| {
+                let record = if is_removed {
+                    record.with_directory(detached.clone())
+                } else {
+                    record.clone()
+                };
+                Ok(record.state.fail_over(start).map(|state| record.with_state(state)))
+            };
+            let after = self.retry(|| service.update(Changes::NONE, promote)).await?;
+            let timeline = after.state.history().last().filter(|_| after.state.is_writable());
+            let timeline = timeline.ok_or_else(|| not_a_standby(after.state.role()))?;
+            complete = complete.max(timeline.fork.as_ref().map(|fork| fork.position.watermark));
+            (outcome, epoch) = (Outcome::Done, timeline.id.epoch);
+            (self.progress)(format!("took epoch {epoch}; fencing the old primary"));
+            tokio::join!(
+                service.until_colleagues_agree(CONTACT_LIMIT),
+                service.contact_all(CONTACT_LIMIT / 3)
+            );
+        }
+        let complete = complete.unwrap_or(service.now());
+        let ahead = nanos(service.store.clock.ahead_of_wall());
+        let window = LossWindow {
+            after: WallTime::from_nanos(complete.minus_nanos(ahead).0),
+            seconds: Duration::from_nanos(service.now().nanos_since(complete)).as_secs_f64(),
+        };
+        let verb = if self.command.dry_run { "would be" } else { "is" };
+        let message = format!(
+            "this cluster {verb} the primary in epoch {epoch}, without what the old primary committed after {} \
+             (a loss window of {:.3} s){notes}",
+            window.after, window.seconds
+        );
+        let previous_primary = Some(before.state.timeline().primary.to_string());
+        let lag_seconds = Some(window.seconds);
+        Ok(Report {
+            previous_primary,
+            lag_seconds,
+            loss_window: Some(window),
+            ..self.report(outcome, message)
+        })
+    }
+
+    /// Changes the directory of a primary, unless this is a dry run or `change` returns `None`.
+    async fn change_directory(
+        &self,
+        change: impl Fn(&Record) -> Result<Option<crate::directory::Directory>> + Sync,
+    ) -> Result<Outcome> {
+        let decide = |record: &Record, _: &_| match record.state.is_writable() {
+            true => Ok(change(record)?.map(|directory| record.with_directory(directory))),
+            false => Err(Error::refused(
+                "this cluster is not the primary; use the --data-dir of one of its nodes",
+            )),
+        };
+        let lone = || Arc::new(self.service.lone_record(Default::default()));
+        if decide(&self.service.record().unwrap_or_else(lone), &Default::default())?.is_none() {
+            return Ok(Outcome::Unchanged);
+        }
+        if self.command.dry_run {
+            return Ok(Outcome::DryRun);
+        }
+        self.retry(|| self.service.become_global()).await?;
+        self.retry(|| self.service.update(Changes::NONE, decide)).await.map(|_| Outcome::Done)
+    }
+
+    async fn remove_standby(&self) -> Result<Report> {
+        let cluster = self
+            .command
+            .cluster
+            .ok_or_else(|| Error::refused("the standby's cluster id is missing"))?;
+        let remove = |record: &Record| match record.others().any(|other| other == cluster) {
+            true => Ok(Some(record.directory.without(cluster, record.state.timeline()))),
+            false if record.directory.is_removed(cluster) => Ok(None),
+            false => {
+                Err(Error::Refused(format!("cluster {cluster} is not a standby of this primary")))
+            }
+        };
+        let outcome = self.change_directory(remove).await?;
+        let verb = if outcome == Outcome::DryRun { "would be" } else { "is" };
+        Ok(self.report(outcome, format!("standby {cluster} {verb} removed")))
+    }
+
+    async fn set_rpo_limit(&self) -> Result<Report> {
+        let limit = self.command.rpo_limit_ms.map(Duration::from_millis);
+        if limit.is_some_and(|limit| limit < MIN_RPO_LIMIT) {
+            return Err(Error::refused("the RPO limit must be at least 1s"));
+        }
+        let set = |Record { state, directory }: &Record| {
+            Ok((directory.rpo_limit() != limit)
+                .then(|| directory.with_rpo_limit(limit, state.timeline())))
+        };
+        let outcome = self.change_directory(set).await?;
+        let shown = limit.map_or("off".to_owned(), |limit| format!("{} s", limit.as_secs_f64()));
+        Ok(self.report(outcome, format!("RPO limit: {shown}")))
+    }
+
+    async fn rejoin(&self) -> Result<Report> {
+        let service = self.service;
+        let record =
+            self.unless_primary().await.ok_or_else(|| not_a_standby(ClusterRole::Primary))?;
+        match record.state.role() {
+            ClusterRole::Seeding => {
+                return Ok(self.report(Outcome::Unchanged, not_a_standby(ClusterRole::Seeding)));
+            }
+            role @ (ClusterRole::Primary | ClusterRole::Switching) => {
+                return Err(not_a_standby(role));
+            }
+            ClusterRole::Standby | ClusterRole::Fenced => {}
+        }
+        // Without a primary to copy from, discarding would only rule out a failover.
+        let primary = record.state.timeline().primary;
+        self.retry(|| service.contact(primary, false)).await?;
+        if self.command.dry_run {
+            return Ok(self.report(
+                Outcome::DryRun,
+                format!("this cluster would copy the rows of {primary} again"),
+            ));
+        }
+        self.retry(|| service.transition(|state, _| state.discard())).await?;
+        Ok(self.report(
+            Outcome::Done,
+            format!("this cluster now copies the rows of {primary} again; see quorate status"),
+        ))
+    }
+}
+
+/// What an operator should know about the choice of this cluster.
+fn failover_notes(
+    record: &Record,
+    replies: &[(Uuid, Result<Summary>)],
+    is_removed: bool,
+) -> String {
+    if is_removed {
+        return "; it was removed from its global database, so it starts a new one".to_owned();
+    }
+    let note = |(cluster, reply): &(Uuid, Result<Summary>)| {
+        let peer = &reply.as_ref().ok()?.announcement;
+        if peer.role == ClusterRole::Primary {
+            return Some(
+                "; the old primary was reachable, so a switchover loses nothing".to_owned(),
+            );
+        }
+        let (theirs, own) = peer.checkpoint.as_ref().zip(record.state.checkpoint())?;
+        let is_ahead = theirs.timeline > own.timeline
+            || theirs.timeline == own.timeline && theirs.is_ahead_of(own);
+        is_ahead.then(|| format!("; standby {cluster} has more of the commits"))
+    };
+    replies.iter().filter_map(note).collect()
+}

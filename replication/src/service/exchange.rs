@@ -1,0 +1,319 @@
+//! The exchange of announcements between clusters, which drives every change of role.
+//!
+//! A standby contacts its primary, which passes on what it has heard of the others. Any cluster that has been silent for a while
+//! is contacted directly; that is how a replaced primary learns of it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use protocol::ClusterVersion;
+use transport::{Caller, Service, Stream};
+use uuid::Uuid;
+
+use super::link::Link;
+use super::{Replication, TICK};
+use crate::batch::Changes;
+use crate::directory::{Directory, Revision};
+use crate::error::{Error, Result};
+use crate::peers::Summary;
+use crate::state::State;
+use crate::store::Record;
+use crate::timeline::TimelineId;
+use crate::wire::{self, Description, Exchanged, Header, Request};
+
+/// A cluster is contacted directly after this silence.
+const SILENCE: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// One exchange in so many asks for the other clusters too.
+const RELAY_EVERY: u32 = 3;
+
+pub(super) struct PeerService(pub Arc<Replication>);
+
+impl Service for PeerService {
+    fn request(
+        &self,
+        _: Caller,
+        body: Bytes,
+    ) -> BoxFuture<'static, std::result::Result<Bytes, String>> {
+        let service = self.0.clone();
+        // A transition must not be dropped with a request that times out.
+        let answer = tokio::spawn(async move {
+            match service.check_active().and_then(|()| wire::from_json(&body)) {
+                Err(error) => wire::to_json(&Err::<(), Error>(error)),
+                Ok(Request::Describe) => wire::to_json(&service.description().await),
+                Ok(Request::Exchange { header, summary, revision, wants_others }) => {
+                    wire::to_json(&service.answer(&header, *summary, revision, wants_others).await)
+                }
+            }
+        });
+        Box::pin(async { answer.await.map_err(|error| error.to_string()) })
+    }
+
+    fn stream(&self, _: Caller, body: Bytes, stream: Stream) -> BoxFuture<'static, ()> {
+        Box::pin(self.0.clone().serve_stream(body, stream))
+    }
+}
+
+/// What a summary changes in a record.
+fn receive(record: &Record, peer: &Summary) -> Result<Option<Record>> {
+    if record.directory.is_removed(peer.announcement.cluster) {
+        return Err(Error::Removed);
+    }
+    // A cluster is admitted before it can stop writes, but a later timeline is followed whoever announces it.
+    if record.state.is_writable()
+        && peer.announcement.timeline <= record.state.timeline()
+        && let Some(directory) = record.directory.observe(peer, record.state.timeline())?
+    {
+        let admitted = record.with_directory(directory);
+        let state = admitted.state.receive(&peer.announcement);
+        return Ok(Some(state.map_or(admitted.clone(), |state| admitted.with_state(state))));
+    }
+    Ok(record.state.receive(&peer.announcement).map(|state| record.with_state(state)))
+}
+
+impl Replication {
+    pub(super) fn check_active(&self) -> Result<()> {
+        let node = self.config.identity.node_id;
+        if !self.serves_sql() {
+            return Err(Error::Unavailable(format!(
+                "node {node} serves no SQL; use the address of one that does"
+            )));
+        }
+        if self.is_ready.get().is_none() || self.config.member.quorum().is_lost() {
+            return Err(Error::Unavailable(format!("node {node} is starting or has no quorum")));
+        }
+        // A new cluster has no catalog before its first node serves.
+        if !self.is_global() && !self.is_ready.get().is_some_and(|is_ready| is_ready()) {
+            return Err(Error::Unavailable(format!("node {node} is not ready")));
+        }
+        Ok(())
+    }
+
+    pub(super) fn global_id(&self) -> Uuid {
+        let first = self.config.identity.standby_of.unwrap_or(self.cluster_id());
+        self.record().map_or(first, |record| record.directory.global_id)
+    }
+
+    pub(super) fn header(&self, to: Uuid) -> Header {
+        Header {
+            global_id: self.global_id(),
+            from: self.cluster_id(),
+            to: Some(to).filter(|to| !to.is_nil()),
+            supported_version: ClusterVersion::LATEST,
+        }
+    }
+
+    pub(super) fn check_header(&self, header: &Header) -> Result<()> {
+        let (own, global_id) = (self.cluster_id(), self.global_id());
+        if header.global_id != global_id {
+            return Err(Error::Refused(format!(
+                "wrong cluster: cluster {own} belongs to global database {global_id}, not {}",
+                header.global_id
+            )));
+        }
+        if header.from == own || header.to.is_some_and(|to| to != own) {
+            return Err(Error::Unavailable(format!("the address belongs to cluster {own}")));
+        }
+        match self.record().is_some_and(|record| record.directory.is_removed(header.from)) {
+            true => Err(Error::Removed),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn active_version(&self) -> ClusterVersion {
+        self.config.member.membership().version().get()
+    }
+
+    async fn description(&self) -> Result<Description> {
+        self.store.present().await?;
+        self.refresh()?;
+        let others =
+            self.record().map(|record| Vec::from_iter(record.others())).unwrap_or_default();
+        Ok(Description {
+            global_id: self.global_id(),
+            version: self.active_version(),
+            home_regions: self.config.identity.home_regions.clone(),
+            clusters: [vec![self.cluster_id()], others].concat(),
+        })
+    }
+
+    /// The record of a cluster without standbys, as it would be stored with the first.
+    pub(super) fn lone_record(&self, start: archive::stream::StreamPosition) -> Record {
+        let cluster = self.cluster_id();
+        let state = match self.config.identity.standby_of {
+            Some(_) => State::new_standby(cluster),
+            None => State::first_primary(cluster, start),
+        };
+        Record { state, directory: Directory::new(self.global_id()) }
+    }
+
+    /// Stores the record of a cluster that has none.
+    pub(super) async fn become_global(&self) -> Result<()> {
+        if !self.is_global() {
+            wire::check_versions(self.active_version(), ClusterVersion::LATEST)?;
+            let create = |record: Option<&Record>, start: &archive::stream::StreamPosition| {
+                Ok(record.is_none().then(|| self.lone_record(start.clone())))
+            };
+            self.store.update(Changes::NONE, create).await?;
+            self.refresh()?;
+        }
+        Ok(())
+    }
+
+    async fn answer(
+        &self,
+        header: &Header,
+        peer: Summary,
+        revision: Revision,
+        wants_others: bool,
+    ) -> Result<Exchanged> {
+        if !self.is_global() {
+            self.store.present().await?;
+            self.refresh()?;
+        }
+        self.check_header(header)?;
+        self.become_global().await?;
+        let known = peer.announcement.timeline;
+        let record = self.hear(peer).await?;
+        let is_newer = record.directory.revision() > revision;
+        let others = wants_others.then(|| self.memory.lock().peers.relay(&record, self.uptime()));
+        Ok(Exchanged {
+            summary: self.summary(&record, known),
+            others: others.unwrap_or_default(),
+            directory: is_newer.then(|| record.directory.clone()),
+        })
+    }
+
+    /// Takes a summary that came directly from its cluster. Returns the record afterwards.
+    async fn hear(&self, peer: Summary) -> Result<Arc<Record>> {
+        let current = || self.record().ok_or_else(|| Error::unavailable("the node is starting"));
+        if receive(&*current()?, &peer)?.is_some() {
+            self.update(Changes::NONE, |record, _| receive(record, &peer)).await?;
+        }
+        let mut memory = self.memory.lock();
+        memory.peers.note(peer, self.uptime());
+        memory.has_news = true;
+        drop(memory);
+        current()
+    }
+
+    /// The node addresses of a cluster's SQL nodes; for the nil id, those of `--standby-of`.
+    pub(super) fn addresses(&self, cluster: Uuid) -> Vec<String> {
+        let Some(record) = self.record().filter(|_| !cluster.is_nil()) else {
+            return self.config.upstream.clone();
+        };
+        let memory = self.memory.lock();
+        let nodes =
+            memory.peers.nodes(&record, cluster).iter().filter(|node| node.sql_addr.is_some());
+        nodes.map(|node| node.node_addr.clone()).collect()
+    }
+
+    fn link(&self, cluster: Uuid) -> Arc<Link> {
+        self.links.lock().entry(cluster).or_default().clone()
+    }
+
+    /// Exchanges summaries with a cluster, and returns its own.
+    pub(super) async fn contact(&self, cluster: Uuid, wants_others: bool) -> Result<Summary> {
+        let record = self.record().ok_or_else(|| Error::unavailable("the node is starting"))?;
+        let known = self.memory.lock().peers.timeline(cluster);
+        let request = Request::Exchange {
+            header: self.header(cluster),
+            summary: Box::new(self.summary(&record, known)),
+            revision: record.directory.revision(),
+            wants_others,
+        };
+        let (link, addresses) = (self.link(cluster), self.addresses(cluster));
+        let Exchanged { summary, others, directory } =
+            link.call(&self.config.transport, &addresses, &request).await?;
+        self.memory.lock().peers.note_relayed(others, self.uptime());
+        // A cluster that this one has removed must not be taken for the reverse.
+        let record = self.hear(summary.clone()).await.map_err(Error::unavailable)?;
+        let replace = |record: &Record, directory: &Directory| {
+            let is_outdated =
+                record.directory.is_outdated_by(directory.revision(), record.state.timeline());
+            is_outdated.then(|| record.with_directory(directory.clone()))
+        };
+        if let Some(directory) = directory.filter(|directory| replace(&record, directory).is_some())
+        {
+            self.update(Changes::NONE, |record, _| Ok(replace(record, &directory))).await?;
+        }
+        Ok(summary)
+    }
+
+    /// Contacts all other clusters at once, each for at most `limit`.
+    pub(super) async fn contact_all(&self, limit: Duration) -> Vec<(Uuid, Result<Summary>)> {
+        let others =
+            self.record().map(|record| Vec::from_iter(record.others())).unwrap_or_default();
+        let contact = |cluster| async move {
+            let reply = tokio::time::timeout(limit, self.contact(cluster, false)).await;
+            (
+                cluster,
+                reply.unwrap_or_else(|_| Err(Error::unavailable("it did not answer in time"))),
+            )
+        };
+        join_all(others.into_iter().map(contact)).await
+    }
+
+    fn due_contacts(&self, record: &Record) -> Vec<Uuid> {
+        let (state, now, memory) = (&record.state, self.uptime(), self.memory.lock());
+        let primary = state.timeline().primary;
+        let is_due = |cluster: &Uuid| {
+            *cluster == primary
+                || memory.peers.age(*cluster, now) > SILENCE
+                || memory.peers.timeline(*cluster) != state.timeline()
+                || state.marker().is_some_and(|attempt| attempt.target == *cluster)
+        };
+        let is_lost = primary != state.cluster() && memory.peers.age(primary, now) > SILENCE;
+        let upstream = (is_lost && !self.config.upstream.is_empty()).then(Uuid::nil);
+        record.others().filter(is_due).chain(upstream).collect()
+    }
+
+    /// The coordinator's periodic work.
+    pub(super) async fn coordinate(self: Arc<Self>) {
+        for round in (0..RELAY_EVERY).cycle() {
+            if let Some(record) = self.record().filter(|_| self.is_coordinator()) {
+                for cluster in self.due_contacts(&record) {
+                    tokio::spawn(self.clone().contact_periodically(cluster, round == 0));
+                }
+                if let Err(error) = self.maintain(&record).await {
+                    tracing::warn!(%error, "could not update the replication state");
+                }
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    async fn contact_periodically(self: Arc<Self>, cluster: Uuid, wants_others: bool) {
+        let link = self.link(cluster);
+        let Ok(_turn) = link.periodic.try_lock() else { return };
+        if let Err(error) = self.contact(cluster, wants_others).await {
+            // Once the primary is known, the applier reports why it cannot be followed.
+            if self.record().is_some_and(|record| record.state.timeline() == TimelineId::default())
+            {
+                self.set_error(Some(error));
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Gives up a switchover whose command has gone away, and keeps a primary's own addresses in the directory.
+    async fn maintain(&self, record: &Record) -> Result<()> {
+        if record.state.expire(self.now()).is_some() {
+            self.transition(|state, _| state.expire(self.now())).await?;
+        }
+        let observe = |record: &Record| {
+            let timeline = record.state.timeline();
+            if !record.state.is_writable() {
+                return Ok(None);
+            }
+            let directory = record.directory.observe(&self.summary(record, timeline), timeline)?;
+            Ok(directory.map(|directory| record.with_directory(directory)))
+        };
+        if observe(record)?.is_some() {
+            self.update(Changes::NONE, |record, _| observe(record)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,228 @@
+//! Reports between the nodes of one cluster: who coordinates, who is ready, and what each has heard of other clusters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use membership::{NodeState, Role};
+use protocol::Timestamp;
+use protocol::storage::ReadStorage;
+use serde::{Deserialize, Serialize};
+use topology::{ClusterRole, Node};
+use transport::{Caller, Class, Route, Service, Transport};
+
+use super::{Progress, Replication};
+use crate::error::Error;
+use crate::peers::Relayed;
+use crate::store::Record;
+use crate::timeline::TimelineId;
+use crate::wire;
+
+pub const REPORT_SERVICE: u16 = 23;
+/// A node without news reports this often.
+const IDLE_INTERVAL: Duration = Duration::from_millis(900);
+/// After this silence another node coordinates.
+const SILENCE: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What a node says of itself.
+#[derive(Clone, Serialize, Deserialize)]
+struct Presence {
+    is_ready: bool,
+    can_coordinate: bool,
+    reader_addr: Option<String>,
+    /// Its copy of the record.
+    seen: Option<(TimelineId, ClusterRole)>,
+}
+
+/// Sent as JSON, so that it can grow. Binaries without the service ignore it.
+#[derive(Serialize, Deserialize)]
+struct Report {
+    presence: Presence,
+    changed_at: Timestamp,
+    peers: Vec<Relayed>,
+    /// Only from the coordinator.
+    applier: Option<(Option<Progress>, Option<Error>)>,
+    /// Only to a witness, which stores none.
+    record: Option<Record>,
+}
+
+#[derive(Default)]
+pub(super) struct Colleagues {
+    heard: BTreeMap<u32, (Presence, Duration)>,
+    reported_at: Duration,
+}
+
+impl Colleagues {
+    fn recent(&self, node: u32, now: Duration) -> Option<&Presence> {
+        self.heard.get(&node).filter(|(_, at)| now < *at + SILENCE).map(|(presence, _)| presence)
+    }
+}
+
+pub(super) struct ReportService(pub Arc<Replication>);
+
+impl Service for ReportService {
+    fn notice(&self, caller: Caller, body: Bytes) {
+        match (u32::try_from(caller.node), wire::from_json(&body)) {
+            (Ok(node), Ok(report)) => self.0.receive_report(node, report),
+            _ => tracing::warn!(node = caller.node, "could not decode a replication report"),
+        }
+    }
+}
+
+impl Replication {
+    fn presence(&self) -> Presence {
+        let member = &self.config.member;
+        Presence {
+            is_ready: self.is_ready.get().is_some_and(|is_ready| is_ready()),
+            can_coordinate: self.serves_sql()
+                && self.is_ready.get().is_some()
+                && !member.quorum().is_lost(),
+            reader_addr: self.config.reader_addr.clone(),
+            seen: self.record().map(|record| (record.state.timeline(), record.state.role())),
+        }
+    }
+
+    /// The coordinator is the node with the lowest id that can be one.
+    pub(super) fn is_coordinator(&self) -> bool {
+        if !self.presence().can_coordinate {
+            return false;
+        }
+        let (membership, now) = (self.config.member.membership(), self.uptime());
+        let memory = self.memory.lock();
+        !memory.colleagues.heard.range(..membership.node_id()).any(|(node, _)| {
+            memory.colleagues.recent(*node, now).is_some_and(|presence| presence.can_coordinate)
+                && membership.is_reachable(*node)
+        })
+    }
+
+    pub(super) fn report_if_due(&self) {
+        let memory = self.memory.lock();
+        let is_due =
+            memory.has_news || self.uptime() >= memory.colleagues.reported_at + IDLE_INTERVAL;
+        drop(memory);
+        if is_due {
+            self.report();
+        }
+    }
+
+    pub(super) fn report(&self) {
+        let (member, now, record) = (&self.config.member, self.uptime(), self.record());
+        let nodes = member.membership().peers();
+        if nodes.is_empty() {
+            return;
+        }
+        let (presence, is_coordinator) = (self.presence(), self.is_coordinator());
+        let mut memory = self.memory.lock();
+        memory.colleagues.reported_at = now;
+        let has_news = std::mem::take(&mut memory.has_news);
+        let peers =
+            record.as_ref().filter(|_| has_news).map(|record| memory.peers.relay(record, now));
+        let progress = memory.progress.map(|(progress, _)| progress);
+        let mut report = Report {
+            presence,
+            changed_at: memory.changed_at,
+            peers: peers.unwrap_or_default(),
+            applier: is_coordinator.then(|| (progress, memory.error.clone())),
+            record: None,
+        };
+        drop(memory);
+        let body = wire::to_json(&report);
+        report.record = record.filter(|_| is_coordinator).as_deref().cloned();
+        for node in nodes {
+            let known = u32::try_from(node).ok().and_then(|node| member.membership().get(node));
+            let is_witness = known.is_some_and(|known| known.role == Role::Witness);
+            let body = if is_witness { wire::to_json(&report) } else { body.clone() };
+            // The next report replaces a lost one.
+            let _ = member
+                .network()
+                .notify(Route { node, class: Class::Control, service: REPORT_SERVICE }, body);
+        }
+    }
+
+    fn receive_report(self: &Arc<Self>, node: u32, report: Report) {
+        let now = self.uptime();
+        let mut memory = self.memory.lock();
+        let is_different = report.presence.seen
+            != self.record().map(|own| (own.state.timeline(), own.state.role()));
+        memory.colleagues.heard.insert(node, (report.presence, now));
+        memory.peers.note_relayed(report.peers, now);
+        if let Some((progress, error)) = report.applier {
+            memory.error = error;
+            progress.into_iter().for_each(|progress| memory.advance(progress, now));
+        }
+        let may_be_behind = report.changed_at > self.store.source.storage.watermark()
+            || is_different && report.changed_at > memory.changed_at;
+        drop(memory);
+        if self.config.identity.role == Role::Witness {
+            if let Some(record) = report.record {
+                self.publish(record);
+            }
+        } else if may_be_behind {
+            // Without readers the watermark stands still.
+            let service = self.clone();
+            tokio::spawn(async move {
+                service.store.reach(report.changed_at).await.and_then(|()| service.refresh())
+            });
+        }
+    }
+
+    /// Waits until the other nodes that are up have seen this node's timeline and role, or `limit` has passed.
+    pub(super) async fn until_colleagues_agree(&self, limit: Duration) {
+        let agree = || {
+            let (own, now, memory) = (self.presence().seen, self.uptime(), self.memory.lock());
+            memory.colleagues.heard.keys().all(|node| {
+                memory
+                    .colleagues
+                    .recent(*node, now)
+                    .is_none_or(|other| !other.can_coordinate || other.seen == own)
+                    || !self.config.member.membership().is_reachable(*node)
+            })
+        };
+        let wait = async {
+            while !agree() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(limit, wait).await;
+    }
+
+    pub(super) fn own_nodes(&self) -> Vec<Node> {
+        let (membership, own, now) =
+            (self.config.member.membership(), self.presence(), self.uptime());
+        let memory = self.memory.lock();
+        let describe = |record: membership::NodeRecord| {
+            let is_own = record.node == membership.node_id();
+            let heard = memory.colleagues.heard.get(&record.node);
+            let presence = if is_own { Some(&own) } else { heard.map(|(presence, _)| presence) };
+            // A binary from before standbys never reports.
+            let is_up = record.state == NodeState::Member
+                && membership.is_reachable(record.node)
+                && heard.is_none_or(|(_, at)| now < *at + SILENCE);
+            Node {
+                id: record.node,
+                region: record.locality.region,
+                zone: record.locality.zone,
+                sql_addr: Some(record.sql_addr).filter(|address| !address.is_empty()),
+                reader_addr: presence.and_then(|presence| presence.reader_addr.clone()),
+                http_addr: record.http_addr,
+                node_addr: record.node_addr,
+                ready: (is_own || is_up) && presence.is_none_or(|presence| presence.is_ready),
+                tags: record.tags,
+            }
+        };
+        membership.nodes().into_iter().map(describe).collect()
+    }
+}
+
+impl super::Memory {
+    pub(super) fn advance(&mut self, progress: Progress, now: Duration) {
+        let is_later = |(known, _): (Progress, Duration)| {
+            (progress.timeline, progress.complete) > (known.timeline, known.complete)
+        };
+        if self.progress.is_none_or(is_later) {
+            self.progress = Some((progress, now));
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! Makes a standby's rows equal to a snapshot of the primary, whatever they were. It serves a new standby, one that was left
+//! behind or has diverged, and a former primary.
+//!
+//! The standby sends a digest of each page of its rows, and the primary answers with the rows of the pages that differ. So an
+//! interrupted run costs little the next time. The changes are ordinary commits, and reach every node of the standby.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::{Archive, KeyRange, Target};
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::FIRST_TEMPORARY_TABLE;
+use protocol::paging::{PAGE_BYTES, Page};
+use protocol::storage::{Direction, ReadStorage, ScanRequest};
+use tokio::sync::mpsc;
+use transport::StreamSender;
+use uuid::Uuid;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::link::{self, Subscribed};
+use super::{Replication, blocking};
+use crate::batch::{Change, Changes, is_replicated};
+use crate::error::{Error, Result};
+use crate::store::{self, Record};
+use crate::timeline::Checkpoint;
+use crate::wire::{self, Inbox, Message, Range, Subscription};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How long the other nodes get to stop serving SQL before the first row changes.
+const NOTICE: Duration = Duration::from_secs(5);
+
+type Rows = Vec<(Bytes, Bytes)>;
+
+fn everything() -> Range {
+    Range { start: Bytes::new(), end: Bytes::copy_from_slice(&FIRST_TEMPORARY_TABLE.to_be_bytes()) }
+}
+
+fn size_bytes(rows: &Rows) -> usize {
+    rows.iter().map(|(key, value)| key.len() + value.len()).sum()
+}
+
+fn hash(rows: &Rows) -> u128 {
+    let mut hasher = Xxh3::new();
+    for part in rows.iter().flat_map(|(key, value)| [key, value]) {
+        hasher.update(&(part.len() as u64).to_le_bytes());
+        hasher.update(part);
+    }
+    hasher.digest128()
+}
+
+/// The replicated rows of a range at one timestamp, page by page.
+struct Pages {
+    storage: Arc<dyn ReadStorage>,
+    tau: Timestamp,
+    left: Option<Range>,
+}
+
+impl Pages {
+    /// The rows of the next part of the range: more than `min_bytes` of them, or all that are left.
+    async fn next(&mut self, min_bytes: usize) -> Result<Option<(Range, Rows)>> {
+        let Some(Range { start, end }) = self.left.take() else { return Ok(None) };
+        let (storage, mut rows, mut bytes) = (self.storage.clone(), Rows::new(), 0);
+        let mut request = ScanRequest {
+            start: start.clone(),
+            end: end.clone(),
+            tau: self.tau,
+            direction: Direction::Ascending,
+            filter: None,
+            // A scan with a limit does not fill the row cache.
+            limit: Some(u64::MAX),
+        };
+        let (rows, rest) = blocking(move || {
+            loop {
+                let page = Page::read(&*storage, request.clone(), usize::MAX)?.unpack()?;
+                let rest = page
+                    .rows
+                    .back()
+                    .filter(|_| page.more)
+                    .map(|last| [&last.key[..], &[0]].concat());
+                for row in page.rows.into_iter().filter(|row| is_replicated(&row.key)) {
+                    bytes += row.key.len() + row.value.len();
+                    rows.push((row.key, row.value));
+                }
+                match rest.map(Bytes::from) {
+                    Some(rest) if bytes <= min_bytes => request.start = rest,
+                    rest => return Ok((rows, rest)),
+                }
+            }
+        })
+        .await?;
+        self.left = rest.clone().map(|start| Range { start, end: end.clone() });
+        Ok(Some((Range { start, end: rest.unwrap_or(end) }, rows)))
+    }
+}
+
+impl Replication {
+    fn pages(&self, range: Range, tau: Timestamp) -> Pages {
+        Pages { storage: self.store.source.rows.clone(), tau, left: Some(range) }
+    }
+
+    /// The primary's side.
+    pub(super) async fn send_rows(
+        &self,
+        sender: &mut StreamSender,
+        inbox: &mut Inbox,
+    ) -> Result<()> {
+        // This commit's id lets the standby recognize this history later.
+        let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
+        let mut position = self.store.source.position();
+        position.last_commit = touched.commit;
+        let tau = position.watermark;
+        let _pin = self.store.source.rows.hold(tau);
+        let record = store::read(&*self.store.source.storage, tau)?
+            .filter(|record| record.state.is_writable());
+        let record =
+            record.ok_or_else(|| Error::unavailable("the cluster is not the primary now"))?;
+        wire::send(
+            sender,
+            &Message::Snapshot(Checkpoint::of_snapshot(record.state.timeline(), position)),
+        )
+        .await?;
+        loop {
+            let (range, mut min_bytes, theirs) = match inbox.next().await? {
+                Message::Digest { range, size_bytes, hash } => (range, size_bytes, hash),
+                Message::End => return Ok(()),
+                _ => return Err(wire::unexpected()),
+            };
+            let (mut pages, mut is_first) = (self.pages(range, tau), true);
+            while let Some((range, rows)) = pages.next(std::mem::take(&mut min_bytes)).await? {
+                let is_same =
+                    std::mem::take(&mut is_first) && pages.left.is_none() && hash(&rows) == theirs;
+                wire::send(
+                    sender,
+                    &if is_same { Message::Same } else { Message::Rows { range, rows } },
+                )
+                .await?;
+            }
+        }
+    }
+
+    /// The standby's side. Its rows stay as they are until the primary has answered.
+    pub(super) async fn seed(&self, primary: Uuid, turn: usize) -> Result<()> {
+        self.contact(primary, false).await?;
+        if self.config.seed_archive.is_some() && self.is_empty().await? {
+            let run = self.begin_seeding().await?;
+            if let Some(tip) = self.load_archive(run).await? {
+                return self.finish_seeding(run, &tip).await;
+            }
+        }
+        let subscription = Subscription::Rows { header: self.header(primary) };
+        let (config, addresses) = (&self.config.transport, self.addresses(primary));
+        let mut stream = link::subscribe(config, &addresses, turn, &subscription, PATIENCE).await?;
+        let Message::Snapshot(snapshot) = stream.inbox.next().await? else {
+            return Err(wire::unexpected());
+        };
+        let run = self.begin_seeding().await?;
+        let tau = self.store.source.storage.watermark();
+        let _pin = self.store.source.rows.hold(tau);
+        let Subscribed { sender, inbox, .. } = &mut stream;
+        tokio::try_join!(self.send_digests(sender, tau), self.apply_differences(inbox, run, tau))?;
+        self.finish_seeding(run, &snapshot).await
+    }
+
+    async fn is_empty(&self) -> Result<bool> {
+        let mut pages = self.pages(everything(), self.store.present().await?.watermark);
+        Ok(pages.next(0).await?.is_none_or(|(_, rows)| rows.is_empty()))
+    }
+
+    async fn begin_seeding(&self) -> Result<u64> {
+        let begin = |record: Option<&Record>, _: &_| {
+            Ok(record.and_then(|record| Some(record.with_state(record.state.begin_seeding()?))))
+        };
+        let updated = self.store.update(Changes::NONE, begin).await?;
+        self.refresh()?;
+        let record = updated.commit.and(updated.record).ok_or_else(superseded)?;
+        self.set_error(None);
+        self.until_colleagues_agree(NOTICE).await;
+        Ok(record.state.seeded().run)
+    }
+
+    async fn finish_seeding(&self, run: u64, snapshot: &Checkpoint) -> Result<()> {
+        self.transition(|state, own| state.finish_seeding(run, snapshot, own.watermark))
+            .await
+            .map(drop)
+    }
+
+    async fn write_seed(&self, run: u64, changes: &mut Changes) -> Result<()> {
+        let check = |record: &Record, _: &_| match record.state.is_seeding(run) {
+            true => Ok(Some(record.clone())),
+            false => Err(superseded()),
+        };
+        metrics::counter!("quorate_replication_seeded_bytes_total")
+            .increment(changes.size_bytes() as u64);
+        self.update(&std::mem::take(changes), check).await?;
+        if self.is_coordinator() { Ok(()) } else { Err(superseded()) }
+    }
+
+    async fn send_digests(&self, sender: &mut StreamSender, tau: Timestamp) -> Result<()> {
+        let mut pages = self.pages(everything(), tau);
+        while let Some((range, rows)) = pages.next(0).await? {
+            let digest =
+                Message::Digest { range, size_bytes: size_bytes(&rows), hash: hash(&rows) };
+            wire::send(sender, &digest).await?;
+        }
+        wire::send(sender, &Message::End).await
+    }
+
+    async fn apply_differences(&self, inbox: &mut Inbox, run: u64, tau: Timestamp) -> Result<()> {
+        let mut changes = Changes::default();
+        loop {
+            let (range, rows) = match inbox.next().await? {
+                Message::Rows { range, rows } => (range, rows),
+                Message::Same => continue,
+                Message::End => return self.write_seed(run, &mut changes).await,
+                _ => return Err(wire::unexpected()),
+            };
+            // The range lies within one of this cluster's pages.
+            let own = self.pages(range, tau).next(usize::MAX).await?;
+            let mut own: BTreeMap<Bytes, Bytes> =
+                own.into_iter().flat_map(|(_, rows)| rows).collect();
+            for (key, value) in rows {
+                if own.remove(&key).as_ref() != Some(&value) {
+                    changes.push(key, Change::Put(value))?;
+                }
+            }
+            own.into_keys().try_for_each(|key| changes.push(key, Change::Delete))?;
+            if changes.is_full() {
+                self.write_seed(run, &mut changes).await?;
+            }
+        }
+    }
+
+    /// Loads the archive's latest rows. Returns their checkpoint if the primary's stream continues from there.
+    async fn load_archive(&self, run: u64) -> Result<Option<Checkpoint>> {
+        let Some((location, key_file)) = self.config.seed_archive.clone() else { return Ok(None) };
+        let (sender, mut pages) = mpsc::channel::<Rows>(4);
+        let pin = format!("standby-{}", self.cluster_id());
+        let read = blocking(move || {
+            let archive = Archive::connect(&location, key_file.as_deref())?;
+            let manifest = archive.manifest();
+            let at = manifest.resolve(&Target::Latest)?;
+            archive::restore::with_pin(&archive, &pin, at, |image| read_image(image, &sender))?;
+            Ok((archive.cluster_id(), manifest.tip().filter(|tip| tip.watermark == at).cloned()))
+        });
+        let write = async move {
+            let mut changes = Changes::default();
+            while let Some(rows) = pages.recv().await {
+                rows.into_iter()
+                    .try_for_each(|(key, value)| changes.push(key, Change::Put(value)))?;
+                if changes.is_full() {
+                    self.write_seed(run, &mut changes).await?;
+                }
+            }
+            self.write_seed(run, &mut changes).await
+        };
+        let ((owner, tip), ()) = tokio::try_join!(read, write)?;
+        let record = self.record().ok_or_else(superseded)?;
+        let timeline =
+            record.state.history().last().filter(|timeline| timeline.id.primary == owner);
+        // The first timeline includes everything that its cluster wrote before it had standbys.
+        let continues =
+            |(timeline, tip): &(&crate::timeline::Timeline, archive::stream::StreamPosition)| {
+                timeline.fork.is_none() || tip.watermark >= timeline.start.watermark
+            };
+        Ok(timeline
+            .zip(tip)
+            .filter(continues)
+            .map(|(timeline, tip)| Checkpoint::of_snapshot(timeline.id, tip)))
+    }
+}
+
+fn superseded() -> Error {
+    Error::unavailable("seeding was taken over or is no longer needed")
+}
+
+fn read_image(image: &archive::Image, sender: &mpsc::Sender<Rows>) -> archive::Result<()> {
+    let mut rows = image.rows(&KeyRange { start: Vec::new(), end: None }, Direction::Ascending)?;
+    let send = |page| {
+        sender.blocking_send(page).map_err(|_| archive::Error::NotReady(superseded().to_string()))
+    };
+    let (mut page, mut bytes) = (Rows::new(), 0);
+    while let Some((key, value)) = rows.next_row()? {
+        if is_replicated(key) {
+            bytes += key.len() + value.len();
+            page.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+        }
+        if bytes >= PAGE_BYTES {
+            send(std::mem::take(&mut page))?;
+            bytes = 0;
+        }
+    }
+    send(page)
+}

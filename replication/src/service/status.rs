@@ -1,0 +1,170 @@
+//! What a node shows of its global database: the topology document, status and metrics. None of it needs a quorum.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::stream::StreamPosition;
+use protocol::{ClusterVersion, Timestamp};
+use serde::{Deserialize, Serialize};
+use topology::{ClusterRole, Topology};
+
+use super::Replication;
+use crate::peers::Summary;
+use crate::state::State;
+use crate::store::Record;
+use crate::timeline::TimelineId;
+
+/// The `replication` field of the status document.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    pub global_id: String,
+    pub epoch: u64,
+    pub role: ClusterRole,
+    pub primary: Option<String>,
+    /// Of this cluster, if it is a standby.
+    pub lag_seconds: Option<f64>,
+    pub rpo_limit_seconds: Option<f64>,
+    pub commits_paused: bool,
+    /// Why the primary is not being followed.
+    pub error: Option<String>,
+    /// Of the last failover that this cluster was the primary before. The file is on `lost_transactions_node`.
+    pub lost_transactions: Option<u64>,
+    pub lost_transactions_file: Option<PathBuf>,
+    pub lost_transactions_node: Option<u32>,
+    /// All clusters except the primary.
+    pub standbys: Vec<StandbyStatus>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StandbyStatus {
+    pub cluster_id: String,
+    pub role: ClusterRole,
+    pub connected: bool,
+    pub lag_seconds: Option<f64>,
+}
+
+impl Status {
+    /// Sentences for the status document's messages.
+    pub fn warnings(&self) -> Vec<String> {
+        let silent = self.standbys.iter().filter(|standby| !standby.connected);
+        let paused = "Commits are paused: all standbys lag by more than the RPO limit.";
+        let error = self.error.iter().map(|error| format!("Replication is interrupted: {error}."));
+        error
+            .chain(self.commits_paused.then(|| paused.to_owned()))
+            .chain(
+                silent.map(|standby| format!("Standby {} is not connected.", standby.cluster_id)),
+            )
+            .collect()
+    }
+}
+
+/// One line, such as `standby in epoch 2, lag 0.051 s`.
+impl std::fmt::Display for Status {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} in epoch {}", self.role.name(), self.epoch)?;
+        self.lag_seconds.map_or(Ok(()), |lag| write!(formatter, ", lag {lag:.3} s"))
+    }
+}
+
+impl Replication {
+    /// Up to where a standby has every commit of its checkpoint's timeline.
+    pub(super) fn complete(&self, state: &State) -> Option<Timestamp> {
+        let stored = state.checkpoint()?;
+        let progress = self
+            .memory
+            .lock()
+            .progress
+            .filter(|(progress, _)| progress.timeline == stored.timeline);
+        Some(
+            progress
+                .map_or(Timestamp::ZERO, |(progress, _)| progress.complete)
+                .max(stored.position.watermark),
+        )
+    }
+
+    /// `known` is the timeline that the receiver is known to have reached.
+    pub(super) fn summary(&self, record: &Record, known: TimelineId) -> Summary {
+        let complete = self.complete(&record.state);
+        Summary {
+            announcement: record.state.announce(known),
+            nodes: self.own_nodes(),
+            complete,
+            lag_seconds: complete
+                .map(|at| Duration::from_nanos(self.now().nanos_since(at)).as_secs_f64()),
+            active_version: self.active_version(),
+            supported_version: ClusterVersion::LATEST,
+        }
+    }
+
+    fn shown_record(&self) -> Arc<Record> {
+        self.record().unwrap_or_else(|| Arc::new(self.lone_record(StreamPosition::default())))
+    }
+
+    pub fn topology(&self) -> Topology {
+        let record = self.shown_record();
+        let own = self.summary(&record, record.state.timeline());
+        let (latest, clusters) = self.memory.lock().peers.clusters(&record, &own, self.uptime());
+        Topology {
+            global_id: record.directory.global_id.to_string(),
+            epoch: latest.epoch,
+            cluster_id: self.cluster_id().to_string(),
+            node_id: self.config.identity.node_id,
+            clusters,
+        }
+    }
+
+    pub fn status(&self) -> Status {
+        let (record, topology) = (self.shown_record(), self.topology());
+        let primary = Some(record.state.timeline().primary)
+            .filter(|id| !id.is_nil())
+            .map(|id| id.to_string());
+        let standbys =
+            topology.clusters.iter().filter(|cluster| Some(&cluster.id) != primary.as_ref());
+        let standbys = standbys.map(|cluster| StandbyStatus {
+            cluster_id: cluster.id.clone(),
+            role: cluster.role,
+            connected: cluster.connected,
+            lag_seconds: cluster.lag_seconds,
+        });
+        let error = self.memory.lock().error.clone().filter(|_| !record.state.is_writable());
+        let export = record.state.export();
+        Status {
+            standbys: standbys.collect(),
+            global_id: topology.global_id.clone(),
+            epoch: record.state.timeline().epoch,
+            role: record.state.role(),
+            primary,
+            lag_seconds: topology.own_cluster().and_then(|own| own.lag_seconds),
+            rpo_limit_seconds: record.directory.rpo_limit().map(|limit| limit.as_secs_f64()),
+            commits_paused: self.is_paused(),
+            error: error.map(|error| error.to_string()),
+            lost_transactions: export.map(|export| export.transactions),
+            lost_transactions_file: export.map(|export| export.file.clone()),
+            lost_transactions_node: export.map(|export| export.node),
+        }
+    }
+
+    /// Sets the gauges; called before they are scraped.
+    pub fn record_metrics(&self) {
+        let status = self.status();
+        metrics::gauge!("quorate_replication_epoch").set(status.epoch as f64);
+        for role in ClusterRole::ALL {
+            metrics::gauge!("quorate_replication_role", "role" => role.name())
+                .set(f64::from(role == status.role));
+        }
+        metrics::gauge!("quorate_replication_lag_seconds").set(status.lag_seconds.unwrap_or(0.0));
+        metrics::gauge!("quorate_replication_commits_paused").set(f64::from(status.commits_paused));
+        let mut shown = self.shown_standbys.lock();
+        shown.extend(status.standbys.iter().map(|standby| standby.cluster_id.clone()));
+        for cluster in shown.iter() {
+            // A gauge cannot be removed, so that of a cluster that is no longer a standby has no value.
+            let standby = status.standbys.iter().find(|standby| standby.cluster_id == *cluster);
+            metrics::gauge!("quorate_replication_standby_lag_seconds", "cluster" => cluster.clone())
+                .set(standby.and_then(|standby| standby.lag_seconds).unwrap_or(f64::NAN));
+            metrics::gauge!("quorate_replication_standby_connected", "cluster" => cluster.clone())
+                .set(standby.map_or(f64::NAN, |standby| f64::from(standby.connected)));
+        }
+    }
+}

@@ -1,0 +1,388 @@
+//! A cluster's role in its global database. A state machine without I/O; each transition is one commit.
+//!
+//! ```text
+//!              request of a standby             its timeline
+//!   Primary ─────────────────────────▶ Switching ───────────▶ Standby ──marker applied, or failover──▶ Primary
+//!      │    ◀─────────────────────────     │                   ▲   │
+//!      │       it has given up             │        no writes  │   │ trimmed, or ahead of a fork
+//!      └──────────▶ Fenced ◀───────────────┘          lost     │   ▼
+//!    any other later   └──────────────── exported ─────────────┴─ Seeding
+//!    timeline
+//! ```
+//!
+//! The only message is an [`Announcement`] of a state that its sender has committed. It may be lost, repeated or late.
+
+use std::path::PathBuf;
+
+use archive::stream::StreamPosition;
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+use topology::ClusterRole;
+use uuid::Uuid;
+
+use crate::timeline::{Attempt, Checkpoint, Timeline, TimelineId};
+
+/// A cluster that has missed more timelines than this copies the rows again.
+const MAX_TIMELINES: usize = 32;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum Role {
+    Primary,
+    Switching(Attempt),
+    Standby,
+    Seeding,
+    Fenced { own: Box<Timeline>, is_exported: bool },
+}
+
+/// What a cluster tells the others.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Announcement {
+    pub cluster: Uuid,
+    pub timeline: TimelineId,
+    /// Left out for a receiver that knows the timeline.
+    pub history: Option<Vec<Timeline>>,
+    pub role: ClusterRole,
+    pub attempts: u64,
+    pub is_requesting: bool,
+    pub checkpoint: Option<Checkpoint>,
+}
+
+/// What a cluster does to follow the primary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// It is the primary itself.
+    Lead,
+    /// Write out the commits of its own timeline that follow `since`.
+    Export {
+        epoch: u64,
+        since: StreamPosition,
+    },
+    Seed,
+    /// `until` is the fork of a timeline that has ended.
+    Stream {
+        from: Checkpoint,
+        until: Option<Timestamp>,
+    },
+}
+
+/// The file of the last lost transactions.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Export {
+    pub node: u32,
+    pub file: PathBuf,
+    pub transactions: u64,
+}
+
+/// When the rows were last copied. Commit ids from before are not known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Seeded {
+    /// Rises when copying begins.
+    pub run: u64,
+    pub source_time: Timestamp,
+    pub local_time: Timestamp,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct State {
+    cluster: Uuid,
+    /// Each is the parent of the next. Empty until a new standby has heard from the primary.
+    history: Vec<Timeline>,
+    role: Role,
+    attempts: u64,
+    /// Set while the last attempt is requested.
+    request_deadline: Option<Timestamp>,
+    /// Keeps a late copy of a request from stopping writes again.
+    declined: Option<Attempt>,
+    seeded: Seeded,
+    export: Option<Export>,
+    /// Stored in a row of its own, because it changes with every batch.
+    #[serde(skip)]
+    checkpoint: Option<Checkpoint>,
+}
+
+/// A rule that the model check leaves out, to show that it notices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutation {
+    NoMarker,
+    NoEpochCheck,
+    AnyMarker,
+}
+
+#[cfg(test)]
+use crate::model::is_mutated;
+
+#[cfg(not(test))]
+fn is_mutated(_: Mutation) -> bool {
+    false
+}
+
+impl State {
+    pub fn new_standby(cluster: Uuid) -> State {
+        State {
+            cluster,
+            history: Vec::new(),
+            role: Role::Seeding,
+            attempts: 0,
+            request_deadline: None,
+            declined: None,
+            seeded: Seeded::default(),
+            export: None,
+            checkpoint: None,
+        }
+    }
+
+    /// A cluster that gets its first standby.
+    pub fn first_primary(cluster: Uuid, start: StreamPosition) -> State {
+        let id = TimelineId { epoch: 1, is_forced: false, primary: cluster };
+        let history = vec![Timeline { id, fork: None, start }];
+        State { history, role: Role::Primary, ..State::new_standby(cluster) }
+    }
+
+    pub fn with_checkpoint(self, checkpoint: Option<Checkpoint>) -> State {
+        State { checkpoint, ..self }
+    }
+
+    pub fn cluster(&self) -> Uuid {
+        self.cluster
+    }
+
+    pub fn timeline(&self) -> TimelineId {
+        self.history.last().map(|timeline| timeline.id).unwrap_or_default()
+    }
+
+    pub fn history(&self) -> &[Timeline] {
+        &self.history
+    }
+
+    pub fn role(&self) -> ClusterRole {
+        match self.role {
+            Role::Primary => ClusterRole::Primary,
+            Role::Switching(_) => ClusterRole::Switching,
+            Role::Standby => ClusterRole::Standby,
+            Role::Seeding => ClusterRole::Seeding,
+            Role::Fenced { .. } => ClusterRole::Fenced,
+        }
+    }
+
+    pub fn is_writable(&self) -> bool {
+        self.role == Role::Primary
+    }
+
+    /// The attempt that writes are stopped for.
+    pub fn marker(&self) -> Option<Attempt> {
+        if let Role::Switching(attempt) = self.role { Some(attempt) } else { None }
+    }
+
+    pub fn checkpoint(&self) -> Option<&Checkpoint> {
+        self.checkpoint.as_ref()
+    }
+
+    pub fn request_deadline(&self) -> Option<Timestamp> {
+        self.request_deadline
+    }
+
+    pub fn seeded(&self) -> Seeded {
+        self.seeded
+    }
+
+    pub fn export(&self) -> Option<&Export> {
+        self.export.as_ref()
+    }
+
+    /// `known` is the timeline that the receiver is known to have reached.
+    pub fn announce(&self, known: TimelineId) -> Announcement {
+        Announcement {
+            cluster: self.cluster,
+            timeline: self.timeline(),
+            history: (known < self.timeline()).then(|| self.history.clone()),
+            role: self.role(),
+            attempts: self.attempts,
+            is_requesting: self.request_deadline.is_some(),
+            checkpoint: self.checkpoint.clone(),
+        }
+    }
+
+    /// Like all transitions, `None` if nothing changes.
+    pub fn receive(&self, peer: &Announcement) -> Option<State> {
+        if peer.timeline != self.timeline() && !is_mutated(Mutation::NoEpochCheck) {
+            let history = peer.history.as_ref().filter(|_| peer.timeline > self.timeline())?;
+            return Some(self.clone().follow(history));
+        }
+        let latest = Attempt { target: peer.cluster, number: peer.attempts };
+        match self.role {
+            Role::Primary if peer.is_requesting && self.declined != Some(latest) => {
+                Some(State { role: Role::Switching(latest), ..self.clone() })
+            }
+            Role::Switching(attempt) if attempt.target == peer.cluster => {
+                let is_over =
+                    latest.number > attempt.number || latest == attempt && !peer.is_requesting;
+                let declined = Some(attempt);
+                is_over.then(|| State { role: Role::Primary, declined, ..self.clone() })
+            }
+            _ => None,
+        }
+    }
+
+    fn follow(mut self, history: &[Timeline]) -> State {
+        let own = self.history.pop();
+        history.clone_into(&mut self.history);
+        self.request_deadline = None;
+        if let (Role::Primary | Role::Switching(_), Some(own)) = (&self.role, own) {
+            let handed_over = self.successor(own.id).filter(|(next, fork)| {
+                !next.id.is_forced && fork.marker.is_some() && fork.marker == self.marker()
+            });
+            self.checkpoint = handed_over.map(|(_, fork)| fork.clone());
+            self.role = match self.checkpoint {
+                Some(_) => Role::Standby,
+                None => Role::Fenced { own: Box::new(own), is_exported: false },
+            };
+        }
+        self.cross_forks()
+    }
+
+    fn successor(&self, parent: TimelineId) -> Option<(&Timeline, &Checkpoint)> {
+        self.history.iter().find_map(|next| {
+            next.fork.as_ref().filter(|fork| fork.timeline == parent).map(|fork| (next, fork))
+        })
+    }
+
+    /// Moves a checkpoint that has the rows of a fork to the start of the next timeline.
+    fn cross_forks(mut self) -> State {
+        while let Some(own) = &self.checkpoint
+            && let Some((next, fork)) = self.successor(own.timeline)
+            && !own.is_ahead_of(fork)
+            && !fork.is_ahead_of(own)
+        {
+            self.checkpoint = Some(Checkpoint::at_start(next));
+        }
+        self
+    }
+
+    pub fn next_step(&self) -> Step {
+        match (&self.role, &self.checkpoint) {
+            (Role::Primary | Role::Switching(_), _) => Step::Lead,
+            (Role::Fenced { own, is_exported: false }, _) => {
+                let fork = self.successor(own.id).map(|(_, fork)| &fork.position);
+                Step::Export { epoch: own.id.epoch, since: fork.unwrap_or(&own.start).clone() }
+            }
+            (Role::Standby, Some(own)) if own.timeline == self.timeline() => {
+                Step::Stream { from: own.clone(), until: None }
+            }
+            (Role::Standby, Some(own)) => match self.successor(own.timeline) {
+                Some((_, fork)) if !own.is_ahead_of(fork) => {
+                    Step::Stream { from: own.clone(), until: Some(fork.position.watermark) }
+                }
+                _ => Step::Seed,
+            },
+            (Role::Standby | Role::Seeding | Role::Fenced { .. }, _) => Step::Seed,
+        }
+    }
+
+    /// The commits between the checkpoints are applied in the same transaction.
+    pub fn apply(&self, from: &Checkpoint, to: &Checkpoint) -> Option<State> {
+        (self.role == Role::Standby && self.checkpoint.as_ref() == Some(from))
+            .then(|| self.clone().with_checkpoint(Some(to.clone())).cross_forks())
+    }
+
+    /// Asks the primary to hand over, or extends the request.
+    pub fn request(&self, deadline: Timestamp) -> Option<State> {
+        let attempts = self.attempts + u64::from(self.request_deadline.is_none());
+        let request_deadline = self.request_deadline.max(Some(deadline));
+        (self.role == Role::Standby).then(|| State { attempts, request_deadline, ..self.clone() })
+    }
+
+    /// Gives up a request whose deadline has come.
+    pub fn expire(&self, now: Timestamp) -> Option<State> {
+        self.request_deadline
+            .filter(|deadline| *deadline <= now)
+            .map(|_| State { request_deadline: None, ..self.clone() })
+    }
+
+    /// Completes a switchover once its marker is applied. `start` is where this cluster's own journals are.
+    pub fn take_over(&self, start: &StreamPosition) -> Option<State> {
+        let fork = self.checkpoint.as_ref().filter(|own| own.timeline == self.timeline())?;
+        let has_marker = fork.marker
+            == Some(Attempt { target: self.cluster, number: self.attempts })
+            || is_mutated(Mutation::NoMarker)
+            || is_mutated(Mutation::AnyMarker) && fork.marker.is_some();
+        (self.request_deadline.is_some() && has_marker).then(|| self.promote(fork, start, false))
+    }
+
+    /// Becomes the primary with the rows that it has. A switching primary does this if its target is lost.
+    pub fn fail_over(&self, start: &StreamPosition) -> Option<State> {
+        let fork = match self.role {
+            Role::Standby => self.checkpoint.clone()?,
+            Role::Switching(_) => Checkpoint::of_snapshot(self.timeline(), start.clone()),
+            Role::Primary | Role::Seeding | Role::Fenced { .. } => return None,
+        };
+        Some(self.promote(&fork, start, true))
+    }
+
+    fn promote(&self, fork: &Checkpoint, start: &StreamPosition, is_forced: bool) -> State {
+        let id = TimelineId { epoch: self.timeline().epoch + 1, is_forced, primary: self.cluster };
+        let kept =
+            self.history.iter().position(|one| one.id == fork.timeline).map_or(0, |at| at + 1);
+        let mut history = self.history[kept.saturating_sub(MAX_TIMELINES - 1)..kept].to_vec();
+        history.push(Timeline { id, fork: Some(fork.clone()), start: start.clone() });
+        State {
+            history,
+            role: Role::Primary,
+            request_deadline: None,
+            checkpoint: None,
+            ..self.clone()
+        }
+    }
+
+    /// The commits after `since` are exported. If none of them wrote replicated rows, the rows need not be copied.
+    pub fn exported(
+        &self,
+        since: &StreamPosition,
+        export: Export,
+        has_writes: bool,
+    ) -> Option<State> {
+        let Role::Fenced { own, .. } = &self.role else { return None };
+        if self.next_step() != (Step::Export { epoch: own.id.epoch, since: since.clone() }) {
+            return None;
+        }
+        let next = State { export: Some(export), ..self.clone() };
+        Some(match self.successor(own.id).filter(|_| !has_writes) {
+            Some((_, fork)) => {
+                State { role: Role::Standby, checkpoint: Some(fork.clone()), ..next }.cross_forks()
+            }
+            None => State { role: Role::Fenced { own: own.clone(), is_exported: true }, ..next },
+        })
+    }
+
+    /// An operator gives up whatever this cluster has and the primary lacks.
+    pub fn discard(&self) -> Option<State> {
+        let role = match &self.role {
+            Role::Fenced { own, .. } => Role::Fenced { own: own.clone(), is_exported: true },
+            Role::Standby => Role::Standby,
+            Role::Primary | Role::Switching(_) | Role::Seeding => return None,
+        };
+        Some(State { role, request_deadline: None, checkpoint: None, ..self.clone() })
+    }
+
+    /// Starts a run of copying, which ends any earlier one.
+    pub fn begin_seeding(&self) -> Option<State> {
+        matches!(self.next_step(), Step::Seed | Step::Stream { .. }).then(|| State {
+            role: Role::Seeding,
+            seeded: Seeded { run: self.seeded.run + 1, ..self.seeded },
+            request_deadline: None,
+            checkpoint: None,
+            ..self.clone()
+        })
+    }
+
+    pub fn is_seeding(&self, run: u64) -> bool {
+        self.role == Role::Seeding && self.seeded.run == run
+    }
+
+    pub fn finish_seeding(&self, run: u64, snapshot: &Checkpoint, now: Timestamp) -> Option<State> {
+        let seeded = Seeded { run, source_time: snapshot.position.watermark, local_time: now };
+        let checkpoint = Some(snapshot.clone());
+        self.is_seeding(run).then(|| {
+            State { role: Role::Standby, seeded, checkpoint, ..self.clone() }.cross_forks()
+        })
+    }
+}

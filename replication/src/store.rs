@@ -1,0 +1,215 @@
+//! The rows of the replication table, and the transaction that changes them.
+//!
+//! | row | contents | written |
+//! | --- | --- | --- |
+//! | `state` | [`State`], as JSON | by transitions |
+//! | `directory` | [`Directory`], as JSON | when it changes |
+//! | `checkpoint` | a standby's position, as JSON | by every transaction here, so that any two of them conflict |
+//! | `read-only` | nothing; present unless the cluster is a primary | with a schema change of this table; see [`crate::Gate`] |
+//!
+//! None of them is replicated or backed up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::Source;
+use archive::stream::StreamPosition;
+use bytes::Bytes;
+use protocol::adjudication::Commit;
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, prefix};
+use protocol::storage::ReadStorage;
+use protocol::transaction::{
+    CommitRequest, ConflictClass, DecidedTransaction, Outcome, Refusal, SchemaUse, Write,
+};
+use protocol::{Timestamp, TransactionId};
+use runtime::Clock;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use topology::ClusterRole;
+use uuid::Uuid;
+
+use crate::batch::Changes;
+use crate::directory::Directory;
+use crate::error::{Error, Result};
+use crate::state::State;
+
+const STATE: &str = "state";
+const DIRECTORY: &str = "directory";
+const CHECKPOINT: &str = "checkpoint";
+const READ_ONLY: &str = "read-only";
+
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_ATTEMPTS: u32 = 100;
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What a cluster stores about its global database. One that never had a standby stores nothing.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Record {
+    pub state: State,
+    pub directory: Directory,
+}
+
+impl Record {
+    /// A new primary also takes over the directory.
+    pub fn with_state(&self, state: State) -> Record {
+        let is_promoted = state.is_writable() && state.timeline() != self.state.timeline();
+        let directory = match is_promoted {
+            true => self.directory.for_new_primary(state.timeline()),
+            false => self.directory.clone(),
+        };
+        Record { state, directory }
+    }
+
+    pub fn with_directory(&self, directory: Directory) -> Record {
+        Record { state: self.state.clone(), directory }
+    }
+
+    /// The other clusters. A copy of the directory may not list the primary yet.
+    pub fn others(&self) -> impl Iterator<Item = Uuid> {
+        let (members, primary) = (self.directory.members(), self.state.timeline().primary);
+        let unlisted = Some(primary).filter(|id| !id.is_nil() && !members.contains_key(id));
+        members.keys().copied().chain(unlisted).filter(|cluster| *cluster != self.state.cluster())
+    }
+}
+
+fn key(name: &str) -> Bytes {
+    [&prefix(REPLICATION_TABLE, PRIMARY_INDEX), name.as_bytes()].concat().into()
+}
+
+pub fn read_only_key() -> Bytes {
+    key(READ_ONLY)
+}
+
+fn decode<T: DeserializeOwned>(row: &[u8]) -> Result<T> {
+    serde_json::from_slice(row)
+        .map_err(|error| Error::Refused(format!("could not decode the replication state: {error}")))
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("plain data").into()
+}
+
+pub fn state_written_by(commit: &DecidedTransaction) -> Result<Option<State>> {
+    let is_state = |key: &[u8]| {
+        key.starts_with(&prefix(REPLICATION_TABLE, PRIMARY_INDEX))
+            && key[PREFIX_BYTES..] == *STATE.as_bytes()
+    };
+    let write = commit.writes.iter().find(|write| is_state(&write.key));
+    write.and_then(|write| write.value.as_deref()).map(decode).transpose()
+}
+
+pub fn read(storage: &dyn ReadStorage, tau: Timestamp) -> Result<Option<Record>> {
+    let row = |name| storage.get(&key(name), tau);
+    let Some((state, directory)) = row(STATE)?.zip(row(DIRECTORY)?) else { return Ok(None) };
+    let checkpoint = row(CHECKPOINT)?.as_deref().map(decode).transpose()?;
+    let state = decode::<State>(&state)?.with_checkpoint(checkpoint);
+    Ok(Some(Record { state, directory: decode(&directory)? }))
+}
+
+/// The writes that turn one record into the other, and the schema change that goes with them.
+pub fn writes_between(before: Option<&Record>, after: &Record) -> (Vec<Write>, Vec<SchemaUse>) {
+    let write = |key, value| Write { key, value, class: None };
+    let mut writes = vec![Write {
+        class: Some(ConflictClass::Exclusive),
+        ..write(key(CHECKPOINT), after.state.checkpoint().map(encode))
+    }];
+    let stored = |record: &Record| record.state.clone().with_checkpoint(None);
+    if before.map(stored) != Some(stored(after)) {
+        writes.push(write(key(STATE), Some(encode(&after.state))));
+    }
+    if before.map(|before| &before.directory) != Some(&after.directory) {
+        writes.push(write(key(DIRECTORY), Some(encode(&after.directory))));
+    }
+    let is_seeding = |record: &Record| record.state.role() == ClusterRole::Seeding;
+    if before.is_some_and(is_seeding) != is_seeding(after) {
+        writes.push(write(archive::seeding_key(), is_seeding(after).then(Bytes::new)));
+    }
+    let is_writable = after.state.is_writable();
+    if before.is_none_or(|before| before.state.is_writable()) == is_writable {
+        return (writes, Vec::new());
+    }
+    writes.push(write(read_only_key(), (!is_writable).then(Bytes::new)));
+    (writes, vec![SchemaUse::Definition(REPLICATION_TABLE)])
+}
+
+/// The result of [`Store::update`].
+pub struct Updated {
+    pub record: Option<Record>,
+    /// `None` if there was nothing to change.
+    pub commit: Option<(TransactionId, Timestamp)>,
+}
+
+pub struct Store {
+    pub source: Source,
+    /// Not gated.
+    pub commits: Arc<dyn Commit>,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl Store {
+    pub async fn reach(&self, tau: Timestamp) -> Result<()> {
+        let reached =
+            tokio::time::timeout(SNAPSHOT_TIMEOUT, self.source.storage.wait_for(tau)).await;
+        Ok(reached.map_err(|_| Error::unavailable("could not obtain a snapshot: no quorum"))??)
+    }
+
+    /// A position after every acknowledged commit.
+    pub async fn present(&self) -> Result<StreamPosition> {
+        self.reach(self.clock.now().latest).await?;
+        Ok(self.source.position())
+    }
+
+    /// Commits the record that `decide` derives from the current one and its position, together with `changes`.
+    /// After a conflict or an unknown outcome `decide` is called again, and may then see its own result.
+    pub async fn update(
+        &self,
+        changes: &Changes,
+        decide: impl Fn(Option<&Record>, &StreamPosition) -> Result<Option<Record>>,
+    ) -> Result<Updated> {
+        let mut failure = String::new();
+        for _ in 0..MAX_ATTEMPTS {
+            let position = self.present().await?;
+            let before = read(&*self.source.storage, position.watermark)?;
+            let Some(after) = decide(before.as_ref(), &position)? else {
+                return Ok(Updated { record: before, commit: None });
+            };
+            let request = self.request(position.watermark, changes, before.as_ref(), &after);
+            let id = request.id;
+            failure = match self.commits.commit(request).await {
+                Outcome::Committed { tau_commit } => {
+                    self.reach(tau_commit).await?;
+                    return Ok(Updated { record: Some(after), commit: Some((id, tau_commit)) });
+                }
+                Outcome::Refused(Refusal::DiskFull) => {
+                    return Err(Error::unavailable("the disk is full"));
+                }
+                Outcome::Refused(refusal) => format!("{refusal:?}"),
+                Outcome::Unknown { reason } => reason,
+            };
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Err(Error::Unavailable(format!("could not commit: {failure}")))
+    }
+
+    fn request(
+        &self,
+        tau_start: Timestamp,
+        changes: &Changes,
+        before: Option<&Record>,
+        after: &Record,
+    ) -> CommitRequest {
+        let (mut writes, additions) = changes.to_request();
+        let (own, schema) = writes_between(before, after);
+        writes.extend(own);
+        let id = TransactionId(Uuid::now_v7());
+        CommitRequest {
+            id,
+            tau_start,
+            writes,
+            additions,
+            checks: Vec::new(),
+            ranges: Vec::new(),
+            schema,
+        }
+    }
+}

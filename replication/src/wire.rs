@@ -1,0 +1,186 @@
+//! The messages between clusters. Requests are JSON, so that they can grow; streams carry postcard.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use protocol::{ClusterVersion, Timestamp};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use transport::{StreamReceiver, StreamSender};
+use uuid::Uuid;
+
+use crate::batch::Batch;
+use crate::directory::{Directory, MAX_STANDBYS, Revision, too_many_standbys};
+use crate::error::{Error, Result};
+use crate::peers::{Relayed, Summary};
+use crate::timeline::Checkpoint;
+
+/// A message is sent in pieces of this size, each after a byte that says whether it is the last.
+const PIECE_BYTES: usize = 256 << 10;
+/// Twice the largest journal entry.
+const MAX_MESSAGE_BYTES: usize = 512 << 20;
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Who asks whom.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Header {
+    pub global_id: Uuid,
+    pub from: Uuid,
+    /// `None` for whoever is at an address from `--standby-of`.
+    pub to: Option<Uuid>,
+    pub supported_version: ClusterVersion,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Request {
+    /// Answered with a [`Description`]. It changes nothing.
+    Describe,
+    /// Answered with an [`Exchanged`].
+    Exchange { header: Header, summary: Box<Summary>, revision: Revision, wants_others: bool },
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Exchanged {
+    pub summary: Summary,
+    pub others: Vec<Relayed>,
+    pub directory: Option<Directory>,
+}
+
+/// What a new standby needs to know before it creates its data directory.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Description {
+    pub global_id: Uuid,
+    pub version: ClusterVersion,
+    /// In order: table ids contain an index into this list.
+    pub home_regions: Vec<String>,
+    pub clusters: Vec<Uuid>,
+}
+
+impl Description {
+    /// Fails unless this binary can be one more standby.
+    pub fn check_admits(&self) -> Result<()> {
+        check_versions(self.version, ClusterVersion::LATEST)?;
+        if self.clusters.len() > MAX_STANDBYS { Err(too_many_standbys()) } else { Ok(()) }
+    }
+}
+
+/// Fails unless a standby whose binary supports `supported` can follow a primary at `active`.
+pub fn check_versions(active: ClusterVersion, supported: ClusterVersion) -> Result<()> {
+    if active < ClusterVersion::V2 {
+        return Err(Error::Refused(format!(
+            "standbys need cluster version 2, but the primary is at {active}; upgrade it and run quorate cluster finalize"
+        )));
+    }
+    if active > supported {
+        return Err(Error::Refused(format!(
+            "incompatible version: rows are written at cluster version {active}, but the standby's binary supports only {supported}"
+        )));
+    }
+    Ok(())
+}
+
+/// The body that opens a stream.
+#[derive(Serialize, Deserialize)]
+pub enum Subscription {
+    /// Answered with [`Message::Batch`]es.
+    Commits { header: Header, from: Checkpoint, until: Option<Timestamp> },
+    /// Answered with [`Message::Snapshot`], then the replies to each [`Message::Digest`].
+    Rows { header: Header },
+}
+
+/// Keys from `start` to before `end`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Range {
+    pub start: Bytes,
+    pub end: Bytes,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Message {
+    Failed(Error),
+    End,
+    Batch(Batch),
+    Snapshot(Checkpoint),
+    /// What the standby has in a range.
+    Digest {
+        range: Range,
+        size_bytes: usize,
+        hash: u128,
+    },
+    /// The primary has the same.
+    Same,
+    /// All that the primary has in a part of the range.
+    Rows {
+        range: Range,
+        rows: Vec<(Bytes, Bytes)>,
+    },
+}
+
+pub fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("plain data").into()
+}
+
+pub fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body).map_err(undecodable)
+}
+
+fn undecodable(error: impl std::fmt::Display) -> Error {
+    Error::Refused(format!(
+        "incompatible version: could not decode a message of the other cluster: {error}"
+    ))
+}
+
+pub fn unexpected() -> Error {
+    Error::unavailable("the other cluster sent an unexpected message")
+}
+
+pub async fn send(sender: &mut StreamSender, message: &Message) -> Result<()> {
+    let encoded = postcard::to_stdvec(message).expect("plain data");
+    let mut pieces = encoded.chunks(PIECE_BYTES).peekable();
+    while let Some(piece) = pieces.next() {
+        let body = [&[u8::from(pieces.peek().is_none())], piece].concat();
+        let sent = tokio::time::timeout(SEND_TIMEOUT, sender.send(body.into())).await;
+        sent.map_err(|_| Error::unavailable("the other cluster has stopped reading"))?
+            .map_err(Error::unavailable)?;
+    }
+    Ok(())
+}
+
+/// Reassembles messages. [`Message::Failed`] is returned as its error.
+pub struct Inbox {
+    receiver: StreamReceiver,
+    partial: Vec<u8>,
+    patience: Duration,
+}
+
+impl Inbox {
+    pub fn new(receiver: StreamReceiver, patience: Duration) -> Inbox {
+        Inbox { receiver, partial: Vec::new(), patience }
+    }
+
+    /// Cancel safe.
+    pub async fn next(&mut self) -> Result<Message> {
+        loop {
+            let piece = tokio::time::timeout(self.patience, self.receiver.next()).await;
+            let piece = piece.map_err(|_| Error::unavailable("the other cluster is silent"))?;
+            let piece = piece.map_err(Error::unavailable)?.unwrap_or_default();
+            let (is_last, bytes) = piece.split_first().ok_or_else(unexpected)?;
+            if self.partial.len() + bytes.len() > MAX_MESSAGE_BYTES {
+                return Err(unexpected());
+            }
+            self.partial.extend_from_slice(bytes);
+            if *is_last != 0 {
+                return match postcard::from_bytes(&std::mem::take(&mut self.partial)) {
+                    Ok(Message::Failed(error)) => Err(error),
+                    decoded => decoded.map_err(undecodable),
+                };
+            }
+        }
+    }
+
+    /// A message that has already arrived.
+    pub fn ready(&mut self) -> Option<Result<Message>> {
+        self.next().now_or_never()
+    }
+}
