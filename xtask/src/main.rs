@@ -1,4 +1,4 @@
-//! The chores of the project, one entry for all: `cargo xtask check | test | tidy | sim | blackbox | soak | docs-sql | diff-postgres | bench | ci`.
+//! The chores of the project, one entry for all: `cargo xtask check | test | tidy | sim | blackbox | soak | docs-sql | diff-postgres | bench | dist | ci`.
 //!
 //! Continuous integration runs `ci` and nothing else, so what passes here passes there.
 #![expect(clippy::print_stdout, reason = "a program whose output is its purpose")]
@@ -8,6 +8,7 @@ mod blackbox;
 mod chores;
 mod ci;
 mod diff_postgres;
+mod dist;
 mod peers;
 mod simulate;
 mod speed;
@@ -35,6 +36,8 @@ enum Chore {
     Tidy,
     /// Install what the tests need, then run every check and test.
     Ci,
+    /// Make a tarball and a Debian package.
+    Dist(dist::Options),
     /// Regenerate the SQL reference in docs/sql.
     DocsSql,
     /// The same statements on PostgreSQL 16 and on Quorate, and where the answers differ.
@@ -72,6 +75,7 @@ fn main() -> ExitCode {
         Chore::Test => ci::test(),
         Chore::Tidy => chores::tidy(),
         Chore::Ci => ci::all(),
+        Chore::Dist(options) => dist::run(&options),
         Chore::DocsSql => chores::docs_sql(),
         Chore::DiffPostgres(options) => diff_postgres::run(&options),
         Chore::Sim(options) => simulate::run(&options),
