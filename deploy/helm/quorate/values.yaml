@@ -1,0 +1,68 @@
+image:
+  # Build deploy/Dockerfile and push it to your registry. There is no default, so that nobody else's image is pulled.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Full nodes. Decommission a node before lowering this.
+replicas: 3
+
+storage:
+  size: 20Gi
+  # Defaults to the cluster's default storage class.
+  className: ""
+
+# The node sizes its memory budget from the memory limit.
+resources:
+  requests: {cpu: "1", memory: 4Gi}
+  limits: {memory: 4Gi}
+
+# Keys of quorate.toml, for all nodes. The chart sets addresses, directories, roles and the join list.
+config: {}
+#  cache: 1GiB
+#  slow-query: 500ms
+#  archive: s3://bucket/prefix
+
+# More variables, such as S3 credentials, in the form of a container's `env`.
+extraEnv: []
+
+security:
+  # A Secret with the keys ca.crt, ca.key and admin-password. Without it the chart generates one, which needs access to the
+  # Kubernetes API at each upgrade: set this if you deploy the output of `helm template`.
+  existingSecret: ""
+  # More names for the nodes' certificates, such as that of a load balancer.
+  extraHosts: []
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# How strictly full nodes are spread over zones and machines: DoNotSchedule or ScheduleAnyway.
+spread:
+  zones: DoNotSchedule
+  hosts: ScheduleAnyway
+
+# Nodes that hold all rows, serve read-only sessions and never vote.
+readers:
+  enabled: false
+  # Used if autoscaling is off.
+  replicas: 1
+  # Ephemeral storage; it must hold the whole database.
+  storageSize: 20Gi
+  resources:
+    requests: {cpu: "1", memory: 4Gi}
+    limits: {memory: 4Gi}
+  autoscaling:
+    enabled: true
+    minReplicas: 1
+    maxReplicas: 15
+    targetCPUUtilizationPercentage: 70
+
+# How long a new node may wait for its peers and copy the database before it is restarted.
+startupTimeoutSeconds: 21600
+clusterDomain: cluster.local
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []

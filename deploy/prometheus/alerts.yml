@@ -1,0 +1,137 @@
+# Alert rules for Quorate nodes. Each runbook_url is relative to the root of the repository, or to /usr/share/doc/quorate.
+groups:
+  - name: quorate
+    rules:
+      - alert: QuorateNodeDown
+        expr: up == 0 and on (job, instance) max_over_time(quorate_build_info[1h])
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot scrape the node.
+          runbook_url: docs/troubleshooting.md#a-node-is-down
+
+      - alert: QuoratePeerUnreachable
+        expr: quorate_cluster_nodes_reachable < quorate_cluster_nodes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node cannot reach another member of its cluster.
+          runbook_url: docs/troubleshooting.md#a-node-is-unreachable
+
+      - alert: QuorateNoQuorum
+        expr: quorate_cluster_quorum == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The node has no quorum, and its transactions fail.
+          runbook_url: docs/troubleshooting.md#lost-quorum
+
+      - alert: QuorateJournalWithoutLeader
+        expr: quorate_journals_leaderless > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A journal has no leader, and commits to its shard fail.
+          runbook_url: docs/troubleshooting.md#lost-quorum
+
+      - alert: QuorateDiskLow
+        expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Less than 15% of the data disk is free.
+          runbook_url: docs/troubleshooting.md#full-disk
+
+      - alert: QuorateDiskFull
+        expr: quorate_disk_free_bytes < quorate_disk_reserve_bytes
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Free space is below --disk-reserve, and commits are refused.
+          runbook_url: docs/troubleshooting.md#full-disk
+
+      - alert: QuorateStorageCorrupt
+        expr: quorate_storage_corrupt == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The node has found a corrupt block.
+          runbook_url: docs/troubleshooting.md#corruption
+
+      - alert: QuorateSlowFsync
+        expr: histogram_quantile(0.99, rate(quorate_journal_fsync_seconds_bucket[5m])) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 1% of WAL syncs take over 250 ms.
+          runbook_url: docs/troubleshooting.md#a-node-is-slow
+
+      - alert: QuorateHighConflictRate
+        expr: |-
+          sum without (kind) (rate(quorate_txn_conflicts_total[5m]))
+            > 1 + 0.25 * sum without (type, outcome) (rate(quorate_txn_total{type="rw",outcome="committed"}[5m]))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: There is more than one conflict for every four commits.
+          runbook_url: docs/transactions.md#hot-rows
+
+      - alert: QuorateUnknownCommitOutcome
+        expr: sum without (type, outcome) (increase(quorate_txn_total{outcome="unknown"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A client was told that the outcome of its COMMIT is unknown.
+          runbook_url: docs/transaction-outcomes.md
+
+      - alert: QuorateSessionCrash
+        expr: increase(quorate_query_processor_crashes_total[15m]) + increase(quorate_session_panics_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A query processor or a session has crashed.
+          runbook_url: docs/query-processors.md#process-isolation
+
+      - alert: QuorateConnectionsNearLimit
+        expr: sum without (state) (quorate_sessions{state="open"}) > 0.9 * quorate_sessions_limit
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 90% of the allowed connections are in use.
+          runbook_url: docs/operations.md#service-managers
+
+      - alert: QuorateCertificateExpiring
+        expr: quorate_certificate_remaining_seconds < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The node's certificate expires within 30 days.
+          runbook_url: docs/authentication.md#node-certificates
+
+      - alert: QuorateBackupUnhealthy
+        expr: quorate_backup_enabled == 1 and quorate_backup_healthy == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: Continuous backup is lagging or failing.
+          runbook_url: docs/backup.md#failures
+
+      - alert: QuorateStandbyLagging
+        expr: quorate_replication_lag_seconds > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The standby is more than 30 seconds behind its primary.
+          runbook_url: docs/monitoring.md#standby-alerts
+
+      - alert: QuorateStandbyDisconnected
+        expr: quorate_replication_standby_connected == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A standby is not receiving the primary's commits.
+          runbook_url: docs/monitoring.md#standby-alerts
+
+      - alert: QuorateCommitsPaused
+        expr: quorate_replication_commits_paused == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Commits are paused by the RPO limit.
+          runbook_url: docs/monitoring.md#standby-alerts

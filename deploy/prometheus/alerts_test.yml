@@ -1,0 +1,247 @@
+# promtool test rules deploy/prometheus/alerts_test.yml
+# Each alert must fire for instance `bad`, and not for instance `good`, which is just inside the threshold or the delay.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{instance="good"}', values: 1+0x30}
+      - {series: 'quorate_build_info{instance="good"}', values: 1+0x30}
+      - {series: 'up{instance="bad"}', values: 1 0+0x29}
+      - {series: 'quorate_build_info{instance="bad"}', values: 1 stale}
+    alert_rule_test:
+      - alertname: QuorateNodeDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: Prometheus cannot scrape the node.
+              runbook_url: docs/troubleshooting.md#a-node-is-down
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_cluster_nodes{instance="good"}', values: 3+0x30}
+      - {series: 'quorate_cluster_nodes_reachable{instance="good"}', values: 3+0x17 2 2 2}
+      - {series: 'quorate_cluster_nodes{instance="bad"}', values: 3+0x30}
+      - {series: 'quorate_cluster_nodes_reachable{instance="bad"}', values: 2+0x30}
+    alert_rule_test:
+      - alertname: QuoratePeerUnreachable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The node cannot reach another member of its cluster.
+              runbook_url: docs/troubleshooting.md#a-node-is-unreachable
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_cluster_quorum{instance="good"}', values: 1+0x19 0}
+      - {series: 'quorate_cluster_quorum{instance="bad"}', values: 0+0x30}
+    alert_rule_test:
+      - alertname: QuorateNoQuorum
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: The node has no quorum, and its transactions fail.
+              runbook_url: docs/troubleshooting.md#lost-quorum
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_journals_leaderless{instance="good"}', values: 0+0x19 1}
+      - {series: 'quorate_journals_leaderless{instance="bad"}', values: 1+0x30}
+    alert_rule_test:
+      - alertname: QuorateJournalWithoutLeader
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: A journal has no leader, and commits to its shard fail.
+              runbook_url: docs/troubleshooting.md#lost-quorum
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_disk_size_bytes{instance="good"}', values: 100+0x30}
+      - {series: 'quorate_disk_free_bytes{instance="good"}', values: 16+0x30}
+      - {series: 'quorate_disk_size_bytes{instance="bad"}', values: 100+0x30}
+      - {series: 'quorate_disk_free_bytes{instance="bad"}', values: 14+0x30}
+    alert_rule_test:
+      - alertname: QuorateDiskLow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: Less than 15% of the data disk is free.
+              runbook_url: docs/troubleshooting.md#full-disk
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_disk_reserve_bytes{instance="good"}', values: 10+0x30}
+      - {series: 'quorate_disk_free_bytes{instance="good"}', values: 11+0x30}
+      - {series: 'quorate_disk_reserve_bytes{instance="bad"}', values: 10+0x30}
+      - {series: 'quorate_disk_free_bytes{instance="bad"}', values: 9+0x30}
+    alert_rule_test:
+      - alertname: QuorateDiskFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: Free space is below --disk-reserve, and commits are refused.
+              runbook_url: docs/troubleshooting.md#full-disk
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_storage_corrupt{instance="good"}', values: 0+0x30}
+      - {series: 'quorate_storage_corrupt{instance="bad"}', values: 0+0x19 1}
+    alert_rule_test:
+      - alertname: QuorateStorageCorrupt
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: The node has found a corrupt block.
+              runbook_url: docs/troubleshooting.md#corruption
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_journal_fsync_seconds_bucket{instance="good",le="0.25"}', values: 0+995x30}
+      - {series: 'quorate_journal_fsync_seconds_bucket{instance="good",le="1"}', values: 0+1000x30}
+      - {series: 'quorate_journal_fsync_seconds_bucket{instance="good",le="+Inf"}', values: 0+1000x30}
+      - {series: 'quorate_journal_fsync_seconds_bucket{instance="bad",le="0.25"}', values: 0+950x30}
+      - {series: 'quorate_journal_fsync_seconds_bucket{instance="bad",le="1"}', values: 0+1000x30}
+      - {series: 'quorate_journal_fsync_seconds_bucket{instance="bad",le="+Inf"}', values: 0+1000x30}
+    alert_rule_test:
+      - alertname: QuorateSlowFsync
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: More than 1% of WAL syncs take over 250 ms.
+              runbook_url: docs/troubleshooting.md#a-node-is-slow
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_txn_total{instance="good",type="rw",outcome="committed"}', values: 0+6000x30}
+      - {series: 'quorate_txn_conflicts_total{instance="good",kind="data"}', values: 0+600x30}
+      - {series: 'quorate_txn_conflicts_total{instance="good",kind="early"}', values: 0+600x30}
+      - {series: 'quorate_txn_total{instance="bad",type="rw",outcome="committed"}', values: 0+6000x30}
+      - {series: 'quorate_txn_conflicts_total{instance="bad",kind="data"}', values: 0+900x30}
+      - {series: 'quorate_txn_conflicts_total{instance="bad",kind="early"}', values: 0+900x30}
+    alert_rule_test:
+      - alertname: QuorateHighConflictRate
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: There is more than one conflict for every four commits.
+              runbook_url: docs/transactions.md#hot-rows
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_txn_total{instance="good",type="rw",outcome="unknown"}', values: 0 1+0x29}
+      - {series: 'quorate_txn_total{instance="bad",type="rw",outcome="unknown"}', values: 0+0x15 1+0x14}
+    alert_rule_test:
+      - alertname: QuorateUnknownCommitOutcome
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: A client was told that the outcome of its COMMIT is unknown.
+              runbook_url: docs/transaction-outcomes.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_query_processor_crashes_total{instance="good"}', values: 2+0x30}
+      - {series: 'quorate_session_panics_total{instance="good"}', values: 0+0x30}
+      - {series: 'quorate_query_processor_crashes_total{instance="bad"}', values: 0+0x30}
+      - {series: 'quorate_session_panics_total{instance="bad"}', values: 0+0x15 1+0x14}
+    alert_rule_test:
+      - alertname: QuorateSessionCrash
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: A query processor or a session has crashed.
+              runbook_url: docs/query-processors.md#process-isolation
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_sessions_limit{instance="good"}', values: 100+0x30}
+      - {series: 'quorate_sessions{instance="good",state="open"}', values: 90+0x30}
+      - {series: 'quorate_sessions_limit{instance="bad"}', values: 100+0x30}
+      - {series: 'quorate_sessions{instance="bad",state="open"}', values: 91+0x30}
+    alert_rule_test:
+      - alertname: QuorateConnectionsNearLimit
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: More than 90% of the allowed connections are in use.
+              runbook_url: docs/operations.md#service-managers
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_certificate_remaining_seconds{instance="good"}', values: 2678400+0x30}
+      - {series: 'quorate_certificate_remaining_seconds{instance="bad"}', values: 2505600+0x30}
+    alert_rule_test:
+      - alertname: QuorateCertificateExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The node's certificate expires within 30 days.
+              runbook_url: docs/authentication.md#node-certificates
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_backup_enabled{instance="good"}', values: 0+0x30}
+      - {series: 'quorate_backup_healthy{instance="good"}', values: 0+0x30}
+      - {series: 'quorate_backup_enabled{instance="bad"}', values: 1+0x30}
+      - {series: 'quorate_backup_healthy{instance="bad"}', values: 0+0x30}
+    alert_rule_test:
+      - alertname: QuorateBackupUnhealthy
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: Continuous backup is lagging or failing.
+              runbook_url: docs/backup.md#failures
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_replication_lag_seconds{instance="good"}', values: 1+0x30}
+      - {series: 'quorate_replication_lag_seconds{instance="bad"}', values: 0+60x30}
+    alert_rule_test:
+      - alertname: QuorateStandbyLagging
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The standby is more than 30 seconds behind its primary.
+              runbook_url: docs/monitoring.md#standby-alerts
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_replication_standby_connected{instance="good"}', values: 1+0x30}
+      - {series: 'quorate_replication_standby_connected{instance="bad"}', values: 0+0x30}
+    alert_rule_test:
+      - alertname: QuorateStandbyDisconnected
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: A standby is not receiving the primary's commits.
+              runbook_url: docs/monitoring.md#standby-alerts
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_replication_commits_paused{instance="good"}', values: 0+0x30}
+      - {series: 'quorate_replication_commits_paused{instance="bad"}', values: 1+0x30}
+    alert_rule_test:
+      - alertname: QuorateCommitsPaused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: Commits are paused by the RPO limit.
+              runbook_url: docs/monitoring.md#standby-alerts

@@ -1,0 +1,181 @@
+"""The Helm chart: lint, schemas, and a cluster made of its rendered pods."""
+
+import base64
+import re
+import shutil
+from typing import Any
+
+import kubernetes_validate
+import yaml
+
+from containers import Container, ContainerCase, Mount
+from harness import QUORATE, ROOT, Case, main, run, wait_for
+
+CHART = ROOT / "deploy/helm/quorate"
+# The oldest that the chart supports, and a recent one.
+KUBERNETES_VERSIONS = ["1.30", "1.37"]
+NAMESPACE = "shop"
+EVERYTHING = [
+    "readers.enabled=true",
+    "config.cache=16MiB",
+    "config.max-connections=1000000",
+    "config.adjudicators=2",
+    "image.pullSecrets={registry}",
+    "storage.className=fast",
+    "nodeSelector.disk=ssd",
+    "tolerations[0].operator=Exists",
+    "extraEnv[0].name=QUORATE_TAGS,extraEnv[0].value=web",
+    "podAnnotations.team=data",
+    "security.extraHosts={db.example.com}",
+]
+
+Manifest = dict[str, Any]
+
+
+def helm(*arguments: str, values: list[str]) -> str:
+    settings = [f"--set={value}" for value in ["image.repository=registry.example.com/quorate", *values]]
+    # A file that does not exist keeps Helm from finding a real cluster.
+    return run("helm", *arguments, CHART, "--namespace", NAMESPACE, *settings, env={"KUBECONFIG": "/run/none"})
+
+
+def render(values: list[str]) -> dict[tuple[str, str], Manifest]:
+    manifests = yaml.safe_load_all(helm("template", "db", values=values))
+    return {(one["kind"], one["metadata"]["name"]): one for one in manifests if one}
+
+
+class Manifests(Case):
+    def test_lint_and_kubernetes_schemas(self) -> None:
+        fixed_readers = ["readers.enabled=true", "readers.autoscaling.enabled=false", "security.existingSecret=own"]
+        for values in [[], EVERYTHING, fixed_readers]:
+            helm("lint", "--strict", values=values)
+            for manifest in render(values).values():
+                for version in KUBERNETES_VERSIONS:
+                    kubernetes_validate.validate(manifest, version, strict=True)
+
+    def test_invalid_values_are_refused(self) -> None:
+        for values, message in [
+            ("readers.autoscaling.maxReplicas=16", "maxReplicas"),
+            ("readers.enabled=true,readers.autoscaling.minReplicas=9,readers.autoscaling.maxReplicas=2", "greater"),
+            ("readers.enabled=true,readers.resources.requests=null", "requests.cpu"),
+            ("replica=5", "replica"),
+            ("config.insecure=true", "insecure"),
+            ("image.repository=", "set image.repository"),
+        ]:
+            with self.assertRaisesRegex(AssertionError, f"(?s)exited with 1.*{message}"):
+                render([values])
+
+    def test_selectors_match_the_intended_pods(self) -> None:
+        manifests = render(EVERYTHING)
+        pods = {name: one["spec"]["template"] for (kind, name), one in manifests.items() if kind == "StatefulSet"}
+
+        def selected(kind: str, name: str) -> set[str]:
+            selector = manifests[kind, name]["spec"]["selector"]
+            wanted = selector.get("matchLabels", selector).items()
+            return {name for name, pod in pods.items() if wanted <= pod["metadata"]["labels"].items()}
+
+        self.assertEqual(selected("Service", "db-quorate"), {"db-quorate"})
+        self.assertEqual(selected("Service", "db-quorate-read"), {"db-quorate-reader"})
+        self.assertEqual(selected("Service", "db-quorate-nodes"), set(pods))
+        self.assertEqual(selected("PodDisruptionBudget", "db-quorate"), {"db-quorate"})
+        target = manifests["HorizontalPodAutoscaler", "db-quorate-reader"]["spec"]["scaleTargetRef"]
+        self.assertEqual(selected(target["kind"], target["name"]), {"db-quorate-reader"})
+
+    def test_the_chart_and_the_compose_file_have_the_version_of_the_binary(self) -> None:
+        version = run(QUORATE, "--version").split()[1]
+        self.assertEqual(yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"], version)
+        self.assertEqual(set(re.findall(r"image: quorate:(.*)", (ROOT / "deploy/compose.yaml").read_text())), {version})
+
+
+class RenderedCluster(ContainerCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.manifests = render(EVERYTHING)
+        self.specs: dict[str, Manifest] = {}
+
+    def mount(self, pod: str, spec: Manifest, mount: Manifest) -> Mount:
+        volume = next((one for one in spec["volumes"] if one["name"] == mount["name"]), {})
+        files = {}
+        if "configMap" in volume:
+            files = self.manifests["ConfigMap", volume["configMap"]["name"]]["data"]
+        if "secret" in volume:
+            encoded = self.manifests["Secret", volume["secret"]["secretName"]]["data"]
+            files = {name: base64.b64decode(value).decode() for name, value in encoded.items()}
+        source = self.scratch / pod / mount["name"]
+        source.mkdir(parents=True)
+        for name, text in files.items():
+            (source / name).write_text(text)
+        return Mount(source, mount["mountPath"], mount.get("readOnly", False))
+
+    def pod(self, stateful_set: str, ordinal: int, zone: str) -> Container:
+        """What the kubelet makes of the pod template. An empty zone is a cluster without topology labels on pods."""
+        name, owner = f"{stateful_set}-{ordinal}", self.manifests["StatefulSet", stateful_set]["spec"]
+        spec = owner["template"]["spec"]
+        container = self.specs[name] = spec["containers"][0]
+        fields = {
+            "metadata.name": name,
+            "metadata.labels['topology.kubernetes.io/region']": zone and "eu",
+            "metadata.labels['topology.kubernetes.io/zone']": zone,
+        }
+        variables: dict[str, str] = {}
+        for variable in container["env"]:
+            value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], value)
+        address = self.address_of(name)
+        self.add_host(f"{name}.{owner['serviceName']}.{NAMESPACE}.svc.cluster.local", address)
+        mounts = [self.mount(name, spec, mount) for mount in container["volumeMounts"]]
+        return self.start(Container(name, address, container["command"] + container["args"], variables, mounts))
+
+    def port(self, pod: Container, name: str) -> int:
+        return next(port["containerPort"] for port in self.specs[pod.name]["ports"] if port["name"] == name)
+
+    def wait_for_probes(self, pod: Container) -> None:
+        for kind in ["startupProbe", "livenessProbe", "readinessProbe"]:
+            probe = self.specs[pod.name][kind]["httpGet"]
+            pod.wait_for_probe(self.port(pod, probe["port"]), probe["path"])
+
+    def through_service(self, service: str, pod: Container, sql: str) -> str:
+        host = f"{service}.{NAMESPACE}.svc"
+        self.add_host(host, pod.address)
+        port = self.port(pod, self.manifests["Service", service]["spec"]["ports"][0]["targetPort"])
+        return self.psql(host, port, self.scratch / pod.name / "secrets", sql)
+
+    def lose_volume(self, pod: Container) -> None:
+        pod.kill()
+        shutil.rmtree(self.scratch / pod.name / "data")
+        self.wait_for_probes(self.start(pod))
+
+    def test_pods_form_a_cluster_that_readers_join_and_leave(self) -> None:
+        replicas = self.manifests["StatefulSet", "db-quorate"]["spec"]["replicas"]
+        first, second, third = nodes = [self.pod("db-quorate", n, "abc"[n]) for n in range(replicas)]
+        for node in nodes:
+            self.wait_for_probes(node)
+        wait_for("three voters", lambda: second.voters() == [1, 2, 3])
+        localities = {node["locality"] for node in second.status()["nodes"]}
+        self.assertEqual(localities, {f"region=eu,zone={zone}" for zone in "abc"})
+        self.through_service("db-quorate", second, "create table t as select 7 as n")
+        self.assertEqual(third.execute("quorate", "sql", "--format=csv", "-c", "table t"), "n\n7\n")
+
+        reader = self.pod("db-quorate-reader", 0, "")
+        self.wait_for_probes(reader)
+        self.assertEqual(self.through_service("db-quorate-read", reader, "table t"), "7")
+        with self.assertRaisesRegex(AssertionError, "read-only"):
+            self.through_service("db-quorate-read", reader, "delete from t")
+        self.lose_volume(reader)
+        wait_for("the killed reader's removal", lambda: second.members() == [1, 2, 3, 5])
+        self.assertEqual(second.voters(), [1, 2, 3])
+        self.assertEqual(reader.stop(), 0)
+        wait_for("the reader to leave", lambda: second.members() == [1, 2, 3])
+
+        # Pod 0 still has --init.
+        self.lose_volume(first)
+        self.assertEqual(first.status()["cluster_id"], second.status()["cluster_id"])
+        first.execute("quorate", "node", "decommission", "1")
+        wait_for("the replacement to vote", lambda: second.voters() == [2, 3, 6])
+
+        self.assertEqual(second.stop(), 0)
+        self.wait_for_probes(self.start(second))
+        self.assertEqual(self.through_service("db-quorate", second, "update t set n = 8 returning n"), "8")
+
+
+if __name__ == "__main__":
+    main()
