@@ -1,6 +1,6 @@
 """Runs the commands of containers as local processes, without a container engine.
 
-Each container gets an IP address and host names, its volumes at their mount paths, a read-only root file system, and the
+Each container gets an IP address and host names, its volumes at their mount paths, a read-only root file system and the
 variables of deploy/Dockerfile. The image itself, user ids and resource limits are not reproduced.
 """
 

@@ -178,8 +178,12 @@ impl ConfigFile {
     }
 
     fn explain_syntax(&self, error: &toml::de::Error, line: usize) -> String {
-        let pair = self.text.lines().nth(line - 1).and_then(|line| line.split_once('='));
-        let is_unquoted = pair.is_some_and(|(_, value)| {
+        let text = self.text.lines().nth(line - 1).unwrap_or_default();
+        if let Some(pasted) = text.chars().find(|c| "\u{a0}\u{2018}\u{201c}".contains(*c)) {
+            let code = u32::from(pasted);
+            return format!("U+{code:04X} is not a plain space or quotation mark; retype the line");
+        }
+        let is_unquoted = text.split_once('=').is_some_and(|(_, value)| {
             !value.contains(['"', '\'']) && DeValue::parse(value.trim()).is_err()
         });
         let hint = "; text, sizes and durations need quotes, as in cache = \"1.5GiB\"";

@@ -83,6 +83,7 @@ fn an_error_names_its_line_and_the_fix() {
         ("[network]", "unknown table [network]"),
         ("[localty]", "the nearest valid key is \"locality\""),
         ("cache = 1.5GiB", "sizes and durations need quotes"),
+        ("cache\u{a0}= 1", "U+00A0 is not a plain space"),
         ("cache = 'big'", "invalid value for \"cache\": expected a size"),
         ("cache = [1]", "not an array"),
         ("data-dir = { a = 1 }", "not a table"),
