@@ -91,7 +91,7 @@ pub async fn execute(options: &BenchOptions) -> Result<Option<Finding>, BenchErr
             }
             if options.workload == WorkloadName::MultiRegion {
                 let found = regions::run(options).await?;
-                options.plot.iter().try_for_each(|file| found.plot(file))?;
+                options.plot.iter().try_for_each(|file| found.plot(file, options))?;
                 return Ok(Some(Finding::Regions(found)));
             }
             let (report, _) = driver::drive(options, &workload).await?;

@@ -5,14 +5,18 @@
 
 use std::fmt::Write;
 
+use crate::BenchOptions;
 use crate::regions::RegionsReport;
 
 const PANEL_WIDTH: f64 = 360.0;
 const PANEL_HEIGHT: f64 = 260.0;
 const MARGIN_LEFT: f64 = 48.0;
-const MARGIN_TOP: f64 = 64.0;
+const MARGIN_TOP: f64 = 128.0;
 const MARGIN_BOTTOM: f64 = 48.0;
 const GAP: f64 = 40.0;
+/// Room for the heading and the legend above a single panel.
+const MINIMUM_WIDTH: f64 = 640.0;
+const TITLE: &str = "Transaction latency by client region (cumulative distribution)";
 /// Percentages with a line across.
 const MARKS: [f64; 5] = [0.0, 25.0, 50.0, 75.0, 100.0];
 /// Distinguishable without colours too: home is solid, foreign dashed.
@@ -50,10 +54,10 @@ fn height_of(percent: f64) -> f64 {
 }
 
 /// The whole picture.
-pub(crate) fn draw(report: &RegionsReport) -> String {
+pub(crate) fn draw(report: &RegionsReport, options: &BenchOptions) -> String {
     let scale = Scale::around(report);
     let panels = report.regions.len() as f64;
-    let width = MARGIN_LEFT + panels * (PANEL_WIDTH + GAP);
+    let width = (MARGIN_LEFT + panels * (PANEL_WIDTH + GAP)).max(MINIMUM_WIDTH);
     let height = MARGIN_TOP + PANEL_HEIGHT + MARGIN_BOTTOM;
     let mut out = String::new();
     // Writing to a string cannot fail.
@@ -63,6 +67,7 @@ pub(crate) fn draw(report: &RegionsReport) -> String {
          font-family=\"sans-serif\" font-size=\"12\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
     );
+    heading(&mut out, report, options);
     legend(&mut out);
     for (index, region) in report.regions.iter().enumerate() {
         let left = MARGIN_LEFT + index as f64 * (PANEL_WIDTH + GAP);
@@ -89,13 +94,42 @@ pub(crate) fn draw(report: &RegionsReport) -> String {
     out
 }
 
+/// The title, and the parameters that are needed to repeat the run.
+fn heading(out: &mut String, report: &RegionsReport, options: &BenchOptions) {
+    let _ = writeln!(
+        out,
+        "<title>{TITLE}</title>\n\
+         <text x=\"{MARGIN_LEFT}\" y=\"26\" font-size=\"16\" font-weight=\"bold\">{TITLE}</text>"
+    );
+    let Some(first) = report.regions.first().map(|region| &region.report) else { return };
+    let rate = options.rate.map_or("closed loop".to_owned(), |rate| format!("{rate}/s requested"));
+    let committed: f64 = report.regions.iter().map(|one| one.report.committed_per_second).sum();
+    let lines = [
+        format!(
+            "{} clients per region, {}% reads, {}% on rows of another region, {rate}",
+            first.clients, options.read_percent, options.foreign_percent
+        ),
+        format!(
+            "{committed:.0}/s committed over {:.1} s, seed {}, server {}",
+            first.measured_seconds, first.seed, first.server_version
+        ),
+    ];
+    for (y, line) in [46, 62].into_iter().zip(lines) {
+        let _ = writeln!(
+            out,
+            "<text x=\"{MARGIN_LEFT}\" y=\"{y}\" fill=\"#444\">{}</text>",
+            escaped(&line)
+        );
+    }
+}
+
 fn legend(out: &mut String) {
     for (index, (operation, colour, dashes)) in STYLES.iter().enumerate() {
         let left = MARGIN_LEFT + index as f64 * 130.0;
         let _ = writeln!(
             out,
-            "<line x1=\"{left}\" y1=\"20\" x2=\"{}\" y2=\"20\" stroke=\"{colour}\" stroke-width=\"2\" \
-             stroke-dasharray=\"{dashes}\"/><text x=\"{}\" y=\"24\">{operation}</text>",
+            "<line x1=\"{left}\" y1=\"86\" x2=\"{}\" y2=\"86\" stroke=\"{colour}\" stroke-width=\"2\" \
+             stroke-dasharray=\"{dashes}\"/><text x=\"{}\" y=\"90\">{operation}</text>",
             left + 26.0,
             left + 32.0
         );

@@ -344,8 +344,12 @@ impl RegionsReport {
     }
 
     /// Draws the latencies into a file.
-    pub(crate) fn plot(&self, file: &std::path::Path) -> Result<(), BenchError> {
-        let picture = crate::plot::draw(self);
+    pub(crate) fn plot(
+        &self,
+        file: &std::path::Path,
+        options: &BenchOptions,
+    ) -> Result<(), BenchError> {
+        let picture = crate::plot::draw(self, options);
         let mut written = std::fs::File::create(file).map_err(BenchError::Output)?;
         written.write_all(picture.as_bytes()).map_err(BenchError::Output)
     }
