@@ -119,7 +119,9 @@ fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlEr
     let of_both = of_both.flat_map(|(_, settings)| settings);
     let mut warnings = Vec::new();
     let mut starting = std::collections::BTreeMap::new();
-    for (name, value) in of_database.chain(of_role).chain(of_both) {
+    for (name, value) in
+        services.config.settings.iter().chain(of_database).chain(of_role).chain(of_both)
+    {
         // Privileges were checked when the value was stored.
         match Settings::check(name, value, true) {
             Ok((name, value)) => drop(starting.insert(name, value)),
@@ -159,6 +161,7 @@ pub async fn serve(
         Session::new(services, state, handle, connection, superuser, reporter, Session::serve);
     match greet {
         Greet::NewSession => {
+            session.live.counters().add(crate::statistics::database::Counter::Sessions, 1);
             session.send_reports();
             for warning in refused {
                 session.cell.notice(warning);

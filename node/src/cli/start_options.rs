@@ -203,6 +203,9 @@ pub struct StartOptions {
     /// Log level: error, warn, info, debug or trace.
     #[arg(long, env = "QUORATE_LOG_LEVEL", default_value = "warn", value_name = "LEVEL")]
     pub log_level: String,
+    /// Log statements that take at least TIME; the default of log_min_duration_statement on this node.
+    #[arg(long, env = "QUORATE_SLOW_QUERY", value_parser = parse_duration, value_name = "TIME")]
+    pub slow_query: Option<Duration>,
     /// Print JSON lines even on a terminal.
     #[arg(long)]
     pub json: bool,

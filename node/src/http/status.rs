@@ -1,5 +1,7 @@
 //! The admin listener: health, readiness, status document and metrics.
 
+mod health_metrics;
+
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -389,6 +391,7 @@ async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     status.process.collect();
     metrics::gauge!("quorate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     let document = status.document();
+    health_metrics::update(&status, &document);
     let reachable = document.nodes.iter().filter(|node| node.state != "unreachable").count();
     let led = document.journals.iter().filter(|one| one.leader == Some(status.node_id.into()));
     let leaderless = document.journals.iter().filter(|one| one.leader.is_none());

@@ -99,6 +99,14 @@ impl Access {
         self.store.as_ref().and_then(|_| certificates::expiry(&self.certificates))
     }
 
+    /// `None` without TLS.
+    pub fn certificate_days_left(&self) -> Option<i64> {
+        self.store
+            .as_ref()
+            .and_then(|_| certificates::own(&self.certificates))
+            .map(|own| own.days_left)
+    }
+
     /// From now on this gateway is told of changes.
     pub fn set_gateway(&self, gateway: &Arc<Gateway>) {
         *self.gateway.lock() = Arc::downgrade(gateway);

@@ -44,8 +44,12 @@ impl std::fmt::Display for Expiry {
 
 /// `None` while the node's certificate in the folder has long to go.
 pub fn expiry(folder: &Path) -> Option<Expiry> {
-    let chain = files::read(&folder.join(Kind::Node.certificate_file()), Kind::Node).ok()?;
-    chain.into_iter().next().filter(|own| own.days_left < WARNING_DAYS).map(Expiry)
+    own(folder).filter(|own| own.days_left < WARNING_DAYS).map(Expiry)
+}
+
+/// The node's certificate in the folder.
+pub fn own(folder: &Path) -> Option<Found> {
+    files::read(&folder.join(Kind::Node.certificate_file()), Kind::Node).ok()?.into_iter().next()
 }
 
 /// Generates a CA and a node certificate for `host`, unless there is a certificate. One that was generated earlier is

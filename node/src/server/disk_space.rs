@@ -12,6 +12,12 @@ const LOOK_MS: u64 = 20;
 /// A transaction is written to the journal, to the engine's log, and once more when the engine sorts it out.
 const COPIES: u64 = 4;
 
+pub struct DiskUsage {
+    pub free_bytes: u64,
+    pub size_bytes: u64,
+    pub reserve_bytes: u64,
+}
+
 /// Watches one disk.
 pub struct SpaceGuard {
     path: PathBuf,
@@ -52,8 +58,17 @@ impl SpaceGuard {
 
     /// Whether less than twice the reserve is free.
     pub fn is_low(&self) -> bool {
-        rustix::fs::statvfs(&self.path)
-            .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) / 2 < self.reserve_bytes)
+        self.usage().is_some_and(|disk| disk.free_bytes / 2 < disk.reserve_bytes)
+    }
+
+    /// `None` if the file system does not answer.
+    pub fn usage(&self) -> Option<DiskUsage> {
+        let disk = rustix::fs::statvfs(&self.path).ok()?;
+        Some(DiskUsage {
+            free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+            size_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+            reserve_bytes: self.reserve_bytes,
+        })
     }
 
     /// Whether the last transaction was refused.

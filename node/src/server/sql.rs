@@ -61,7 +61,12 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         access: status.access.clone(),
         start: uuid::Uuid::new_v4().as_u64_pair().0,
     };
+    let slow_millis =
+        options.slow_query.map(|time| i32::try_from(time.as_millis()).unwrap_or(i32::MAX));
+    let slow_query =
+        slow_millis.map(|millis| ("log_min_duration_statement".to_owned(), millis.to_string()));
     let config = ProcessorConfig {
+        settings: slow_query.into_iter().collect(),
         query_memory: usize::try_from(options.query_memory).unwrap_or(usize::MAX),
         spill_directory,
         ..ProcessorConfig::default()
@@ -90,6 +95,7 @@ fn open_gateway(
     registry: Arc<CancelRegistry>,
 ) -> impl Fn(Vec<Entrance>) -> Result<Arc<Gateway>, Exit> + use<> {
     let (insecure, maximum_connections) = (options.insecure, files.sessions);
+    metrics::gauge!("quorate_sessions_limit").set(maximum_connections as f64);
     move |entrances| {
         let client_access = access.client_access()?;
         let config = GatewayConfig {

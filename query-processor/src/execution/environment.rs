@@ -35,6 +35,7 @@ use crate::governor::Deadlines;
 use crate::services::commit::CommitFailure;
 use crate::services::{Services, interruptible};
 use crate::settings::{self, Settings, search_path};
+use crate::statistics::database::Counter;
 use crate::statistics::usage::RelationUse;
 use crate::transaction::read_view::ReadView;
 use crate::transaction::{self, BULK_BYTES, Transaction};
@@ -656,6 +657,9 @@ impl Environment for StatementEnvironment {
     fn note_read(&self, relation: &Relation, index: Option<usize>, scans: u64, rows_read: u64) {
         let last_scan = if scans > 0 { self.statement_time } else { 0 };
         let used = RelationUse { scans, rows_read, last_scan, ..RelationUse::default() };
+        let counters = self.services.usage.database(self.catalog.database);
+        counters.add(Counter::RowsReturned, rows_read);
+        counters.add(Counter::RowsFetched, if index.is_some() { rows_read } else { 0 });
         let index = index.and_then(|index| relation.indexes.get(index));
         self.services.usage.add(index.map_or(relation.oid, |index| index.oid), &used);
     }
@@ -663,6 +667,10 @@ impl Environment for StatementEnvironment {
     fn note_written(&self, relation: &Relation, [inserted, updated, deleted]: [u64; 3]) {
         let used = RelationUse { inserted, updated, deleted, ..RelationUse::default() };
         self.services.usage.add(relation.oid, &used);
+        let counters = self.services.usage.database(self.catalog.database);
+        counters.add(Counter::RowsInserted, inserted);
+        counters.add(Counter::RowsUpdated, updated);
+        counters.add(Counter::RowsDeleted, deleted);
     }
 
     fn touch(&self, relation: &Relation) -> SqlResult<()> {
@@ -748,7 +756,11 @@ impl Environment for StatementEnvironment {
     }
 
     fn spill_quota(&self) -> Option<executor::spill::SpillQuota> {
-        self.session.spill_quota()
+        let counters = self.services.usage.database(self.catalog.database);
+        Some(self.session.spill_quota(Box::new(move |bytes| {
+            counters.add(Counter::TemporaryFiles, 1);
+            counters.add(Counter::TemporaryBytes, bytes);
+        })))
     }
 
     fn is_replica(&self) -> bool {

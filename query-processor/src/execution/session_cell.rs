@@ -187,14 +187,13 @@ impl SessionCell {
         self.server
     }
 
-    pub fn spill_quota(&self) -> Option<SpillQuota> {
-        let kibibytes =
-            u64::try_from(self.with_settings(|settings| settings.integer("temp_file_limit")))
-                .ok()?;
-        Some(SpillQuota {
-            limit_bytes: kibibytes << 10,
+    pub fn spill_quota(&self, on_close: Box<dyn Fn(u64) + Send + Sync>) -> SpillQuota {
+        let kibibytes = self.with_settings(|settings| settings.integer("temp_file_limit"));
+        SpillQuota {
+            limit_bytes: u64::try_from(kibibytes).map_or(u64::MAX, |limit| limit << 10),
             used_bytes: Arc::clone(&self.spilled_bytes),
-        })
+            on_close,
+        }
     }
 
     pub fn current_user(&self) -> (Oid, Arc<str>) {

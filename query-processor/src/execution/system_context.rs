@@ -95,6 +95,10 @@ impl SystemContext for StatementEnvironment {
         }
     }
 
+    fn recent_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
+        self.services.usage.sizes().get((table, index), || self.measure_bytes(table, index))
+    }
+
     fn measure_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
         let start = prefix(table, index.unwrap_or(PRIMARY_INDEX)).to_vec();
         let end = prefix_end(&start).expect("not the last table").into();

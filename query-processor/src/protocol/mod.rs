@@ -23,6 +23,7 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 use crate::errors::{self, panicked};
 use crate::protocol::body::{Body, protocol_violation};
 use crate::session::Session;
+use crate::statistics::database::Counter;
 use crate::wire;
 
 /// Whether to go on with the session.
@@ -97,6 +98,9 @@ impl Session {
     }
 
     async fn close(mut self) -> Served {
+        self.live.ended(self.services.now());
+        let is_abandoned = self.lifecycle.is_disconnected() && !self.lifecycle.is_terminated();
+        self.live.counters().add(Counter::SessionsAbandoned, is_abandoned.into());
         self.roll_back();
         let connection = std::mem::replace(
             &mut self.connection,
@@ -109,6 +113,7 @@ impl Session {
 
     fn detach(mut self) -> (Box<session::ClientConnection>, Box<session::SessionState>) {
         self.lifecycle.detach();
+        self.live.ended(self.services.now());
         self.services.activity.remove(self.state.process_id);
         let empty =
             Box::new(session::ClientConnection::new(Box::new(tokio::io::empty()), BytesMut::new()));

@@ -65,7 +65,7 @@ impl Monitor for LocalMonitor {
             Some((user, database, id)) => {
                 services.usage.forget_statements(user, database, id, services.now());
             }
-            None => services.usage.forget_relations(),
+            None => services.usage.forget_relations(services.now()),
         }
     }
 

@@ -16,6 +16,7 @@ use crate::services::commit::CommitFailure;
 use crate::services::{advisory, interruptible, outcome};
 use crate::session::Session;
 use crate::session::block::{Block, BlockKind};
+use crate::statistics::database::Counter;
 use crate::transaction::{Transaction, notify};
 
 /// Looked up once: reading is what most transactions do.
@@ -51,7 +52,7 @@ impl Session {
             }
         }
         self.cell.transaction_ended(false);
-        self.transaction_counts.add_rollbacks(1);
+        self.live.counters().add(Counter::Rollbacks, 1);
         metrics::counter!("quorate_txn_total", "type" => "any", "outcome" => "rolled back")
             .increment(1);
     }
@@ -82,7 +83,7 @@ impl Session {
                 self.end_portals(true);
                 self.end_xid();
                 self.cell.transaction_ended(true);
-                self.transaction_counts.add_commits(1);
+                self.live.counters().add(Counter::Commits, 1);
                 if must_reach_all_nodes {
                     Box::pin(self.reach_all_nodes()).await;
                 }

@@ -44,7 +44,6 @@ use crate::session::state_sync::StateReporter;
 use crate::session::table_locks::LockRetry;
 use crate::settings::ConnectionSettings;
 use crate::statistics::activity::LiveSession;
-use crate::statistics::usage::TransactionCounts;
 use crate::wire::TransactionStatus;
 
 /// Input read ahead while a statement runs; more waits in the socket.
@@ -72,7 +71,6 @@ pub struct Session {
     /// As of the start of the current message or statement.
     settings: ConnectionSettings,
     is_message_logged: bool,
-    transaction_counts: Arc<TransactionCounts>,
     lock_retry: LockRetry,
     /// Set in a query processor process, whose node keeps a copy of the session state.
     reporter: Option<StateReporter>,
@@ -95,7 +93,7 @@ impl Session {
         let application = cell.with_settings(|settings| {
             settings.get("application_name").unwrap_or_default().to_owned()
         });
-        let live = Arc::new(LiveSession::new(SessionActivity {
+        let activity = SessionActivity {
             process_id: state.process_id,
             database: state.database.clone(),
             user: state.session_user.clone(),
@@ -108,12 +106,13 @@ impl Session {
             uses_tls: state.tls.is_some(),
             tls_version: state.tls.clone(),
             ..SessionActivity::default()
-        }));
+        };
+        let counters = services.usage.database(state.database_oid);
+        let live = Arc::new(LiveSession::new(activity, counters, services.now()));
         services.activity.insert(state.process_id, Arc::clone(&live));
         Session {
             settings: cell.with_settings(|settings| settings.connection()),
             is_message_logged: false,
-            transaction_counts: services.usage.transaction_counts(state.database_oid),
             services,
             state,
             cell,

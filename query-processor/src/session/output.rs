@@ -33,6 +33,9 @@ impl Session {
         let redirected = self.name_primary(error);
         let error = redirected.as_ref().unwrap_or(error);
         self.log_error(error, text);
+        if !self.lifecycle.is_terminated() {
+            self.live.counters().add_error(error);
+        }
         wire::error(&mut self.connection.output, error, text, self.settings.charset);
         if matches!(error.fields().severity, Severity::Fatal | Severity::Panic) {
             self.lifecycle.terminate();

@@ -69,7 +69,7 @@ impl Session {
             && self.class_of(statement) <= wanted
         {
             self.is_message_logged = true;
-            self.log(format_args!("statement"), Some(text));
+            self.log(format_args!("statement"), Some(text), None);
         }
     }
 
@@ -84,11 +84,12 @@ impl Session {
         let Some(began) = began else { return };
         let (took, logging) = (began.elapsed(), self.settings.logging);
         let text = logging.logs_slow(took).then(|| self.live.text());
+        if text.is_some() {
+            metrics::counter!("quorate_slow_statements_total").increment(1);
+        }
         if text.is_some() || logging.durations {
-            self.log(
-                format_args!("duration: {:.3} ms", took.as_secs_f64() * 1_000.0),
-                text.as_deref(),
-            );
+            let millis = took.as_micros() as f64 / 1_000.0;
+            self.log(format_args!("duration: {millis:.3} ms"), text.as_deref(), Some(millis));
         }
     }
 
@@ -96,15 +97,15 @@ impl Session {
         if self.settings.logging.logs_error(error.fields().severity) {
             // The message may quote the statement.
             let message = if is_sensitive(text) { "" } else { error.message() };
-            self.log(format_args!("error {}: {message}", error.sqlstate()), Some(text));
+            self.log(format_args!("error {}: {message}", error.sqlstate()), Some(text), None);
         }
     }
 
-    fn log(&self, event: std::fmt::Arguments<'_>, text: Option<&str>) {
+    fn log(&self, event: std::fmt::Arguments<'_>, text: Option<&str>, duration_ms: Option<f64>) {
         let redacted = text.filter(|text| is_sensitive(text)).map(syntax::normalize::normalize);
         let statement = redacted.as_deref().or(text);
         let (pid, user, database) =
             (self.state.process_id, &self.state.session_user, &self.state.database);
-        tracing::info!(target: "statements", pid, %user, %database, statement, "{event}");
+        tracing::info!(target: "statements", pid, %user, %database, duration_ms, statement, "{event}");
     }
 }

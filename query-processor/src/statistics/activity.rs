@@ -7,6 +7,8 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use session::LastStatement;
 
+use super::database::{Counter, DatabaseCounters};
+
 /// Bytes of a statement's text that are shown (`track_activity_query_size`).
 const SHOWN_QUERY_BYTES: usize = 1_024;
 
@@ -14,6 +16,7 @@ const SHOWN_QUERY_BYTES: usize = 1_024;
 pub struct LiveSession {
     fixed: SessionActivity,
     changing: Mutex<Changing>,
+    counters: Arc<DatabaseCounters>,
 }
 
 struct Changing {
@@ -23,6 +26,8 @@ struct Changing {
     transaction_started_at: Option<i64>,
     query_started_at: Option<i64>,
     state_changed_at: i64,
+    /// The session's time up to here is in its database's counters.
+    counted_until: i64,
     transaction_number: Option<i64>,
 }
 
@@ -33,8 +38,7 @@ impl Changing {
 }
 
 impl LiveSession {
-    pub fn new(fixed: SessionActivity) -> LiveSession {
-        let now = fixed.started_at;
+    pub fn new(fixed: SessionActivity, counters: Arc<DatabaseCounters>, now: i64) -> LiveSession {
         LiveSession {
             changing: Mutex::new(Changing {
                 state: "idle",
@@ -42,15 +46,40 @@ impl LiveSession {
                 application_name: fixed.application_name.clone(),
                 transaction_started_at: None,
                 query_started_at: None,
-                state_changed_at: now,
+                state_changed_at: fixed.started_at,
+                counted_until: now,
                 transaction_number: None,
             }),
             fixed,
+            counters,
         }
+    }
+
+    /// The counters of the session's database.
+    pub fn counters(&self) -> &DatabaseCounters {
+        &self.counters
+    }
+
+    /// Counts the time in the current state.
+    fn count_time(&self, changing: &mut Changing, now: i64) {
+        let since = std::mem::replace(&mut changing.counted_until, now);
+        let micros = u64::try_from(now - since).unwrap_or(0);
+        self.counters.add(Counter::SessionMicros, micros);
+        match changing.state {
+            "idle" => {}
+            "active" => self.counters.add(Counter::ActiveMicros, micros),
+            _ => self.counters.add(Counter::IdleInTransactionMicros, micros),
+        }
+    }
+
+    /// The session ends, or moves to another query processor.
+    pub fn ended(&self, now: i64) {
+        self.count_time(&mut self.changing.lock(), now);
     }
 
     pub fn statement_started(&self, query: &Arc<str>, now: i64, transaction_started_at: i64) {
         let mut changing = self.changing.lock();
+        self.count_time(&mut changing, now);
         changing.state = "active";
         changing.query = Arc::clone(query);
         changing.query_started_at = Some(now);
@@ -66,6 +95,7 @@ impl LiveSession {
     pub fn became(&self, state: &'static str, now: i64) {
         let mut changing = self.changing.lock();
         if changing.state != state {
+            self.count_time(&mut changing, now);
             changing.state = state;
             changing.state_changed_at = now;
         }

@@ -3,6 +3,8 @@
 pub(crate) mod activity;
 pub(crate) mod analyzed;
 pub(crate) mod changes;
+pub(crate) mod database;
 mod extended;
 pub(crate) mod sample;
+pub(crate) mod sizes;
 pub(crate) mod usage;

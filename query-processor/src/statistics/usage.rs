@@ -1,4 +1,4 @@
-//! Cumulative statistics: `pg_stat_statements`, `pg_stat_user_tables` and `pg_stat_user_indexes`.
+//! Cumulative statistics: `pg_stat_statements`, `pg_stat_database`, `pg_stat_user_tables` and `pg_stat_user_indexes`.
 //!
 //! They are kept in memory per node. A query processor process sends its counts to the node periodically.
 
@@ -10,6 +10,9 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, Row};
+
+use super::database::{Counts, DatabaseCounters};
+use super::sizes::RecentSizes;
 
 /// Statements that are told apart, as PostgreSQL's `pg_stat_statements.max`. When there are more, the rarest are forgotten.
 const MAXIMUM_STATEMENTS: usize = 5_000;
@@ -101,33 +104,15 @@ impl RelationUse {
     }
 }
 
-/// The finished transactions of one database, for `pg_stat_database`.
-#[derive(Default)]
-pub struct TransactionCounts {
-    commits: AtomicU64,
-    rollbacks: AtomicU64,
-}
-
-impl TransactionCounts {
-    pub fn add_commits(&self, count: u64) {
-        self.commits.fetch_add(count, Ordering::Relaxed);
-    }
-
-    pub fn add_rollbacks(&self, count: u64) {
-        self.rollbacks.fetch_add(count, Ordering::Relaxed);
-    }
-
-    fn take(&self) -> [u64; 2] {
-        [&self.commits, &self.rollbacks].map(|counter| counter.swap(0, Ordering::Relaxed))
-    }
-}
-
 /// Everything that is counted.
 #[derive(Default)]
 pub struct Usage {
     statements: DashMap<Statement, Arc<Counters>>,
     relations: DashMap<Oid, RelationUse>,
-    databases: DashMap<Oid, Arc<TransactionCounts>>,
+    databases: DashMap<Oid, Arc<DatabaseCounters>>,
+    /// When `pg_stat_reset` last ran; 0 is never.
+    databases_reset_at: AtomicI64,
+    sizes: RecentSizes,
     /// Grows when statements are forgotten: who holds counters asks for them again.
     epoch: AtomicU64,
     forgotten: AtomicU64,
@@ -139,7 +124,7 @@ pub struct Usage {
 pub struct Counted {
     statements: Vec<(Statement, Times)>,
     relations: Vec<(Oid, RelationUse)>,
-    databases: Vec<(Oid, [u64; 2])>,
+    databases: Vec<(Oid, Counts)>,
 }
 
 impl Counted {
@@ -213,14 +198,19 @@ impl Usage {
         }
     }
 
-    pub fn forget_relations(&self) {
+    pub fn forget_relations(&self, now: i64) {
+        self.databases_reset_at.store(now, Ordering::Relaxed);
         self.relations.clear();
         for counts in &self.databases {
             counts.take();
         }
     }
 
-    pub fn transaction_counts(&self, database: Oid) -> Arc<TransactionCounts> {
+    pub fn sizes(&self) -> &RecentSizes {
+        &self.sizes
+    }
+
+    pub fn database(&self, database: Oid) -> Arc<DatabaseCounters> {
         Arc::clone(&self.databases.entry(database).or_default())
     }
 
@@ -240,7 +230,7 @@ impl Usage {
         Counted {
             statements,
             relations,
-            databases: databases.filter(|(_, counts)| *counts != [0, 0]).collect(),
+            databases: databases.filter(|(_, counts)| *counts != Counts::default()).collect(),
         }
     }
 
@@ -248,10 +238,8 @@ impl Usage {
         for (statement, times) in counted.statements {
             self.counters_of(statement).0.lock().add(&times);
         }
-        for (database, [commits, rollbacks]) in counted.databases {
-            let counts = self.transaction_counts(database);
-            counts.add_commits(commits);
-            counts.add_rollbacks(rollbacks);
+        for (database, counts) in counted.databases {
+            self.database(database).merge(counts);
         }
         for (relation, more) in &counted.relations {
             self.add(*relation, more);
@@ -270,18 +258,14 @@ impl Usage {
                 measured.collect()
             }
             "pg_stat_statements_info" => {
-                let reset = self.reset_at.load(Ordering::Relaxed);
-                let reset = if reset == 0 { Datum::Null } else { Datum::TimestampTz(reset) };
-                vec![vec![count(self.forgotten.load(Ordering::Relaxed)), reset]]
+                vec![vec![count(self.forgotten.load(Ordering::Relaxed)), time(&self.reset_at)]]
             }
             "database_use" => {
-                let load = |counter: &AtomicU64| count(counter.load(Ordering::Relaxed));
-                self.databases
-                    .iter()
-                    .map(|one| {
-                        vec![Datum::Oid(*one.key()), load(&one.commits), load(&one.rollbacks)]
-                    })
-                    .collect()
+                let rows = self.databases.iter().map(|one| {
+                    let reset = time(&self.databases_reset_at);
+                    [vec![Datum::Oid(*one.key())], one.columns(), vec![reset]].concat()
+                });
+                rows.collect()
             }
             "relation_use" => {
                 let row = |one: dashmap::mapref::multiple::RefMulti<'_, Oid, RelationUse>| {
@@ -297,6 +281,13 @@ impl Usage {
             }
             _ => return None,
         })
+    }
+}
+
+fn time(micros: &AtomicI64) -> Datum {
+    match micros.load(Ordering::Relaxed) {
+        0 => Datum::Null,
+        micros => Datum::TimestampTz(micros),
     }
 }
 

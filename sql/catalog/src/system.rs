@@ -183,6 +183,11 @@ pub trait SystemContext: EvalContext {
         Ok(self.stored_bytes(table, index))
     }
 
+    /// [`SystemContext::measure_bytes`], or its recent result for a large table.
+    fn recent_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
+        self.measure_bytes(table, index)
+    }
+
     /// The catalog of any database; `None` without a session.
     fn database_catalog(
         &self,

@@ -39,6 +39,8 @@ fn spill_error(action: &str, error: &io::Error) -> SqlError {
 pub struct SpillQuota {
     pub limit_bytes: u64,
     pub used_bytes: Arc<AtomicU64>,
+    /// Called with the size of the file.
+    pub on_close: Box<dyn Fn(u64) + Send + Sync>,
 }
 
 /// An unnamed file, charged to the quota until it is closed.
@@ -65,6 +67,7 @@ impl Drop for TemporaryFile {
     fn drop(&mut self) {
         if let Some(quota) = &self.quota {
             quota.used_bytes.fetch_sub(*self.charged_bytes.get_mut(), Relaxed);
+            (quota.on_close)(*self.charged_bytes.get_mut());
         }
     }
 }

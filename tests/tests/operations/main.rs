@@ -14,6 +14,7 @@ mod open_files;
 mod outcome_retention;
 mod recycle;
 mod startup;
+mod statistics;
 mod versions;
 
 /// For conditions that are expected to hold within seconds, on a machine that may be busy.

@@ -43,12 +43,13 @@ fn total_bytes(scope: &Scope<'_>, relation: &Relation) -> SqlResult<u64> {
 
 fn database_bytes(scope: &Scope<'_>, database: &Database) -> SqlResult<u64> {
     let catalog = scope.context.database_catalog(database.oid)?;
-    catalog
-        .as_deref()
-        .unwrap_or(scope.catalog)
-        .relations()
-        .map(|relation| total_bytes(scope, relation))
-        .sum()
+    let relations = catalog.as_deref().unwrap_or(scope.catalog).relations();
+    let parts = relations.filter(|relation| crate::is_stored(relation.kind)).flat_map(|relation| {
+        let secondary = relation.indexes.iter().filter(|index| !index.primary);
+        let parts = secondary.map(|index| Some(index.number)).chain([None]);
+        parts.map(|index| scope.context.recent_bytes(relation.table_id, index))
+    });
+    parts.sum()
 }
 
 fn relation_size(

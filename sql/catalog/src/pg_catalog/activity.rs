@@ -129,7 +129,20 @@ pub fn pg_stat_gssapi(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         .collect())
 }
 
-/// One row for the database with the sessions it has; nothing else is counted.
+/// `pg_stat_bgwriter` and `pg_stat_archiver`. Neither process exists, so nothing has been counted since the node started.
+pub fn background_process_statistics(scope: &Scope<'_>) -> Vec<Row> {
+    let row = scope.relation.columns.iter().map(|column| match column.type_oid {
+        oid::INT8 => Datum::Int8(0),
+        oid::FLOAT8 => Datum::Float8(0.0),
+        _ if column.name == "stats_reset" => {
+            time(scope.context.server().map(|node| node.started_at))
+        }
+        _ => Datum::Null,
+    });
+    vec![row.collect()]
+}
+
+/// Each database's sessions on all nodes, and its counters on this node.
 pub fn pg_stat_database(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     let counts = scope.context.system_rows("database_use").unwrap_or_default();
     let sessions = scope.context.cluster_sessions(None)?;

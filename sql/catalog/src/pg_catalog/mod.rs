@@ -90,6 +90,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_stat_ssl" => activity::pg_stat_ssl(scope)?,
         "pg_stat_gssapi" => activity::pg_stat_gssapi(scope)?,
         "pg_stat_database" => activity::pg_stat_database(scope)?,
+        "pg_stat_bgwriter" | "pg_stat_archiver" => activity::background_process_statistics(scope),
         "pg_settings" => activity::pg_settings(scope),
         "pg_prepared_statements" => activity::pg_prepared_statements(scope),
         "pg_cursors" => activity::pg_cursors(scope),

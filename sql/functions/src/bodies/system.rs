@@ -37,6 +37,11 @@ system_functions! {
     pg_is_in_recovery(c, a) => {
         Ok(Datum::Bool(c.setting("in_hot_standby")?.as_deref() == Some("on")))
     };
+    // Monitoring queries call it for each row of the empty replication views.
+    pg_current_wal_lsn(c, a) => {
+        let message = "WAL locations are not supported: each journal has its own log";
+        Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
+    };
     pg_client_encoding(c, a) => {
         Ok(Datum::text(c.setting("client_encoding")?.as_deref().unwrap_or("UTF8")))
     };

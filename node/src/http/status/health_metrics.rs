@@ -1,0 +1,46 @@
+//! Metrics that the alert rules in `deploy/prometheus` need beyond those of the roles.
+
+use metrics::{counter, gauge, histogram};
+
+use super::{NodeStatus, StatusDocument};
+
+const SECONDS_PER_DAY: f64 = 86_400.0;
+
+/// Makes rare events visible as zero. Prometheus cannot compute an increase for the first sample of a series.
+fn register_counters() {
+    for name in [
+        "quorate_query_processor_crashes_total",
+        "quorate_query_processor_memory_kills_total",
+        "quorate_session_panics_total",
+        "quorate_slow_statements_total",
+    ] {
+        counter!(name).increment(0);
+    }
+    for kind in ["data", "schema", "early"] {
+        counter!("quorate_txn_conflicts_total", "kind" => kind).increment(0);
+    }
+    for outcome in ["committed", "refused", "unknown"] {
+        counter!("quorate_txn_total", "type" => "rw", "outcome" => outcome).increment(0);
+    }
+    for outcome in ["accepted", "refused"] {
+        counter!("quorate_connections_total", "outcome" => outcome).increment(0);
+    }
+    gauge!("quorate_sessions", "state" => "open").increment(0);
+    drop(histogram!("quorate_txn_commit_seconds"));
+}
+
+/// Updates the gauges for a scrape.
+pub fn update(status: &NodeStatus, document: &StatusDocument) {
+    register_counters();
+    gauge!("quorate_ready").set(f64::from(document.state == "ready"));
+    let tolerated = document.fault_tolerance.max_node_failures_without_losing_availability;
+    gauge!("quorate_cluster_tolerated_failures").set(tolerated as f64);
+    if let Some(disk) = status.space.usage() {
+        gauge!("quorate_disk_free_bytes").set(disk.free_bytes as f64);
+        gauge!("quorate_disk_size_bytes").set(disk.size_bytes as f64);
+        gauge!("quorate_disk_reserve_bytes").set(disk.reserve_bytes as f64);
+    }
+    if let Some(days) = status.access.certificate_days_left() {
+        gauge!("quorate_certificate_remaining_seconds").set(days as f64 * SECONDS_PER_DAY);
+    }
+}

@@ -1,0 +1,57 @@
+//! Remembers the sizes of large tables for `pg_database_size`, which monitoring tools call at every scrape.
+//!
+//! Measuring a table reads all of it. A slow measurement is reused for a hundred times as long as it took, so polling costs
+//! about 1% of a core per large table. Small tables are always measured.
+
+use std::time::{Duration, Instant};
+
+use dashmap::DashMap;
+use protocol::TableId;
+use types::SqlResult;
+
+const SLOW: Duration = Duration::from_millis(100);
+const REUSE_FACTOR: u32 = 100;
+
+/// A table, and one of its indexes or its rows.
+type Key = (TableId, Option<u16>);
+
+/// Sizes in bytes, and when they expire.
+#[derive(Default)]
+pub struct RecentSizes(DashMap<Key, (u64, Instant)>);
+
+impl RecentSizes {
+    pub fn get(&self, key: Key, measure: impl FnOnce() -> SqlResult<u64>) -> SqlResult<u64> {
+        let begun = Instant::now();
+        if let Some(known) = self.0.get(&key).filter(|known| begun < known.1) {
+            return Ok(known.0);
+        }
+        let (bytes, took) = (measure()?, begun.elapsed());
+        if took >= SLOW {
+            self.0.retain(|_, (_, expiry)| begun < *expiry);
+            self.0.insert(key, (bytes, begun + took * REUSE_FACTOR));
+        }
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_measurement_is_reused_until_it_expires() {
+        let (sizes, key) = (RecentSizes::default(), (TableId(100), None));
+        let slow = || {
+            let begun = Instant::now();
+            while begun.elapsed() < SLOW {
+                std::thread::park_timeout(SLOW);
+            }
+            Ok(1)
+        };
+        assert_eq!(sizes.get(key, slow).ok(), Some(1));
+        assert_eq!(sizes.get(key, || Ok(2)).ok(), Some(1));
+        assert_eq!(sizes.get((key.0, Some(2)), || Ok(3)).ok(), Some(3), "an index");
+        sizes.0.insert(key, (1, Instant::now()));
+        assert_eq!(sizes.get(key, || Ok(4)).ok(), Some(4));
+    }
+}
