@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The standby is more than 30 seconds behind its primary.
-          runbook_url: docs/monitoring.md#standby-alerts
+          runbook_url: docs/standby.md#monitoring
 
       - alert: QuorateStandbyDisconnected
         expr: quorate_replication_standby_connected == 0
@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A standby is not receiving the primary's commits.
-          runbook_url: docs/monitoring.md#standby-alerts
+          runbook_url: docs/standby.md#falling-behind-and-diverging
 
       - alert: QuorateCommitsPaused
         expr: quorate_replication_commits_paused == 1
@@ -134,4 +134,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Commits are paused by the RPO limit.
-          runbook_url: docs/monitoring.md#standby-alerts
+          runbook_url: docs/standby.md#rpo-limit

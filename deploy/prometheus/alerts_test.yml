@@ -218,7 +218,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: The standby is more than 30 seconds behind its primary.
-              runbook_url: docs/monitoring.md#standby-alerts
+              runbook_url: docs/standby.md#monitoring
 
   - interval: 1m
     input_series:
@@ -231,7 +231,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: A standby is not receiving the primary's commits.
-              runbook_url: docs/monitoring.md#standby-alerts
+              runbook_url: docs/standby.md#falling-behind-and-diverging
 
   - interval: 1m
     input_series:
@@ -244,4 +244,4 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: Commits are paused by the RPO limit.
-              runbook_url: docs/monitoring.md#standby-alerts
+              runbook_url: docs/standby.md#rpo-limit
