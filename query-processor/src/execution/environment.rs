@@ -471,6 +471,10 @@ impl CatalogView for StatementEnvironment {
         self.catalog.collation(oid).map(|found| &**found)
     }
 
+    fn has_ascii_locale(&self) -> bool {
+        self.catalog.own_database().is_some_and(|database| database.ctype.is_some())
+    }
+
     fn extended_statistics(&self, oid: Oid) -> Option<&catalog::statistics::ExtendedStatistics> {
         self.catalog.statistics(oid).map(|found| &**found)
     }
@@ -722,6 +726,10 @@ impl Environment for StatementEnvironment {
 
     fn vector_lists(&self, codec: &RowCodec, position: usize) -> SqlResult<Arc<Lists>> {
         crate::execution::vector_indexes::lists(self, codec, position)
+    }
+
+    fn trigger_applies(&self, firing: &executor::modify::triggers::Firing<'_>) -> SqlResult<bool> {
+        crate::execution::routines::triggers::applies(self, firing)
     }
 
     fn fire_trigger(

@@ -103,6 +103,8 @@ pub enum Work {
     ValidateDomain { table: Oid, column: catalog::AttributeNumber, check: Option<String> },
     /// Every row's key must have its parent (23503).
     ValidateForeignKey { table: Oid, constraint: Oid },
+    /// No row may refer through the key to a partition that was detached (23503). Other rows without a parent may stay.
+    ValidateDetached { table: Oid, constraint: Oid, partition: Oid },
     /// No two rows may exclude each other (23P01).
     ValidateExclusion { table: Oid, constraint: Oid },
     /// Every row must be one that the tables above would put into this partition (23514).

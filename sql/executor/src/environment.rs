@@ -92,7 +92,12 @@ pub trait Environment: EvalContext {
     /// A table by oid, bound for writing: for foreign keys' actions on child tables.
     fn target(&self, relation: types::Oid) -> SqlResult<Arc<Target>>;
 
-    /// Runs a trigger's function if its condition holds; for a trigger before a row, the row to go on with.
+    /// Evaluates a trigger's WHEN condition.
+    fn trigger_applies(&self, _firing: &Firing<'_>) -> SqlResult<bool> {
+        Ok(true)
+    }
+
+    /// Runs a trigger's function; for a trigger before a row, the row to go on with.
     fn fire_trigger(&self, firing: &Firing<'_>) -> SqlResult<Option<Row>> {
         Err(types::SqlError::new(
             types::sqlstate::FEATURE_NOT_SUPPORTED,

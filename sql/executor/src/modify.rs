@@ -115,6 +115,27 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// As in PostgreSQL, a constant that does not fit its column's type is an error even if no row is written, and
+    /// before any default draws from a sequence.
+    fn check_constants<'e>(&self, values: impl IntoIterator<Item = &'e Expr>) -> SqlResult<()> {
+        for mut value in values {
+            loop {
+                value = match value {
+                    Expr::DomainCheck(check) => &check.operand,
+                    Expr::Cast(cast) if !matches!(cast.operand, Expr::Constant { .. }) => {
+                        &cast.operand
+                    }
+                    Expr::Cast(cast) if cast.path.made_function().is_none() => {
+                        evaluate(value, &[], &self.context.scope())?;
+                        break;
+                    }
+                    _ => break,
+                };
+            }
+        }
+        Ok(())
+    }
+
     /// Evaluating SET may have run a WITH query that changed the row. The first change counts.
     fn changed_by_cte(&self, key: &[u8]) -> bool {
         self.context.statement().ctes.iter().any(|cte| cte.modifies)
@@ -186,6 +207,19 @@ impl<'a> Run<'a> {
             writer.begins(Event::Update, &updated)?;
         }
         let own = self.begun() - first;
+        let mut source = &insert.input;
+        while let Operator::Project { input, expressions } = &source.operator {
+            self.check_constants(expressions)?;
+            source = input;
+        }
+        if let Operator::Values { rows } = &source.operator {
+            self.check_constants(rows.iter().flatten())?;
+        }
+        if let Some(OnConflict { action: ConflictAction::Update { assignments, .. }, .. }) =
+            &insert.on_conflict
+        {
+            self.check_constants(assignments.iter().map(|assignment| &assignment.1))?;
+        }
         let mut input = Input::new(&insert.input);
         while let Some(row) = input.next_row(&insert.input, self.context)? {
             let place = writers.for_row(&row)?;
@@ -304,6 +338,7 @@ impl<'a> Run<'a> {
         writers.table.begins(Event::Update, &numbers(&update.assignments))?;
         let own = self.begun() - first;
         let width = update.target.relation.columns.len();
+        self.check_constants(update.assignments.iter().map(|assignment| &assignment.1))?;
         let mut input = Input::new(&update.input);
         while let Some(row) = input.next_row(&update.input, self.context)? {
             let Some(key) = key_at(&row, width)? else {
@@ -383,6 +418,13 @@ impl<'a> Run<'a> {
             writer.begins(*event, columns)?;
         }
         let own = self.begun() - first;
+        for action in &merge.actions {
+            match &action.action {
+                MergeKind::Insert(values) => self.check_constants(values)?,
+                MergeKind::Update(set) => self.check_constants(set.iter().map(|one| &one.1))?,
+                MergeKind::Delete | MergeKind::Nothing => {}
+            }
+        }
         let mut input = Input::new(&merge.input);
         while let Some(row) = input.next_row(&merge.input, self.context)? {
             let key = key_at(&row, width)?;

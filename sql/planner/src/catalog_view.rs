@@ -79,6 +79,11 @@ pub trait CatalogView {
         None
     }
 
+    /// Whether the database was created with LC_CTYPE `C`.
+    fn has_ascii_locale(&self) -> bool {
+        false
+    }
+
     fn extended_statistics(&self, _oid: Oid) -> Option<&catalog::statistics::ExtendedStatistics> {
         None
     }

@@ -99,6 +99,7 @@ pub fn perform(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResul
         | Work::ValidateCheck { table, .. }
         | Work::ValidateNotNull { table, .. }
         | Work::ValidateForeignKey { table, .. }
+        | Work::ValidateDetached { table, .. }
         | Work::ValidateExclusion { table, .. }
         | Work::ValidatePartition { table, .. } => Some(relation(environment, *table)?),
         Work::Populate { table, .. } => Some(relation(environment, *table)?)
@@ -136,7 +137,10 @@ fn perform_as(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResult
             validate_domain(environment, *table, *column, check.as_deref())
         }
         Work::ValidateForeignKey { table, constraint } => {
-            validate_foreign_key(environment, *table, *constraint)
+            validate_foreign_key(environment, *table, *constraint, None)
+        }
+        Work::ValidateDetached { table, constraint, partition } => {
+            validate_foreign_key(environment, *table, *constraint, Some(*partition))
         }
         Work::SetSequence { sequence, next } => environment.restart_sequence(*sequence, *next),
         Work::ValidateExclusion { table, constraint } => {
@@ -472,10 +476,12 @@ fn validate_domain(
     Err(SqlError::new(state, message).column(&column.name))
 }
 
+/// With `detached`, only the rows that refer to that former partition are violations.
 fn validate_foreign_key(
     environment: &Arc<StatementEnvironment>,
     table: Oid,
     oid: Oid,
+    detached: Option<Oid>,
 ) -> SqlResult<()> {
     let child = relation(environment, table)?;
     let constraint = constraint(&child, oid)?;
@@ -500,12 +506,16 @@ fn validate_foreign_key(
     }
     // MATCH FULL exempts only keys that are entirely NULL.
     let joiner = if key.match_full { " OR " } else { " AND " };
+    let (test, searched) = match detached {
+        Some(partition) => ("EXISTS", relation(environment, partition)?),
+        None => ("NOT EXISTS", Arc::clone(&parent)),
+    };
     let text = format!(
-        "SELECT {} FROM {} c WHERE ({}) AND NOT EXISTS (SELECT 1 FROM {} p WHERE {}) LIMIT 1",
+        "SELECT {} FROM {} c WHERE ({}) AND {test} (SELECT 1 FROM {} p WHERE {}) LIMIT 1",
         selected.join(", "),
         own_rows(environment, &child),
         present.join(joiner),
-        own_rows(environment, &parent),
+        own_rows(environment, &searched),
         equal.join(" AND ")
     );
     let rows = query_all(environment, &text)?;

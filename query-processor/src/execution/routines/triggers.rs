@@ -113,17 +113,17 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
     Ok(matches!(answered.rows.first().and_then(|row| row.first()), Some(Datum::Bool(true))))
 }
 
-/// Runs a trigger's function if its condition holds; for a trigger before a row, the row to go on with.
+/// Evaluates a trigger's WHEN condition.
+pub fn applies(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResult<bool> {
+    let Some(condition) = &firing.trigger.when else { return Ok(true) };
+    let call =
+        Call::for_sql(environment.for_routine(None), true, catalog::bound::is_bound(condition));
+    condition_holds(&call, firing, condition)
+}
+
+/// Runs a trigger's function; for a trigger before a row, the row to go on with.
 pub fn fire(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResult<Option<Row>> {
     let trigger = firing.trigger;
-    let unchanged = || firing.new.or(firing.old).cloned();
-    if let Some(condition) = &trigger.when {
-        let call =
-            Call::for_sql(environment.for_routine(None), true, catalog::bound::is_bound(condition));
-        if !condition_holds(&call, firing, condition)? {
-            return Ok(unchanged());
-        }
-    }
     if let Some(function) = functions::tables::function(trigger.function) {
         return super::builtin_triggers::run(environment, function, firing);
     }

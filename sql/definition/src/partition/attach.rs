@@ -106,7 +106,11 @@ impl Run<'_> {
         for (child, key) in self.catalog.foreign_keys_into(parent.oid) {
             self.changes_definition(child.oid, true);
             if child.is_local_constraint(key.oid) {
-                self.work(Work::ValidateForeignKey { table: child.oid, constraint: key.oid });
+                let (table, constraint) = (child.oid, key.oid);
+                self.work(match key.validated {
+                    true => Work::ValidateForeignKey { table, constraint },
+                    false => Work::ValidateDetached { table, constraint, partition: oid },
+                });
             }
         }
         Ok(())

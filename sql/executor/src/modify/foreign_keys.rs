@@ -21,9 +21,9 @@ use protocol::storage::{Direction, StoredRow};
 use protocol::transaction::{Check, ConflictClass};
 use types::{Datum, Oid, Row, SqlError, SqlResult, compare, sqlstate};
 
-use self::values::{assigned, convert, is_one_to_one, references};
+use self::values::{convert, is_one_to_one, references};
+use super::partitions::Writers;
 use super::triggers::{self, Event, TriggerQueue};
-use super::writer::{Held, TableWriter};
 use super::{errors, exclusion, partitions};
 use crate::context::{internal, read_error};
 use crate::environment::{DeferredCheck, Environment, ReadRequest};
@@ -127,6 +127,25 @@ impl EventQueue {
         Ok(())
     }
 
+    /// Whether the next change is the same one, for another key over the same columns. The older of such keys acts first.
+    fn has_twin(&self, change: &ParentChange) -> bool {
+        self.changes.front().is_some_and(|next| {
+            let (own, other) = (&change.key, &next.key);
+            own.constraint.oid != other.constraint.oid
+                && (own.child.oid, &own.child_columns) == (other.child.oid, &other.child_columns)
+                && change.old.iter().zip(&next.old).all(|(left, right)| compare::equal(left, right))
+        })
+    }
+
+    fn count_action(&mut self) -> SqlResult<()> {
+        self.actions += 1;
+        if self.actions > MAXIMUM_ACTIONS {
+            let message = "too many cascading foreign key actions";
+            return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
+        }
+        Ok(())
+    }
+
     /// A parent row was deleted or its key changed.
     pub(super) fn parent_changed(&mut self, change: ParentChange) {
         self.changes.push_back(change);
@@ -196,79 +215,51 @@ fn run_action(
         return require_no_children(env, &change);
     }
     if action == ReferentialAction::NoAction {
+        if queue.borrow().has_twin(&change) {
+            return run_no_action(env, &change);
+        }
         queue.borrow_mut().last.push(change);
         return Ok(());
     }
     let children = find_children(env, &change, None)?;
-    if children.is_empty() {
+    // The action is a statement on the table that declares the key, whichever partition has the rows.
+    let table = named_child(env, &change.key)?;
+    if children.is_empty() && table.triggers.is_empty() {
         return Ok(());
     }
-    let target = env.target(change.key.child.oid)?;
-    let scope = Scope::detached(env, &[], &[]);
-    let writer =
-        TableWriter::new(env, Scope::detached(env, &[], &[]), Held::Borrowed(&target), queue)?;
-    let key = foreign_key(&change.key.constraint.kind)?;
-    let columns: Vec<i16> = change
-        .key
-        .child_columns
-        .iter()
-        .filter_map(|column| i16::try_from(column + 1).ok())
-        .collect();
+    let target = env.target(table.oid)?;
+    let writers = Writers::new(env, move || Scope::detached(env, &[], &[]), &target, queue)?;
     let deletes = action == ReferentialAction::Cascade && change.new.is_none();
-    writer.begins(if deletes { Event::Delete } else { Event::Update }, &columns)?;
+    let assigned = assigned_columns(&change, &table)?;
+    let numbers: Vec<i16> = assigned.iter().map(|(_, column)| column.number).collect();
+    writers.table.begins(if deletes { Event::Delete } else { Event::Update }, &numbers)?;
     for (row_key, old) in children {
-        {
-            let mut queue = queue.borrow_mut();
-            queue.actions += 1;
-            if queue.actions > MAXIMUM_ACTIONS {
-                return Err(SqlError::new(
-                    sqlstate::STATEMENT_TOO_COMPLEX,
-                    "too many cascading foreign key actions",
-                ));
-            }
-        }
+        queue.borrow_mut().count_action()?;
+        let place = writers.of_key(&row_key)?;
+        let old = place.whole(old);
         if deletes {
-            if writer.before_delete(&old)? {
-                writer.delete(&row_key, &old)?;
-            }
+            super::delete_row(&writers, &row_key, &old)?;
             continue;
         }
         let mut new = old.clone();
-        for (place, &column) in change.key.child_columns.iter().enumerate() {
-            let number = i16::try_from(column + 1).unwrap_or(i16::MAX);
-            let is_set = change.new.is_some()
-                || key.delete_set_columns.is_empty()
-                || key.delete_set_columns.contains(&number);
-            let slot = new
-                .get_mut(column)
-                .ok_or_else(|| internal("foreign key column is out of range"))?;
-            let definition = &target.relation.columns[column];
-            match (action, &change.new) {
-                (ReferentialAction::Cascade, Some(values)) => {
-                    let source = &change.parent.columns[change.key.columns[place]];
-                    *slot = assigned(env, &values[place], source, definition)?;
+        for &(part, column) in &assigned {
+            let position = column.number as usize - 1;
+            let default = target.defaults.iter().find(|known| known.0 == position);
+            new[position] = match (action, &change.new, default) {
+                (ReferentialAction::Cascade, Some(values), _) => {
+                    let source = &change.parent.columns[change.key.columns[part]];
+                    values::assigned(env, &values[part], source, column)?
                 }
-                (ReferentialAction::SetNull, _) if is_set => *slot = Datum::Null,
-                (ReferentialAction::SetDefault, _) if is_set => {
-                    // The default is that of the table that declares the key, not of the partition.
-                    let root = env.target(named_child(env, &change.key)?.oid)?;
-                    let mut defaults = root.defaults.iter();
-                    let default = defaults
-                        .find(|known| root.relation.columns[known.0].name == definition.name);
-                    *slot = match default {
-                        Some((_, default)) => evaluate(default, &[], &scope)?,
-                        None => Datum::Null,
-                    };
+                (ReferentialAction::SetDefault, _, Some((_, default))) => {
+                    evaluate(default, &[], &Scope::detached(env, &[], &[]))?
                 }
-                _ => {}
+                _ => Datum::Null,
+            };
+            if new[position].is_null() && env.base_type(column.type_oid) != column.type_oid {
+                env.check_domain(column.type_oid, &Datum::Null)?;
             }
         }
-        let Some(mut new) = writer.before_update(&old, new)? else { continue };
-        if !writer.belongs(&new)? && move_child(env, queue, &change, &row_key, (&old, &new))? {
-            continue;
-        }
-        writer.complete(&mut new)?;
-        writer.update(&row_key, &old, &new)?;
+        writers.update(&place, &row_key, (&old, new), &[], &|_| Ok(()))?;
     }
     if action == ReferentialAction::SetDefault {
         // The default may be the very value that is gone.
@@ -277,23 +268,24 @@ fn run_action(
     Ok(())
 }
 
-/// Moves a changed row within the partitioned table that declares the foreign key; `false` if the partition declares it.
-fn move_child(
-    env: &dyn Environment,
-    queue: &RefCell<EventQueue>,
+/// The columns of `table` that an action sets, each with its place in the key.
+fn assigned_columns<'t>(
     change: &ParentChange,
-    row_key: &Bytes,
-    (old, new): (&Row, &Row),
-) -> SqlResult<bool> {
-    let root = env.target(named_child(env, &change.key)?.oid)?;
-    let scope = move || Scope::detached(env, &[], &[]);
-    let Some(writers) = partitions::PartitionWriters::new(env, scope, &root, queue) else {
-        return Ok(false);
-    };
-    let from = writers.of_key(row_key)?;
-    let rows = (from.layout.to_table(old.clone()), from.layout.to_table(new.clone()));
-    writers.move_row(&from, row_key, rows, &|_| Ok(()))?;
-    Ok(true)
+    table: &'t Relation,
+) -> SqlResult<Vec<(usize, &'t catalog::Column)>> {
+    let listed = &foreign_key(&change.key.constraint.kind)?.delete_set_columns;
+    let mut columns = Vec::new();
+    for (part, &position) in change.key.child_columns.iter().enumerate() {
+        let own = &change.key.child.columns[position];
+        if change.new.is_some() || listed.is_empty() || listed.contains(&own.number) {
+            let column = table.column(&own.name);
+            columns.push((
+                part,
+                column.ok_or_else(|| internal("a partition has its own key column"))?,
+            ));
+        }
+    }
+    Ok(columns)
 }
 
 fn require_no_children(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> {

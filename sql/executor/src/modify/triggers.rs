@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use catalog::Relation;
 use catalog::triggers::{DELETE, INSERT, TRUNCATE, Trigger, UPDATE};
-use types::{Row, SqlError, SqlResult};
+use types::{Datum, Oid, Row, SqlError, SqlResult};
 
 use crate::environment::{DeferredCheck, DeferredTrigger, Environment};
 use crate::memory::row_bytes;
@@ -66,10 +66,8 @@ pub struct Firing<'a> {
 struct Waiting {
     /// Its position among all rows that the statement changed.
     sequence: usize,
-    /// The columns that were set. A cascade sets others than the statement itself.
-    columns: Vec<i16>,
-    /// The row belongs to a descendant: it is in the transition tables, but fires no row trigger here.
-    is_inherited: bool,
+    /// The row triggers that fire for it. It may have none and be only in the transition tables.
+    triggers: Vec<Oid>,
     old: Option<Row>,
     new: Option<Row>,
 }
@@ -163,9 +161,37 @@ pub fn before_statement(
             old_rows: none(),
             new_rows: none(),
         };
-        env.fire_trigger(&firing)?;
+        if env.trigger_applies(&firing)? {
+            env.fire_trigger(&firing)?;
+        }
     }
     Ok(())
+}
+
+/// The AFTER … FOR EACH ROW triggers that are to fire for a row. Their conditions see the database as it is now.
+pub fn after_row(
+    env: &dyn Environment,
+    relation: &Arc<Relation>,
+    event: Event,
+    columns: &[i16],
+    (old, new): (Option<&[Datum]>, Option<&Row>),
+) -> SqlResult<Vec<Oid>> {
+    let mut firing = Vec::new();
+    for trigger in wanted(relation, event, columns, false, true).filter(|one| fires(env, one)) {
+        let applies = trigger.when.is_none()
+            || env.trigger_applies(&Firing {
+                relation,
+                trigger,
+                event,
+                columns,
+                old: old.map(<[_]>::to_vec).as_ref(),
+                new,
+                old_rows: none(),
+                new_rows: none(),
+            })?;
+        firing.extend(applies.then_some(trigger.oid));
+    }
+    Ok(firing)
 }
 
 /// BEFORE … FOR EACH ROW: the row to go on with; `None` leaves the row as it is.
@@ -215,6 +241,9 @@ fn in_turn<'r>(
             old_rows: none(),
             new_rows: none(),
         };
+        if !env.trigger_applies(&firing)? {
+            continue;
+        }
         match env.fire_trigger(&firing)? {
             Some(row) if event == Event::Delete => drop(row),
             Some(row) => current = Some(row),
@@ -258,28 +287,24 @@ impl TriggerQueue {
         !std::mem::replace(&mut group.has_begun, true)
     }
 
-    /// A row was changed.
+    /// A row was changed. `triggers` are from [`after_row`]; a descendant's row has none here, and the columns of `relation`.
     pub fn row(
         &mut self,
         relation: &Arc<Relation>,
         event: Event,
         columns: &[i16],
-        old: Option<&[types::Datum]>,
-        new: Option<&Row>,
+        (old, new): (Option<&[Datum]>, Option<&Row>),
+        triggers: Vec<Oid>,
     ) -> SqlResult<()> {
-        let after = wanted(relation, event, columns, false, true).next().is_some()
-            || wanted(relation, event, columns, false, false)
-                .any(|trigger| trigger.old_table.is_some() || trigger.new_table.is_some());
-        if !after {
+        let has_transition_table = |trigger: &Trigger| {
+            trigger.kind & event.bit() != 0
+                && (trigger.old_table.is_some() || trigger.new_table.is_some())
+        };
+        if triggers.is_empty() && !relation.triggers.iter().any(has_transition_table) {
             return Ok(());
         }
-        let waiting = Waiting {
-            sequence: self.rows,
-            columns: columns.to_vec(),
-            is_inherited: false,
-            old: old.map(<[_]>::to_vec),
-            new: new.cloned(),
-        };
+        let (old, new) = (old.map(<[_]>::to_vec), new.cloned());
+        let waiting = Waiting { sequence: self.rows, triggers, old, new };
         self.rows += 1;
         self.bytes +=
             waiting.old.as_ref().map_or(0, row_bytes) + waiting.new.as_ref().map_or(0, row_bytes);
@@ -288,24 +313,6 @@ impl TriggerQueue {
                 .hint("Change fewer rows at a time."));
         }
         self.group(relation, event, columns).rows.push(waiting);
-        Ok(())
-    }
-
-    /// A row of a partition or an inheritance child was changed; it has the columns of `relation` here.
-    pub fn inherited_row(
-        &mut self,
-        relation: &Arc<Relation>,
-        event: Event,
-        columns: &[i16],
-        (old, new): (Option<&[types::Datum]>, Option<&Row>),
-    ) -> SqlResult<()> {
-        let before = self.rows;
-        self.row(relation, event, columns, old, new)?;
-        if self.rows > before
-            && let Some(added) = self.group(relation, event, columns).rows.last_mut()
-        {
-            added.is_inherited = true;
-        }
         Ok(())
     }
 
@@ -350,17 +357,19 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
             old_rows: Arc::clone(&old_rows),
             new_rows: Arc::clone(&new_rows),
         };
-        let own = rows.iter().filter(|waiting| !waiting.is_inherited);
+        let own = rows.iter().filter(|waiting| !waiting.triggers.is_empty());
         changes.extend(
             own.map(|waiting| (waiting, group, Arc::clone(&old_rows), Arc::clone(&new_rows))),
         );
-        statements.extend(all(false).filter(|one| *is_named && fires(env, one)).map(firing));
+        for firing in all(false).filter(|one| *is_named && fires(env, one)).map(firing) {
+            if env.trigger_applies(&firing)? {
+                statements.push(firing);
+            }
+        }
     }
     changes.sort_by_key(|change| change.0.sequence);
     for (waiting, Group { relation, event, .. }, old_rows, new_rows) in changes {
-        for trigger in
-            wanted(relation, *event, &waiting.columns, false, true).filter(|one| fires(env, one))
-        {
+        for trigger in relation.triggers.iter().filter(|one| waiting.triggers.contains(&one.oid)) {
             env.check_interrupts()?;
             let deferrable = trigger.constraint && trigger.deferrable;
             if deferrable && env.is_deferred(trigger.oid, trigger.initially_deferred()) {
@@ -410,7 +419,7 @@ fn deferred(
 pub fn run_deferred(
     env: &dyn Environment,
     relation: &Arc<Relation>,
-    oid: types::Oid,
+    oid: Oid,
     waiting: &DeferredTrigger,
 ) -> SqlResult<()> {
     let Some(trigger) = relation.triggers.iter().find(|trigger| trigger.oid == oid) else {

@@ -226,7 +226,8 @@ impl<'a> TableWriter<'a> {
             return Ok(());
         }
         let columns = self.assigned.borrow();
-        self.events.borrow_mut().triggers.row(relation, event, &columns, old, new)
+        let firing = triggers::after_row(self.env, relation, event, &columns, (old, new))?;
+        self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), firing)
     }
 
     /// Adds a descendant's row to this table's transition tables.
@@ -237,7 +238,7 @@ impl<'a> TableWriter<'a> {
         new: Option<&Row>,
     ) -> SqlResult<()> {
         let (relation, columns) = (&self.target.relation, self.assigned.borrow());
-        self.events.borrow_mut().triggers.inherited_row(relation, event, &columns, (old, new))
+        self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), Vec::new())
     }
 
     /// Tells `UPDATE OF` triggers which columns the statement sets through an ancestor.
@@ -327,6 +328,7 @@ impl<'a> TableWriter<'a> {
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {
         self.check_unmodified(key, old, "updated")?;
         self.count(Event::Update);
+        let is_repeated = self.repeats_unvalidated_write(key)?;
         let changed: Vec<bool> =
             old.iter().zip(new).map(|(old, new)| !identical(old, new)).collect();
         let differs = |attributes: &[Option<usize>]| {
@@ -360,7 +362,7 @@ impl<'a> TableWriter<'a> {
             let after = self.entries(position, new, &new_key)?;
             self.change_entries(position, before, after)?;
         }
-        self.queue_outgoing(Some((&changed, key)), new, &new_key)?;
+        self.queue_outgoing((!is_repeated).then_some((&changed[..], key)), new, &new_key)?;
         self.queue_incoming(old, Some((new, &changed)))?;
         self.queue_triggers(Event::Update, Some(old), Some(new))?;
         Ok(new_key)
@@ -492,43 +494,45 @@ impl<'a> TableWriter<'a> {
     /// The key of a row that excludes this one by one of the given unique indexes; by any if none
     /// is given.
     pub fn find_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<Bytes>> {
+        // The oldest index comes first, so a conflict there hides that a later one is deferrable.
         for (position, index) in self.codec.indexes().iter().enumerate() {
-            if !index.unique || !arbiters.is_empty() && !arbiters.contains(&position) {
+            let exclusion = self.target.exclusions.iter().find(|known| known.index == position);
+            if !arbiters.is_empty() && !arbiters.contains(&position) {
                 continue;
             }
-            if index.primary {
-                let key = self.codec.row_key(row, || [0; 16])?;
-                if self.env.get_latest(&key)?.is_some() {
-                    return Ok(Some(key));
+            let found = match exclusion {
+                Some(exclusion) if exclusion.deferrable => return Err(no_arbiter(&exclusion.name)),
+                Some(exclusion) => {
+                    let Some(values) = self.index_values(position, row)? else { continue };
+                    let (env, codec) = (self.env, &self.codec);
+                    exclusion::conflicting(env, codec, exclusion, &values, &[], &self.scope)?
+                        .map(|(key, _)| key)
                 }
-                continue;
-            }
-            let Some(values) = self.index_values(position, row)? else {
-                continue;
+                None if index.unique => self.find_duplicate(position, row)?,
+                None => None,
             };
-            if !index.is_exclusive(&values) {
-                continue;
-            }
-            let key = self.codec.unique_key(position, &values)?;
-            if let Some(value) = self.env.get_latest(&key)? {
-                return Ok(Some(self.codec.row_key_from_suffix(split_entry(&value)?.0)));
-            }
-        }
-        for exclusion in &self.target.exclusions {
-            if !arbiters.is_empty() && !arbiters.contains(&exclusion.index) {
-                continue;
-            }
-            if exclusion.deferrable {
-                return Err(no_arbiter(&exclusion.name));
-            }
-            let Some(values) = self.index_values(exclusion.index, row)? else { continue };
-            let (env, codec) = (self.env, &self.codec);
-            let found = exclusion::conflicting(env, codec, exclusion, &values, &[], &self.scope)?;
-            if let Some((key, _)) = found {
-                return Ok(Some(key));
+            if found.is_some() {
+                return Ok(found);
             }
         }
         Ok(None)
+    }
+
+    /// The key of the row that has the same entry in a unique index.
+    fn find_duplicate(&self, position: usize, row: &Row) -> SqlResult<Option<Bytes>> {
+        let index = self.codec.index(position)?;
+        if index.primary {
+            let key = self.codec.row_key(row, || [0; 16])?;
+            return Ok(self.env.get_latest(&key)?.map(|_| key));
+        }
+        let values = self.index_values(position, row)?;
+        let Some(values) = values.filter(|values| index.is_exclusive(values)) else {
+            return Ok(None);
+        };
+        let Some(entry) = self.env.get_latest(&self.codec.unique_key(position, &values)?)? else {
+            return Ok(None);
+        };
+        Ok(Some(self.codec.row_key_from_suffix(split_entry(&entry)?.0)))
     }
 
     fn write(
@@ -677,6 +681,16 @@ impl<'a> TableWriter<'a> {
                 self.write_entry(position, after, values)
             }
         }
+    }
+
+    /// PostgreSQL checks the foreign keys of a row that its transaction wrote before, even if they are unchanged. Only a key
+    /// that is NOT VALID can fail then.
+    fn repeats_unvalidated_write(&self, key: &[u8]) -> SqlResult<bool> {
+        if self.outgoing.iter().all(|key| key.constraint.validated) {
+            return Ok(false);
+        }
+        let Some(stored) = self.env.get_latest(key)? else { return Ok(false) };
+        Ok(encoding::RowView::new(&stored)?.stamp() == Some(self.stamp))
     }
 
     fn queue_outgoing(

@@ -15,7 +15,7 @@ use crate::expression::Expr;
 use crate::logical::{BoundInsert, BoundReturning, ColumnId, Logical, Output};
 use crate::optimize::fold::fold;
 use crate::optimize::implied::implied;
-use crate::plan::{ConflictAction, no_arbiter};
+use crate::plan::ConflictAction;
 use crate::walk::{self, type_of};
 
 impl Binder<'_> {
@@ -67,11 +67,6 @@ impl Binder<'_> {
                     self.written_row.is_read = true;
                 }
                 let arbiters = self.arbiters(named, through, &item.name, conflict)?;
-                let keys =
-                    arbiters.iter().map(|at| relation.deferrable_key(&relation.indexes[*at]));
-                if let Some(key) = keys.flatten().next() {
-                    return Err(no_arbiter(&key.name));
-                }
                 let level = self.level();
                 level.columns.clone_from(&item.columns);
                 level.items = vec![item.clone()];

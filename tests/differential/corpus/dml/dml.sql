@@ -115,3 +115,20 @@ delete from agg;
 create view vx as select id + 1 as e, a from t;
 update vx set e = 1;
 insert into vx (a) values (1);
+-- A constant that does not fit its column fails even if no row is written.
+create domain short_code as char(3) check (value <> 'bad');
+create table coded (id int primary key deferrable, c short_code, s smallint);
+update coded set c = 'abcde';
+update coded set c = 'bad';
+update coded set s = 100000;
+alter table coded alter s set default 100000;
+insert into coded select id from coded;
+alter table coded alter s drop default;
+merge into coded using (select 1) s on false when matched then update set c = 'abcde';
+-- A deferrable arbiter fails when a row is inserted.
+create function upsert_coded() returns void language sql as 'insert into coded values (1) on conflict (id) do nothing';
+insert into coded select * from coded on conflict (id) do nothing;
+select upsert_coded();
+create table numbered (id serial, s smallint);
+insert into numbered (s) values (100000);
+insert into numbered (s) values (1) returning id;

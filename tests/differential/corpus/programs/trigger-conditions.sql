@@ -1,0 +1,32 @@
+-- The condition of an AFTER trigger is evaluated when the row is written.
+create table item (id int primary key, n int);
+create table fired (what text);
+create table switch (is_on boolean);
+insert into switch values (true);
+create function is_on() returns boolean language sql as 'select is_on from switch';
+create function note() returns trigger language plpgsql as $$begin insert into fired values (tg_name || ' ' || coalesce(new.id, 0)); update switch set is_on = false; return new; end$$;
+create trigger each_row after insert on item for each row when (is_on()) execute function note();
+create trigger whole after insert on item when (is_on()) execute function note();
+insert into item values (1, 1), (2, 2);
+select * from fired;
+drop trigger each_row on item;
+drop trigger whole on item;
+truncate fired;
+create constraint trigger at_commit after update on item initially deferred for each row when (is_on()) execute function note();
+begin;
+update item set n = 5 where id = 1;
+update switch set is_on = true;
+update item set n = 5 where id = 2;
+update switch set is_on = false;
+commit;
+select * from fired;
+-- INSTEAD OF triggers do not fire on a replica.
+create view shown as select * from item;
+create trigger instead instead of insert or update or delete on shown for each row execute function note();
+truncate fired;
+set session_replication_role = replica;
+insert into shown values (3, 3) returning *;
+update shown set n = 0;
+delete from shown;
+reset session_replication_role;
+select (select count(*) from fired), * from item;
