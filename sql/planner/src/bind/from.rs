@@ -228,14 +228,17 @@ impl Binder<'_> {
         alias: Option<&ast::Alias>,
         default: &str,
     ) -> SqlResult<Source> {
-        let mut columns: Vec<ScopeColumn> = query
-            .outputs
-            .iter()
-            .map(|output| ScopeColumn {
-                name: output.name.clone(),
-                expr: self.columns.column(output.id),
-            })
-            .collect();
+        let (mut columns, mut copies) = (Vec::new(), Vec::new());
+        let mut seen = std::collections::BTreeSet::new();
+        for output in &query.outputs {
+            let mut expr = self.columns.column(output.id);
+            // A column that is listed twice is two columns: a grouping set may make one of them NULL.
+            if !seen.insert(output.id) {
+                let copy = self.columns.add(&output.name, crate::walk::type_of(&expr));
+                copies.push((copy, std::mem::replace(&mut expr, self.columns.column(copy))));
+            }
+            columns.push(ScopeColumn { name: output.name.clone(), expr });
+        }
         let name = alias.map_or(default, |alias| alias.name.as_str()).to_owned();
         rename(&mut columns, alias, &name)?;
         let item = Item {
@@ -248,7 +251,7 @@ impl Binder<'_> {
             scalar: false,
             may_be_missing: false,
         };
-        Ok(Source { input: query.input, items: vec![item], columns })
+        Ok(Source { input: query.input.projected(copies), items: vec![item], columns })
     }
 
     fn derived_table(&mut self, subquery: &ast::FromSubquery) -> SqlResult<Source> {

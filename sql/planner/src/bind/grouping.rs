@@ -18,14 +18,17 @@ use crate::walk::{self, type_of};
 pub struct Groups {
     pub keys: Vec<(ColumnId, Expr)>,
     pub sets: Vec<Vec<usize>>,
+    /// With grouping sets: the output columns that are named by alias or position, each with its key.
+    named: Option<Vec<(usize, usize)>>,
 }
 
 /// Grouping sets may multiply; PostgreSQL's bound.
 const MAXIMUM_SETS: usize = 4_096;
 
 impl Binder<'_> {
-    pub fn group_by(&mut self, select: &ast::Select, targets: &[Target]) -> SqlResult<Groups> {
-        let mut groups = Groups::default();
+    pub fn group_by(&mut self, select: &ast::Select, targets: &mut [Target]) -> SqlResult<Groups> {
+        let has_sets = select.group_by.iter().any(|item| !matches!(item, ast::GroupItem::Expr(_)));
+        let mut groups = Groups { named: has_sets.then(Vec::new), ..Groups::default() };
         let mut sets: Vec<Vec<usize>> = vec![Vec::new()];
         for item in &select.group_by {
             let alternatives = self.group_item(item, targets, &mut groups)?;
@@ -62,6 +65,12 @@ impl Binder<'_> {
                 }
                 new
             });
+        }
+        for &(target, key) in groups.named.iter().flatten() {
+            let (id, expr) = &groups.keys[key];
+            if groups.keys[..key].iter().any(|earlier| walk::same_text(&earlier.1, expr)) {
+                targets[target].expr = self.columns.column(*id);
+            }
         }
         groups.sets = sets;
         Ok(groups)
@@ -133,16 +142,24 @@ impl Binder<'_> {
             return Ok(keys);
         }
         let sets = self.level().sets.len();
-        let bound = self.group_expression(expr, targets)?;
+        let (bound, target) = self.group_expression(expr, targets)?;
         let bound = self.known_set(bound, sets);
         let location = location_of(expr);
         let bound = self.settle(bound, location)?;
         self.check_key(&bound, location)?;
-        if let Some(known) = groups.keys.iter().position(|key| walk::same_text(&key.1, &bound)) {
+        let equal = groups.keys.iter().position(|key| walk::same_text(&key.1, &bound));
+        let mut known = equal;
+        // Two output columns with one expression are two keys: a grouping set may make one of them NULL.
+        if let Some((named, target)) = groups.named.as_mut().zip(target) {
+            let own = named.iter().find(|one| one.0 == target).map(|one| one.1);
+            known = own.or(equal.filter(|key| named.iter().all(|one| one.1 != *key)));
+            named.push((target, known.unwrap_or(groups.keys.len())));
+        }
+        if let Some(known) = known {
             return Ok(vec![known]);
         }
         let id = match &bound {
-            Expr::Column { index, .. } => *index,
+            Expr::Column { index, .. } if equal.is_none() => *index,
             _ => self.columns.add("?column?", type_of(&bound)),
         };
         groups.keys.push((id, bound));
@@ -200,30 +217,35 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn group_expression(&mut self, expr: &ast::Expr, targets: &[Target]) -> SqlResult<Expr> {
+    /// A key, and the output column if it names one.
+    fn group_expression(
+        &mut self,
+        expr: &ast::Expr,
+        targets: &[Target],
+    ) -> SqlResult<(Expr, Option<usize>)> {
         if let ast::Expr::ColumnRef(reference) = expr
             && let [name] = reference.fields.as_slice()
             && !reference.star
             && !self.level().columns.iter().any(|column| column.name == *name)
         {
-            let mut matches = targets.iter().filter(|target| target.name == *name);
-            if let Some(first) = matches.next() {
-                if matches.any(|other| !walk::same_text(&other.expr, &first.expr)) {
+            let mut matches = targets.iter().enumerate().filter(|(_, target)| target.name == *name);
+            if let Some((place, first)) = matches.next() {
+                if matches.any(|(_, other)| !walk::same_text(&other.expr, &first.expr)) {
                     return Err(error(
                         sqlstate::AMBIGUOUS_COLUMN,
                         format!("GROUP BY \"{name}\" is ambiguous"),
                         reference.location,
                     ));
                 }
-                return Ok(first.expr.clone());
+                return Ok((first.expr.clone(), Some(place)));
             }
         }
         if let Some(target) = position(expr, targets, "GROUP BY")? {
-            return Ok(targets[target].expr.clone());
+            return Ok((targets[target].expr.clone(), Some(target)));
         }
         let bound = self.in_clause(Clause::GroupBy, |binder| binder.expr(expr))?;
-        Ok(repeated_target(expr, &bound, targets)
-            .map_or(bound, |target| targets[target].expr.clone()))
+        let repeated = repeated_target(expr, &bound, targets);
+        Ok((repeated.map_or(bound, |target| targets[target].expr.clone()), None))
     }
 
     /// Puts the aggregation above `input` and makes `all` (everything evaluated above it) refer to its columns.
@@ -243,7 +265,7 @@ impl Binder<'_> {
         let mut sets = std::mem::take(&mut groups.sets);
         for (id, key) in &mut keys {
             // A column of an outer query stays that query's.
-            if matches!(key, Expr::Column { .. }) && !input.makes(*id) {
+            if matches!(key, Expr::Column { index, .. } if index == id) && !input.makes(*id) {
                 *id = self.columns.add("?column?", type_of(key));
             }
         }

@@ -198,7 +198,7 @@ impl Binder<'_> {
                 target.text = item.map(|item| item.expr.to_string());
             }
         }
-        let mut groups = self.group_by(select, &targets)?;
+        let mut groups = self.group_by(select, &mut targets)?;
         let mut having = match &select.having {
             Some(having) => self.condition(having, Clause::Having, "HAVING")?,
             None => Vec::new(),

@@ -84,3 +84,10 @@ select max(j) from m;
 --! let hypothetical = 2, 'x' // 2, null // null, 'x' // 1, 'z'
 --! let sorted = i, t desc // i desc, t // i nulls first, t // i desc nulls last, t desc nulls last
 select rank(@hypothetical@) within group (order by @sorted@), dense_rank(@hypothetical@) within group (order by @sorted@), cume_dist(@hypothetical@) within group (order by @sorted@) from (values (1, 'x'), (2, 'x'), (2, 'y'), (null, 'z'), (3, null)) as v (i, t);
+-- A column that a subquery lists twice is two grouping columns.
+select x, y, grouping(x, y), count(*) from (select n x, n y from generate_series(1, 2) n) s group by rollup (x, y);
+with s as (select n x, n y from generate_series(1, 2) n) select x, y from s group by grouping sets (x, y);
+select x, y from (select n + 1 x, n + 1 y from generate_series(1, 2) n) s group by cube (x, y);
+select n x, n y from generate_series(1, 2) n group by x, rollup (y);
+select n + 1, n + 1, count(*) from generate_series(1, 2) n group by 1, rollup (2);
+select n x, n y from generate_series(1, 2) n group by x, y;
