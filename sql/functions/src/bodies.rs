@@ -16,6 +16,7 @@ pub(crate) mod datetimes;
 pub(crate) mod enums;
 pub(crate) mod extensions;
 pub(crate) mod formatting;
+pub(crate) mod fuzzy;
 pub(crate) mod hashing;
 pub(crate) mod hstore;
 pub(crate) mod json_build;

@@ -9,12 +9,13 @@ const CITEXT: &str = "citext";
 const VECTOR: &str = "vector";
 const TRIGRAMS: &str = "pg_trgm";
 const HSTORE: &str = "hstore";
+const FUZZY: &str = "fuzzystrmatch";
 const LTREE: &str = "ltree";
 pub const UNACCENT: &str = "unaccent";
 
 /// Whether the extension's objects exist only after CREATE EXTENSION. Those of the others are always usable.
 pub fn needs_creation(extension: &str) -> bool {
-    matches!(extension, HSTORE | LTREE | UNACCENT)
+    matches!(extension, FUZZY | HSTORE | LTREE | UNACCENT)
 }
 
 /// Whether names may resolve to an object of this extension, or of none.
@@ -44,6 +45,7 @@ pub fn of_function(function: Oid) -> Option<&'static str> {
         15_022..=15_023 => Some(UNACCENT),
         15_100..=15_199 => Some(HSTORE),
         15_200..=15_299 => Some(LTREE),
+        15_500..=15_519 => Some(FUZZY),
         _ => None,
     }
 }

@@ -3,7 +3,7 @@
 
 use types::oid::*;
 
-use crate::bodies::extensions as bodies;
+use crate::bodies::{extensions as bodies, fuzzy};
 use crate::definition::FunctionBody::*;
 use crate::definition::FunctionDef;
 use crate::tables::row::{I, S, STRICT, V, row};
@@ -43,4 +43,15 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(15484, "strict_word_similarity_commutator_op", &[TEXT, TEXT], BOOL, STRICT, S, Scalar(bodies::strict_word_similarity_commutator_op)),
     row(15485, "strict_word_similarity_dist_op", &[TEXT, TEXT], FLOAT4, STRICT, I, Scalar(bodies::strict_word_similarity_dist_op)),
     row(15486, "strict_word_similarity_dist_commutator_op", &[TEXT, TEXT], FLOAT4, STRICT, I, Scalar(bodies::strict_word_similarity_dist_commutator_op)),
+    row(15500, "levenshtein", &[TEXT, TEXT], INT4, STRICT, I, Scalar(fuzzy::levenshtein)),
+    row(15501, "levenshtein", &[TEXT, TEXT, INT4, INT4, INT4], INT4, STRICT, I, Scalar(fuzzy::levenshtein)),
+    row(15502, "levenshtein_less_equal", &[TEXT, TEXT, INT4], INT4, STRICT, I, Scalar(fuzzy::levenshtein_less_equal)),
+    row(15503, "levenshtein_less_equal", &[TEXT, TEXT, INT4, INT4, INT4, INT4], INT4, STRICT, I, Scalar(fuzzy::levenshtein_less_equal)),
+    row(15504, "metaphone", &[TEXT, INT4], TEXT, STRICT, I, Scalar(fuzzy::metaphone)),
+    row(15505, "soundex", &[TEXT], TEXT, STRICT, I, Scalar(fuzzy::soundex)),
+    row(15506, "text_soundex", &[TEXT], TEXT, STRICT, I, Scalar(fuzzy::soundex)),
+    row(15507, "difference", &[TEXT, TEXT], INT4, STRICT, I, Scalar(fuzzy::difference)),
+    row(15508, "dmetaphone", &[TEXT], TEXT, STRICT, I, Scalar(fuzzy::dmetaphone)),
+    row(15509, "dmetaphone_alt", &[TEXT], TEXT, STRICT, I, Scalar(fuzzy::dmetaphone_alt)),
+    row(15510, "daitch_mokotoff", &[TEXT], TEXT_ARRAY, STRICT, I, Scalar(fuzzy::daitch_mokotoff)),
 ];
