@@ -19,7 +19,7 @@
 //! | inet | family, the network's bits in pairs, address |
 //! | range | type of the values, 0 if empty, else 1 and the bounds |
 //! | citext | the folded text, as text |
-//! | ltree | as text, with 01 between labels · hstore: its binary format, as bytea |
+//! | ltree | as text, with 01 between labels · hstore: its sort key, as bytea |
 //! | vector | 01 and a float for each, 00 |
 //! | multirange | type of the values, 01 range for each, 00 |
 //! | a user's type | the kind of its values, then the value |
@@ -261,7 +261,7 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
             put_escaped(value.as_bytes(), out);
         }
         Datum::Ltree(path) => put_escaped(path.replace('.', "\x01").as_bytes(), out),
-        Datum::Hstore(value) => put_escaped(&value.to_bytes(), out),
+        Datum::Hstore(value) => put_escaped(&value.sort_key(), out),
         Datum::Citext(value) => put_escaped(types::citext::fold(value).as_bytes(), out),
         Datum::Bytea(value) => put_escaped(value, out),
         Datum::Char(value) => out.push(*value),
@@ -367,7 +367,9 @@ fn decode_value(bytes: &mut &[u8], type_oid: Oid, depth: usize) -> Result<Datum,
         Kind::Numeric => Datum::Numeric(decode_numeric(bytes)?),
         Kind::Text => Datum::Text(text(&take_escaped(bytes)?)?.into()),
         Kind::Ltree => Datum::Ltree(text(&take_escaped(bytes)?)?.replace('\x01', ".").into()),
-        Kind::Hstore => crate::reader::hstore(&take_escaped(bytes)?)?,
+        Kind::Hstore => types::hstore::Hstore::from_sort_key(&take_escaped(bytes)?)
+            .map(|value| Datum::Hstore(Arc::new(value)))
+            .ok_or(EncodingError::Corrupt("hstore"))?,
         Kind::Citext => Datum::Citext(text(&take_escaped(bytes)?)?.into()),
         Kind::Bytea => Datum::Bytea(take_escaped(bytes)?.into()),
         Kind::Char => Datum::Char(take_byte(bytes)?),

@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 
 use crate::datetime::interval_span;
 use crate::range::Range;
-use crate::{Array, Datum};
+use crate::{Array, Datum, Oid, oid};
 
 /// Compares two values of one type (integers of any width compare with each other). Null is equal to null and after
 /// everything; callers that need NULLS FIRST look at nulls themselves. Values of different kinds have an arbitrary but
@@ -46,7 +46,7 @@ pub fn compare(left: &Datum, right: &Datum) -> Ordering {
         (Datum::Record(left), Datum::Record(right)) => left
             .iter()
             .zip(right.iter())
-            .map(|((_, left), (_, right))| compare(left, right))
+            .map(|((ty, left), (_, right))| compare_as(*ty, left, right))
             .find(|order| order.is_ne())
             .unwrap_or_else(|| left.len().cmp(&right.len())),
         (Datum::Unsigned(left), Datum::Unsigned(right)) => left.cmp(right),
@@ -64,6 +64,16 @@ pub fn compare(left: &Datum, right: &Datum) -> Ordering {
             (Some(left), Some(right)) => left.cmp(&right),
             _ => rank(left).cmp(&rank(right)),
         },
+    }
+}
+
+/// As [`compare`], for values whose type is known: the padding of `char(n)` does not count.
+pub fn compare_as(type_oid: Oid, left: &Datum, right: &Datum) -> Ordering {
+    match (left, right) {
+        (Datum::Text(left), Datum::Text(right)) if type_oid == oid::BPCHAR => {
+            compare_bpchar(left, right)
+        }
+        _ => compare(left, right),
     }
 }
 
@@ -130,7 +140,7 @@ fn compare_arrays(left: &Array, right: &Array) -> Ordering {
     left.elements
         .iter()
         .zip(&right.elements)
-        .map(|(left, right)| compare(left, right))
+        .map(|(one, other)| compare_as(left.element, one, other))
         .find(|order| order.is_ne())
         .unwrap_or_else(|| {
             let shape = |array: &Array| -> Vec<i32> {
@@ -192,11 +202,11 @@ pub fn hash<H: Hasher>(datum: &Datum, state: &mut H) {
         Datum::Jsonb(value) => value.hash(state),
         Datum::Array(array) => {
             array.elements.len().hash(state);
-            array.elements.iter().for_each(|element| hash(element, state));
+            array.elements.iter().for_each(|element| hash_member(element, state));
         }
         Datum::Record(fields) => {
             fields.len().hash(state);
-            fields.iter().for_each(|(_, field)| hash(field, state));
+            fields.iter().for_each(|(_, field)| hash_member(field, state));
         }
         Datum::Unsigned(value) => value.hash(state),
         Datum::Money(value) => value.hash(state),
@@ -213,6 +223,14 @@ pub fn hash<H: Hasher>(datum: &Datum, state: &mut H) {
         Datum::Vector(values) => {
             values.iter().for_each(|value| (value + 0.0).to_bits().hash(state))
         }
+    }
+}
+
+/// A member may be a `char(n)`, so trailing spaces are left out.
+fn hash_member<H: Hasher>(member: &Datum, state: &mut H) {
+    match member {
+        Datum::Text(text) => hash_bytes(text.trim_end_matches(' ').as_bytes(), state),
+        other => hash(other, state),
     }
 }
 
@@ -235,7 +253,7 @@ fn hash_range<H: Hasher>(range: &Range, state: &mut H) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ArrayDimension, Interval, oid};
+    use crate::{ArrayDimension, Interval};
     use std::collections::hash_map::DefaultHasher;
     use std::sync::Arc;
 

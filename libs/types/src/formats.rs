@@ -1,5 +1,38 @@
 //! Settings that change how values are read and written.
 
+use std::sync::Arc;
+
+use crate::tid::SentHandles;
+use crate::{SqlError, SqlResult, sqlstate};
+
+/// A setting that names a locale for formatting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocaleSetting {
+    Monetary,
+    Numeric,
+    Time,
+}
+
+impl LocaleSetting {
+    pub const ALL: [LocaleSetting; 3] =
+        [LocaleSetting::Monetary, LocaleSetting::Numeric, LocaleSetting::Time];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            LocaleSetting::Monetary => "lc_monetary",
+            LocaleSetting::Numeric => "lc_numeric",
+            LocaleSetting::Time => "lc_time",
+        }
+    }
+
+    /// Whether the built-in formats are those of `locale`.
+    pub fn supports(self, locale: &str) -> bool {
+        let base = locale.split(['.', '@']).next().unwrap_or_default();
+        matches!(base, "" | "C" | "POSIX" | "en_US")
+            || self == LocaleSetting::Time && base.starts_with("en_")
+    }
+}
+
 /// How dates are written: the first word of `DateStyle`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum DateFormat {
@@ -51,6 +84,22 @@ pub struct Formats {
     /// `array_nulls`: an unquoted NULL in an array literal is a null element.
     pub array_nulls: bool,
     pub quote_all_identifiers: bool,
+    /// The settings that name a locale whose formats are not built in.
+    pub unsupported_locales: Vec<LocaleSetting>,
+    pub sent_tids: Arc<SentHandles>,
+}
+
+impl Formats {
+    /// Fails with 0A000 unless the built-in formats are those that the setting asks for.
+    pub fn require_locale(&self, setting: LocaleSetting) -> SqlResult<()> {
+        if !self.unsupported_locales.contains(&setting) {
+            return Ok(());
+        }
+        let name = setting.name();
+        let message = format!("formatting for the locale in {name} is not supported");
+        Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+            .hint(format!("Set {name} to C or en_US.")))
+    }
 }
 
 impl Default for Formats {
@@ -64,6 +113,8 @@ impl Default for Formats {
             time_zone: "UTC".to_owned(),
             array_nulls: true,
             quote_all_identifiers: false,
+            unsupported_locales: Vec::new(),
+            sent_tids: Arc::default(),
         }
     }
 }

@@ -43,13 +43,40 @@ impl Hstore {
             .sum()
     }
 
-    /// The order of [`Hstore::to_bytes`], so that index keys agree with it.
+    /// PostgreSQL's order, which is that of [`Hstore::sort_key`].
     pub fn order(&self, other: &Hstore) -> Ordering {
-        fn sort_key((key, value): &Pair) -> (usize, &str, usize, &Option<String>) {
-            (key.len(), key, value.as_ref().map_or(usize::MAX, String::len), value)
+        if self == other { Ordering::Equal } else { self.sort_key().cmp(&other.sort_key()) }
+    }
+
+    fn strings(&self) -> impl Iterator<Item = Option<&str>> {
+        self.0.iter().flat_map(|(key, value)| [Some(key.as_str()), value.as_deref()])
+    }
+
+    /// All keys and values joined, a zero, the number of pairs, and for each string twice its length, or 1 for NULL.
+    pub fn sort_key(&self) -> Vec<u8> {
+        let mut key: Vec<u8> = self.strings().flatten().flat_map(str::bytes).checked().collect();
+        key.push(0);
+        key.extend((self.0.len() as u32).to_be_bytes());
+        for text in self.strings() {
+            key.extend(text.map_or(1, |text| 2 * text.len() as u32).to_be_bytes());
         }
-        let by_pairs = || self.0.iter().map(sort_key).cmp(other.0.iter().map(sort_key));
-        self.0.len().cmp(&other.0.len()).then_with(by_pairs)
+        key
+    }
+
+    /// The inverse of [`Hstore::sort_key`].
+    pub fn from_sort_key(key: &[u8]) -> Option<Hstore> {
+        let end = key.iter().position(|byte| *byte == 0)?;
+        let mut joined = std::str::from_utf8(&key[..end]).ok()?;
+        let mut take = |length: [u8; 4]| match u32::from_be_bytes(length) {
+            1 => Some(None),
+            twice => {
+                let (text, rest) = joined.split_at_checked(twice as usize / 2)?;
+                joined = rest;
+                Some(Some(text.to_owned()))
+            }
+        };
+        let pairs = key.get(end + 5..)?.as_chunks::<4>().0.as_chunks::<2>().0.iter();
+        pairs.map(|[key, value]| Some((take(*key)??, take(*value)?))).collect()
     }
 
     pub fn parse(text: &str) -> SqlResult<Hstore> {
@@ -83,7 +110,7 @@ impl Hstore {
     /// The binary wire format, which is also the stored one: a count, then keys and values with their lengths.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = (self.0.len() as i32).to_be_bytes().to_vec();
-        for text in self.0.iter().flat_map(|(key, value)| [Some(key.as_str()), value.as_deref()]) {
+        for text in self.strings() {
             bytes.extend(text.map_or(-1, |text| text.len() as i32).to_be_bytes());
             bytes.extend_from_slice(text.unwrap_or("").as_bytes());
         }

@@ -2,14 +2,15 @@
 //!
 //! Inside the server a row's `ctid` is its storage key, held in a [`Datum::Bytea`], so comparisons are exact. Clients expect
 //! `(block,offset)`, 48 bits, and get a *handle*: a hash of the key. A value read from a client is a *literal* until the
-//! executor resolves it to a key. Handles that this process has sent are cached, so that resolving them needs no scan.
+//! executor resolves it to a key. Two keys can have the same handle, so that takes a scan, unless [`SentHandles`] knows that
+//! the session was sent the handle for one key only.
 //!
 //! Literals below the range of handles sort before every key, and the others after every key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::{Datum, SqlError, SqlResult, sqlstate};
 
@@ -21,34 +22,81 @@ const HIGH: [u8; 6] = [0xFF; 6];
 /// The size of each of the cache's two generations.
 const GENERATION_BYTES: usize = 8 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 64;
+/// Evicted handles that one transaction remembers. Beyond them, every handle takes a scan.
+const MAXIMUM_EVICTED: usize = 2 << 20;
 
-/// Keys by handle; `None` where two keys were sent with the same handle.
-struct SentHandles {
-    current: BTreeMap<u64, Option<Arc<[u8]>>>,
-    previous: BTreeMap<u64, Option<Arc<[u8]>>>,
+/// The handles that one session was sent.
+///
+/// It answers only while it can tell that a handle was sent for no other key. A session that outgrows the cache is known
+/// for one transaction at a time from then on.
+#[derive(Debug, Default)]
+pub struct SentHandles(Mutex<Cache>);
+
+/// Keys by handle; `None` where the handle may have been sent for two keys.
+type Generation = BTreeMap<u64, Option<Arc<[u8]>>>;
+
+#[derive(Debug, Default)]
+struct Cache {
+    current: Generation,
+    previous: Generation,
     current_bytes: usize,
+    evicted: BTreeSet<u64>,
+    has_overflowed: bool,
 }
 
-static SENT: Mutex<SentHandles> = Mutex::new(SentHandles::new());
-
-impl SentHandles {
-    const fn new() -> SentHandles {
-        SentHandles { current: BTreeMap::new(), previous: BTreeMap::new(), current_bytes: 0 }
-    }
-
+impl Cache {
     fn get(&self, handle: u64) -> Option<&Option<Arc<[u8]>>> {
         self.current.get(&handle).or_else(|| self.previous.get(&handle))
     }
 
     fn insert(&mut self, handle: u64, key: &Arc<[u8]>) {
-        let is_unique = self.get(handle).is_none_or(|known| known.as_ref() == Some(key));
+        let is_unique = match self.get(handle) {
+            Some(known) => known.as_ref() == Some(key),
+            None => self.evicted.len() < MAXIMUM_EVICTED && !self.evicted.contains(&handle),
+        };
         if self.current.insert(handle, is_unique.then(|| Arc::clone(key))).is_none() {
             self.current_bytes += key.len() + ENTRY_OVERHEAD_BYTES;
         }
         if self.current_bytes > GENERATION_BYTES {
-            self.previous = std::mem::take(&mut self.current);
+            let oldest = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
             self.current_bytes = 0;
+            self.has_overflowed |= !oldest.is_empty();
+            if self.evicted.len() < MAXIMUM_EVICTED {
+                self.evicted.extend(oldest.into_keys());
+            }
         }
+    }
+}
+
+impl SentHandles {
+    fn lock(&self) -> MutexGuard<'_, Cache> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The only key that was sent as this handle.
+    pub fn key(&self, handle: u64) -> Option<Arc<[u8]>> {
+        self.lock().get(handle).cloned().flatten()
+    }
+
+    pub fn transaction_ended(&self) {
+        let mut cache = self.lock();
+        if cache.has_overflowed {
+            *cache = Cache { has_overflowed: true, ..Cache::default() };
+        }
+    }
+
+    /// The 48 bits that a client gets for a value.
+    pub(crate) fn external(&self, value: &Arc<[u8]>) -> u64 {
+        literal_position(value).unwrap_or_else(|| {
+            let handle = handle(value);
+            self.lock().insert(handle, value);
+            handle
+        })
+    }
+
+    pub(crate) fn write(&self, value: &Arc<[u8]>, out: &mut String) {
+        let position = self.external(value);
+        let _ = write!(out, "({},{})", position >> 16, position & 0xFFFF);
     }
 }
 
@@ -88,25 +136,6 @@ pub fn unresolved(value: &Datum) -> Option<u64> {
     literal_position(value).filter(|position| HANDLE_BLOCKS.contains(&(position >> 16)))
 }
 
-/// The only key that this process has recently sent as this handle.
-pub fn cached_key(handle: u64) -> Option<Arc<[u8]>> {
-    SENT.lock().unwrap_or_else(PoisonError::into_inner).get(handle).cloned().flatten()
-}
-
-/// The 48 bits that a client gets for a value.
-pub(crate) fn external(value: &Arc<[u8]>) -> u64 {
-    literal_position(value).unwrap_or_else(|| {
-        let handle = handle(value);
-        SENT.lock().unwrap_or_else(PoisonError::into_inner).insert(handle, value);
-        handle
-    })
-}
-
-pub(crate) fn write(value: &Arc<[u8]>, out: &mut String) {
-    let position = external(value);
-    let _ = write!(out, "({},{})", position >> 16, position & 0xFFFF);
-}
-
 pub(crate) fn parse(text: &str) -> SqlResult<Datum> {
     let position = || -> Option<u64> {
         let (block, offset) = text.trim().strip_prefix('(')?.strip_suffix(')')?.split_once(',')?;
@@ -118,4 +147,23 @@ pub(crate) fn parse(text: &str) -> SqlResult<Datum> {
         let message = format!("invalid input syntax for type tid: \"{text}\"");
         SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handle_that_was_sent_for_two_keys_is_unknown_even_after_eviction() {
+        let (first, second): (Arc<[u8]>, Arc<[u8]>) = ([1].into(), [2].into());
+        let large: Arc<[u8]> = vec![0; GENERATION_BYTES].into();
+        for generations_between in 0..4 {
+            let sent = SentHandles::default();
+            sent.lock().insert(7, &first);
+            assert_eq!(sent.key(7), Some(Arc::clone(&first)));
+            (0..generations_between).for_each(|other| sent.lock().insert(100 + other, &large));
+            sent.lock().insert(7, &second);
+            assert_eq!(sent.key(7), None, "{generations_between}");
+        }
+    }
 }

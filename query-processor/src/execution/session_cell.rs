@@ -348,6 +348,7 @@ impl SessionCell {
     pub fn transaction_ended(&self, committed: bool) {
         let mut inner = self.inner.lock();
         inner.changed.1 = None;
+        inner.settings.formats().sent_tids.transaction_ended();
         let undo = std::mem::take(&mut inner.undo);
         // A plain SET after a SET LOCAL of the same name stays; one before it is what comes back.
         let mut kept = Vec::new();

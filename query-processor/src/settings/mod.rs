@@ -424,6 +424,11 @@ impl Settings {
             time_zone: text("TimeZone"),
             array_nulls: self.is_on("array_nulls"),
             quote_all_identifiers: self.is_on("quote_all_identifiers"),
+            unsupported_locales: types::formats::LocaleSetting::ALL
+                .into_iter()
+                .filter(|setting| !setting.supports(&text(setting.name())))
+                .collect(),
+            sent_tids: Arc::clone(&self.formats.sent_tids),
         });
         self.epoch += 1;
         let limit = |name: &str| u64::try_from(self.integer(name)).unwrap_or(0);

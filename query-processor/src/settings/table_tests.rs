@@ -27,7 +27,8 @@ fn source(path: &Path) -> String {
 
 #[test]
 fn every_applied_parameter_is_read() {
-    let source = source(&root().join("sql")) + &source(&root().join("query-processor"));
+    let source =
+        ["sql", "query-processor", "libs/types"].map(|at| source(&root().join(at))).concat();
     for setting in SETTINGS.iter().filter(|setting| setting.effect == Effect::Applied) {
         assert!(
             source.contains(&format!("\"{}\"", setting.name)),

@@ -239,11 +239,6 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
         "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(value) => {
             Err(invalid(setting, value))
         }
-        "lc_monetary" | "lc_numeric" | "lc_time"
-            if !matches!(value.split('.').next(), Some("" | "C" | "POSIX" | "en_US")) =>
-        {
-            Err(invalid(setting, value).detail("Only the locales C and en_US are supported."))
-        }
         // Rows are where the cluster puts them; these are the names that every server has.
         "default_tablespace" if !matches!(value, "" | "pg_default" | "pg_global") => {
             Err(invalid(setting, value).detail(format!("Tablespace \"{value}\" does not exist.")))

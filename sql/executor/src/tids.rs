@@ -1,6 +1,6 @@
 //! Resolves the `ctid` handles that clients send back to row keys (see [`types::tid`]).
 //!
-//! A handle that this process sent is in its cache. Any other is searched among the keys of the statement's tables, and is
+//! A handle that this session was sent for one row is read by key. Any other is searched among the keys of the statement's tables, and is
 //! an error if two rows have it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,7 +89,11 @@ pub fn resolve(arguments: &[Datum], context: Option<&Context>) -> SqlResult<Datu
         .collect();
     let mut found = BTreeMap::new();
     for handle in &wanted {
-        let key = tid::cached_key(*handle)
+        let key = context
+            .env()
+            .formats()
+            .sent_tids
+            .key(*handle)
             .filter(|key| table_of(key).is_some_and(|table| tables.contains(&table.0)));
         found.extend(key.map(|key| (*handle, key)));
     }

@@ -11,6 +11,7 @@
 //! key: sort key of the locale (holds no zero byte), 0x00, the string's own bytes
 //! ```
 
+pub mod ascii;
 mod locales;
 
 use std::collections::HashMap;
@@ -30,6 +31,8 @@ use crate::definition::{FunctionBody, FunctionDef, FunctionKind, Volatility};
 
 pub const DEFAULT: Oid = 100;
 pub const C: Oid = 950;
+/// Byte order with the case and character classes of Unicode.
+const C_UTF8: Oid = 12_341;
 /// The root locale under the name of the standard.
 pub const UNICODE: Oid = 963;
 /// The first of the collations named after a locale; the others follow in the order of the list.
@@ -84,7 +87,8 @@ pub fn by_name(name: &str) -> Option<Oid> {
     static NAMES: OnceLock<HashMap<&'static str, Oid>> = OnceLock::new();
     match name {
         "default" => Some(DEFAULT),
-        "C" | "C.utf8" | "C.UTF-8" | "pg_c_utf8" => Some(C),
+        "C" => Some(C),
+        "C.utf8" | "C.UTF-8" | "pg_c_utf8" => Some(C_UTF8),
         "POSIX" => Some(951),
         "ucs_basic" => Some(962),
         _ => NAMES
@@ -99,6 +103,7 @@ pub fn by_name(name: &str) -> Option<Oid> {
 pub fn name_of(collation: Oid) -> &'static str {
     match collation {
         C => "C",
+        C_UTF8 => "C.utf8",
         951 => "POSIX",
         962 => "ucs_basic",
         _ => of_icu(collation).map_or("default", |known| known.name.as_str()),
@@ -233,6 +238,21 @@ pub static LOWER: FunctionDef =
     internal(9_994, "lower", &[oid::TEXT, oid::TEXT], oid::TEXT, FunctionBody::Scalar(lower));
 pub static UPPER: FunctionDef =
     internal(9_995, "upper", &[oid::TEXT, oid::TEXT], oid::TEXT, FunctionBody::Scalar(upper));
+/// The keys of a `tsvector` and a `tsquery`, which are stored as text but do not order as text.
+pub static TSVECTOR_KEY: FunctionDef = internal(
+    15_520,
+    "tsvector_key",
+    &[oid::TSVECTOR],
+    oid::BYTEA,
+    FunctionBody::Scalar(crate::bodies::text_search::tsvector_key),
+);
+pub static TSQUERY_KEY: FunctionDef = internal(
+    15_521,
+    "tsquery_key",
+    &[oid::TSQUERY],
+    oid::BYTEA,
+    FunctionBody::Scalar(crate::bodies::text_search::tsquery_key),
+);
 /// `min` and `max` of keys.
 pub static MINIMUM: FunctionDef = FunctionDef {
     kind: FunctionKind::Aggregate,

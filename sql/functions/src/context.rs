@@ -32,6 +32,11 @@ pub enum TypeLayout {
 pub trait EvalContext: Send + Sync {
     fn formats(&self) -> &Formats;
 
+    /// Whether only ASCII characters have a case or a class, as under the collation `C` (see [`crate::collations::ascii`]).
+    fn is_ascii_locale(&self) -> bool {
+        false
+    }
+
     /// `now()`: microseconds since 2000-01-01 UTC at the transaction's start.
     fn transaction_time(&self) -> i64 {
         0

@@ -1,5 +1,6 @@
 //! Text form of any value, in and out. Types that name catalog objects ask the session.
 
+use types::formats::LocaleSetting;
 use types::io::InputContext;
 use types::range::{Multirange, Range};
 use types::{Array, Datum, Oid, SqlError, SqlResult, oid, sqlstate};
@@ -109,6 +110,9 @@ fn with_labels(
             let (element, dimensions) = (array.element, array.dimensions.clone());
             Ok(elements
                 .map(|elements| Datum::Array(Array { element, dimensions, elements }.into())))
+        }
+        Datum::Money(_) if with_objects => {
+            context.formats().require_locale(LocaleSetting::Monetary).map(|()| None)
         }
         Datum::Range(range) if contains_enums(value) => {
             Ok(Some(Datum::Range(named_bounds(range, &named)?.into())))
@@ -230,6 +234,9 @@ pub fn input(
     }
     if type_oid == oid::JSONPATH && text.contains("like_regex") {
         crate::bodies::jsonpath::check_patterns(&types::jsonpath::JsonPath::parse(text)?.root)?;
+    }
+    if matches!(type_oid, oid::MONEY | oid::MONEY_ARRAY) {
+        context.formats().require_locale(LocaleSetting::Monetary)?;
     }
     let input_context =
         InputContext { formats: context.formats(), now: context.transaction_time() };

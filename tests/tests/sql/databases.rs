@@ -122,3 +122,14 @@ async fn a_database_in_use_is_dropped_by_force_only_and_its_owner_may_create_in_
     let again = enter(&server, "d", "admin").await.expect("a new one of that name");
     assert_eq!(failure(&again, "select * from t").await, "42P01");
 }
+
+#[tokio::test]
+async fn a_database_with_the_locale_c_changes_the_case_of_ascii_only() {
+    let server = Server::start(Options::default());
+    let usual = connect(&server).await;
+    run(&usual, "create database plain locale 'C' template template0").await;
+    let plain = enter(&server, "plain", "admin").await.expect("it was made");
+    let query = "select lower(t), t ilike 'éa', t ~ '^\\w', lower(t collate \"C.utf8\") from (values ('ÉA')) v (t)";
+    assert_eq!(rows(&usual, query).await, ["éa|t|t|éa"]);
+    assert_eq!(rows(&plain, query).await, ["Éa|f|f|éa"]);
+}

@@ -69,7 +69,9 @@ pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut)
         }
         Datum::Hstore(value) => out.put_slice(&value.to_bytes()),
         Datum::Citext(value) => out.put_slice(value.as_bytes()),
-        Datum::Bytea(value) if type_oid == oid::TID => out.put_uint(crate::tid::external(value), 6),
+        Datum::Bytea(value) if type_oid == oid::TID => {
+            out.put_uint(formats.sent_tids.external(value), 6)
+        }
         Datum::Bytea(value) => out.put_slice(value),
         Datum::Char(value) => out.put_u8(*value),
         Datum::Oid(value) => out.put_u32(*value),

@@ -301,7 +301,7 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
         }
         Datum::Text(value) | Datum::Citext(value) | Datum::Ltree(value) => out.push_str(value),
         Datum::Hstore(value) => value.write(out),
-        Datum::Bytea(value) if type_oid == oid::TID => crate::tid::write(value, out),
+        Datum::Bytea(value) if type_oid == oid::TID => formats.sent_tids.write(value, out),
         Datum::Bytea(value) => write_bytea(value, formats.bytea_format, out),
         Datum::Char(0) => {}
         Datum::Char(value) if value.is_ascii() => out.push((*value).into()),

@@ -97,6 +97,8 @@ impl Run<'_> {
             return Some("its expression is not immutable; replace the index".to_owned());
         } else if bound.properties.converts_time_zone {
             return Some("some results of AT TIME ZONE changed in this release".to_owned());
+        } else if bound.properties.uses_ascii_locale {
+            return Some("the collation C now changes the case of ASCII letters only".to_owned());
         }
         let operators = self.catalog.operators();
         let mut operators = operators

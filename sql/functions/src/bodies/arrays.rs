@@ -1,6 +1,6 @@
 //! Array functions. Functions are named as `pg_proc.prosrc`.
 
-use types::compare::equal;
+use types::compare::compare_as;
 use types::{Array, ArrayDimension, Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{
@@ -174,7 +174,7 @@ pub(crate) fn array_cat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
 
 /// NULL elements are never equal for containment.
 fn holds(list: &Array, wanted: &Datum) -> bool {
-    !wanted.is_null() && list.elements.iter().any(|item| !item.is_null() && equal(item, wanted))
+    !wanted.is_null() && list.elements.iter().any(|item| found_equal(list, item, wanted))
 }
 
 fn contains(context: &dyn EvalContext, outer: &Array, inner: &Array) -> SqlResult<bool> {
@@ -202,8 +202,8 @@ pub(crate) fn arrayoverlap(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
 }
 
 /// For searches NULL is found by NULL.
-fn found_equal(item: &Datum, wanted: &Datum) -> bool {
-    item.is_null() == wanted.is_null() && (item.is_null() || equal(item, wanted))
+fn found_equal(list: &Array, item: &Datum, wanted: &Datum) -> bool {
+    compare_as(list.element, item, wanted).is_eq()
 }
 
 fn one_dimension(value: &Array) -> SqlResult<i32> {
@@ -233,7 +233,7 @@ pub(crate) fn array_position(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
         Some(_) => usize::try_from(i64::from(int4(arguments, 2)?) - i64::from(lower)).unwrap_or(0),
     };
     let position =
-        value.elements.iter().skip(start).position(|item| found_equal(item, &arguments[1]));
+        value.elements.iter().skip(start).position(|item| found_equal(value, item, &arguments[1]));
     Ok(position.map_or(Datum::Null, |position| {
         Datum::Int4(lower.saturating_add((start + position) as i32))
     }))
@@ -255,7 +255,7 @@ pub(crate) fn array_positions(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
         .elements
         .iter()
         .enumerate()
-        .filter(|(_, item)| found_equal(item, &arguments[1]))
+        .filter(|(_, item)| found_equal(value, item, &arguments[1]))
         .map(|(index, _)| Datum::Int4(lower.saturating_add(index as i32)))
         .collect();
     Ok(Datum::Array(Array::from_elements(oid::INT4, positions).into()))
@@ -271,8 +271,12 @@ pub(crate) fn array_remove(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
             "removing elements from multidimensional arrays is not supported",
         ));
     }
-    let kept: Vec<Datum> =
-        value.elements.iter().filter(|item| !found_equal(item, &arguments[1])).cloned().collect();
+    let kept: Vec<Datum> = value
+        .elements
+        .iter()
+        .filter(|item| !found_equal(value, item, &arguments[1]))
+        .cloned()
+        .collect();
     if kept.len() == value.elements.len() {
         return Ok(arguments[0].clone());
     }
@@ -290,7 +294,9 @@ pub(crate) fn array_replace(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResu
     let elements = value
         .elements
         .iter()
-        .map(|item| if found_equal(item, &arguments[1]) { &arguments[2] } else { item }.clone())
+        .map(|item| {
+            if found_equal(value, item, &arguments[1]) { &arguments[2] } else { item }.clone()
+        })
         .collect();
     Ok(built(value.element, value.dimensions.clone(), elements))
 }

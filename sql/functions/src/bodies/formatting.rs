@@ -56,6 +56,19 @@ enum Piece<'a> {
     },
 }
 
+/// Refuses a template that asks for the names of days or months in a language other than English.
+fn require_language(context: &dyn EvalContext, template: &str) -> SqlResult<()> {
+    let supported = context.formats().require_locale(types::formats::LocaleSetting::Time);
+    let translates = |bare: &str| {
+        let bare = bare.to_ascii_uppercase();
+        ["TMMON", "TMDAY", "TMDY"].iter().any(|word| bare.contains(word))
+    };
+    supported.or_else(|error| match template.split('"').step_by(2).any(translates) {
+        true => Err(error),
+        false => Ok(()),
+    })
+}
+
 fn pieces(template: &str) -> Vec<Piece<'_>> {
     let mut list = Vec::new();
     let mut rest = template;
@@ -332,6 +345,7 @@ fn write_word(
 }
 
 fn write_fields(context: &dyn EvalContext, fields: &Fields, template: &str) -> SqlResult<Datum> {
+    require_language(context, template)?;
     let mut out = String::new();
     for piece in pieces(template) {
         limits::check();

@@ -3,7 +3,7 @@
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::{bytes, text};
-use crate::bodies::strings::lower_case;
+use crate::bodies::strings::folded;
 use crate::context::EvalContext;
 
 fn dangling_escape() -> SqlError {
@@ -79,10 +79,10 @@ pub(crate) fn like(value: &[u8], pattern: &[u8], by_characters: bool) -> SqlResu
 
 macro_rules! like_functions {
     ($($name:ident: $fold:literal $negated:literal;)*) => {$(
-        pub(crate) fn $name(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+        pub(crate) fn $name(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
             let (value, pattern) = (text(arguments, 0)?, text(arguments, 1)?);
             let matched = if $fold {
-                like(lower_case(value).as_bytes(), lower_case(pattern).as_bytes(), true)?
+                like(folded(context, value).as_bytes(), folded(context, pattern).as_bytes(), true)?
             } else {
                 like(value.as_bytes(), pattern.as_bytes(), true)?
             };

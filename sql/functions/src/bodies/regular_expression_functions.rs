@@ -1,16 +1,27 @@
 //! `~` and its relatives, `SIMILAR TO`, and the `regexp_…` functions. Functions are named as `pg_proc.prosrc`.
 
+use std::rc::Rc;
+
 use types::{Array, Datum, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{int4, int4_result, invalid_parameter, reserve_length, text};
 use crate::bodies::regular_expressions::{Flags, Found, Pattern, compile};
 use crate::context::EvalContext;
 
+/// Compiles the second argument, for the locale of the context.
+fn pattern_of(
+    context: &dyn EvalContext,
+    arguments: &[Datum],
+    flags: Flags,
+) -> SqlResult<Rc<Pattern>> {
+    compile(text(arguments, 1)?, Flags { is_ascii: context.is_ascii_locale(), ..flags })
+}
+
 macro_rules! match_functions {
     ($($name:ident: $fold:literal $negated:literal;)*) => {$(
-        pub(crate) fn $name(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+        pub(crate) fn $name(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
             let flags = Flags { ignore_case: $fold, ..Flags::default() };
-            let matched = compile(text(arguments, 1)?, flags)?.is_match(text(arguments, 0)?);
+            let matched = pattern_of(context, arguments, flags)?.is_match(text(arguments, 0)?);
             Ok(Datum::Bool(matched != $negated))
         }
     )*};
@@ -121,8 +132,8 @@ pub(crate) fn similar_escape(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
 }
 
 /// `substring(value from pattern)`: the first group, or the whole match.
-pub(crate) fn textregexsubstr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let regex = compile(text(arguments, 1)?, Flags::default())?;
+pub(crate) fn textregexsubstr(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let regex = pattern_of(context, arguments, Flags::default())?;
 
     Ok(regex
         .find_at(text(arguments, 0)?, 0)
@@ -213,7 +224,7 @@ pub(crate) fn textregexreplace_noopt(
     context: &dyn EvalContext,
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
-    let regex = compile(text(arguments, 1)?, Flags::default())?;
+    let regex = pattern_of(context, arguments, Flags::default())?;
     replace(context, text(arguments, 0)?, &regex, text(arguments, 2)?, 0, 1)
 }
 
@@ -230,7 +241,7 @@ pub(crate) fn textregexreplace(context: &dyn EvalContext, arguments: &[Datum]) -
         ));
     }
     let flags = Flags::parse(flags)?;
-    let regex = compile(text(arguments, 1)?, flags)?;
+    let regex = pattern_of(context, arguments, flags)?;
     let wanted = usize::from(!flags.global);
     replace(context, text(arguments, 0)?, &regex, text(arguments, 2)?, 0, wanted)
 }
@@ -249,7 +260,7 @@ pub(crate) fn textregexreplace_extended(
         Some(_) => count_parameter("n", int4(arguments, 4)?, 0)?,
         None => usize::from(!flags.global),
     };
-    let regex = compile(text(arguments, 1)?, flags)?;
+    let regex = pattern_of(context, arguments, flags)?;
     replace(context, value, &regex, text(arguments, 2)?, start, wanted)
 }
 
@@ -279,18 +290,18 @@ fn groups(found: &Found<'_>) -> Datum {
     Datum::Array(Array::from_elements(oid::TEXT, parts).into())
 }
 
-pub(crate) fn regexp_match(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let regex = compile(text(arguments, 1)?, flags_at(arguments, 2, "regexp_match")?)?;
+pub(crate) fn regexp_match(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let regex = pattern_of(context, arguments, flags_at(arguments, 2, "regexp_match")?)?;
     Ok(regex.find_at(text(arguments, 0)?, 0).map_or(Datum::Null, |found| groups(&found)))
 }
 
 pub(crate) fn regexp_matches(
-    _: &dyn EvalContext,
+    context: &dyn EvalContext,
     arguments: &[Datum],
     emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
 ) -> SqlResult<()> {
     let flags = flags_at(arguments, 2, "")?;
-    let regex = compile(text(arguments, 1)?, flags)?;
+    let regex = pattern_of(context, arguments, flags)?;
     for found in regex.matches(text(arguments, 0)?, 0) {
         if !emit(vec![groups(&found)])? || !flags.global {
             break;
@@ -315,18 +326,21 @@ fn split(value: &str, regex: &Pattern) -> SqlResult<Vec<Datum>> {
     Ok(parts)
 }
 
-pub(crate) fn regexp_split_to_array(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let regex = compile(text(arguments, 1)?, flags_at(arguments, 2, "regexp_split_to_array")?)?;
+pub(crate) fn regexp_split_to_array(
+    context: &dyn EvalContext,
+    arguments: &[Datum],
+) -> SqlResult<Datum> {
+    let regex = pattern_of(context, arguments, flags_at(arguments, 2, "regexp_split_to_array")?)?;
     let parts = split(text(arguments, 0)?, &regex)?;
     Ok(Datum::Array(Array::from_elements(oid::TEXT, parts).into()))
 }
 
 pub(crate) fn regexp_split_to_table(
-    _: &dyn EvalContext,
+    context: &dyn EvalContext,
     arguments: &[Datum],
     emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
 ) -> SqlResult<()> {
-    let regex = compile(text(arguments, 1)?, flags_at(arguments, 2, "regexp_split_to_table")?)?;
+    let regex = pattern_of(context, arguments, flags_at(arguments, 2, "regexp_split_to_table")?)?;
     for part in split(text(arguments, 0)?, &regex)? {
         if !emit(vec![part])? {
             break;
@@ -335,23 +349,24 @@ pub(crate) fn regexp_split_to_table(
     Ok(())
 }
 
-pub(crate) fn regexp_like(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let regex = compile(text(arguments, 1)?, flags_at(arguments, 2, "regexp_like")?)?;
+pub(crate) fn regexp_like(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let regex = pattern_of(context, arguments, flags_at(arguments, 2, "regexp_like")?)?;
     Ok(Datum::Bool(regex.is_match(text(arguments, 0)?)))
 }
 
-pub(crate) fn regexp_count(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn regexp_count(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
     let start = match arguments.get(2) {
         Some(_) => start_offset(value, int4(arguments, 2)?)?,
         None => 0,
     };
-    let regex = compile(text(arguments, 1)?, flags_at(arguments, 3, "regexp_count")?)?;
+    let regex = pattern_of(context, arguments, flags_at(arguments, 3, "regexp_count")?)?;
     int4_result(regex.matches(value, start).count())
 }
 
 /// The range of the wanted match or group of it.
 fn locate(
+    context: &dyn EvalContext,
     arguments: &[Datum],
     first: usize,
     flags_position: usize,
@@ -371,12 +386,12 @@ fn locate(
         Some(_) => count_parameter("subexpr", int4(arguments, group_position)?, 0)?,
         None => 0,
     };
-    let regex = compile(text(arguments, 1)?, flags_at(arguments, flags_position, function)?)?;
+    let regex = pattern_of(context, arguments, flags_at(arguments, flags_position, function)?)?;
     let found = regex.matches(value, start).nth(wanted - 1);
     Ok(found.and_then(|found| found.range(if found.len() == 1 && group == 1 { 0 } else { group })))
 }
 
-pub(crate) fn regexp_instr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn regexp_instr(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     // The first wrong one is told.
     for (position, name) in [(2, "start"), (3, "n")] {
         if arguments.len() > position {
@@ -390,15 +405,15 @@ pub(crate) fn regexp_instr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
     if end != 0 && end != 1 {
         return Err(invalid_parameter(format!("invalid value for parameter \"endoption\": {end}")));
     }
-    let Some(range) = locate(arguments, 2, 5, 6, "regexp_instr")? else {
+    let Some(range) = locate(context, arguments, 2, 5, 6, "regexp_instr")? else {
         return Ok(Datum::Int4(0));
     };
     let offset = if end == 1 { range.end } else { range.start };
     int4_result(text(arguments, 0)?[..offset].chars().count() + 1)
 }
 
-pub(crate) fn regexp_substr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let range = locate(arguments, 2, 4, 5, "regexp_substr")?;
+pub(crate) fn regexp_substr(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let range = locate(context, arguments, 2, 4, 5, "regexp_substr")?;
     Ok(match range {
         Some(range) => Datum::text(&text(arguments, 0)?[range]),
         None => Datum::Null,

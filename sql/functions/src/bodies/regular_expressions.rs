@@ -44,6 +44,8 @@ pub(crate) struct Flags {
     pub(crate) expanded: bool,
     pub(crate) syntax: Syntax,
     pub(crate) global: bool,
+    /// Other characters than ASCII have no case and are in no class.
+    pub(crate) is_ascii: bool,
 }
 
 impl Flags {

@@ -48,21 +48,45 @@ fn upper_case(value: &str) -> String {
     value.chars().checked().map(upper_char).collect()
 }
 
-fn capitalized(value: &str) -> String {
+fn capitalized(value: &str, is_ascii: bool) -> String {
     let mut result = String::with_capacity(value.len());
     let mut inside_word = false;
     for character in value.chars() {
         limits::check();
-        result.push(if inside_word { lower_char(character) } else { upper_char(character) });
-        inside_word = character.is_alphanumeric();
+        let has_class = !is_ascii || character.is_ascii();
+        result.push(match (has_class, inside_word) {
+            (false, _) => character,
+            (true, true) => lower_char(character),
+            (true, false) => upper_char(character),
+        });
+        inside_word = has_class && character.is_alphanumeric();
     }
     result
 }
 
+/// Lower case in the locale of the context.
+pub(crate) fn folded(context: &dyn EvalContext, value: &str) -> String {
+    if context.is_ascii_locale() { value.to_ascii_lowercase() } else { lower_case(value) }
+}
+
+pub(crate) fn lower(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::text(folded(context, text(arguments, 0)?)))
+}
+
+pub(crate) fn upper(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let value = text(arguments, 0)?;
+    Ok(Datum::text(if context.is_ascii_locale() {
+        value.to_ascii_uppercase()
+    } else {
+        upper_case(value)
+    }))
+}
+
+pub(crate) fn initcap(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::text(capitalized(text(arguments, 0)?, context.is_ascii_locale())))
+}
+
 text_functions! {
-    lower: value => Ok(Datum::text(lower_case(value)));
-    upper: value => Ok(Datum::text(upper_case(value)));
-    initcap: value => Ok(Datum::text(capitalized(value)));
     textlen: value => int4_result(value.chars().count());
     bpcharlen: value => int4_result(value.trim_end_matches(' ').chars().count());
     textoctetlen: value => int4_result(value.len());

@@ -273,17 +273,19 @@ impl Binder<'_> {
             }
         }
         let keys = self.ordered_keys(order_by.clone())?;
-        let by_key = |pair: (&SortKey, &SortKey)| {
-            type_of(&pair.0.expression).oid != type_of(&pair.1.expression).oid
+        let by_collation = |(key, written): (&SortKey, &SortKey)| {
+            let ty = type_of(&written.expression).oid;
+            type_of(&key.expression).oid != ty && self.is_collatable(ty)
         };
-        if keys.iter().zip(&order_by).any(by_key) && (call.within_group || call.distinct) {
+        let sorts_arguments = call.within_group || call.distinct;
+        if sorts_arguments && keys.iter().zip(&order_by).any(by_collation) {
             return Err(super::unsupported(
                 "DISTINCT and WITHIN GROUP are not supported together with ORDER BY under an \
                  ICU collation",
                 location,
             ));
         }
-        let order_by = keys;
+        let order_by = if sorts_arguments { order_by } else { keys };
         let filter = match &call.filter {
             Some(filter) => {
                 let condition = self.in_clause(Clause::Filter, |binder| {

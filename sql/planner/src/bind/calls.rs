@@ -412,7 +412,7 @@ impl Binder<'_> {
             ready.resolved.columns.iter().map(|column| SqlType::new(column.1)).collect()
         };
         SetCall {
-            function: ready.resolved.definition,
+            function: self.in_locale(ready.resolved.definition, &ready.arguments),
             arguments: ready.arguments,
             argument_types: ready.argument_types,
             columns,

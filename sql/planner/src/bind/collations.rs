@@ -105,7 +105,7 @@ impl<'a> Binder<'a> {
     /// What orders as the collation of the expression says.
     pub fn ordered(&mut self, expr: Expr, location: u32) -> SqlResult<Expr> {
         let collation = type_of(&expr).collation;
-        self.ordered_under(expr, collation, location)
+        self.ordered_under(self.text_search_key(expr), collation, location)
     }
 
     pub fn ordered_under(
@@ -166,12 +166,13 @@ impl<'a> Binder<'a> {
 
     /// Comparisons of strings under their collation; other operators are left as they are.
     pub fn collated_operator(&mut self, name: &str, call: Call) -> SqlResult<Call> {
+        let mut call = self.text_search_comparison(call);
+        call.function = self.in_locale(call.function, &call.arguments);
         let collation = self.derived(&call.arguments)?;
         let location = call.location;
         if collation == Collation::Default {
             return Ok(call);
         }
-        let mut call = call;
         if call.ty.oid == oid::BOOL {
             if let Some(what) = needs_collation(name)
                 && collation == Collation::Conflict
@@ -232,6 +233,7 @@ impl<'a> Binder<'a> {
         if name == "pg_collation_for" {
             return self.collation_for(&call);
         }
+        call.function = self.in_locale(call.function, &call.arguments);
         let collation = self.derived(&call.arguments)?;
         if collation == Collation::Default {
             return Ok(Expr::Call(Box::new(call)));
@@ -286,7 +288,8 @@ impl<'a> Binder<'a> {
         let [only] = ready.arguments.as_mut_slice() else { return Ok(()) };
         let argument = std::mem::replace(only, constant(Datum::Null, oid::TEXT));
         let before = type_of(&argument).oid;
-        let argument = self.ordered(argument, location)?;
+        let collation = type_of(&argument).collation;
+        let argument = self.ordered_under(argument, collation, location)?;
         let is_key = type_of(&argument).oid != before;
         ready.arguments[0] = argument;
         if is_key {

@@ -515,6 +515,7 @@ impl Binder<'_> {
             })));
         }
         let (left, array) = (self.resolved_tid(name, left), self.resolved_tid(name, array));
+        let function = self.in_locale(function, [&left, &array]);
         Ok(Expr::AnyAll { operand: Box::new(left), array: Box::new(array), function, all })
     }
 }

@@ -1,5 +1,6 @@
 //! State outside of table rows: sequences, sessions, logins and privileges, across nodes and query processors.
 
+mod catalog;
 mod credentials;
 mod logins;
 mod maintenance;

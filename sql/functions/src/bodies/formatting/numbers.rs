@@ -305,7 +305,7 @@ fn write_number(
     if template.is_empty() {
         return Ok(Datum::text(""));
     }
-    let mut parsed = NumberTemplate::parse(template)?;
+    let mut parsed = NumberTemplate::parse(template, context.formats())?;
     if parsed.roman {
         // A float beyond the numbers that have letters is not told from the others.
         let whole = match precision {
@@ -515,12 +515,15 @@ impl Reader<'_> {
     }
 }
 
-pub(crate) fn numeric_to_number(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn numeric_to_number(
+    context: &dyn EvalContext,
+    arguments: &[Datum],
+) -> SqlResult<Datum> {
     let (value, template) = (text(arguments, 0)?, text(arguments, 1)?);
     if template.is_empty() {
         return Ok(Datum::Null);
     }
-    let parsed = NumberTemplate::parse(template)?;
+    let parsed = NumberTemplate::parse(template, context.formats())?;
     for (refused, name) in [(parsed.scientific, "EEEE"), (parsed.roman, "RN")] {
         if refused {
             return Err(SqlError::new(

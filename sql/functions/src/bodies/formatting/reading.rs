@@ -463,14 +463,16 @@ pub(crate) fn read_standard(
     ))
 }
 
-pub(crate) fn to_date(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(crate) fn to_date(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
+    super::require_language(context, text(arguments, 1)?)?;
     let read = read_template(value, text(arguments, 1)?, Mode::Free)?;
     read.time(value).and(read.date(value)).map(Datum::Date)
 }
 
 pub(crate) fn to_timestamp(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
+    super::require_language(context, text(arguments, 1)?)?;
     let read = read_template(value, text(arguments, 1)?, Mode::Free)?;
     let local = read.time(value)? + datetime::date_to_timestamp(read.date(value)?)?;
     let zone = read.offset(value)?.map_or_else(|| Zone::of(context.formats()), Zone::fixed);

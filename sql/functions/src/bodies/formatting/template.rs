@@ -1,5 +1,6 @@
 //! Templates of numbers: `9,990.99PR` taken apart, and what must not stand together in one.
 
+use types::formats::{Formats, LocaleSetting};
 use types::{SqlError, SqlResult, sqlstate};
 
 /// A pattern of a template, or a character that stands for itself.
@@ -106,7 +107,7 @@ fn refuse(message: &str) -> SqlError {
 }
 
 impl NumberTemplate {
-    pub fn parse(template: &str) -> SqlResult<NumberTemplate> {
+    pub fn parse(template: &str, formats: &Formats) -> SqlResult<NumberTemplate> {
         let mut parsed = NumberTemplate::default();
         let mut rest = template;
         while let Some(first) = rest.chars().next() {
@@ -119,6 +120,11 @@ impl NumberTemplate {
                 lower.then_some((word.len(), *meaning, true))
             });
             if let Some((length, meaning, lower)) = word {
+                match &rest[..length] {
+                    "D" | "d" | "G" | "g" => formats.require_locale(LocaleSetting::Numeric)?,
+                    "L" | "l" => formats.require_locale(LocaleSetting::Monetary)?,
+                    _ => {}
+                }
                 parsed.word(meaning, lower)?;
                 rest = &rest[length..];
             } else if let Some(quoted) = rest.strip_prefix('"') {

@@ -35,6 +35,7 @@ pub(super) enum Scan {
 #[derive(Clone, Copy)]
 pub(super) struct Input<'a> {
     pub text: &'a str,
+    pub is_ascii: bool,
     /// What the pattern's automata have allocated so far.
     pub allocated_bytes: &'a Cell<usize>,
 }
@@ -58,10 +59,11 @@ enum Neighbor {
 }
 
 impl Neighbor {
-    fn of(character: Option<char>) -> Neighbor {
+    fn of(character: Option<char>, input: Input<'_>) -> Neighbor {
         match character {
             None => Neighbor::Edge,
             Some('\n') => Neighbor::Newline,
+            Some(character) if input.is_ascii && !character.is_ascii() => Neighbor::Other,
             Some(character) if is_word(character) => Neighbor::Word,
             Some(_) => Neighbor::Other,
         }
@@ -220,7 +222,7 @@ impl Automaton {
     fn step(&mut self, state: u32, character: Option<char>, at: usize, input: Input<'_>) -> u32 {
         limits::check();
         let (active, behind) = self.dfa.states[state as usize].clone();
-        let ahead = Neighbor::of(character);
+        let ahead = Neighbor::of(character, input);
         let (before, after) =
             if self.scan == Scan::Backward { (ahead, behind) } else { (behind, ahead) };
         let mut pending = active.to_vec();
@@ -299,7 +301,7 @@ impl Input<'_> {
         let is_backward = scan == Scan::Backward;
         let (mut before, mut after) = (self.text[..from].chars(), self.text[from..].chars());
         let behind = if is_backward { after.next() } else { before.next_back() };
-        let mut state = automaton.start(Neighbor::of(behind), self);
+        let mut state = automaton.start(Neighbor::of(behind, self), self);
         let (mut at, mut failed_before) = (from, from);
         loop {
             limits::check();

@@ -101,9 +101,10 @@ impl Captures<'_> {
         if group.is_empty() {
             return span.is_empty();
         }
-        let fold = |character| {
+        let fold = |character: char| {
             limits::check();
-            if self.ignores_case { lower_char(character) } else { character }
+            let has_case = !self.input.is_ascii || character.is_ascii();
+            if self.ignores_case && has_case { lower_char(character) } else { character }
         };
         let (wanted, mut found) = (&self.input.text[group], self.input.text[span].chars());
         let mut count = 0;

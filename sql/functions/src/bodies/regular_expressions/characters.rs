@@ -104,16 +104,18 @@ pub(super) struct CharacterSet {
     pub items: Vec<Item>,
     pub is_negated: bool,
     pub ignores_case: bool,
+    pub is_ascii: bool,
 }
 
 impl CharacterSet {
     pub fn contains(&self, character: char) -> bool {
         limits::check();
+        let has_class = !self.is_ascii || character.is_ascii();
         let has = |character: char| {
             self.items.iter().any(|item| match *item {
                 Item::Range(low, high) => (low..=high).contains(&character.into()),
-                Item::Class(class) => class(character),
-                Item::Complement(class) => !class(character),
+                Item::Class(class) => has_class && class(character),
+                Item::Complement(class) => !(has_class && class(character)),
             })
         };
         // Only a case pair counts: the Kelvin sign has `k` as its lower case, but is not in `[a-z]`.
@@ -122,6 +124,6 @@ impl CharacterSet {
             (upper_char(lower) == character && has(lower))
                 || (lower_char(upper) == character && has(upper))
         };
-        (has(character) || (self.ignores_case && has_other_case())) != self.is_negated
+        (has(character) || (self.ignores_case && has_class && has_other_case())) != self.is_negated
     }
 }

@@ -249,6 +249,7 @@ impl Parser<'_> {
             items,
             is_negated: false,
             ignores_case: self.flags.ignore_case,
+            is_ascii: self.flags.is_ascii,
         }))
     }
 
@@ -258,6 +259,7 @@ impl Parser<'_> {
             items,
             is_negated: true,
             ignores_case: self.flags.ignore_case,
+            is_ascii: self.flags.is_ascii,
         }))
     }
 

@@ -14,6 +14,7 @@ pub(crate) struct Pattern {
     root: Rc<Node>,
     groups: usize,
     ignores_case: bool,
+    is_ascii: bool,
     is_anchored: bool,
     prefixes: Prefixes,
     allocated_bytes: Cell<usize>,
@@ -50,6 +51,7 @@ impl Pattern {
         Ok(Pattern {
             groups,
             ignores_case: flags.ignore_case,
+            is_ascii: flags.is_ascii,
             is_anchored: root.is_anchored(),
             prefixes: Prefixes::default(),
             allocated_bytes: Cell::new(pattern.len() * size_of::<Node>()),
@@ -62,7 +64,7 @@ impl Pattern {
     }
 
     fn input<'a>(&'a self, text: &'a str) -> Input<'a> {
-        Input { text, allocated_bytes: &self.allocated_bytes }
+        Input { text, is_ascii: self.is_ascii, allocated_bytes: &self.allocated_bytes }
     }
 
     /// A position before which no match starts; `None` if there is no match.

@@ -73,13 +73,36 @@ fn compare(left: &Node, right: &Node) -> Ordering {
     }
 }
 
-pub(super) fn structural_order(left: Query, right: Query) -> Ordering {
-    Node::of(left)
-        .zip(Node::of(right))
-        .map_or(Ordering::Equal, |(left, right)| compare(&left, &right))
+/// Appends bytes that order queries of one size as [`compare`] does.
+pub(super) fn push_structure(query: Query, key: &mut Vec<u8>) {
+    if let Some(node) = Node::of(query) {
+        node.push_key(key);
+    }
 }
 
 impl Node {
+    fn push_key(&self, key: &mut Vec<u8>) {
+        limits::check();
+        match self {
+            Node::Word(operand) => {
+                key.push(u8::MAX);
+                key.extend((checksum(&operand.word) ^ i32::MAX).to_be_bytes());
+                key.extend(operand.word.bytes().chain([0]));
+            }
+            Node::Operator { operator, children, .. } => {
+                let (rank, distance) = match operator {
+                    Operator::Phrase(distance) => (0, *distance),
+                    Operator::Or => (1, 0),
+                    Operator::And => (2, 0),
+                    Operator::Not => (3, 0),
+                };
+                key.push(rank);
+                children.iter().for_each(|child| child.push_key(key));
+                key.extend((!distance).to_be_bytes());
+            }
+        }
+    }
+
     /// Sorts every list without merging any.
     fn sort(&mut self) {
         limits::check();

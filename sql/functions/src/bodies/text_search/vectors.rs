@@ -168,10 +168,32 @@ pub(crate) fn tsvector_unnest(
 }
 
 /// The order of vectors: by how many lexemes they have, then lexeme by lexeme.
+/// PostgreSQL orders by the size of its stored form, then by lexemes, with positions in descending order.
+fn sort_key(vector: &Vector) -> Vec<u8> {
+    let bytes = vector.lexemes.iter().fold(0, |at, lexeme| match lexeme.positions.len() {
+        0 => at + lexeme.word.len(),
+        count => (at + lexeme.word.len()).next_multiple_of(2) + 2 + 2 * count,
+    });
+    let count = vector.lexemes.len();
+    let mut key = [4 * count + bytes, count].map(|size| (size as u64).to_be_bytes()).concat();
+    for lexeme in &vector.lexemes {
+        limits::check();
+        key.push(lexeme.positions.is_empty().into());
+        key.extend(lexeme.word.bytes().chain([0]));
+        key.extend((!(lexeme.positions.len() as u16)).to_be_bytes());
+        for position in &lexeme.positions {
+            key.extend((!position.at).to_be_bytes().into_iter().chain([!position.weight]));
+        }
+    }
+    key
+}
+
+pub(crate) fn tsvector_key(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::Bytea(sort_key(&vector(arguments, 0)?).into()))
+}
+
 fn compare(arguments: &[Datum]) -> SqlResult<std::cmp::Ordering> {
-    let (left, right) = (vector(arguments, 0)?, vector(arguments, 1)?);
-    let by_count = left.lexemes.len().cmp(&right.lexemes.len());
-    Ok(by_count.then_with(|| left.lexemes.cmp(&right.lexemes)))
+    Ok(sort_key(&vector(arguments, 0)?).cmp(&sort_key(&vector(arguments, 1)?)))
 }
 
 macro_rules! comparisons {

@@ -22,6 +22,7 @@ use catalog::Catalog;
 use catalog::bound::tree::{Field, Node, OwnRow, Range, Root};
 use catalog::bound::{Owner, Reference, Tree, Usage};
 use catalog::row_security::ROW;
+use functions::collations::ascii;
 use functions::{CastContext, FunctionDef, Volatility};
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -80,6 +81,8 @@ pub struct Properties {
     pub selects_across_rows: bool,
     /// AT TIME ZONE is applied with something other than the constant UTC.
     pub converts_time_zone: bool,
+    /// It has a value under the collation `C` and a function that depends on the locale.
+    pub uses_ascii_locale: bool,
     pub parameters: BTreeSet<usize>,
     /// The columns read from NEW; `None` is the whole row.
     pub new_columns: Vec<Option<String>>,
@@ -324,6 +327,9 @@ impl<'a> Builder<'a> {
         self.references.extend(self.notes.constraints.iter().copied().map(Reference::Constraint));
         let uses_unicode = self.notes.types().any(calls::type_uses_unicode)
             || self.properties.functions.iter().any(|function| calls::uses_unicode(function));
+        self.properties.uses_ascii_locale =
+            self.notes.types().any(|ty| ty.collation.applied().is_some_and(ascii::is_locale_of))
+                && self.properties.functions.iter().any(|one| ascii::variant(one).is_some());
         let Builder { ranges, fields, references, properties, .. } = self;
         let tree = Tree { root, ranges, fields, references, uses_unicode, label: String::new() };
         BoundDefinition { tree, outputs, properties }

@@ -1,0 +1,93 @@
+//! Functions under the locale `C`, in which only ASCII characters have a case or belong to a character class.
+//!
+//! The binder replaces a function with its [`variant`], which runs the same body in a context that says so.
+
+use std::sync::OnceLock;
+
+use types::{Datum, Oid, Row, SqlResult};
+
+use crate::context::{EvalContext, Formats};
+use crate::definition::{FunctionBody, FunctionDef};
+use crate::tables;
+
+/// Whether a built-in collation has this locale: `C`, `POSIX` and `ucs_basic`.
+pub fn is_locale_of(collation: Oid) -> bool {
+    matches!(collation, super::C | 951 | 962)
+}
+
+struct AsciiLocale<'a>(&'a dyn EvalContext);
+
+impl EvalContext for AsciiLocale<'_> {
+    fn formats(&self) -> &Formats {
+        self.0.formats()
+    }
+
+    fn is_ascii_locale(&self) -> bool {
+        true
+    }
+
+    fn check_interrupts(&self) -> SqlResult<()> {
+        self.0.check_interrupts()
+    }
+
+    fn maximum_value_bytes(&self) -> usize {
+        self.0.maximum_value_bytes()
+    }
+}
+
+fn original(function: Oid) -> &'static FunctionDef {
+    tables::function(function).expect("variants are of built-in functions")
+}
+
+fn scalar<const OID: Oid>(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let FunctionBody::Scalar(body) = original(OID).body else { unreachable!("listed as scalar") };
+    body(&AsciiLocale(context), arguments)
+}
+
+fn set<const OID: Oid>(
+    context: &dyn EvalContext,
+    arguments: &[Datum],
+    emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
+) -> SqlResult<()> {
+    let FunctionBody::Set(body) = original(OID).body else { unreachable!("listed as a set") };
+    body(&AsciiLocale(context), arguments, emit)
+}
+
+macro_rules! variants {
+    ($($kind:ident $wrapper:ident: $($oid:literal)*;)*) => {
+        vec![$($(FunctionDef { body: FunctionBody::$kind($wrapper::<$oid>), ..*original($oid) },)*)*]
+    };
+}
+
+/// The function as it works under the locale `C`; `None` if it does not depend on the locale.
+pub fn variant(function: &FunctionDef) -> Option<&'static FunctionDef> {
+    static VARIANTS: OnceLock<Vec<FunctionDef>> = OnceLock::new();
+    let variants = VARIANTS.get_or_init(|| {
+        variants! {
+            // lower, upper and initcap; ILIKE; the operators of regular expressions; their functions.
+            Scalar scalar: 870 871 872;
+            Scalar scalar: 1633 1634 1635 1636 1660 1661;
+            Scalar scalar: 79 1238 1239 1240 1241 1252 1254 1256 1656 1657 1658 1659;
+            Scalar scalar: 2073 2074 2284 2285 2767 2768 3396 3397 6251 6252 6253 6254 6255 6256;
+            Scalar scalar: 6257 6258 6259 6260 6261 6262 6263 6264 6265 6266 6267 6268 6269;
+            Set set: 2763 2764 2765 2766;
+        }
+    });
+    variants.iter().find(|known| known.oid == function.oid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_regular_expression_function_has_a_variant_of_its_own_kind() {
+        for function in tables::all_functions() {
+            let found = variant(function);
+            let is_pattern = function.name.contains("regex") && function.oid < 9_000;
+            assert!(found.is_some() || !is_pattern, "{function:?}");
+            let kind = |function: &FunctionDef| std::mem::discriminant(&function.body);
+            assert!(found.is_none_or(|found| kind(found) == kind(function)), "{function:?}");
+        }
+    }
+}
