@@ -166,17 +166,14 @@ pub async fn cluster(session: &mut Session, cluster: &ast::Cluster) -> SqlResult
 pub async fn checkpoint(session: &mut Session) -> SqlResult<Answer> {
     let environment = session.environment().await?;
     let (catalog, role) = (&environment.catalog, environment.current_role);
-    if environment.is_superuser()
-        || catalog
-            .role_by_name("pg_checkpoint")
-            .is_some_and(|group| has_privileges_of(catalog, role, group.oid))
+    let group = catalog.role_by_name("pg_checkpoint");
+    if !environment.is_superuser()
+        && group.is_none_or(|group| !has_privileges_of(catalog, role, group.oid))
     {
-        return tag("CHECKPOINT");
+        let message = "permission denied to execute CHECKPOINT command, skipping it";
+        environment.session.notice(errors::warning(sqlstate::WARNING, message));
     }
-    Err(SqlError::new(
-        sqlstate::INSUFFICIENT_PRIVILEGE,
-        "permission denied to execute CHECKPOINT command",
-    ))
+    tag("CHECKPOINT")
 }
 
 /// Only the owner of the table or of the database may; others get a warning.

@@ -353,9 +353,14 @@ pub fn check_database(
     Err(denied(format!("permission denied for database {}", database.name)))
 }
 
+/// Whether only superusers may call this built-in function.
+pub fn is_secret_function(name: &str) -> bool {
+    SECRET_FUNCTIONS.contains(&name)
+}
+
 /// Fails with 42501 if only superusers may call this function of the system, and the role is none.
 pub fn check_system_function(catalog: &Catalog, role: Oid, name: &str) -> SqlResult<()> {
-    match SECRET_FUNCTIONS.contains(&name) && !is_superuser(catalog, role) {
+    match is_secret_function(name) && !is_superuser(catalog, role) {
         true => Err(denied(format!("permission denied for function {name}"))),
         false => Ok(()),
     }

@@ -193,8 +193,13 @@ impl Run<'_> {
         match &grant.target {
             GrantTarget::AllInSchema(schemas) => {
                 for schema in schemas {
-                    let schema = self.schema_named(schema)?.oid;
+                    let named = self.schema_named(schema)?;
+                    let schema = named.oid;
                     let wants_sequences = grant.object_type == ObjectType::Sequence;
+                    if is_system_schema(schema) && !wants_sequences {
+                        let name = format!("{}.*", named.name);
+                        self.grant_built_in(grant, grantees, ("table", &name), "r")?;
+                    }
                     relations.extend(
                         self.catalog
                             .relations()
@@ -221,9 +226,8 @@ impl Run<'_> {
                             format!("\"{}\" is not a sequence", relation.name),
                         ));
                     }
-                    // System relations are open to all; a grant changes nothing.
                     if is_system_schema(relation.schema) {
-                        self.warn_built_in(grant, &relation.name);
+                        self.grant_system_relation(grant, grantees, &relation)?;
                         continue;
                     }
                     relations.push(relation.oid);
@@ -302,11 +306,41 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Built-in objects have fixed privileges, and a REVOKE must not look as if it had worked.
-    fn warn_built_in(&mut self, grant: &Grant, name: &str) {
-        if !grant.is_grant {
-            self.warn_if_partial(grant, &format!("\"{name}\""), 0, 1);
+    /// Built-in objects have fixed privileges: `open` are those of PUBLIC. Taking one away is refused, and granting another
+    /// gives a warning. Anything else would change nothing in PostgreSQL either.
+    fn grant_built_in(
+        &mut self,
+        grant: &Grant,
+        grantees: &[Oid],
+        (kind, name): (&str, &str),
+        open: &str,
+    ) -> SqlResult<()> {
+        let mut wanted = letters(&grant.privileges, kind)?;
+        for privilege in grant.privileges.iter().filter(|one| !one.columns.is_empty()) {
+            push_privilege(&mut wanted, privilege, "column")?;
         }
+        let held = wanted.chars().filter(|letter| open.contains(*letter)).count();
+        if grant.is_grant {
+            self.warn_if_partial(grant, &format!("\"{name}\""), held, wanted.len());
+        } else if held > 0 && grantees.contains(&0) && !grant.grant_option {
+            return Err(unsupported(format!(
+                "cannot revoke privileges on built-in {kind} \"{name}\""
+            ))
+            .detail("The privileges of built-in objects are fixed."));
+        }
+        Ok(())
+    }
+
+    fn grant_system_relation(
+        &mut self,
+        grant: &Grant,
+        grantees: &[Oid],
+        relation: &Relation,
+    ) -> SqlResult<()> {
+        let grants = catalog::privileges::relation_grants(relation);
+        let public = grants.iter().find(|known| known.grantee == 0);
+        let open = public.map_or("", |known| &known.privileges);
+        self.grant_built_in(grant, grantees, ("table", &relation.name), open)
     }
 
     fn grant_routines(&mut self, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
@@ -315,6 +349,9 @@ impl Run<'_> {
             GrantTarget::AllInSchema(schemas) => {
                 for schema in schemas {
                     let schema = self.schema_named(schema)?.oid;
+                    if schema == catalog::PG_CATALOG && grant.object_type != ObjectType::Procedure {
+                        self.grant_built_in(grant, grantees, ("function", "pg_catalog.*"), "X")?;
+                    }
                     let all = self.catalog.routines().filter(|routine| {
                         routine.schema == schema
                             && match grant.object_type {
@@ -328,11 +365,13 @@ impl Run<'_> {
             }
             GrantTarget::Objects(objects) => {
                 for object in objects {
-                    // Functions that nobody made are open to all.
                     if !self.is_built_in(object)? {
                         routines.push(self.routine_of(grant.object_type, object)?);
                     } else if let ObjectReference::Routine { name, .. } = object {
-                        self.warn_built_in(grant, name.name());
+                        let name = name.name();
+                        let open =
+                            if catalog::privileges::is_secret_function(name) { "" } else { "X" };
+                        self.grant_built_in(grant, grantees, ("function", name), open)?;
                     }
                 }
             }
@@ -358,9 +397,8 @@ impl Run<'_> {
             let name = name_in(object)?;
             let (schema, last) = self.split(&name)?;
             let Some(found) = self.user_type(schema, last)? else {
-                // Types that nobody made are open to all.
                 if types::builtin::type_by_sql_name(last).is_some() && self.is_superuser() {
-                    self.warn_built_in(grant, last);
+                    self.grant_built_in(grant, grantees, ("type", last), "U")?;
                     continue;
                 }
                 return Err(undefined_type(&written(&name)));

@@ -1,5 +1,6 @@
 //! SQL features, through a client connection.
 
+mod accepted;
 mod citext;
 mod collations;
 mod computed_columns;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use functions::{CastContext, EvalContext, input_output};
+use functions::{
+    BuiltinTypes, CastContext, CastPath, EvalContext, apply_cast, find_cast, input_output,
+};
 use planner::bind::Binder;
 use planner::expression::{AssignmentTarget, ElementAssignment, Expr, SubscriptBounds};
 use procedures::{Host, SliceBounds};
@@ -32,12 +34,23 @@ impl Call {
             )?
         } else {
             let text = input_output::output(environment, from, &value)?;
-            return input_output::input(environment, to.oid, &text, to.modifier);
+            return input_output::input(environment, to.oid, &text, to.modifier)
+                .or_else(|failure| self.cast_explicitly(value, from, to).ok_or(failure));
         };
         if self.base_type(to).oid != to.oid {
             environment.check_domain(to.oid, &converted)?;
         }
         Ok(converted)
+    }
+
+    /// The last resort, for assignments such as a boolean to an integer. It never truncates.
+    fn cast_explicitly(&self, value: Datum, from: Oid, to: SqlType) -> Option<Datum> {
+        let path = find_cast(&BuiltinTypes, from, to.oid, CastContext::Explicit)?;
+        let is_text = matches!(path, CastPath::InputOutput { .. });
+        if is_text || to.modifier != -1 || from.max(to.oid) >= oid::FIRST_USER_OID {
+            return None;
+        }
+        apply_cast(&*self.environment(), &path, &value, -1, false).ok()
     }
 
     /// Missing fields are NULL, and surplus ones are dropped.

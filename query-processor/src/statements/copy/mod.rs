@@ -47,6 +47,8 @@ pub async fn run(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) -> Sq
             ));
         }
     }
+    let is_from = copy.direction == CopyDirection::From;
+    options::inapplicable(&copy.options, is_from).for_each(|warning| session.cell.notice(warning));
     match copy.direction {
         CopyDirection::From => Box::pin(copy_in(session, copy)).await,
         CopyDirection::To => Box::pin(export::copy_out(session, copy, text)).await,

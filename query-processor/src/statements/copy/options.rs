@@ -133,7 +133,7 @@ fn single_byte(item: &OptionItem, what: &str) -> SqlResult<u8> {
 impl CopyOptions {
     pub fn read(items: &[OptionItem], is_from: bool) -> SqlResult<CopyOptions> {
         for (index, item) in items.iter().enumerate() {
-            if items[..index].iter().any(|earlier| earlier.name == item.name) {
+            if items[..index].iter().any(|one| one.name == item.name && one.value != item.value) {
                 let message = "conflicting or redundant options";
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(item.location));
             }
@@ -224,7 +224,11 @@ impl CopyOptions {
         }
         options.escape = escape.unwrap_or(options.quote);
         options.check(items, csv)?;
-        check_direction(items, is_from)?;
+        if is_from {
+            options.force_quote = Columns::None;
+        } else {
+            (options.force_not_null, options.force_null) = (Columns::None, Columns::None);
+        }
         Ok(options)
     }
 
@@ -293,13 +297,9 @@ impl CopyOptions {
         )))
     }
 
-    /// The FORCE options may name only columns that are copied.
+    /// The FORCE options may name only columns that exist.
     pub fn check_columns(&self, copied: &[String], relation: Option<&Relation>) -> SqlResult<()> {
-        for (option, columns) in [
-            ("FORCE_QUOTE", &self.force_quote),
-            ("FORCE_NOT_NULL", &self.force_not_null),
-            ("FORCE_NULL", &self.force_null),
-        ] {
+        for columns in [&self.force_quote, &self.force_not_null, &self.force_null] {
             let Columns::Some(names) = columns else { continue };
             let Some(name) = names.iter().find(|name| !copied.contains(name)) else { continue };
             let Some(relation) = relation else {
@@ -309,25 +309,21 @@ impl CopyOptions {
                 ));
             };
             super::copied(relation, names)?;
-            return Err(SqlError::new(
-                sqlstate::INVALID_COLUMN_REFERENCE,
-                format!("{option} column \"{name}\" not referenced by COPY"),
-            ));
         }
         Ok(())
     }
 }
 
-fn check_direction(items: &[OptionItem], is_from: bool) -> SqlResult<()> {
-    for item in items {
-        let (option, direction) = match item.name.as_str() {
-            "force_quote" if is_from => ("force quote", "TO"),
-            "force_not_null" if !is_from => ("force not null", "FROM"),
-            "force_null" if !is_from => ("force null", "FROM"),
-            "default" if !is_from => ("DEFAULT", "FROM"),
-            _ => continue,
+/// Warnings about options that apply to the other direction only.
+pub fn inapplicable(items: &[OptionItem], is_from: bool) -> impl Iterator<Item = SqlError> {
+    items.iter().filter_map(move |item| {
+        let direction = match item.name.as_str() {
+            "force_quote" if is_from => "FROM",
+            "force_not_null" | "force_null" | "default" if !is_from => "TO",
+            _ => return None,
         };
-        return Err(refused(format!("COPY {option} only available using COPY {direction}")));
-    }
-    Ok(())
+        let message =
+            format!("option {} has no effect in COPY {direction}", item.name.to_uppercase());
+        Some(crate::errors::warning(sqlstate::WARNING, &message))
+    })
 }

@@ -1,0 +1,61 @@
+//! Statements that cannot have their full effect: accepted where that is harmless, and refused where it is not.
+
+use tests::connect::{connect, failure, rows};
+use tests::{Options, Server};
+
+#[tokio::test]
+async fn a_foreign_locale_is_refused_only_where_it_would_change_a_result() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    for (setting, dependent) in [
+        ("lc_time", &["to_char(now(), 'TMMonth')", "to_date('Mai', 'TMMon')"][..]),
+        ("lc_numeric", &["to_char(1.5, '9D9')", "to_number('1.000', '9G999')"]),
+        ("lc_monetary", &["to_char(1, 'L9')", "'1'::money > 0::money", "array[1::money]::text"]),
+    ] {
+        rows(&client, &format!("set {setting} = 'de_DE.UTF-8'")).await;
+        let plain = "select to_char(date '2024-05-01', 'FMMonth \"TMDay\"'), to_char(1.5, 'FM9.9')";
+        assert_eq!(rows(&client, plain).await, ["May TMDay|1.5"]);
+        for expression in dependent {
+            assert_eq!(failure(&client, &format!("select {expression}")).await, "0A000");
+        }
+        rows(&client, &format!("reset {setting}; select {}", dependent[0])).await;
+    }
+}
+
+#[tokio::test]
+async fn privileges_of_built_in_objects_cannot_be_revoked() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    rows(&client, "create role guest").await;
+    for privilege in [
+        "execute on function pg_sleep(float8)",
+        "all on all functions in schema pg_catalog",
+        "select on pg_stat_activity",
+        "select (rolname) on pg_roles",
+        "all on all tables in schema information_schema",
+        "usage on type int4",
+    ] {
+        assert_eq!(failure(&client, &format!("revoke {privilege} from public")).await, "0A000");
+        rows(&client, &format!("revoke {privilege} from guest; grant {privilege} to guest")).await;
+    }
+    rows(&client, "revoke all on pg_authid from public; revoke insert on pg_class from public")
+        .await;
+}
+
+#[tokio::test]
+async fn harmless_statements_that_postgresql_refuses_keep_working() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    rows(&client, "create role guest; set role guest; checkpoint; reset role").await;
+    let function = "create function f(b boolean) returns int language plpgsql as 'declare n int := b; begin return n; end'";
+    assert_eq!(rows(&client, &format!("{function}; select f(true), f(false)")).await, ["1|0"]);
+    assert_eq!(failure(&client, "do 'declare n int := ''x''::text; begin end'").await, "22P02");
+    let copy = "copy (select 1 n) to stdout (format csv, format csv, force_null (n), default 'x')";
+    let lines = client.copy_out(copy).await.expect("the options have no effect");
+    let lines: Vec<_> = futures::TryStreamExt::try_collect(lines).await.expect("one row");
+    assert_eq!(lines.concat(), b"1\n");
+    assert_eq!(
+        failure(&client, "copy (select 1) to stdout (format csv, format text)").await,
+        "42601"
+    );
+}
