@@ -1,8 +1,9 @@
-//! The node's HTTP routes: health, status, metrics, cluster commands, backup and data checks.
+//! The node's HTTP routes: health, status, metrics, cluster commands, backup, data checks and the web console.
 
 pub mod admin;
 pub mod backup;
 pub mod check;
+pub mod console;
 pub mod replication;
 mod status;
 

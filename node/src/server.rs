@@ -197,7 +197,8 @@ impl Server {
                 command_token.clone(),
             ))
             .merge(admin::router(self.member.clone(), command_token.clone()));
-        tokio::spawn(async move { axum::serve(listener, router).await });
+        let (status, token) = (self.status.clone(), command_token.clone());
+        http::console::serve(listener, router, status, &self.rpc, &self.options, token);
         let ca_file = self.options.certs_dir.as_ref().map(|folder| folder.join("ca.crt"));
         self.directory.publish(&Running {
             pid: std::process::id(),

@@ -3,8 +3,10 @@
 //! Nodes are child processes with TLS and their own data. Every link between two nodes passes through a relay in this process,
 //! which `\demo` commands delay or cut. Nodes stop with the demo, and a temporary directory is removed unless it is killed.
 
+mod console;
 mod nodes;
 mod relay;
+mod workload;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -146,6 +148,7 @@ async fn show(options: &DemoOptions, nodes: &Arc<Mutex<Nodes>>) -> Result<i32, E
         nodes.become_ready().await?;
         print_endpoints(&nodes, begun.elapsed(), options.latency)?
     };
+    console::start(nodes, &target).await?;
     if !options.empty {
         let sample = shell::ShellOptions {
             commands: vec![SAMPLE.to_owned()],

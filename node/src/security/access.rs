@@ -12,7 +12,8 @@ use types::{Array, Datum, oid};
 
 use crate::cli::StartOptions;
 use crate::exit::{Code, Exit, from_io};
-use crate::security::certificates;
+use crate::security::issue::Kind;
+use crate::security::{certificates, files};
 use crate::server::certificate_folder;
 
 /// The rules' file within the data directory.
@@ -28,6 +29,8 @@ pub struct Access {
     is_file_named: bool,
     /// Clients come in here now.
     gateway: Mutex<Weak<Gateway>>,
+    /// Loaded on first use, and again after a reload.
+    https: Mutex<Option<Arc<web_console::Tls>>>,
 }
 
 /// What a gateway is started with.
@@ -51,6 +54,7 @@ impl Access {
             },
             is_file_named: options.hba_file.is_some(),
             gateway: Mutex::default(),
+            https: Mutex::default(),
         };
         if options.insecure && (access.is_file_named || access.rules_file.exists()) {
             let file = access.rules_file.display();
@@ -112,6 +116,30 @@ impl Access {
         *self.gateway.lock() = Arc::downgrade(gateway);
     }
 
+    /// `None` before the node serves SQL and after it has drained.
+    pub fn gateway(&self) -> Option<Arc<Gateway>> {
+        self.gateway.lock().upgrade()
+    }
+
+    /// The node's certificate, for HTTPS; `None` with `--insecure` or if it cannot be read.
+    pub fn https(&self) -> Option<Arc<web_console::Tls>> {
+        self.store.as_ref()?;
+        let mut https = self.https.lock();
+        if https.is_none() {
+            *https = self.read_https().ok();
+        }
+        https.clone()
+    }
+
+    fn read_https(&self) -> Result<Arc<web_console::Tls>, Exit> {
+        let mut config = (*certificates::identity(&self.certificates, None)?.server).clone();
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let chain =
+            files::read(&self.certificates.join(Kind::Node.certificate_file()), Kind::Node)?;
+        let names = chain.into_iter().next().map_or_else(Vec::new, |own| own.names);
+        Ok(Arc::new(web_console::Tls { config: Arc::new(config), names }))
+    }
+
     /// Reads everything again. After an error, which is logged, what cannot be used is as before.
     pub fn reload(&self) -> bool {
         let Some(store) = &self.store else { return true };
@@ -124,6 +152,7 @@ impl Access {
                 if let (Some(tls), Some(gateway)) = (tls, self.gateway.lock().upgrade()) {
                     gateway.reload(&tls, rules);
                 }
+                *self.https.lock() = self.read_https().ok();
                 tracing::warn!("reloaded certificates and pg_hba.conf");
                 true
             }

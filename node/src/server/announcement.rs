@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::cli::StartOptions;
 use crate::cli::address::with_port;
 use crate::data_directory::DataDirectory;
-use crate::http::NodeStatus;
+use crate::http::{NodeStatus, console};
 use crate::server::certificate_folder;
 use crate::sql::bootstrap;
 
@@ -36,6 +36,7 @@ pub fn announce(
             "took_ms": took.as_millis() as u64,
             "sql_addr": sql,
             "http_addr": status.http_addr,
+            "console_url": console::url(status, options),
             "sql_url": (!sql.is_empty()).then_some(url),
             "secure": status.secure,
             "data_dir": status.data_dir,
@@ -60,6 +61,7 @@ pub fn announce(
         true => println!("role       {} (does not serve SQL)", directory.identity.role.name()),
         false => announce_sql(directory, status, &address, &url, &authority),
     }
+    println!("console    {}", console::url(status, options));
     println!("status     http://{}/api/v1/status", status.http_addr);
     println!("metrics    http://{}/metrics", status.http_addr);
     match (status.secure, password) {

@@ -30,7 +30,7 @@ pub struct Node {
     pub region: String,
     pub zone: String,
     pub sql: SocketAddr,
-    http: SocketAddr,
+    pub http: SocketAddr,
     peer: SocketAddr,
     /// Where this node finds the others, as `TOLD=ACTUAL`.
     ways: Vec<String>,
@@ -286,6 +286,16 @@ impl Nodes {
                 }
             }
         }
+    }
+
+    pub fn is_running(&mut self, number: u32) -> bool {
+        let child = self.node_mut(number).ok().and_then(|node| node.child.as_mut());
+        child.is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+    }
+
+    pub fn cut_links(&self) -> Vec<(u32, u32)> {
+        let cut = self.links.iter().filter(|(_, link)| link.borrow().is_cut);
+        cut.map(|(pair, _)| *pair).collect()
     }
 
     /// A line for each node.

@@ -1,0 +1,177 @@
+//! The node's side of the web console: its reports, those of its peers, and SQL connections through its gateway.
+
+mod survival;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::routing::post;
+use axum::serve::Listener;
+use axum::{Json, Router};
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use membership::wire;
+use parking_lot::Mutex;
+use protocol::ClusterVersion;
+use transport::{Caller, Class, Route, Service};
+use web_console::history::Recorder;
+use web_console::{Demo, Host, Report, Security, Stream, Tls};
+
+use super::{NodeStatus, admin};
+use crate::cli::StartOptions;
+use crate::cli::address::with_port;
+
+/// Gives `quorate demo` the node's report. It takes the command token, and the newest slot that the caller has.
+pub const REPORT_PATH: &str = "/console/report";
+
+const REPORT_SERVICE: u16 = 41;
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+struct NodeHost {
+    status: Arc<NodeStatus>,
+    host_names: Vec<String>,
+    command_token: String,
+    recorder: Mutex<Recorder>,
+}
+
+/// Starts to record the history, and serves the console and `routes`.
+pub fn serve(
+    listener: impl Listener<Addr = SocketAddr>,
+    routes: Router,
+    status: Arc<NodeStatus>,
+    rpc: &transport::Services,
+    options: &StartOptions,
+    command_token: String,
+) {
+    let (host_names, recorder) = (host_names(options), Mutex::default());
+    let host = Arc::new(NodeHost { status, host_names, command_token, recorder });
+    rpc.register(REPORT_SERVICE, host.clone());
+    tokio::spawn(host.clone().record());
+    let report = Router::new().route(REPORT_PATH, post(report_to_demo)).with_state(host.clone());
+    tokio::spawn(web_console::serve(listener, routes.merge(report), host));
+}
+
+fn host_names(options: &StartOptions) -> Vec<String> {
+    let names = [options.advertise_host.as_deref(), options.http_addr.name()];
+    names.into_iter().flatten().map(str::to_owned).collect()
+}
+
+/// The address to open in a browser. Plain HTTP is only accepted on loopback.
+pub fn url(status: &NodeStatus, options: &StartOptions) -> String {
+    let address: SocketAddr = status.http_addr.parse().expect("the address of a listener");
+    match (address.ip(), host_names(options).first()) {
+        (ip, _) if ip.is_loopback() => format!("http://{address}/"),
+        (_, Some(host)) => format!("https://{}/", with_port(host, address.port())),
+        (ip, None) if ip.is_unspecified() => format!("http://localhost:{}/", address.port()),
+        (_, None) => format!("https://{address}/"),
+    }
+}
+
+impl NodeHost {
+    /// Slots follow cluster time, so that the samples of different nodes line up.
+    async fn record(self: Arc<Self>) {
+        let now = || Duration::from_nanos(self.status.member.clock().now().latest.0);
+        loop {
+            tokio::time::sleep(Recorder::until_next_slot(now())).await;
+            let metrics = self.status.prometheus.render();
+            self.recorder.lock().record(now(), &metrics);
+        }
+    }
+
+    fn report(&self, known_slot: u64) -> Report {
+        let document = self.status.document();
+        let membership = self.status.member.membership();
+        let mut running = membership.nodes();
+        running.retain(|one| membership.is_reachable(one.node));
+        let voters: Vec<&[u64]> = document.journals.iter().map(|one| &one.voters[..]).collect();
+        Report {
+            status: serde_json::value::to_raw_value(&document).expect("plain data"),
+            topology: Some(self.status.replication.topology()),
+            survives: survival::survives(&running, &voters),
+            samples: self.recorder.lock().after(known_slot),
+        }
+    }
+
+    async fn ask(&self, node: u32, known_slot: u64) -> Option<(u32, Report)> {
+        let route = Route { node: node.into(), class: Class::Reads, service: REPORT_SERVICE };
+        let membership = self.status.member.membership();
+        let json: String = membership.call(route, &known_slot, REPORT_TIMEOUT).await.ok()?;
+        Some((node, serde_json::from_str(&json).ok()?))
+    }
+}
+
+impl Host for NodeHost {
+    fn security(&self) -> Security {
+        if self.status.secure { Security::Secure } else { Security::Insecure }
+    }
+
+    fn tls(&self) -> Option<Arc<Tls>> {
+        self.status.access.https()
+    }
+
+    fn host_names(&self) -> &[String] {
+        &self.host_names
+    }
+
+    fn reports<'a>(&'a self, known: &'a BTreeMap<u32, u64>) -> BoxFuture<'a, Vec<(u32, Report)>> {
+        Box::pin(async move {
+            let (member, own) = (&self.status.member, self.status.node_id);
+            let known_slot = |node| known.get(&node).copied().unwrap_or(0);
+            let may_ask = member.membership().version().allows(ClusterVersion::V2);
+            let peers =
+                member.membership().nodes().into_iter().map(|record| record.node).filter(|node| {
+                    may_ask && *node != own && member.heartbeats().last_response(*node).is_some()
+                });
+            let others = join_all(peers.map(|node| self.ask(node, known_slot(node)))).await;
+            let own = (own, self.report(known_slot(own)));
+            std::iter::once(own).chain(others.into_iter().flatten()).collect()
+        })
+    }
+
+    fn connect(
+        &self,
+        node: u32,
+        browser: SocketAddr,
+    ) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let gateway = self.status.access.gateway().filter(|_| node == self.status.node_id);
+            let (Some(gateway), Ok(listener)) = (gateway, self.status.sql_addr.parse()) else {
+                return Err(io::Error::other(format!(
+                    "this console cannot run SQL on node {node}"
+                )));
+            };
+            Ok(Box::new(gateway.connect_in_process(browser, listener)?) as Box<dyn Stream>)
+        })
+    }
+
+    fn sql_nodes(&self) -> Vec<u32> {
+        self.status.access.gateway().map(|_| self.status.node_id).into_iter().collect()
+    }
+
+    fn demo(&self) -> Option<&dyn Demo> {
+        None
+    }
+}
+
+/// The answer is JSON, which lets later versions add fields.
+impl Service for NodeHost {
+    fn request(&self, _: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let report = wire::decode(&body).map(|known_slot| self.report(known_slot));
+        let json = report.map(|report| serde_json::to_string(&report).expect("plain data"));
+        Box::pin(std::future::ready(json.map(|json| wire::encode(&json))))
+    }
+}
+
+async fn report_to_demo(
+    State(host): State<Arc<NodeHost>>,
+    headers: HeaderMap,
+    Json(known_slot): Json<u64>,
+) -> Result<Json<Report>, (StatusCode, String)> {
+    admin::authorize(&headers, &host.command_token)?;
+    Ok(Json(host.report(known_slot)))
+}
