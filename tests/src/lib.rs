@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`server`] | a node: start, kill, restart, stop, its log, its memory |
 //! | [`forming`] | several nodes that form one cluster |
+//! | [`global`] | standby clusters, switchover and failover |
 //! | [`connect`] | connections of tokio-postgres, plain and with TLS |
 //! | [`wire`] | the protocol by hand, for messages that no driver would send |
 //! | [`script`] | interleaved steps of several sessions as a table |
@@ -32,6 +33,7 @@ pub mod command;
 pub mod connect;
 pub mod disk;
 pub mod forming;
+pub mod global;
 pub mod golden;
 pub mod namespace;
 pub mod pgbench;

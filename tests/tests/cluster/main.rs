@@ -8,4 +8,5 @@ mod homes;
 mod membership;
 mod readers;
 mod shared_state;
+mod standby;
 mod three_nodes;

@@ -1,0 +1,133 @@
+//! The loss of the primary, and its return.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use tests::connect::{connect, failure, rows};
+use tests::global::{self, converge};
+use tests::{Server, command};
+
+use super::{catch_up, run, small};
+
+fn exported(server: &Server) -> Vec<Value> {
+    let status = global::wait_status(server, |status| status["lost_transactions_file"].is_string());
+    let text = std::fs::read_to_string(status["lost_transactions_file"].as_str().expect("a path"))
+        .expect("the export");
+    let lines: Vec<Value> =
+        text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    assert_eq!(status["lost_transactions"], lines.len());
+    lines
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_new_primary_has_a_prefix_and_the_export_exactly_the_rest() {
+    let mut old = Server::start(small());
+    run(&old, "create type mood as enum ('good'); create table log (n int primary key, id serial unique, m mood default 'good');
+         create table page (id int primary key, hits bigint default 0 with (merge = delta)); insert into page values (1), (2)").await;
+    let (mut new, mut ahead) = (global::standby(&old, small()), global::standby(&old, small()));
+    let client = connect(&old).await;
+    for n in 0..120 {
+        client.batch_execute(&format!("insert into log values ({n})")).await.expect("acknowledged");
+        match n {
+            20 => catch_up(&old, &new).await,
+            70 => new.kill(),
+            _ => {}
+        }
+    }
+    let last = "begin; update page set hits = hits + 5 where id = 1; delete from page where id = 2; select pg_current_xact_id(); commit";
+    let xid = rows(&client, last).await.remove(0);
+    run(&old, "create table late (a int)").await;
+    converge(&old, &ahead, "select count(*) from late").await;
+    old.kill();
+    new.restart();
+
+    assert_eq!(command::run(&new.data_directory(), &["cluster", "failover"]).code, Some(2));
+    let (_, planned) = global::run(&new, &["failover", "--dry-run"]);
+    assert!(
+        planned["outcome"] == "dry_run" && planned["message"].to_string().contains("has more"),
+        "{planned}"
+    );
+    let report = global::failover(&new);
+    assert!(
+        report["epoch"] == 2 && report["loss_window"]["seconds"].as_f64() > Some(0.0),
+        "{report}"
+    );
+    assert_eq!(global::run(&new, &["failover", "--allow-data-loss"]).1["outcome"], "unchanged");
+    let client = connect(&new).await;
+    let kept = rows(&client, "select n from log order by n").await;
+    assert!((21..=71).contains(&kept.len()));
+    assert_eq!(kept, Vec::from_iter((0..kept.len()).map(|n| n.to_string())));
+    assert_eq!(rows(&client, &format!("select pg_xact_status('{xid}')")).await, ["aborted"]);
+    run(&new, "insert into log select generate_series(1000, 1200); create table other (b text)")
+        .await;
+
+    // It asks its standbys before it serves.
+    old.restart();
+    assert_ne!(global::status(&old)["role"], "primary");
+    let lines = exported(&old);
+    let (inserts, rest) = lines.split_at(lines.len() - 2);
+    let lost: Vec<&str> =
+        inserts.iter().filter_map(|line| line["changes"][0]["row"]["n"].as_str()).collect();
+    assert_eq!(lost, Vec::from_iter((kept.len()..120).map(|n| n.to_string())));
+    assert_eq!(
+        (lost.len(), &inserts[0]["changes"][0]["row"]["m"]),
+        (inserts.len(), &json!("good"))
+    );
+    let table = |operation| json!({ "operation": operation, "database": "postgres", "table": "public.page" });
+    let (mut deleted, mut added) = (table("delete"), table("increment"));
+    (deleted["key"], added["key"], added["by"]) =
+        (json!("(id)=(2)"), json!("(id)=(1)"), json!({ "hits": 5 }));
+    assert_eq!((&rest[0]["xid"], &rest[0]["changes"]), (&json!(xid), &json!([deleted, added])));
+    assert!(rest[1]["changes"].to_string().contains("relation late"), "{}", rest[1]);
+
+    let all = "select (select count(*) from log), sum(hits), count(*), to_regclass('late'), to_regclass('other') from page";
+    for standby in [&old, &ahead] {
+        converge(&new, standby, all).await;
+        global::wait_role(standby, "standby", 2);
+        assert_eq!(failure(&connect(standby).await, "delete from log").await, "25006");
+    }
+    ahead.kill();
+    // The sequence values and OIDs that the old primary had reserved were given out again.
+    global::switchover(&old);
+    run(&old, "insert into log select generate_series(2000, 2200); create table third (c int)")
+        .await;
+    command::assert_intact(&old);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_live_primary_is_fenced_and_every_acknowledged_write_is_kept_or_exported() {
+    let old = Server::start(small());
+    run(&old, "create table log (n int primary key)").await;
+    let new = global::standby(&old, small());
+    let client = connect(&old).await;
+    let writer = tokio::spawn(async move {
+        let mut acknowledged = 0;
+        while client
+            .batch_execute(&format!("insert into log values ({acknowledged})"))
+            .await
+            .is_ok()
+        {
+            acknowledged += 1;
+        }
+        acknowledged
+    });
+    let has_rows = || async {
+        global::try_rows(&new, "select from log offset 10 limit 1")
+            .await
+            .filter(|rows| !rows.is_empty())
+    };
+    tests::wait::poll_async(global::LIMIT, has_rows).await.expect("rows arrive");
+    global::failover(&new);
+    let acknowledged = writer.await.expect("the writer is stopped");
+    let mut found: BTreeSet<String> =
+        rows(&connect(&new).await, "select n from log").await.into_iter().collect();
+    for line in exported(&old) {
+        assert!(
+            found.insert(line["changes"][0]["row"]["n"].as_str().expect("a row").to_owned()),
+            "{line}"
+        );
+    }
+    assert_eq!(found, (0..acknowledged).map(|n| n.to_string()).collect());
+    catch_up(&new, &old).await;
+    converge(&new, &old, "select count(*) from log").await;
+}

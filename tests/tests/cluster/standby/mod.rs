@@ -1,0 +1,32 @@
+//! Standby clusters: streaming, switchover and failover between real clusters.
+
+mod failover;
+mod streaming;
+mod switchover;
+
+use tests::connect::connect;
+use tests::{Options, Server};
+
+/// Two shards keep multi-shard commits in play at half the cost of the default.
+fn small() -> Options {
+    Options::adjudicators(2)
+}
+
+async fn run(server: &Server, sql: &str) {
+    connect(server)
+        .await
+        .batch_execute(sql)
+        .await
+        .unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+}
+
+/// The stream of a standby is in order, so this waits for everything that the primary has committed.
+async fn catch_up(primary: &Server, standby: &Server) {
+    run(primary, "create table if not exists ticks (n serial); insert into ticks default values")
+        .await;
+    tests::global::converge(primary, standby, "select count(*), max(n) from ticks").await;
+}
+
+fn seeded_bytes(server: &Server) -> f64 {
+    tests::server::metric(server, "quorate_replication_seeded_bytes_total").unwrap_or(0.0)
+}
