@@ -16,13 +16,12 @@ mod world;
 
 use std::cell::Cell;
 use std::collections::{HashSet, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use self::world::{Budget, World};
+use self::world::{Budget, World, digest};
 use crate::state::Mutation;
 
 thread_local! {
@@ -39,18 +38,12 @@ fn variable(name: &str) -> Option<u64> {
 
 /// Visits every reachable state. Returns their number and the highest epoch, or the shortest trace to a violation.
 fn explore(clusters: usize, budget: Budget) -> Result<(usize, u64), String> {
-    let fingerprint = |world: &World| {
-        let mut hasher = DefaultHasher::new();
-        world.hash(&mut hasher);
-        hasher.finish()
-    };
     let mut queue = VecDeque::from([(World::new(clusters, budget), Vec::new())]);
     let (mut seen, mut epoch) = (HashSet::new(), 0);
     while let Some((world, trace)) = queue.pop_front() {
         epoch = world.epoch().max(epoch);
         for action in world.actions() {
-            let Some(next) = world.after(action).filter(|next| seen.insert(fingerprint(next)))
-            else {
+            let Some(next) = world.after(action).filter(|next| seen.insert(digest(next))) else {
                 continue;
             };
             let trace = [&trace[..], &[action]].concat();
@@ -62,8 +55,8 @@ fn explore(clusters: usize, budget: Budget) -> Result<(usize, u64), String> {
 }
 
 fn model_budget() -> Budget {
-    let requests = variable("MODEL_REQUESTS").map_or(2, |requests| requests as u8);
-    Budget { writes: 1, requests, failovers: 0, reseeds: 0 }
+    let requests = variable("MODEL_REQUESTS").map_or(3, |requests| requests as u8);
+    Budget { writes: 2, requests, failovers: 0, reseeds: 0 }
 }
 
 /// One random run. Returns the last epoch and how many writes were exported.
@@ -72,7 +65,7 @@ fn simulate(seed: u64) -> Result<(u64, usize), String> {
     let failovers = [0, 0, 1, 1, 3][random.random_range(0..5)];
     let budget = Budget { writes: 40, requests: 12, failovers, reseeds: 1 };
     let mut world = World::new(random.random_range(2..=4), budget);
-    for _ in 0..random.random_range(20..300) {
+    for _ in 0..random.random_range(50..1_000) {
         let action = *world
             .actions()
             .choose_weighted(&mut random, |action| world.weight(*action))
@@ -86,7 +79,7 @@ fn simulate(seed: u64) -> Result<(u64, usize), String> {
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    variable("SEED").map_or(0..variable("SEEDS").unwrap_or(150), |seed| seed..seed + 1)
+    variable("SEED").map_or(0..variable("SEEDS").unwrap_or(300), |seed| seed..seed + 1)
 }
 
 #[test]
@@ -99,7 +92,7 @@ fn no_interleaving_of_switchovers_has_two_primaries_or_loses_a_write() {
 
 #[test]
 fn two_standbys_that_request_at_once_do_not_both_take_over() {
-    let budget = Budget { writes: 0, ..model_budget() };
+    let budget = Budget { writes: 1, requests: model_budget().requests - 1, ..model_budget() };
     let (states, epoch) = explore(3, budget).unwrap_or_else(|violation| panic!("{violation}"));
     println!("{states} states");
     assert!(epoch > 1);

@@ -153,7 +153,8 @@ impl Replication {
 
     /// Makes the first node of a new standby cluster a standby, before anything else is committed.
     pub async fn initialize(&self) -> Result<()> {
-        let Some(global_id) = self.config.identity.standby_of else { return self.refresh() };
+        self.refresh()?;
+        let Some(global_id) = self.config.identity.standby_of else { return Ok(()) };
         let state = State::new_standby(self.cluster_id());
         let first = Record { state, directory: Directory::new(global_id) };
         while self.record().is_none() {

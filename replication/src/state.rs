@@ -12,6 +12,7 @@
 //!
 //! The only message is an [`Announcement`] of a state that its sender has committed. It may be lost, repeated or late.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use archive::stream::StreamPosition;
@@ -91,8 +92,9 @@ pub struct State {
     attempts: u64,
     /// Set while the last attempt is requested.
     request_deadline: Option<Timestamp>,
-    /// Keeps a late copy of a request from stopping writes again.
-    declined: Option<Attempt>,
+    /// Each standby's last attempt that it has given up, so that a late copy of its request does not stop writes again.
+    #[serde(default)]
+    given_up: BTreeMap<Uuid, u64>,
     seeded: Seeded,
     export: Option<Export>,
     /// Stored in a row of its own, because it changes with every batch.
@@ -104,7 +106,9 @@ pub struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     NoMarker,
+    /// A switching primary does not look at the timeline of an announcement.
     NoEpochCheck,
+    /// The marker of an earlier attempt counts.
     AnyMarker,
 }
 
@@ -124,7 +128,7 @@ impl State {
             role: Role::Seeding,
             attempts: 0,
             request_deadline: None,
-            declined: None,
+            given_up: BTreeMap::new(),
             seeded: Seeded::default(),
             export: None,
             checkpoint: None,
@@ -204,20 +208,27 @@ impl State {
 
     /// Like all transitions, `None` if nothing changes.
     pub fn receive(&self, peer: &Announcement) -> Option<State> {
-        if peer.timeline != self.timeline() && !is_mutated(Mutation::NoEpochCheck) {
+        let skips_check = is_mutated(Mutation::NoEpochCheck) && self.marker().is_some();
+        if peer.timeline != self.timeline() && !skips_check {
             let history = peer.history.as_ref().filter(|_| peer.timeline > self.timeline())?;
             return Some(self.clone().follow(history));
         }
         let latest = Attempt { target: peer.cluster, number: peer.attempts };
         match self.role {
-            Role::Primary if peer.is_requesting && self.declined != Some(latest) => {
+            Role::Primary
+                if peer.is_requesting
+                    && self.given_up.get(&peer.cluster) < Some(&peer.attempts) =>
+            {
                 Some(State { role: Role::Switching(latest), ..self.clone() })
             }
             Role::Switching(attempt) if attempt.target == peer.cluster => {
                 let is_over =
                     latest.number > attempt.number || latest == attempt && !peer.is_requesting;
-                let declined = Some(attempt);
-                is_over.then(|| State { role: Role::Primary, declined, ..self.clone() })
+                is_over.then(|| {
+                    let mut next = State { role: Role::Primary, ..self.clone() };
+                    next.given_up.insert(attempt.target, attempt.number);
+                    next
+                })
             }
             _ => None,
         }

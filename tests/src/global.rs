@@ -9,7 +9,7 @@ use crate::server::{Options, Server, http_get};
 use crate::wait::{poll, poll_async};
 use crate::{command, forming};
 
-pub const LIMIT: Duration = Duration::from_secs(90);
+pub const LIMIT: Duration = Duration::from_secs(60);
 
 /// The options of the first node of a standby of `primary`.
 pub fn standby_of(primary: &Server, options: Options) -> Options {

@@ -1,5 +1,6 @@
 //! The clusters of the model, the steps that they can take, and the properties.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
 use archive::stream::StreamPosition;
@@ -53,7 +54,7 @@ enum Fetched {
     Snapshot { run: u64, at: Checkpoint, rows: Rows },
 }
 
-#[derive(Clone, Hash)]
+#[derive(Clone)]
 struct Cluster {
     state: State,
     rows: Rows,
@@ -62,6 +63,20 @@ struct Cluster {
     journal: Vec<Rc<DecidedTransaction>>,
     announced: Vec<Rc<Announcement>>,
     fetched: Option<Fetched>,
+    /// Running hashes of `journal` and `announced`, and the hash of everything. Hashing is most of the search's work.
+    digests: [u64; 3],
+}
+
+impl Hash for Cluster {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.digests[2].hash(hasher);
+    }
+}
+
+pub fn digest(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 #[derive(Clone, Hash)]
@@ -97,9 +112,21 @@ impl Cluster {
     }
 
     fn commit(&mut self, state: State, rows: &[u8]) {
+        // Nobody reads a standby's other commits, whose number would only multiply the states.
+        let leads = |state: &State| state.timeline().primary == state.cluster();
+        if leads(&self.state) || leads(&state) || !rows.is_empty() {
+            self.append(&state, rows);
+        }
+        self.rows.extend(rows);
+        self.state = state;
+        self.announce();
+    }
+
+    fn append(&mut self, state: &State, rows: &[u8]) {
+        self.digests[0] = digest((self.digests[0], state.timeline(), state.marker(), rows));
         let record =
             |state: &State| Record { state: state.clone(), directory: Directory::new(id(0)) };
-        let (own, schema) = store::writes_between(Some(&record(&self.state)), &record(&state));
+        let (own, schema) = store::writes_between(Some(&record(&self.state)), &record(state));
         if let Some(write) = own.iter().find(|write| write.key == store::read_only_key()) {
             assert!(!schema.is_empty(), "open transactions must conflict with it");
             self.is_read_only = write.value.is_some();
@@ -116,9 +143,6 @@ impl Cluster {
             writes: own.chain(user).collect(),
             additions: Vec::new(),
         }));
-        self.rows.extend(rows);
-        self.state = state;
-        self.announce();
     }
 
     /// The checkpoint only steers journal retention, which the model leaves out.
@@ -126,6 +150,7 @@ impl Cluster {
         let announcement =
             Announcement { checkpoint: None, ..self.state.announce(TimelineId::default()) };
         if self.announced.last().is_none_or(|last| **last != announcement) {
+            self.digests[1] = digest((self.digests[1], &announcement));
             self.announced.push(Rc::new(announcement));
         }
     }
@@ -167,6 +192,7 @@ impl World {
             journal: Vec::new(),
             announced: Vec::new(),
             fetched: None,
+            digests: [0; 3],
         };
         let mut clusters: Vec<Cluster> = (0..count).map(cluster).collect();
         clusters[0].state = State::first_primary(id(0), clusters[0].position());
@@ -206,11 +232,14 @@ impl World {
     /// For random runs: progress is more likely than faults, and recent messages more than old ones.
     pub fn weight(&self, (_, action): (usize, Action)) -> u32 {
         match action {
-            Action::Fetch | Action::Commit => 120,
+            Action::Fetch | Action::Commit => 100,
             Action::Hear(from, index) if index + 1 == self.clusters[from].announced.len() => 40,
-            Action::TakeOver | Action::Write => 40,
-            Action::Request | Action::Crash | Action::Expire => 10,
-            Action::Hear(..) | Action::FailOver | Action::Reseed => 3,
+            Action::TakeOver => 60,
+            Action::Write => 20,
+            Action::Request | Action::Crash => 10,
+            Action::Expire => 4,
+            Action::Hear(..) => 2,
+            Action::FailOver | Action::Reseed => 1,
         }
     }
 
@@ -249,7 +278,9 @@ impl World {
 
     fn with(&self, at: usize, change: impl FnOnce(&mut Cluster)) -> World {
         let mut world = self.clone();
-        change(Rc::make_mut(&mut world.clusters[at]));
+        let own = Rc::make_mut(&mut world.clusters[at]);
+        change(own);
+        own.digests[2] = digest((&own.digests[..2], &own.state, &own.rows, &own.fetched));
         world
     }
 

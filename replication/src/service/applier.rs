@@ -66,11 +66,10 @@ impl Replication {
         turn: usize,
         failures: &mut Failures,
     ) -> Result<()> {
-        let primary = record.state.timeline().primary;
         let (from, until) = match record.state.next_step() {
             Step::Lead => return Ok(()),
             Step::Export { epoch, since } => return self.export(epoch, since).await,
-            Step::Seed => return self.seed(primary, turn).await,
+            Step::Seed => return self.seed(record, turn).await,
             Step::Stream { from, until } => (from, until),
         };
         let nodes = self.addresses(from.timeline.primary).len();
@@ -82,7 +81,7 @@ impl Replication {
         if failures.trimmed >= nodes.max(1) || until.is_some() && failing_for >= FORMER_PRIMARY_WAIT
         {
             tracing::warn!(%error, "this standby cannot continue from its checkpoint");
-            return self.seed(primary, turn).await;
+            return self.seed(record, turn).await;
         }
         Err(error)
     }

@@ -16,13 +16,13 @@ use protocol::paging::{PAGE_BYTES, Page};
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
 use tokio::sync::mpsc;
 use transport::StreamSender;
-use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::link::{self, Subscribed};
 use super::{Replication, blocking};
 use crate::batch::{Change, Changes, is_replicated};
 use crate::error::{Error, Result};
+use crate::state::Step;
 use crate::store::{self, Record};
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Range, Subscription};
@@ -141,10 +141,11 @@ impl Replication {
     }
 
     /// The standby's side. Its rows stay as they are until the primary has answered.
-    pub(super) async fn seed(&self, primary: Uuid, turn: usize) -> Result<()> {
+    pub(super) async fn seed(&self, seen: &Record, turn: usize) -> Result<()> {
+        let (primary, reason) = (seen.state.timeline().primary, seen.state.next_step());
         self.contact(primary, false).await?;
         if self.config.seed_archive.is_some() && self.is_empty().await? {
-            let run = self.begin_seeding().await?;
+            let run = self.begin_seeding(&reason).await?;
             if let Some(tip) = self.load_archive(run).await? {
                 return self.finish_seeding(run, &tip).await;
             }
@@ -155,7 +156,7 @@ impl Replication {
         let Message::Snapshot(snapshot) = stream.inbox.next().await? else {
             return Err(wire::unexpected());
         };
-        let run = self.begin_seeding().await?;
+        let run = self.begin_seeding(&reason).await?;
         let tau = self.store.source.storage.watermark();
         let _pin = self.store.source.rows.hold(tau);
         let Subscribed { sender, inbox, .. } = &mut stream;
@@ -168,8 +169,10 @@ impl Replication {
         Ok(pages.next(0).await?.is_none_or(|(_, rows)| rows.is_empty()))
     }
 
-    async fn begin_seeding(&self) -> Result<u64> {
+    /// Fails if the state has moved on from the step that called for seeding.
+    async fn begin_seeding(&self, reason: &Step) -> Result<u64> {
         let begin = |record: Option<&Record>, _: &_| {
+            let record = record.filter(|record| record.state.next_step() == *reason);
             Ok(record.and_then(|record| Some(record.with_state(record.state.begin_seeding()?))))
         };
         let updated = self.store.update(Changes::NONE, begin).await?;

@@ -89,7 +89,7 @@ async fn a_switchover_that_times_out_or_is_interrupted_leaves_one_primary() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clusters_of_several_nodes_switch_under_load_and_lose_nothing() {
-    let first = forming::nodes(2, &small());
+    let first = forming::nodes(3, &small());
     bank::create(&first[0]).await.expect("created");
     let mut second = vec![global::standby(&first[1], small())];
     let roles: [&[&str]; 3] =
