@@ -12,12 +12,17 @@ fn small() -> Options {
     Options::adjudicators(2)
 }
 
+/// Retries 40001, which a change of leader causes.
 async fn run(server: &Server, sql: &str) {
-    connect(server)
-        .await
-        .batch_execute(sql)
-        .await
-        .unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    let client = connect(server).await;
+    let attempt = || async {
+        match client.batch_execute(sql).await {
+            Err(error) if tests::connect::sqlstate(&error) == "40001" => None,
+            result => Some(result),
+        }
+    };
+    let result = tests::wait::poll_async(tests::global::LIMIT, attempt).await;
+    assert!(matches!(result, Some(Ok(()))), "{sql}: {result:?}");
 }
 
 /// The stream of a standby is in order, so this waits for everything that the primary has committed.
