@@ -1,9 +1,7 @@
 //! Bounds and durations of one adjudicator, and the switch by which tests break it on purpose.
 
-/// Transactions may be this old (`docs/limits.md`): 5 minutes.
-pub const TRANSACTION_AGE_NANOS: u64 = 5 * 60 * 1_000_000_000;
-/// Conflicts are remembered a little longer than anybody can ask for them.
-pub const MEMORY_AGE_NANOS: u64 = TRANSACTION_AGE_NANOS + 60 * 1_000_000_000;
+/// Conflicts are remembered for 6 minutes. Older transactions are validated against storage (`docs/commit-protocol.md`).
+pub const MEMORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
 /// How far a ceiling is raised above what is needed: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
 /// How far it is raised for promises, if that is less. A successor commits nothing before the ceiling's time, so while anybody
@@ -23,7 +21,6 @@ pub const IN_FLIGHT_MAX: usize = 64;
 
 const _: () = assert!(MINIMUM_ROOM_NANOS < STRIDE_NANOS);
 const _: () = assert!(MINIMUM_ROOM_NANOS < PROMISE_STRIDE_NANOS / 3 * 2);
-const _: () = assert!(MEMORY_AGE_NANOS > TRANSACTION_AGE_NANOS);
 
 /// What one adjudicator may use.
 #[derive(Clone, Debug)]

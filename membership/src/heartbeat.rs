@@ -5,7 +5,7 @@
 //! | liveness and round-trip time | [`crate::quorum`], choosing a replica in [`crate::remote_reads`] |
 //! | the node's time and clock bound | status, and binaries of cluster version 1 ([`crate::clocks`]) |
 //! | its commit count | placing leaders near the writers |
-//! | a gateway's oldest snapshot | pinning the MVCC versions that it still reads |
+//! | its oldest snapshot | pinning MVCC versions for remote reads and exported snapshots; delaying the deletion of dropped rows |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::Timestamp;
-use protocol::storage::{HoldGuard, ReadStorage};
+use protocol::storage::HoldGuard;
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ use crate::{Membership, NodeRecord, wire};
 pub const HEARTBEAT_SERVICE: u16 = 11;
 /// Also the request timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A silent gateway's snapshot stays pinned for this long.
+/// A silent node's snapshot stays pinned for this long.
 const PIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a node reports about itself.
@@ -101,10 +101,6 @@ impl Heartbeats {
         self.write_locality.lock().region().cloned()
     }
 
-    fn keeps_rows(&self) -> bool {
-        !self.storage.options().share.is_empty()
-    }
-
     fn own(&self) -> Heartbeat {
         let (time, clock_error) = self
             .clock
@@ -114,7 +110,7 @@ impl Heartbeats {
             time,
             clock_error,
             commits: self.commits.load(Ordering::Relaxed),
-            oldest_snapshot: self.storage.oldest_hold().filter(|_| !self.keeps_rows()),
+            oldest_snapshot: self.storage.oldest_hold(),
         }
     }
 
@@ -148,8 +144,9 @@ impl Heartbeats {
 
     fn pin_snapshots(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let mut pins = self.pins.lock();
-        for (node, response) in responses.iter().filter(|_| self.keeps_rows()) {
-            let hold = response.heartbeat.oldest_snapshot.map(|tau| self.storage.hold(tau));
+        for (node, response) in responses {
+            let hold =
+                response.heartbeat.oldest_snapshot.map(|tau| self.storage.hold_for_peer(tau));
             pins.insert(*node, (Instant::now(), hold));
         }
         pins.retain(|_, (since, _)| since.elapsed() < PIN_TIMEOUT);

@@ -9,6 +9,8 @@
 //! | deletion | deletion | nothing |
 //! | anything else | value or deletion | newest to `History`, write to `Latest` |
 //! | value | addition | newest to `History`, sum to `Latest` |
+//!
+//! A write to the lock log ([`LOCK_LOG_INDEX`]) is appended under a key of its own, and expires.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -16,15 +18,18 @@ use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
 use encoding::deltas::add_to_columns;
-use protocol::Timestamp;
-use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, table_of};
+use protocol::key::{
+    DESCRIPTOR_TABLE, LOCK_LOG_INDEX, LOCK_TABLE, NAME_TABLE, PRIMARY_INDEX, STAGED_TABLE, prefix,
+    table_of,
+};
 use protocol::share::Share;
 use protocol::transaction::{Addition, DecidedTransaction, DecidedWrite};
+use protocol::{Timestamp, TransactionId};
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{
-    APPLIED_KEY, Applied, encode_garbage, encode_timestamp, history_key, kind_of, latest_header,
-    outcome_key, split_latest, timed_key,
+    APPLIED_KEY, Applied, GarbageKind, encode_garbage, encode_timestamp, history_key, kind_of,
+    latest_header, outcome_key, split_latest, timed_key,
 };
 
 /// Size at which a `Garbage` record is closed, so that collecting goes in small steps.
@@ -51,6 +56,7 @@ pub struct BatchBuilder<'a> {
     outcomes: Vec<u8>,
     records: u32,
     catalog_changed_at: Option<Timestamp>,
+    staged_changed_at: Timestamp,
     last_tau: Timestamp,
     transactions: usize,
     /// Bytes of keys and values taken from the transactions.
@@ -67,6 +73,7 @@ impl<'a> BatchBuilder<'a> {
             outcomes: Vec::new(),
             records: 0,
             catalog_changed_at: None,
+            staged_changed_at: Timestamp::ZERO,
             last_tau: Timestamp::ZERO,
             transactions: 0,
             size_bytes: 0,
@@ -80,6 +87,11 @@ impl<'a> BatchBuilder<'a> {
     /// The timestamp of the last transaction; zero if there is none.
     pub fn last_tau(&self) -> Timestamp {
         self.last_tau
+    }
+
+    /// Zero unless the batch changes the state of a large transaction.
+    pub fn staged_changed_at(&self) -> Timestamp {
+        self.staged_changed_at
     }
 
     pub fn size_bytes(&self) -> usize {
@@ -97,7 +109,7 @@ impl<'a> BatchBuilder<'a> {
         self.transactions += 1;
         self.size_bytes += transaction.size_bytes();
         for write in transaction.writes.iter().filter(|write| share.has(&write.key)) {
-            self.write(write, tau)?;
+            self.write(write, transaction.id, tau)?;
         }
         for addition in transaction.additions.iter().filter(|addition| share.has(&addition.key)) {
             self.fold(addition, tau)?;
@@ -110,9 +122,22 @@ impl<'a> BatchBuilder<'a> {
         Ok(())
     }
 
-    fn write(&mut self, write: &'a DecidedWrite, tau: Timestamp) -> Result<(), EngineError> {
-        if matches!(table_of(&write.key), Some(DESCRIPTOR_TABLE | NAME_TABLE)) {
-            self.catalog_changed_at = Some(tau);
+    fn write(
+        &mut self,
+        write: &'a DecidedWrite,
+        id: TransactionId,
+        tau: Timestamp,
+    ) -> Result<(), EngineError> {
+        match table_of(&write.key) {
+            Some(DESCRIPTOR_TABLE | NAME_TABLE) => self.catalog_changed_at = Some(tau),
+            Some(STAGED_TABLE) if write.key.starts_with(&prefix(STAGED_TABLE, PRIMARY_INDEX)) => {
+                self.staged_changed_at = tau;
+            }
+            Some(LOCK_TABLE) if write.key[..] == prefix(LOCK_TABLE, LOCK_LOG_INDEX) => {
+                self.log_locks(write, id, tau);
+                return Ok(());
+            }
+            _ => {}
         }
         match self.newest(&write.key)? {
             None if write.value.is_none() => return Ok(()),
@@ -124,10 +149,17 @@ impl<'a> BatchBuilder<'a> {
             Some(old) => self.supersede(&write.key, &old),
         }
         if write.value.is_none() {
-            encode_garbage(true, &write.key, tau, &mut self.garbage);
+            encode_garbage(GarbageKind::Tombstone, &write.key, tau, &mut self.garbage);
         }
         self.replace(&write.key, tau, write.value.clone());
         Ok(())
+    }
+
+    fn log_locks(&mut self, write: &DecidedWrite, id: TransactionId, tau: Timestamp) {
+        let key = [&write.key[..], &encode_timestamp(tau), id.0.as_bytes()].concat();
+        let (header, value) = (latest_header(tau, write.value.as_ref()), write.value.as_deref());
+        self.batch.put(Space::Latest, &key, &[&header, value.unwrap_or_default()]);
+        encode_garbage(GarbageKind::Expiring, &key, tau, &mut self.garbage);
     }
 
     fn fold(&mut self, addition: &'a Addition, tau: Timestamp) -> Result<(), EngineError> {
@@ -173,7 +205,7 @@ impl<'a> BatchBuilder<'a> {
         let kind = [kind_of(old.value.as_ref())];
         let value = old.value.as_deref().unwrap_or_default();
         self.batch.put(Space::History, &history_key(key, old.tau), &[&kind, value]);
-        encode_garbage(false, key, old.tau, &mut self.garbage);
+        encode_garbage(GarbageKind::Version, key, old.tau, &mut self.garbage);
     }
 
     fn replace(&mut self, key: &'a [u8], tau: Timestamp, value: Option<Bytes>) {

@@ -13,7 +13,7 @@ use protocol::storage::Direction;
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{
-    Garbage, HORIZON_KEY, decode_garbage, encode_timestamp, history_key, split_latest,
+    Garbage, GarbageKind, HORIZON_KEY, decode_garbage, encode_timestamp, history_key, split_latest,
     timed_key_tau,
 };
 
@@ -87,13 +87,17 @@ pub fn collect_versions(
     batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(horizon)]);
     let removed = queue.take(engine, horizon, &mut batch, |record, batch| {
         let mut removed = 0;
-        for piece in decode_garbage(record)? {
-            match piece {
-                Garbage::Version { key, tau } => {
+        for Garbage { kind, key, tau } in decode_garbage(record)? {
+            match kind {
+                GarbageKind::Expiring => {
+                    batch.remove(Space::Latest, &key);
+                    removed += 1;
+                }
+                GarbageKind::Version => {
                     batch.remove(Space::History, &history_key(&key, tau));
                     removed += 1;
                 }
-                Garbage::Tombstone { key, tau } => {
+                GarbageKind::Tombstone => {
                     let newest = engine.get(Space::Latest, &key)?;
                     let newest = newest.as_deref().map(split_latest).transpose()?;
                     if newest == Some((tau, None)) {

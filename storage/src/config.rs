@@ -7,10 +7,8 @@ use protocol::transaction::OUTCOME_RETENTION_NANOS;
 
 use crate::row_cache::RowCacheOptions;
 
-/// How old a transaction may get: 5 minutes (`docs/limits.md`).
-pub const TRANSACTION_AGE_NANOS: u64 = 300 * 1_000_000_000;
-/// Added to it, for reads that a transaction started just before its end.
-pub const RETENTION_MARGIN_NANOS: u64 = 30 * 1_000_000_000;
+/// How long superseded versions are kept without a snapshot that pins them: 5.5 minutes (`docs/limits.md`).
+const RETENTION_NANOS: u64 = 330 * 1_000_000_000;
 
 /// How storage behaves.
 #[derive(Clone, Debug)]
@@ -31,7 +29,7 @@ pub struct StorageOptions {
 impl Default for StorageOptions {
     fn default() -> StorageOptions {
         StorageOptions {
-            retention_nanos: TRANSACTION_AGE_NANOS + RETENTION_MARGIN_NANOS,
+            retention_nanos: RETENTION_NANOS,
             outcome_retention_nanos: OUTCOME_RETENTION_NANOS,
             persist_every: Duration::from_secs(1),
             row_cache: RowCacheOptions::default(),

@@ -12,7 +12,21 @@ use protocol::storage::HoldGuard;
 struct Shared {
     horizon: AtomicU64,
     /// How many hold each timestamp.
-    holds: Mutex<BTreeMap<Timestamp, usize>>,
+    holds: Mutex<Holds>,
+}
+
+/// Whose snapshot a hold is for. Only those of this node are reported to others, or two nodes would keep each other's for ever.
+#[derive(Clone, Copy, Debug)]
+pub enum Holder {
+    Local,
+    Peer,
+}
+
+/// By [`Holder`].
+type Holds = [BTreeMap<Timestamp, usize>; 2];
+
+fn oldest(holds: &Holds) -> Option<Timestamp> {
+    holds.iter().filter_map(|holds| holds.keys().next().copied()).min()
 }
 
 /// Moves forward only, and never past a live hold.
@@ -32,11 +46,11 @@ impl Horizon {
     }
 
     /// A hold below the horizon holds nothing that is there: reads are refused all the same.
-    pub fn hold(&self, tau: Timestamp) -> HoldGuard {
-        *self.shared.holds.lock().entry(tau).or_default() += 1;
+    pub fn hold(&self, holder: Holder, tau: Timestamp) -> HoldGuard {
+        *self.shared.holds.lock()[holder as usize].entry(tau).or_default() += 1;
         let shared = self.shared.clone();
         HoldGuard::new(move || {
-            let mut holds = shared.holds.lock();
+            let holds = &mut shared.holds.lock()[holder as usize];
             let count = holds.get_mut(&tau).expect("a live hold is counted");
             *count -= 1;
             if *count == 0 {
@@ -49,18 +63,21 @@ impl Horizon {
     /// they needed. Returns where the horizon is.
     pub fn advance(&self, wanted: Timestamp) -> Timestamp {
         let holds = self.shared.holds.lock();
-        let oldest = holds.first_key_value().map_or(Timestamp::MAX, |(tau, _)| *tau);
-        let target = wanted.min(oldest);
+        let target = wanted.min(oldest(&holds).unwrap_or(Timestamp::MAX));
         let before = self.shared.horizon.fetch_max(target.0, Ordering::SeqCst);
         Timestamp(before).max(target)
     }
 
+    pub fn oldest_local_hold(&self) -> Option<Timestamp> {
+        self.shared.holds.lock()[Holder::Local as usize].keys().next().copied()
+    }
+
     pub fn oldest_hold(&self) -> Option<Timestamp> {
-        self.shared.holds.lock().first_key_value().map(|(tau, _)| *tau)
+        oldest(&self.shared.holds.lock())
     }
 
     pub fn holds(&self) -> usize {
-        self.shared.holds.lock().values().sum()
+        self.shared.holds.lock().iter().flat_map(BTreeMap::values).sum()
     }
 }
 
@@ -71,10 +88,14 @@ mod tests {
     #[test]
     fn the_horizon_stops_at_the_oldest_hold_and_never_goes_back() {
         let horizon = Horizon::new(Timestamp(10));
-        let (older, newer) = (horizon.hold(Timestamp(20)), horizon.hold(Timestamp(30)));
-        let again = horizon.hold(Timestamp(20));
+        let (older, newer) = (
+            horizon.hold(Holder::Local, Timestamp(20)),
+            horizon.hold(Holder::Local, Timestamp(30)),
+        );
+        let again = horizon.hold(Holder::Peer, Timestamp(20));
         assert_eq!(horizon.advance(Timestamp(100)), Timestamp(20));
         drop(older);
+        assert_eq!(horizon.oldest_local_hold(), Some(Timestamp(30)));
         assert_eq!(horizon.advance(Timestamp(100)), Timestamp(20));
         drop(again);
         assert_eq!(horizon.advance(Timestamp(25)), Timestamp(25));

@@ -157,19 +157,26 @@ pub fn decode_timestamp(bytes: &[u8]) -> Result<Timestamp, EngineError> {
 
 /// Something to be collected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Garbage {
-    /// The version of `key` at `tau`, which has been superseded.
-    Version { key: Bytes, tau: Timestamp },
-    /// The deletion of `key` at `tau`, if it is still the newest version.
-    Tombstone { key: Bytes, tau: Timestamp },
+pub struct Garbage {
+    pub kind: GarbageKind,
+    pub key: Bytes,
+    pub tau: Timestamp,
 }
 
-const GARBAGE_VERSION: u8 = 0;
-const GARBAGE_TOMBSTONE: u8 = 1;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum GarbageKind {
+    /// The version of `key` at `tau`, which has been superseded.
+    Version = 0,
+    /// The deletion of `key` at `tau`, if it is still the newest version.
+    Tombstone = 1,
+    /// A row of the lock log, which only snapshots before `tau` need. Since cluster version 2.
+    Expiring = 2,
+}
 
 /// Appends one piece to a `Garbage` record.
-pub fn encode_garbage(is_tombstone: bool, key: &[u8], tau: Timestamp, record: &mut Vec<u8>) {
-    record.push(if is_tombstone { GARBAGE_TOMBSTONE } else { GARBAGE_VERSION });
+pub fn encode_garbage(kind: GarbageKind, key: &[u8], tau: Timestamp, record: &mut Vec<u8>) {
+    record.push(kind as u8);
     record.extend_from_slice(&tau.0.to_be_bytes());
     let length = u32::try_from(key.len()).expect("a key is smaller than a transaction");
     record.extend_from_slice(&length.to_be_bytes());
@@ -190,11 +197,9 @@ pub fn decode_garbage(record: &[u8]) -> Result<Vec<Garbage>, EngineError> {
             return Err(broken());
         }
         let key = Bytes::copy_from_slice(&record[at + 13..end]);
-        pieces.push(match record[at] {
-            GARBAGE_VERSION => Garbage::Version { key, tau },
-            GARBAGE_TOMBSTONE => Garbage::Tombstone { key, tau },
-            _ => return Err(broken()),
-        });
+        let kinds = [GarbageKind::Version, GarbageKind::Tombstone, GarbageKind::Expiring];
+        let kind = kinds.into_iter().find(|kind| *kind as u8 == record[at]).ok_or_else(broken)?;
+        pieces.push(Garbage { kind, key, tau });
         at = end;
     }
     Ok(pieces)
@@ -285,13 +290,17 @@ mod tests {
             assert!(Applied::decode(&bytes[..length]).is_err());
         }
         let mut record = Vec::new();
-        encode_garbage(false, b"key", Timestamp(3), &mut record);
-        encode_garbage(true, b"", Timestamp(4), &mut record);
+        encode_garbage(GarbageKind::Version, b"key", Timestamp(3), &mut record);
+        encode_garbage(GarbageKind::Tombstone, b"", Timestamp(4), &mut record);
         assert_eq!(
             decode_garbage(&record),
             Ok(vec![
-                Garbage::Version { key: Bytes::from_static(b"key"), tau: Timestamp(3) },
-                Garbage::Tombstone { key: Bytes::new(), tau: Timestamp(4) },
+                Garbage {
+                    kind: GarbageKind::Version,
+                    key: Bytes::from_static(b"key"),
+                    tau: Timestamp(3)
+                },
+                Garbage { kind: GarbageKind::Tombstone, key: Bytes::new(), tau: Timestamp(4) },
             ])
         );
         assert_eq!(decode_garbage(&record[..0]), Ok(Vec::new()));

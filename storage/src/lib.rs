@@ -67,7 +67,7 @@ pub mod scattered;
 mod storage;
 mod watches;
 
-pub use crate::config::{RETENTION_MARGIN_NANOS, StorageOptions, TRANSACTION_AGE_NANOS};
+pub use crate::config::StorageOptions;
 pub use crate::engine::corruption::recorded_corruption;
 pub use crate::engine::disk::{DiskEngine, DiskOptions};
 pub use crate::engine::memory::MemoryEngine;

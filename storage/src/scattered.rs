@@ -193,6 +193,18 @@ impl ReadStorage for Scattered {
         self.here.changed_at()
     }
 
+    fn staged_changed_at(&self) -> Timestamp {
+        self.here.staged_changed_at()
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+
+    fn oldest_snapshot(&self) -> Option<Timestamp> {
+        self.here.oldest_snapshot()
+    }
+
     /// The others hear of it by [`Storage::oldest_hold`], long before their retention is over.
     fn hold(&self, tau: Timestamp) -> HoldGuard {
         self.here.hold(tau)

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, Reach};
 use protocol::journal::BoxFuture;
-use protocol::storage::{ChangeWatch, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest};
+use protocol::storage::{
+    ChangeWatch, Changed, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest,
+};
 use protocol::{Timestamp, TransactionId};
 use runtime::mischief::{Mark, Site, fires, reached};
 
@@ -16,7 +18,7 @@ use crate::collect::{Queue, collect_outcomes, collect_versions};
 use crate::config::StorageOptions;
 use crate::cursor::{Cursor, as_of};
 use crate::engine::{EngineError, KvEngine, KvView, Space};
-use crate::horizon::Horizon;
+use crate::horizon::{Holder, Horizon};
 use crate::instant::Instant;
 use crate::layout::{
     APPLIED_KEY, Applied, HORIZON_KEY, LOADED_KEY, decode_timestamp, outcome_key, split_latest,
@@ -63,6 +65,7 @@ pub struct Storage {
     watermark: AtomicU64,
     catalog_changed_at: AtomicU64,
     changed_at: AtomicU64,
+    staged_changed_at: AtomicU64,
     loaded_at: Timestamp,
     horizon: Horizon,
     watches: Watches,
@@ -102,6 +105,7 @@ impl Storage {
             watermark: AtomicU64::new(applied.watermark.0),
             catalog_changed_at: AtomicU64::new(applied.catalog_changed_at.0),
             changed_at: AtomicU64::new(applied.watermark.0),
+            staged_changed_at: AtomicU64::new(applied.watermark.0),
             loaded_at,
             horizon: Horizon::new(horizon),
             watches: Watches::default(),
@@ -159,9 +163,14 @@ impl Storage {
         &self.options
     }
 
-    /// The oldest timestamp that somebody holds.
+    /// The oldest snapshot that is pinned by this node itself.
     pub fn oldest_hold(&self) -> Option<Timestamp> {
-        self.horizon.oldest_hold()
+        self.horizon.oldest_local_hold()
+    }
+
+    /// As [`ReadStorage::hold`], for the oldest snapshot of another node.
+    pub fn hold_for_peer(&self, tau: Timestamp) -> HoldGuard {
+        self.horizon.hold(Holder::Peer, tau)
     }
 
     /// Bytes in use.
@@ -290,7 +299,7 @@ impl Storage {
         mut applied: Applied,
     ) -> Result<(), EngineError> {
         let transactions = builder.transactions();
-        let last = builder.last_tau();
+        let (last, staged_changed_at) = (builder.last_tau(), builder.staged_changed_at());
         if transactions > 0 {
             let batch = builder.finish(&mut applied);
             let writing = self.row_cache.write(&batch);
@@ -305,6 +314,7 @@ impl Storage {
         self.catalog_changed_at.store(applied.catalog_changed_at.0, Ordering::Release);
         // Before the watermark: who sees that sees this.
         self.changed_at.fetch_max(last.0, Ordering::Release);
+        self.staged_changed_at.fetch_max(staged_changed_at.0, Ordering::Release);
         self.watermark.store(applied.watermark.0, Ordering::Release);
         writer.applied = applied;
         Ok(())
@@ -417,8 +427,38 @@ impl ReadStorage for Storage {
         Timestamp(self.changed_at.load(Ordering::Acquire))
     }
 
+    fn staged_changed_at(&self) -> Timestamp {
+        Timestamp(self.staged_changed_at.load(Ordering::Acquire))
+    }
+
+    /// Most keys are settled by the timestamp of their newest version.
+    fn changed_keys(
+        &self,
+        keys: &[Bytes],
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Vec<Changed>, ReadError> {
+        self.check_watermark(after)?;
+        let mut changed = Vec::new();
+        for (position, key) in keys.iter().enumerate() {
+            let Some(newest) = self.engine.get(Space::Latest, key)? else { continue };
+            if split_latest(&newest)?.0 > before
+                && let new = self.get(key, after)?
+                && new != self.get(key, before)?
+            {
+                changed.push(Changed { position, is_deleted: new.is_none() });
+            }
+        }
+        self.check_horizon(before)?;
+        Ok(changed)
+    }
+
+    fn oldest_snapshot(&self) -> Option<Timestamp> {
+        self.horizon.oldest_hold()
+    }
+
     fn hold(&self, tau: Timestamp) -> HoldGuard {
-        self.horizon.hold(tau)
+        self.horizon.hold(Holder::Local, tau)
     }
 
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {

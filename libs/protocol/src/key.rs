@@ -19,6 +19,8 @@ pub const FIRST_TEMPORARY_TABLE: u32 = 0x8000_0000;
 /// Tables from this number on have a home: all their keys belong to the one shard of that home. The home is in the
 /// [`HOME_BITS`] above the lower 24, so a table gets another home by being written anew under another number.
 pub const FIRST_HOMED_TABLE: u32 = 0x4000_0000;
+/// Tables from this number up to [`FIRST_HOMED_TABLE`] are placed by their whole keys; see [`ShardMap`].
+pub const FIRST_SPREAD_TABLE: u32 = 0x2000_0000;
 const NUMBER_BITS: u32 = 24;
 /// 64 homes at most.
 pub const HOME_BITS: u32 = 6;
@@ -44,6 +46,11 @@ pub const LOCK_TABLE: TableId = TableId(9);
 pub const BACKUP_TABLE: TableId = TableId(10);
 /// The cluster's role in a global database, and a standby's checkpoint.
 pub const REPLICATION_TABLE: TableId = TableId(11);
+/// The writes of large transactions, from when they are staged until they have reached their own tables.
+pub const STAGED_TABLE: TableId = TableId(20);
+/// The index of [`LOCK_TABLE`] that logs the locks of recent commits. A commit writes to the bare prefix; storage appends
+/// the commit timestamp and the transaction id to the key, and removes the row with the versions of that time.
+pub const LOCK_LOG_INDEX: u16 = 101;
 
 /// The prefix that starts every key of `index` of `table`.
 pub fn prefix(table: TableId, index: u16) -> [u8; PREFIX_BYTES] {
@@ -71,16 +78,26 @@ pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
+/// The id of a table that is placed by its whole keys. Numbers too large for that stay as they are.
+pub fn spread_table(number: u32) -> TableId {
+    TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
+}
+
+fn is_spread(table: TableId) -> bool {
+    (FIRST_SPREAD_TABLE..FIRST_HOMED_TABLE).contains(&table.0)
+}
+
 /// The home of a table, if it has one.
 pub fn home_of(table: TableId) -> Option<u32> {
     let has_home = (FIRST_HOMED_TABLE..FIRST_TEMPORARY_TABLE).contains(&table.0);
     has_home.then_some(table.0 >> NUMBER_BITS & ((1 << HOME_BITS) - 1))
 }
 
-/// As [`homed_table`], with the home that the table has now, if any: for rows that are written anew.
+/// An id with the same home and placement as `table`: for rows that are rewritten.
 pub fn renumbered(table: TableId, number: u32) -> Option<TableId> {
     match home_of(table) {
         Some(home) => homed_table(home, number),
+        None if is_spread(table) => Some(spread_table(number)),
         None => Some(TableId(number)),
     }
 }
@@ -101,8 +118,9 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 /// Which shard adjudicates which keys: the key space is cut into stripes of neighbouring keys, and the stripes are
 /// dealt out to the shards.
 ///
-/// A stripe is a contiguous range: all keys of one index that share the first [`STRIPE_BITS`] bits after the prefix,
-/// so 4,096 consecutive integers are one stripe.
+/// A stripe is all keys of one index that differ only in their last 12 bits, such as 4,096 consecutive integers. In tables
+/// below [`FIRST_SPREAD_TABLE`] it is all keys that share the first [`STRIPE_BITS`] bits after the prefix, which puts
+/// composite keys and strings with a common prefix into one stripe.
 ///
 /// Behind these shards there may be one for each home. It has the keys of the tables that have this home, and no others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +136,9 @@ pub const STRIPE_BITS: u32 = 60;
 
 /// The same for all keys of a stripe. Where rows are stored follows from it, so it never changes.
 pub(crate) fn stripe_hash(table: TableId, key: &[u8]) -> u64 {
+    if is_spread(table) {
+        return whole_key_hash(key);
+    }
     let table = table.0;
     let columns = key.get(PREFIX_BYTES..).unwrap_or_default();
     let mut window = [0u8; 9];
@@ -131,6 +152,18 @@ pub(crate) fn stripe_hash(table: TableId, key: &[u8]) -> u64 {
         .wrapping_mul(0x9E37_79B9_7F4A_7C15)
         .rotate_left(29)
         .wrapping_mul(0xBF58_476D_1CE4_E5B9)
+}
+
+/// Hashes all of a key but its last 12 bits.
+fn whole_key_hash(key: &[u8]) -> u64 {
+    let mix = |state: u64, word: u64| {
+        let state = (state ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        (state ^ state >> 32).wrapping_mul(0xBF58_476D_1CE4_E5B9)
+    };
+    let Some((body, last)) = key.split_last_chunk::<2>() else { return 0 };
+    let words =
+        body.chunks(8).map(|word| word.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)));
+    mix(words.fold(key.len() as u64, mix), u64::from(last[0] >> 4))
 }
 
 impl ShardMap {
@@ -186,7 +219,12 @@ impl ShardMap {
             };
         }
         let stripe = PREFIX_BYTES + 7;
-        if start.len() > stripe && end.len() > stripe && start[..stripe] == end[..stripe] {
+        let is_by_prefix = !table.is_some_and(is_spread);
+        if is_by_prefix
+            && start.len() > stripe
+            && end.len() > stripe
+            && start[..stripe] == end[..stripe]
+        {
             let (low, high) = (start[stripe] >> 4, end[stripe] >> 4);
             if low == high {
                 return vec![self.shard_of(start)];
@@ -253,6 +291,31 @@ mod tests {
         assert_eq!(map.shards_of_range(&start, &[255]).len(), 7, "other tables may be in it");
         assert_eq!((homed_table(64, 1), homed_table(1, 1 << 24)), (None, None));
         assert_eq!(home_of(TableId(FIRST_TEMPORARY_TABLE)), None);
+    }
+
+    #[test]
+    fn composite_keys_and_common_prefixes_spread_in_new_tables_only() {
+        let map = ShardMap::new(4);
+        let composite = |table: TableId, n: i64| {
+            [integer_key(table.0, n), integer_key(0, 7).split_off(PREFIX_BYTES)].concat()
+        };
+        let text = |table: TableId, n: i64| {
+            [&prefix(table, 1)[..], format!("https://example.com/{n}\0\0").as_bytes()].concat()
+        };
+        let (old, new) = (TableId(2_000), spread_table(2_000));
+        for key in [composite, text] {
+            let counts = |table| {
+                let mut counts = [0; 4];
+                (0..4_000).for_each(|n| counts[map.shard_of(&key(table, n)).0 as usize] += 1);
+                counts
+            };
+            assert!(counts(old).contains(&4_000));
+            assert!(counts(new).iter().all(|count| (850..1_150).contains(count)));
+            assert_eq!(map.shards_of_range(&key(new, 1), &key(new, 2)).len(), 4);
+        }
+        let hash = |n| stripe_hash(new, &integer_key(new.0, n));
+        assert!(hash(4_096) == hash(8_191) && hash(4_096) != hash(8_192));
+        assert_eq!(renumbered(new, 9), Some(spread_table(9)));
     }
 
     #[test]

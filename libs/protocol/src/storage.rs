@@ -107,6 +107,39 @@ pub trait ScanCursor: Send {
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError>;
 }
 
+/// A key whose value differs between two timestamps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Changed {
+    /// Its position among the keys that were asked for.
+    pub position: usize,
+    /// It has no value at the later timestamp.
+    pub is_deleted: bool,
+}
+
+/// Keys that are compared in one request, when the rows are elsewhere.
+const COMPARED_KEYS: usize = 128;
+
+/// [`ReadStorage::changed_keys`] for storage that can only return values.
+pub fn compare_values<S: ReadStorage + ?Sized>(
+    storage: &S,
+    keys: &[Bytes],
+    before: Timestamp,
+    after: Timestamp,
+) -> Result<Vec<Changed>, ReadError> {
+    let mut changed = Vec::new();
+    for (number, keys) in keys.chunks(COMPARED_KEYS).enumerate() {
+        let pairs =
+            storage.multi_get(keys, before)?.into_iter().zip(storage.multi_get(keys, after)?);
+        for (offset, (_, new)) in pairs.enumerate().filter(|(_, (old, new))| old != new) {
+            changed.push(Changed {
+                position: number * COMPARED_KEYS + offset,
+                is_deleted: new.is_none(),
+            });
+        }
+    }
+    Ok(changed)
+}
+
 /// Reads as of a timestamp. Properties I1 and I2 of `docs/properties.md` rest on it.
 pub trait ReadStorage: Send + Sync {
     /// Everything committed at or before this is here, and nothing will ever be committed at or before it again.
@@ -133,8 +166,39 @@ pub trait ReadStorage: Send + Sync {
         self.watermark()
     }
 
+    /// At or after the last applied change to the state of a large transaction (the primary index of
+    /// [`crate::key::STAGED_TABLE`]). It rises before the watermark does.
+    fn staged_changed_at(&self) -> Timestamp {
+        self.changed_at()
+    }
+
+    /// Those of `keys` whose values at `before` and at `after` differ, in order.
+    fn changed_keys(
+        &self,
+        keys: &[Bytes],
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Vec<Changed>, ReadError> {
+        compare_values(self, keys, before, after)
+    }
+
+    /// Whether reads of user rows are requests to another process or node, and so are worth batching.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
+    /// The oldest snapshot that is pinned on this node, or on another as far as this one has heard.
+    fn oldest_snapshot(&self) -> Option<Timestamp> {
+        None
+    }
+
     /// Keeps versions that a read at `tau` needs from being collected until the guard is dropped.
     fn hold(&self, tau: Timestamp) -> HoldGuard;
+
+    /// As [`ReadStorage::hold`], for a snapshot from before its session's current transaction began. It may cost more.
+    fn hold_past(&self, tau: Timestamp) -> HoldGuard {
+        self.hold(tau)
+    }
 
     /// Notes from now on which keys from `start` to before `end` change. Only where the rows are: `None` elsewhere.
     fn watch(&self, _start: Bytes, _end: Bytes) -> Option<Arc<dyn ChangeWatch>> {

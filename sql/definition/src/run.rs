@@ -106,6 +106,13 @@ impl<'a> Run<'a> {
         }
         let number = self.allocate()?;
         match home {
+            None if self
+                .context
+                .require_version(protocol::ClusterVersion::V2, "whole-key placement")
+                .is_ok() =>
+            {
+                Ok(protocol::key::spread_table(number))
+            }
             None => Ok(TableId(number)),
             Some(home) => homed_table(home, number).ok_or_else(|| {
                 let message = "out of table ids for tables with a home region";
