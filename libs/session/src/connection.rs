@@ -16,7 +16,7 @@ pub trait ByteStream: Any + AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: Any + AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// The largest message a client may send after authentication: 64 MiB.
-pub const MAXIMUM_MESSAGE_BYTES: usize = 64 << 20;
+pub const MAXIMUM_MESSAGE_BYTES: usize = 520 << 20;
 /// The largest message of those that are always short.
 pub const SHORT_MESSAGE_BYTES: usize = 10_000;
 /// A read buffer above this is given back once it is empty.

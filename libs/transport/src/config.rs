@@ -38,9 +38,8 @@ impl Class {
     pub fn frame_bytes_max(self) -> usize {
         match self {
             Class::Control => 1 << 20,
-            // One entry of a journal may be this long.
-            Class::Journal => (256 << 20) + (64 << 10),
-            Class::Reads | Class::Bulk => 16 << 20,
+            // One entry of a journal may be this long, and one row nearly.
+            Class::Journal | Class::Reads | Class::Bulk => (384 << 20) + (64 << 10),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::evaluate::Scope;
 use crate::modify::errors;
 use crate::modify::foreign_keys::{EventQueue, run_events};
 use crate::modify::partitions::Writers;
+use crate::modify::prefetch;
 use crate::modify::triggers::Event;
 use crate::modify::writer::{Held, TableWriter, index_values};
 use crate::rows::RowCodec;
@@ -30,6 +31,11 @@ pub struct InsertPipeline {
 impl InsertPipeline {
     pub fn new(env: Arc<dyn Environment>, target: Arc<Target>) -> InsertPipeline {
         InsertPipeline { env, target, events: RefCell::default(), rows: 0, begun: false }
+    }
+
+    /// Prepares the uniqueness checks of rows that are about to be inserted.
+    pub fn prefetch<'a>(&self, rows: impl Iterator<Item = &'a Row> + Clone) -> SqlResult<()> {
+        prefetch::unique_keys(&*self.env, &*RowCodec::cached(&self.target.relation)?, rows)
     }
 
     /// Inserts rows in `relation.columns` order, defaults filled in, dropped columns NULL.
@@ -108,6 +114,8 @@ impl RowCopier {
 
     /// Writes rows in `relation.columns` order, dropped columns NULL.
     pub fn insert(&self, rows: Vec<CopiedRow>) -> SqlResult<()> {
+        let codec = RowCodec::cached(&self.target.relation)?;
+        prefetch::unique_keys(&*self.env, &codec, rows.iter().map(|(_, row)| row))?;
         self.each(rows, |writer, id, mut row| {
             writer.complete(&mut row)?;
             writer.insert_as(&row, || id).map(drop)
@@ -165,6 +173,10 @@ pub fn build_index_entries(
                 class: entry.exclusive.then_some(ConflictClass::Exclusive),
             });
         }
+    }
+    if env.reads_remotely() {
+        let unique = writes.iter().filter(|write| write.class.is_some());
+        env.prefetch(unique.map(|write| write.key.clone()).collect())?;
     }
     Ok(writes)
 }

@@ -55,6 +55,16 @@ pub trait Environment: EvalContext {
     /// As [`Environment::scan`], with this statement's own writes.
     fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>>;
 
+    /// Whether a read is a request to another process or node.
+    fn reads_remotely(&self) -> bool {
+        false
+    }
+
+    /// A hint that [`Environment::get_latest`] will be asked for these keys, which probably do not exist.
+    fn prefetch(&self, _keys: Vec<Bytes>) -> SqlResult<()> {
+        Ok(())
+    }
+
     /// Whether this statement has already written `key` (a second ON CONFLICT DO UPDATE or UPDATE of one row).
     fn written_by_statement(&self, key: &[u8]) -> bool;
 

@@ -10,6 +10,7 @@ pub mod foreign_keys;
 mod inheritance;
 mod instead;
 pub mod partitions;
+pub(crate) mod prefetch;
 pub mod triggers;
 pub mod writer;
 
@@ -220,8 +221,12 @@ impl<'a> Run<'a> {
         {
             self.check_constants(assignments.iter().map(|assignment| &assignment.1))?;
         }
-        let mut input = Input::new(&insert.input);
+        let (mut input, mut begins_batch) = (Input::new(&insert.input), true);
         while let Some(row) = input.next_row(&insert.input, self.context)? {
+            if std::mem::replace(&mut begins_batch, input.buffered().is_empty()) {
+                let batch = std::iter::once(&row).chain(input.buffered());
+                prefetch::unique_keys(self.context.env(), writer.codec(), batch)?;
+            }
             let place = writers.for_row(&row)?;
             let writer = place.writer();
             let Some(mut row) = writer.before_insert(place.own(row))? else { continue };

@@ -26,6 +26,7 @@ use crate::operators::set_operation::SetOperationState;
 use crate::operators::simple;
 use crate::operators::sort::SortState;
 use crate::operators::top_n::TopNState;
+use crate::operators::virtual_scan::VirtualScanState;
 use crate::operators::window::WindowState;
 
 pub type Batch = Vec<Row>;
@@ -42,7 +43,7 @@ pub struct Node {
 pub(crate) enum State {
     Values(simple::ValuesState),
     Scan(Box<ScanState>),
-    VirtualScan(simple::VirtualScanState),
+    VirtualScan(VirtualScanState),
     Filter(Box<simple::FilterState>),
     Project(Box<Input>),
     ProjectSet(Box<ProjectSetState>),
@@ -73,7 +74,7 @@ impl Node {
         let state = match &plan.operator {
             Operator::Values { .. } => State::Values(simple::ValuesState::default()),
             Operator::Scan(_) => State::Scan(Box::default()),
-            Operator::VirtualScan { .. } => State::VirtualScan(simple::VirtualScanState::default()),
+            Operator::VirtualScan { .. } => State::VirtualScan(VirtualScanState::default()),
             Operator::Filter { input, .. } => {
                 State::Filter(Box::new(simple::FilterState::new(input)))
             }
@@ -219,6 +220,7 @@ impl Node {
         limits::check();
         match (&mut self.state, &plan.operator) {
             (State::Scan(state), Operator::Scan(_)) => state.take_key_filter(filter),
+            (State::VirtualScan(state), _) => state.take_key_filter(filter),
             (State::Filter(state), Operator::Filter { input, .. }) => {
                 state.input().offer(input, filter);
             }
@@ -313,6 +315,11 @@ impl Input {
             }
         }
         Ok(self.rows.next().map(|row| vec![row]))
+    }
+
+    /// The rows of the current batch that [`Input::next_row`] has yet to return.
+    pub fn buffered(&self) -> &[Row] {
+        self.rows.as_slice()
     }
 
     pub fn next_row(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Row>> {

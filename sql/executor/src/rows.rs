@@ -32,10 +32,10 @@ use crate::vector_lists::{Lists, list_prefix};
 
 /// What ends a string of bytes in a key.
 const TERMINATOR_BYTES: usize = 2;
-/// The largest key, summed over its columns.
-pub const MAXIMUM_KEY_BYTES: usize = 1024;
-
-pub const MAXIMUM_ROW_BYTES: usize = 2 << 20;
+/// The largest key, summed over its columns: PostgreSQL's largest B-tree entry.
+pub const MAXIMUM_KEY_BYTES: usize = 2_704;
+pub const MAXIMUM_VALUE_BYTES: usize = 256 << 20;
+pub const MAXIMUM_ROW_BYTES: usize = MAXIMUM_VALUE_BYTES + (1 << 20);
 /// Codecs kept per thread, so that a prepared statement does not make them again.
 const CACHED_CODECS: usize = 32;
 
@@ -203,7 +203,7 @@ impl RowCodec {
     fn encode(&self, row: &[Datum]) -> SqlResult<Vec<u8>> {
         for value in row {
             check_nesting(value)?;
-            if value_bytes(value) > MAXIMUM_ROW_BYTES {
+            if value_bytes(value) > MAXIMUM_VALUE_BYTES {
                 return Err(SqlError::new(
                     sqlstate::PROGRAM_LIMIT_EXCEEDED,
                     "maximum column size exceeded",

@@ -114,6 +114,11 @@ impl SpillWriter {
         Ok(())
     }
 
+    /// Where the next row begins.
+    pub fn offset(&self) -> u64 {
+        self.flushed + self.buffer.len() as u64
+    }
+
     fn flush(&mut self) -> SqlResult<()> {
         self.file.charge(self.buffer.len() as u64)?;
         self.file
@@ -132,7 +137,7 @@ impl SpillWriter {
         if !self.buffer.is_empty() {
             self.flush()?;
         }
-        Ok(SpillFile { file: self.file, length: self.flushed, rows: self.rows })
+        Ok(SpillFile { file: self.file, start: 0, length: self.flushed, rows: self.rows })
     }
 }
 
@@ -140,6 +145,7 @@ impl SpillWriter {
 #[derive(Clone)]
 pub struct SpillFile {
     file: Arc<TemporaryFile>,
+    start: u64,
     length: u64,
     rows: u64,
 }
@@ -149,10 +155,16 @@ impl SpillFile {
         self.rows
     }
 
+    /// The rows between two results of [`SpillWriter::offset`]. Their number is not known.
+    pub fn part(&self, offsets: std::ops::Range<u64>) -> SpillFile {
+        let (start, length) = (offsets.start, offsets.end.min(self.length));
+        SpillFile { file: Arc::clone(&self.file), start, length, rows: 0 }
+    }
+
     pub fn reader(&self) -> SpillReader {
         SpillReader {
             file: Arc::clone(&self.file),
-            offset: 0,
+            offset: self.start,
             length: self.length,
             buffer: Vec::new(),
             position: 0,

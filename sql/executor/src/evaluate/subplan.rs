@@ -12,9 +12,10 @@ use types::{Array, Datum, Row, SqlError, SqlResult, builtin, sqlstate};
 use super::{call_test, evaluate as evaluate_expression};
 use crate::context::{Context, internal};
 use crate::inspect::expression_type;
-use crate::keys::{HashKey, KeySet, normalize};
+use crate::keys::{HashKey, normalize};
 use crate::memory::{Reservation, row_bytes};
 use crate::node::Node;
+use crate::operators::row_set::{RowSet, RowSetBuilder};
 use crate::spill::{BufferCursor, RowBuffer};
 
 /// What is kept between evaluations of one subquery.
@@ -31,13 +32,12 @@ enum Remembered {
 }
 
 struct HashedRows {
-    keys: KeySet,
+    keys: RowSet,
     is_empty: bool,
     /// Some row has a NULL; with one column that is all one needs to know of it.
     has_null: bool,
     /// Rows with NULLs, of several columns.
-    with_nulls: Vec<Row>,
-    _reservation: Reservation,
+    with_nulls: RowSet,
 }
 
 pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> SqlResult<Datum> {
@@ -158,33 +158,26 @@ fn scalar(row: Row) -> Datum {
 fn remember(subplan: &SubPlan, context: &Context) -> SqlResult<Remembered> {
     match &subplan.kind {
         SubPlanKind::Quantified { left, all: false, hashable: true, .. } => {
-            let mut set = HashedRows {
-                keys: KeySet::default(),
-                is_empty: true,
-                has_null: false,
-                with_nulls: Vec::new(),
-                _reservation: Reservation::new(context.memory()),
-            };
+            let (mut keys, mut with_nulls) =
+                (RowSetBuilder::new(context), RowSetBuilder::new(context));
+            let (mut is_empty, mut has_null) = (true, false);
             let mut node = Node::new(&subplan.plan);
             while let Some(batch) = node.next(&subplan.plan, context)? {
                 for row in batch {
-                    set.is_empty = false;
+                    is_empty = false;
                     let row = normalize_row(row, left);
-                    if row.iter().any(Datum::is_null) {
-                        set.has_null = true;
-                        if left.len() > 1 {
-                            set._reservation.require(row_bytes(&row))?;
-                            set.with_nulls.push(row);
-                        }
+                    if !row.iter().any(Datum::is_null) {
+                        keys.insert(row, context)?;
                         continue;
                     }
-                    let bytes = row_bytes(&row) + 32;
-                    if set.keys.insert(HashKey::new(row)) {
-                        set._reservation.require(bytes)?;
+                    has_null = true;
+                    if left.len() > 1 {
+                        with_nulls.insert(row, context)?;
                     }
                 }
             }
-            Ok(Remembered::Set(Arc::new(set)))
+            let (keys, with_nulls) = (keys.finish(context)?, with_nulls.finish(context)?);
+            Ok(Remembered::Set(Arc::new(HashedRows { keys, is_empty, has_null, with_nulls })))
         }
         SubPlanKind::Quantified { .. } => {
             Ok(Remembered::Rows(Arc::new(context.collect(&subplan.plan)?)))
@@ -237,7 +230,7 @@ fn quantify_set(
             return Err(internal("a hashed subquery is not quantified"));
         };
         let key = HashKey::new(normalize_row(quantifier.left.clone(), left));
-        if set.keys.contains(&key) {
+        if set.keys.contains(&key)? {
             return Ok(Datum::Bool(true));
         }
         if quantifier.left.len() == 1 {
@@ -245,19 +238,11 @@ fn quantify_set(
         }
     } else if quantifier.left.len() == 1 {
         return Ok(Datum::Null);
-    } else {
-        for key in &set.keys {
-            if let Some(result) = quantifier.add(&key.values, context)? {
-                return Ok(result);
-            }
-        }
+    } else if let Some(result) = set.keys.find_map(|row| quantifier.add(row, context))? {
+        return Ok(result);
     }
-    for row in &set.with_nulls {
-        if let Some(result) = quantifier.add(row, context)? {
-            return Ok(result);
-        }
-    }
-    Ok(quantifier.finish())
+    let result = set.with_nulls.find_map(|row| quantifier.add(row, context))?;
+    Ok(result.unwrap_or_else(|| quantifier.finish()))
 }
 
 /// Folds the subquery's rows into the result of ANY or ALL.
@@ -283,7 +268,7 @@ impl<'a> Quantifier<'a> {
 
     /// `Some` once the result is certain. Of several columns, ANY needs all tests to hold (row
     /// equality), ALL needs one (row inequality).
-    fn add(&mut self, row: &Row, context: &Context) -> SqlResult<Option<Datum>> {
+    fn add(&mut self, row: &[Datum], context: &Context) -> SqlResult<Option<Datum>> {
         let scope = context.scope();
         let decisive = self.all && self.tests.len() > 1;
         let mut result = Some(!decisive);

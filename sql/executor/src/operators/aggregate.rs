@@ -2,8 +2,8 @@
 //!
 //! The hash table holds as many groups as the budget allows. When it is full, rows of groups that
 //! it does not have go to disk by hash, rows of those it has are still taken in; then the table's
-//! groups are yielded, and each partition is aggregated by itself. Only groups that grow without
-//! bound by themselves (a huge `array_agg`) cannot be helped: 53200.
+//! groups are yielded, and each partition is aggregated by itself. At twice the budget the
+//! groups spill what their ORDER BY and DISTINCT hold. Only a huge result, as of `array_agg`, fails with 53200.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::inspect::expression_type;
 use crate::keys::{BorrowedKeys, borrowed_keys, denormalize, hash_all, same};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, Input};
-use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile};
+use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
 
 pub struct AggregateState {
     input: Input,
@@ -120,6 +120,59 @@ impl Group {
     }
 }
 
+/// Spills the sorted and distinct inputs of all `groups` into one file.
+fn spill_groups(
+    groups: &mut [Group],
+    aggregates: &[Aggregate],
+    context: &Context,
+) -> SqlResult<()> {
+    let (mut writer, mut runs) = (SpillWriter::create(context)?, Vec::new());
+    for group in groups.iter_mut() {
+        for (call, aggregate) in group.calls.iter_mut().zip(aggregates) {
+            runs.push(call.spill(aggregate, &mut writer)?);
+        }
+    }
+    let file = writer.finish()?;
+    let calls = groups.iter_mut().flat_map(|group| &mut group.calls);
+    calls.zip(runs).for_each(|(call, offsets)| call.add_run(&file, offsets));
+    Ok(())
+}
+
+/// Spills the rest of groups that have spilled, so that they can be finished.
+fn complete_runs(
+    groups: &mut [Group],
+    aggregates: &[Aggregate],
+    context: &Context,
+) -> SqlResult<()> {
+    match groups.iter().any(|group| group.calls.iter().any(AggregateCall::has_spilled)) {
+        true => spill_groups(groups, aggregates, context),
+        false => Ok(()),
+    }
+}
+
+/// Charges `bytes` to `groups`, and makes room if they hold too much.
+fn grow(
+    groups: &mut [Group],
+    reservation: &mut Reservation,
+    bytes: usize,
+    grouping: &Grouping<'_>,
+    context: &Context,
+) -> SqlResult<()> {
+    if bytes == 0 {
+        return Ok(());
+    }
+    reservation.grow(bytes);
+    if !reservation.is_beyond_hope() {
+        return Ok(());
+    }
+    spill_groups(groups, grouping.aggregates, context)?;
+    let (before, after) = (reservation.bytes(), groups.iter().map(Group::size_bytes).sum());
+    reservation.clear();
+    reservation.grow(after);
+    // If spilling frees little, the results themselves are too large.
+    if after > before / 8 * 7 { Err(out_of_memory(reservation.budget())) } else { Ok(()) }
+}
+
 /// A bit per key, the first key's the highest: set if the key is not in the grouping set.
 fn grouping_mask(keys: usize, set: &[usize]) -> i32 {
     (0..keys).fold(0, |mask, key| (mask << 1) | i32::from(!set.contains(&key)))
@@ -172,16 +225,6 @@ impl Table {
         self.overflow.get_or_insert_with(|| Partitions::new(self.depth))
     }
 
-    fn grow(&mut self, bytes: usize) -> SqlResult<()> {
-        if bytes > 0 {
-            self.reservation.grow(bytes);
-            if self.reservation.is_beyond_hope() {
-                return Err(out_of_memory(self.reservation.budget()));
-            }
-        }
-        Ok(())
-    }
-
     /// Takes a row into the group of one grouping set.
     fn add(
         &mut self,
@@ -197,7 +240,7 @@ impl Table {
         let scope = context.scope();
         if let Some(place) = self.find(set, hash, same_keys) {
             let grown = self.groups[place].add(grouping, row, &scope)?;
-            return self.grow(grown);
+            return grow(&mut self.groups, &mut self.reservation, grown, grouping, context);
         }
         if !self.has_room() {
             let mut tagged = row.clone();
@@ -222,7 +265,7 @@ impl Table {
         let scope = context.scope();
         if let Some(place) = self.find(partial.set, partial.hash, same_keys) {
             let grown = self.groups[place].merge(&partial.states, &scope)?;
-            return self.grow(grown);
+            return grow(&mut self.groups, &mut self.reservation, grown, grouping, context);
         }
         if !self.has_room() {
             let (hash, set) = (partial.hash, i32::try_from(partial.set).unwrap_or(i32::MAX));
@@ -337,7 +380,7 @@ impl AggregateState {
                 }
             }
         }
-        self.take_table(table)
+        self.take_table(table, node, context)
     }
 
     fn hash_partition(
@@ -370,10 +413,16 @@ impl AggregateState {
             let keys = borrowed_keys(&node.keys, &row, &scope)?;
             table.add(&grouping, usize::try_from(set).unwrap_or(0), &keys, &row, context)?;
         }
-        self.take_table(table)
+        self.take_table(table, node, context)
     }
 
-    fn take_table(&mut self, table: Table) -> SqlResult<()> {
+    fn take_table(
+        &mut self,
+        mut table: Table,
+        node: &AggregateNode,
+        context: &Context,
+    ) -> SqlResult<()> {
+        complete_runs(&mut table.groups, &node.aggregates, context)?;
         if let Some(overflow) = table.overflow {
             let depth = overflow.depth() + 1;
             self.work.extend(overflow.finish()?.into_iter().flatten().map(|file| (file, depth)));
@@ -394,6 +443,7 @@ impl AggregateState {
                 if plain && !self.any_row {
                     self.open = Some(Group::empty(&grouping, 0));
                 }
+                complete_runs(self.open.as_mut_slice(), &node.aggregates, context)?;
                 if let Some(group) = self.open.take() {
                     batch.push(group.finish(node, context)?);
                 }
@@ -406,6 +456,7 @@ impl AggregateState {
             });
             if !goes_on {
                 let keys = keys_of_set(&node.sets[0], &keys);
+                complete_runs(self.open.as_mut_slice(), &node.aggregates, context)?;
                 if let Some(group) = self.open.replace(Group::new(&grouping, 0, 0, keys)) {
                     batch.push(group.finish(node, context)?);
                 }
@@ -414,7 +465,7 @@ impl AggregateState {
             if let Some(group) = &mut self.open {
                 let grown = group.add(&grouping, &row, &scope)?;
                 if let Some(reservation) = &mut self.reservation {
-                    reservation.require(grown)?;
+                    grow(std::slice::from_mut(group), reservation, grown, &grouping, context)?;
                 }
             }
         }

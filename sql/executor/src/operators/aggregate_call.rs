@@ -1,23 +1,31 @@
 //! One aggregate call over one group: FILTER, DISTINCT, ORDER BY and WITHIN GROUP around the
 //! function's own accumulator.
+//!
+//! Rows that wait to be sorted, and the values seen by DISTINCT, can be spilled as sorted runs. DISTINCT then removes duplicates
+//! while it merges them.
+
+use std::ops::Range;
 
 use functions::EvalContext;
 use functions::definition::Accumulator;
-use planner::expression::Aggregate;
+use planner::expression::{Aggregate, SortKey};
 use types::{Datum, Row, SqlResult};
 
+use super::sort::{Keyed, Merge, append_run, sort};
 use crate::context::Context;
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, KeySet, SortOrder, normalize};
 use crate::memory::row_bytes;
+use crate::spill::{SpillFile, SpillWriter};
 
 pub struct AggregateCall {
     accumulator: Box<dyn Accumulator>,
     distinct: Option<KeySet>,
     /// Sort keys and arguments of the rows so far, if they must be sorted first.
-    collected: Option<Vec<(Row, Row)>>,
-
+    collected: Option<Vec<Keyed>>,
+    /// Oldest first. Under DISTINCT a row without arguments is one that the accumulator has seen.
+    runs: Vec<SpillFile>,
     size: usize,
 }
 
@@ -30,6 +38,7 @@ impl AggregateCall {
             accumulator,
             distinct: aggregate.distinct.then(KeySet::default),
             collected: sorts.then(Vec::new),
+            runs: Vec::new(),
         }
     }
 
@@ -87,11 +96,7 @@ impl AggregateCall {
         }
         let mut grown = 0;
         if let Some(distinct) = &mut self.distinct {
-            let values: Row = arguments
-                .iter()
-                .zip(&aggregate.arguments)
-                .map(|(value, argument)| normalize(value.clone(), expression_type(argument).oid))
-                .collect();
+            let values: Row = normalized(&arguments, aggregate).collect();
             let bytes = row_bytes(&values) + 32;
             if !distinct.insert(HashKey::new(values)) {
                 return Ok(0);
@@ -122,32 +127,97 @@ impl AggregateCall {
         Ok(grown)
     }
 
-    /// `group` begins with the group's keys.
+    /// Appends what can be spilled to `writer` as one run, and returns where it is. [`AggregateCall::add_run`] must follow.
+    pub fn spill(
+        &mut self,
+        aggregate: &Aggregate,
+        writer: &mut SpillWriter,
+    ) -> SqlResult<Range<u64>> {
+        let start = writer.offset();
+        let seen = self.distinct.as_mut().map(std::mem::take);
+        let mut rows = match (self.collected.as_mut(), seen) {
+            (Some(collected), _) => std::mem::take(collected),
+            (None, Some(seen)) => {
+                self.collected = Some(Vec::new());
+                let mut rows = seen.into_iter().map(|key| (key.values, Row::new())).collect();
+                append_run(&mut rows, &run_order(aggregate), writer)?;
+                return Ok(start..writer.offset());
+            }
+            (None, None) => Vec::new(),
+        };
+        if aggregate.distinct {
+            rows.iter_mut()
+                .for_each(|(keys, arguments)| keys.extend(normalized(arguments, aggregate)));
+        }
+        append_run(&mut rows, &run_order(aggregate), writer)?;
+        Ok(start..writer.offset())
+    }
+
+    pub fn add_run(&mut self, file: &SpillFile, offsets: Range<u64>) {
+        if !offsets.is_empty() {
+            self.runs.push(file.part(offsets));
+        }
+    }
+
+    pub fn has_spilled(&self) -> bool {
+        !self.runs.is_empty()
+    }
+
+    /// `group` begins with the group's keys. A call that has spilled must have nothing left in memory.
     pub fn finish(
         &mut self,
         aggregate: &Aggregate,
         group: &[Datum],
         context: &Context,
     ) -> SqlResult<Datum> {
-        if let Some(mut collected) = self.collected.take() {
-            // The keys are evaluated already: compare them by position.
-            let order = SortOrder::over_keys(&aggregate.order_by);
-            collected.sort_by(|left, right| order.compare(&left.0, &right.0));
-            let direct =
-                aggregate.direct.iter().map(|value| evaluate(value, group, &context.scope()));
-            let direct = direct.collect::<SqlResult<Row>>()?;
-            for (count, (_, arguments)) in collected.into_iter().enumerate() {
-                if count % 1024 == 1023 {
-                    context.check_interrupts()?;
-                }
-                if direct.is_empty() {
-                    self.accumulator.add(context.env(), &arguments)?;
-                } else {
-                    let all = [direct.as_slice(), arguments.as_slice()].concat();
-                    self.accumulator.add(context.env(), &all)?;
-                }
+        let Some(mut collected) = self.collected.take() else {
+            return self.accumulator.result(context.env());
+        };
+        let direct = aggregate.direct.iter().map(|value| evaluate(value, group, &context.scope()));
+        let direct = direct.collect::<SqlResult<Row>>()?;
+        let mut count = 0usize;
+        let mut add = |arguments: Row| {
+            count += 1;
+            if count.is_multiple_of(1024) {
+                context.check_interrupts()?;
             }
+            match direct.is_empty() {
+                true => self.accumulator.add(context.env(), &arguments),
+                false => self.accumulator.add(context.env(), &[&direct[..], &arguments].concat()),
+            }
+        };
+        if self.runs.is_empty() {
+            // The keys are evaluated already: compare them by position.
+            sort(&mut collected, &SortOrder::over_keys(&aggregate.order_by));
+            collected.into_iter().try_for_each(|(_, arguments)| add(arguments))?;
+            return self.accumulator.result(context.env());
+        }
+        assert!(collected.is_empty(), "the last run is spilled before the merge");
+        let (order, mut last) = (run_order(aggregate), None::<Row>);
+        let mut merge = Merge::new(&self.runs, run_keys(aggregate).count())?;
+        while let Some((keys, arguments)) = merge.next(&order)? {
+            let is_repeated = last.as_ref().is_some_and(|last| order.compare(last, &keys).is_eq());
+            if !(aggregate.distinct && (is_repeated || arguments.is_empty())) {
+                add(arguments)?;
+            }
+            last = Some(keys);
         }
         self.accumulator.result(context.env())
     }
+}
+
+fn normalized<'a>(arguments: &'a [Datum], aggregate: &'a Aggregate) -> impl Iterator<Item = Datum> {
+    let typed = arguments.iter().zip(&aggregate.arguments);
+    typed.map(|(value, argument)| normalize(value.clone(), expression_type(argument).oid))
+}
+
+/// What runs are sorted by: ORDER BY, then the arguments under DISTINCT.
+fn run_keys(aggregate: &Aggregate) -> impl Iterator<Item = SortKey> {
+    let arguments = aggregate.arguments.iter().filter(|_| aggregate.distinct).cloned();
+    let ascending = |expression| SortKey { expression, descending: false, nulls_first: false };
+    aggregate.order_by.iter().cloned().chain(arguments.map(ascending))
+}
+
+fn run_order(aggregate: &Aggregate) -> SortOrder {
+    SortOrder::over_keys(&run_keys(aggregate).collect::<Vec<_>>())
 }

@@ -235,7 +235,8 @@ impl HashJoinState {
         let (left_rows, right_rows) = (join.left.estimate.rows, join.right.estimate.rows);
         let drops_rights =
             matches!(join.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
-        let pays = right_rows > LOOK_LEFT_FROM && left_rows * 4.0 < right_rows;
+        let is_catalog = matches!(join.right.operator, planner::plan::Operator::VirtualScan { .. });
+        let pays = (right_rows > LOOK_LEFT_FROM || is_catalog) && left_rows * 4.0 < right_rows;
         let Some(columns) = plain_columns(&join.right_keys).filter(|_| drops_rights && pays) else {
             return Ok(());
         };

@@ -20,10 +20,13 @@ const BITS_PER_KEY: usize = 16;
 pub const KEYS_MAX: usize = 1 << 20;
 /// After so many rows it is clear whether the filter is worth its time.
 const TRIAL_ROWS: u32 = 8192;
+/// Up to so many keys are also listed, to be looked up.
+const FEW_KEYS: usize = 64;
 
 /// The hashes of the keys on a join's right side.
 pub struct KnownKeys {
     words: Vec<u64>,
+    few: Option<Vec<u64>>,
     tested: AtomicU32,
     passed: AtomicU32,
 }
@@ -32,12 +35,19 @@ impl KnownKeys {
     pub fn new(count: usize, hashes: impl Iterator<Item = u64>) -> KnownKeys {
         let words = (count * BITS_PER_KEY / 64).next_power_of_two().max(1);
         let mut words = vec![0u64; words];
+        let mut few = (count <= FEW_KEYS).then(Vec::new);
         for hash in hashes {
+            few.iter_mut().for_each(|few| few.push(hash));
             for bit in KnownKeys::bits(hash, words.len()) {
                 words[bit / 64] |= 1 << (bit % 64);
             }
         }
-        KnownKeys { words, tested: AtomicU32::new(0), passed: AtomicU32::new(0) }
+        KnownKeys { words, few, tested: AtomicU32::new(0), passed: AtomicU32::new(0) }
+    }
+
+    /// The hashes themselves, if they are few.
+    pub fn few(&self) -> Option<&[u64]> {
+        self.few.as_deref()
     }
 
     fn bits(hash: u64, words: usize) -> [usize; 2] {

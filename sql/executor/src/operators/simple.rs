@@ -1,17 +1,13 @@
-//! Operators that look at one row at a time: Values, Filter, Project, Append, LockRows, and the
-//! relations of the catalog.
+//! Operators that look at one row at a time: Values, Filter, Project, Append and LockRows.
 
-use std::sync::Arc;
-
-use catalog::Relation;
 use planner::expression::Expr;
 use planner::partitions::Pruning;
 use planner::plan::{LockTarget, Plan};
 use protocol::transaction::Check;
-use types::{Datum, Row, SqlResult};
+use types::SqlResult;
 
 use crate::context::{Context, internal};
-use crate::evaluate::{evaluate, holds, is_true};
+use crate::evaluate::{evaluate, is_true};
 use crate::node::{BATCH_ROWS, Batch, Input, Node};
 
 #[derive(Default)]
@@ -167,54 +163,4 @@ pub(crate) fn lock_rows(
         }
     }
     Ok(Some(vec![row]))
-}
-
-#[derive(Default)]
-pub struct VirtualScanState {
-    rows: Option<std::vec::IntoIter<Row>>,
-}
-
-impl VirtualScanState {
-    pub fn next(
-        &mut self,
-        relation: &Arc<Relation>,
-        columns: &[usize],
-        equals: &[(usize, Expr)],
-        filter: Option<&Expr>,
-        context: &Context,
-    ) -> SqlResult<Option<Batch>> {
-        let scope = context.scope();
-        let rows = match &mut self.rows {
-            Some(rows) => rows,
-            None => {
-                let mut known = Vec::with_capacity(equals.len());
-                for (column, expression) in equals {
-                    let value = evaluate(expression, &[], &scope)?;
-                    if value.is_null() {
-                        self.rows = Some(Vec::new().into_iter());
-                        return Ok(None);
-                    }
-                    known.push((*column, value));
-                }
-                let rows = context.env().virtual_rows(relation, &known)?;
-                self.rows.insert(rows.into_iter())
-            }
-        };
-        let mut batch = Vec::new();
-        for mut row in rows {
-            let picked: Vec<Datum> = columns
-                .iter()
-                .map(|&column| row.get_mut(column).map(std::mem::take).unwrap_or_default())
-                .collect();
-            if holds(filter, &picked, &scope)? {
-                batch.push(picked);
-                if batch.len() == BATCH_ROWS {
-                    break;
-                }
-            } else {
-                context.count_removed(1);
-            }
-        }
-        Ok(if batch.is_empty() { None } else { Some(batch) })
-    }
 }

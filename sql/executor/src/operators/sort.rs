@@ -18,7 +18,7 @@ use crate::spill::{SpillFile, SpillReader, SpillWriter};
 /// Runs merged at a time.
 const MERGE_FAN_IN: usize = 64;
 
-type Keyed = (Row, Row);
+pub(super) type Keyed = (Row, Row);
 
 pub struct SortState {
     input: Input,
@@ -161,22 +161,35 @@ impl SortState {
     }
 }
 
-fn sort(rows: &mut [Keyed], order: &SortOrder) {
+pub(super) fn sort(rows: &mut [Keyed], order: &SortOrder) {
     rows.sort_by(|left, right| order.compare_keyed((&left.0, &left.1), (&right.0, &right.1)));
 }
 
-fn write_run(rows: &mut Vec<Keyed>, order: &SortOrder, context: &Context) -> SqlResult<SpillFile> {
-    sort(rows, order);
+pub(super) fn write_run(
+    rows: &mut Vec<Keyed>,
+    order: &SortOrder,
+    context: &Context,
+) -> SqlResult<SpillFile> {
     let mut writer = SpillWriter::create(context)?;
+    append_run(rows, order, &mut writer)?;
+    writer.finish()
+}
+
+pub(super) fn append_run(
+    rows: &mut Vec<Keyed>,
+    order: &SortOrder,
+    writer: &mut SpillWriter,
+) -> SqlResult<()> {
+    sort(rows, order);
     for (mut key, row) in rows.drain(..) {
         key.extend(row);
         writer.append(&key)?;
     }
-    writer.finish()
+    Ok(())
 }
 
 /// Merges sorted runs: a binary heap of the runs' next rows.
-struct Merge {
+pub(super) struct Merge {
     readers: Vec<SpillReader>,
     key_columns: usize,
     heap: Vec<(Keyed, usize)>,
@@ -184,7 +197,7 @@ struct Merge {
 }
 
 impl Merge {
-    fn new(runs: &[SpillFile], key_columns: usize) -> SqlResult<Merge> {
+    pub fn new(runs: &[SpillFile], key_columns: usize) -> SqlResult<Merge> {
         let readers = runs.iter().map(SpillFile::reader).collect();
         Ok(Merge { readers, key_columns, heap: Vec::new(), started: false })
     }
@@ -197,7 +210,7 @@ impl Merge {
         Ok(Some((key, row)))
     }
 
-    fn next(&mut self, order: &SortOrder) -> SqlResult<Option<Keyed>> {
+    pub fn next(&mut self, order: &SortOrder) -> SqlResult<Option<Keyed>> {
         if !self.started {
             self.started = true;
             for run in 0..self.readers.len() {

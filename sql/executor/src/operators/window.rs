@@ -1,8 +1,8 @@
 //! Window functions: partitions are read whole, then every call is computed for each row.
 //!
 //! Aggregates over frames whose start stays are carried on; moving frames take rows back where the
-//! accumulator can, else each frame is computed anew. A partition that does not fit the budget
-//! fails with 53200.
+//! accumulator can, else each frame is computed anew. What does not fit the budget is
+//! kept on disk.
 
 use std::ops::Range;
 
@@ -12,31 +12,25 @@ use planner::expression::{Expr, SortKey, WindowCall};
 use planner::plan::Plan;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
+use super::paged::{Drain, Paged, PagedBuilder};
 use super::window_frame::{Frames, Partition};
 use crate::context::{Context, internal};
 use crate::evaluate::{evaluate, holds};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, SortOrder, key_of, normalize};
-use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, Input};
 
 pub struct WindowState {
     input: Input,
     ahead: Option<(HashKey, Row)>,
-    ready: std::vec::IntoIter<Row>,
-    reservation: Option<Reservation>,
+    /// The rows of a partition, and each call's results for them.
+    ready: Option<(Drain<Row>, Vec<Drain<Datum>>)>,
     done: bool,
 }
 
 impl WindowState {
     pub fn new(input: &Plan) -> WindowState {
-        WindowState {
-            input: Input::new(input),
-            ahead: None,
-            ready: Vec::new().into_iter(),
-            reservation: None,
-            done: false,
-        }
+        WindowState { input: Input::new(input), ahead: None, ready: None, done: false }
     }
 
     pub fn next(
@@ -48,30 +42,37 @@ impl WindowState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         loop {
-            let batch: Batch = self.ready.by_ref().take(BATCH_ROWS).collect();
+            let batch = self.next_ready()?;
             if !batch.is_empty() {
                 return Ok(Some(batch));
             }
-            self.reservation = None;
+            self.ready = None;
             if self.done {
                 return Ok(None);
             }
             let Some(rows) = self.read_partition(input, partition_by, context)? else {
                 return Ok(None);
             };
-            let mut partition = divide(rows, order_by, context)?;
-            let mut results = Vec::with_capacity(calls.len());
-            for call in calls {
-                results.push(compute(call, &partition, context)?.into_iter());
-            }
-            let mut rows = std::mem::take(&mut partition.rows);
-            for row in &mut rows {
-                for result in &mut results {
-                    row.push(result.next().unwrap_or_default());
-                }
-            }
-            self.ready = rows.into_iter();
+            let partition = divide(rows, order_by, context)?;
+            let results =
+                calls.iter().map(|call| compute(call, &partition, context).map(Paged::drain));
+            let results = results.collect::<SqlResult<_>>()?;
+            self.ready = Some((partition.rows.drain(), results));
         }
+    }
+
+    fn next_ready(&mut self) -> SqlResult<Batch> {
+        let mut batch = Batch::new();
+        let Some((rows, results)) = &mut self.ready else { return Ok(batch) };
+        while batch.len() < BATCH_ROWS
+            && let Some(mut row) = rows.take()?
+        {
+            for result in results.iter_mut() {
+                row.push(result.take()?.unwrap_or_default());
+            }
+            batch.push(row);
+        }
+        Ok(batch)
     }
 
     fn read_partition(
@@ -79,14 +80,13 @@ impl WindowState {
         input: &Plan,
         partition_by: &[Expr],
         context: &Context,
-    ) -> SqlResult<Option<Vec<Row>>> {
+    ) -> SqlResult<Option<Paged<Row>>> {
         let scope = context.scope();
-        let mut reservation = Reservation::new(context.memory());
-        let mut rows = Vec::new();
-        let mut current = self.ahead.take().map(|(key, row)| {
-            rows.push(row);
-            key
-        });
+        let (mut rows, mut current) = (PagedBuilder::new(context), None);
+        if let Some((key, row)) = self.ahead.take() {
+            rows.push(row, context)?;
+            current = Some(key);
+        }
         loop {
             let Some(row) = self.input.next_row(input, context)? else {
                 self.done = true;
@@ -98,71 +98,62 @@ impl WindowState {
                 break;
             }
             current.get_or_insert(key);
-            reservation.require(row_bytes(&row))?;
-            rows.push(row);
+            rows.push(row, context)?;
         }
-        self.reservation = Some(reservation);
-        Ok(if rows.is_empty() { None } else { Some(rows) })
+        current.map(|_| rows.finish()).transpose()
     }
 }
 
 /// Finds the peer groups of a partition.
-fn divide(rows: Vec<Row>, order_by: &[SortKey], context: &Context) -> SqlResult<Partition> {
+fn divide(rows: Paged<Row>, order_by: &[SortKey], context: &Context) -> SqlResult<Partition> {
     let scope = context.scope();
     let order = SortOrder::over_keys(order_by);
-    let mut keys = Vec::with_capacity(rows.len());
-    let mut group_of = Vec::with_capacity(rows.len());
-    let mut groups: Vec<Range<usize>> = Vec::new();
+    let mut keys = PagedBuilder::new(context);
+    let (mut group_of, mut starts) = (PagedBuilder::new(context), PagedBuilder::new(context));
     let mut last: Option<Row> = None;
-    for (number, row) in rows.iter().enumerate() {
-        let mut values = Vec::with_capacity(order_by.len());
+    for number in 0..rows.count() {
+        let (row, mut values) = (rows.get(number)?, Vec::with_capacity(order_by.len()));
         for key in order_by {
-            let value = evaluate(&key.expression, row, &scope)?;
+            let value = evaluate(&key.expression, &row, &scope)?;
             values.push(normalize(value, expression_type(&key.expression).oid));
         }
-        keys.push(values.first().cloned().unwrap_or_default());
-        let same = last.as_ref().is_some_and(|last| order.compare(last, &values).is_eq());
-        match groups.last_mut() {
-            Some(group) if same => group.end = number + 1,
-            _ => groups.push(number..number + 1),
+        keys.push(values.first().cloned().unwrap_or_default(), context)?;
+        if last.as_ref().is_none_or(|last| order.compare(last, &values).is_ne()) {
+            starts.push(number, context)?;
         }
-        group_of.push(groups.len() - 1);
+        group_of.push(starts.count() - 1, context)?;
         last = Some(values);
     }
+    starts.push(rows.count(), context)?;
     let descending = order_by.first().is_some_and(|key| key.descending);
-    Ok(Partition { rows, keys, group_of, groups, descending })
+    let (keys, group_of, starts) = (keys.finish()?, group_of.finish()?, starts.finish()?);
+    Ok(Partition { rows, keys, group_of, starts, descending })
 }
 
 /// One call's value for each row of the partition.
-fn compute(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResult<Vec<Datum>> {
+fn compute(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResult<Paged<Datum>> {
     if let FunctionBody::Aggregate(definition) = call.function.body {
         return aggregate(call, definition, partition, context);
     }
-    let count = partition.rows.len();
-    let mut results = Vec::with_capacity(count);
+    let count = partition.rows.count();
+    let each = |value: &dyn Fn(usize) -> SqlResult<Datum>| Paged::from_fn(count, context, value);
     match call.function.name {
-        "row_number" => results.extend((1..=count).map(int8)),
-        "rank" => results.extend(
-            partition.group_of.iter().map(|&group| int8(partition.groups[group].start + 1)),
-        ),
-        "dense_rank" => results.extend(partition.group_of.iter().map(|&group| int8(group + 1))),
-        "percent_rank" => results.extend(partition.group_of.iter().map(|&group| {
-            let before = partition.groups[group].start as f64;
-            Datum::Float8(if count > 1 { before / (count - 1) as f64 } else { 0.0 })
-        })),
-        "cume_dist" => results.extend(
-            partition
-                .group_of
-                .iter()
-                .map(|&group| Datum::Float8(partition.groups[group].end as f64 / count as f64)),
-        ),
-        "ntile" => return ntile(call, partition, context),
-        "lag" => return shift(call, partition, false, context),
-        "lead" => return shift(call, partition, true, context),
-        "first_value" | "last_value" | "nth_value" => return pick(call, partition, context),
-        name => return Err(internal(&format!("window function {name} is not known"))),
+        "row_number" => each(&|row| Ok(int8(row + 1))),
+        "rank" => each(&|row| Ok(int8(partition.peers(row)?.start + 1))),
+        "dense_rank" => each(&|row| Ok(int8(*partition.group_of.get(row)? + 1))),
+        "percent_rank" => each(&|row| {
+            let before = partition.peers(row)?.start as f64;
+            Ok(Datum::Float8(if count > 1 { before / (count - 1) as f64 } else { 0.0 }))
+        }),
+        "cume_dist" => {
+            each(&|row| Ok(Datum::Float8(partition.peers(row)?.end as f64 / count as f64)))
+        }
+        "ntile" => ntile(call, partition, context),
+        "lag" => shift(call, partition, false, context),
+        "lead" => shift(call, partition, true, context),
+        "first_value" | "last_value" | "nth_value" => pick(call, partition, context),
+        name => Err(internal(&format!("window function {name} is not known"))),
     }
-    Ok(results)
 }
 
 fn int8(value: usize) -> Datum {
@@ -185,11 +176,21 @@ fn argument(call: &WindowCall, number: usize, row: &Row, context: &Context) -> S
     }
 }
 
-fn ntile(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResult<Vec<Datum>> {
-    let count = partition.rows.len();
-    let buckets = argument(call, 0, &partition.rows[0], context)?;
+/// The call's first argument for each row.
+fn first_arguments(
+    call: &WindowCall,
+    partition: &Partition,
+    context: &Context,
+) -> SqlResult<Paged<Datum>> {
+    let rows = &partition.rows;
+    Paged::from_fn(rows.count(), context, |row| argument(call, 0, &*rows.get(row)?, context))
+}
+
+fn ntile(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResult<Paged<Datum>> {
+    let count = partition.rows.count();
+    let buckets = argument(call, 0, &*partition.rows.get(0)?, context)?;
     let Some(buckets) = integer(&buckets) else {
-        return Ok(vec![Datum::Null; count]);
+        return Paged::from_fn(count, context, |_| Ok(Datum::Null));
     };
     if buckets <= 0 {
         return Err(SqlError::new(
@@ -200,13 +201,11 @@ fn ntile(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResu
     let buckets = usize::try_from(buckets).unwrap_or(usize::MAX);
     let (size, larger) = (count / buckets, count % buckets);
     let edge = larger * (size + 1);
-    Ok((0..count)
-        .map(|row| {
-            let bucket =
-                if row < edge { row / (size + 1) } else { larger + (row - edge) / size.max(1) };
-            Datum::Int4(i32::try_from(bucket + 1).unwrap_or(i32::MAX))
-        })
-        .collect())
+    Paged::from_fn(count, context, |row| {
+        let bucket =
+            if row < edge { row / (size + 1) } else { larger + (row - edge) / size.max(1) };
+        Ok(Datum::Int4(i32::try_from(bucket + 1).unwrap_or(i32::MAX)))
+    })
 }
 
 /// lag and lead.
@@ -215,89 +214,79 @@ fn shift(
     partition: &Partition,
     forward: bool,
     context: &Context,
-) -> SqlResult<Vec<Datum>> {
-    let count = partition.rows.len();
-    let mut values = Vec::with_capacity(count);
-    for row in &partition.rows {
-        values.push(argument(call, 0, row, context)?);
-    }
-    let mut results = Vec::with_capacity(count);
-    for (number, row) in partition.rows.iter().enumerate() {
-        let offset = if call.arguments.len() > 1 {
-            let offset = argument(call, 1, row, context)?;
-            let Some(offset) = integer(&offset) else {
-                results.push(Datum::Null);
-                continue;
-            };
-            offset
-        } else {
-            1
-        };
+) -> SqlResult<Paged<Datum>> {
+    let values = first_arguments(call, partition, context)?;
+    Paged::from_fn(values.count(), context, |number| {
+        let argument = |position| argument(call, position, &*partition.rows.get(number)?, context);
+        let offset = if call.arguments.len() > 1 { integer(&argument(1)?) } else { Some(1) };
+        let Some(offset) = offset else { return Ok(Datum::Null) };
         let offset = if forward { offset } else { offset.saturating_neg() };
         let place = if call.ignore_nulls && offset != 0 {
-            skip_nulls(&values, number, offset)
+            skip_nulls(&values, number, offset)?
         } else {
-            i64::try_from(number).ok().and_then(|number| number.checked_add(offset))
+            isize::try_from(offset).ok().and_then(|offset| number.checked_add_signed(offset))
         };
-        let found = place
-            .and_then(|place| usize::try_from(place).ok())
-            .and_then(|place| values.get(place).cloned());
-        results.push(match found {
-            Some(value) => value,
-            None if call.arguments.len() > 2 => argument(call, 2, row, context)?,
-            None => Datum::Null,
-        });
-    }
-    Ok(results)
+        match place.filter(|place| *place < values.count()) {
+            Some(place) => Ok(values.get(place)?.clone()),
+            None if call.arguments.len() > 2 => argument(2),
+            None => Ok(Datum::Null),
+        }
+    })
 }
 
 /// The place of the n-th value that is not NULL before or behind a row.
-fn skip_nulls(values: &[Datum], from: usize, offset: i64) -> Option<i64> {
-    let mut left = offset.unsigned_abs();
-    let mut place = from;
-    while left > 0 {
-        place = if offset > 0 { place + 1 } else { place.checked_sub(1)? };
+fn skip_nulls(values: &Paged<Datum>, from: usize, offset: i64) -> SqlResult<Option<usize>> {
+    let skipped = usize::try_from(offset.unsigned_abs() - 1).unwrap_or(usize::MAX);
+    match offset > 0 {
+        true => nth_not_null(values, from + 1..values.count(), skipped),
+        false => nth_not_null(values, (0..from).rev(), skipped),
+    }
+}
+
+fn nth_not_null(
+    values: &Paged<Datum>,
+    places: impl Iterator<Item = usize>,
+    mut skipped: usize,
+) -> SqlResult<Option<usize>> {
+    for place in places {
         if !values.get(place)?.is_null() {
-            left -= 1;
+            let Some(left) = skipped.checked_sub(1) else { return Ok(Some(place)) };
+            skipped = left;
         }
     }
-    i64::try_from(place).ok()
+    Ok(None)
 }
 
 /// first_value, last_value and nth_value.
-fn pick(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResult<Vec<Datum>> {
+fn pick(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResult<Paged<Datum>> {
     let frames = Frames::new(&call.frame, context)?;
-    let mut values = Vec::with_capacity(partition.rows.len());
-    for row in &partition.rows {
-        values.push(argument(call, 0, row, context)?);
-    }
-    let mut results = Vec::with_capacity(values.len());
-    for (number, row) in partition.rows.iter().enumerate() {
+    let values = first_arguments(call, partition, context)?;
+    let nth = |places: &mut dyn Iterator<Item = usize>, skipped| match call.ignore_nulls {
+        true => nth_not_null(&values, places, skipped),
+        false => Ok(places.nth(skipped)),
+    };
+    Paged::from_fn(values.count(), context, |number| {
         context.check_interrupts()?;
         let whole = frames.whole(partition, number, context)?;
-        let parts = frames.parts(partition, number, &whole);
-        let wanted = |place: &usize| !call.ignore_nulls || !values[*place].is_null();
-        let mut places = parts.iter().cloned().flatten();
+        let mut places = frames.parts(partition, number, &whole)?.into_iter().flatten();
         let place = match call.function.name {
-            "first_value" => places.find(wanted),
-            "last_value" => parts.iter().rev().flat_map(|part| part.clone().rev()).find(wanted),
-            _ => {
-                let Some(nth) = integer(&argument(call, 1, row, context)?) else {
-                    results.push(Datum::Null);
-                    continue;
-                };
-                if nth <= 0 {
+            "first_value" => nth(&mut places, 0)?,
+            "last_value" => nth(&mut places.rev(), 0)?,
+            _ => match integer(&argument(call, 1, &*partition.rows.get(number)?, context)?) {
+                None => None,
+                Some(..=0) => {
                     return Err(SqlError::new(
                         sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
                         "argument of nth_value must be greater than zero",
                     ));
                 }
-                places.filter(wanted).nth(usize::try_from(nth - 1).unwrap_or(usize::MAX))
-            }
+                Some(wanted) => {
+                    nth(&mut places, usize::try_from(wanted - 1).unwrap_or(usize::MAX))?
+                }
+            },
         };
-        results.push(place.map_or(Datum::Null, |place| values[place].clone()));
-    }
-    Ok(results)
+        place.map_or(Ok(Datum::Null), |place| Ok(values.get(place)?.clone()))
+    })
 }
 
 /// The arguments of the rows an aggregate takes in; `None` for rows it skips.
@@ -306,29 +295,27 @@ fn aggregate_inputs(
     definition: &AggregateDef,
     partition: &Partition,
     context: &Context,
-) -> SqlResult<Vec<Option<Row>>> {
+) -> SqlResult<Paged<Option<Row>>> {
     let scope = context.scope();
-    let mut inputs = Vec::with_capacity(partition.rows.len());
-    for row in &partition.rows {
-        if !holds(call.filter.as_ref(), row, &scope)? {
-            inputs.push(None);
-            continue;
+    Paged::from_fn(partition.rows.count(), context, |number| {
+        let row = partition.rows.get(number)?;
+        if !holds(call.filter.as_ref(), &row, &scope)? {
+            return Ok(None);
         }
         let mut arguments = Vec::with_capacity(call.arguments.len());
         for expression in &call.arguments {
-            arguments.push(evaluate(expression, row, &scope)?);
+            arguments.push(evaluate(expression, &row, &scope)?);
         }
         let skipped = definition.skips_null && arguments.iter().any(Datum::is_null);
-        inputs.push(if skipped { None } else { Some(arguments) });
-    }
-    Ok(inputs)
+        Ok((!skipped).then_some(arguments))
+    })
 }
 
 /// An aggregate that follows a moving frame.
 struct Follower<'a> {
     call: &'a WindowCall,
     definition: &'static AggregateDef,
-    inputs: Vec<Option<Row>>,
+    inputs: Paged<Option<Row>>,
     accumulator: Box<dyn Accumulator>,
     held: Range<usize>,
     can_remove: bool,
@@ -345,7 +332,7 @@ impl Follower<'_> {
             if count % 4096 == 4095 {
                 context.check_interrupts()?;
             }
-            if let Some(arguments) = &self.inputs[place] {
+            if let Some(arguments) = &*self.inputs.get(place)? {
                 self.accumulator.add(context.env(), arguments)?;
             }
         }
@@ -360,7 +347,7 @@ impl Follower<'_> {
         }
         while self.held.start < frame.start {
             let place = self.held.start;
-            let removed = match &self.inputs[place] {
+            let removed = match &*self.inputs.get(place)? {
                 None => true,
                 Some(arguments) if self.can_remove => {
                     self.accumulator.remove(context.env(), arguments)?
@@ -385,7 +372,7 @@ fn aggregate(
     definition: &'static AggregateDef,
     partition: &Partition,
     context: &Context,
-) -> SqlResult<Vec<Datum>> {
+) -> SqlResult<Paged<Datum>> {
     let frames = Frames::new(&call.frame, context)?;
     let mut follower = Follower {
         call,
@@ -395,29 +382,24 @@ fn aggregate(
         held: 0..0,
         can_remove: true,
     };
-    let mut results: Vec<Datum> = Vec::with_capacity(partition.rows.len());
-    let mut last: Option<Range<usize>> = None;
-    for number in 0..partition.rows.len() {
+    let mut last: Option<(Range<usize>, Datum)> = None;
+    Paged::from_fn(partition.rows.count(), context, |number| {
         context.check_interrupts()?;
         let whole = frames.whole(partition, number, context)?;
         if frames.excludes() {
             follower.restart(0);
-            for part in frames.parts(partition, number, &whole) {
+            for part in frames.parts(partition, number, &whole)? {
                 follower.add(part, context)?;
             }
-            results.push(follower.accumulator.result(context.env())?);
-            continue;
+            return follower.accumulator.result(context.env());
         }
         // Peers often share a frame, and so the result.
-        if last.as_ref() == Some(&whole)
-            && let Some(value) = results.last().cloned()
-        {
-            results.push(value);
-            continue;
+        if let Some((_, value)) = last.as_ref().filter(|(frame, _)| *frame == whole) {
+            return Ok(value.clone());
         }
         follower.follow(&whole, context)?;
-        results.push(follower.accumulator.result(context.env())?);
-        last = Some(whole);
-    }
-    Ok(results)
+        let value = follower.accumulator.result(context.env())?;
+        last = Some((whole, value.clone()));
+        Ok(value)
+    })
 }

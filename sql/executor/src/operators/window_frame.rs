@@ -7,6 +7,7 @@ use functions::invoke;
 use planner::expression::{Frame, FrameBound, FrameExclusion, FrameMode, RangeOffset};
 use types::{Datum, Row, SqlError, SqlResult, compare, sqlstate};
 
+use super::paged::Paged;
 use crate::context::Context;
 use crate::evaluate::evaluate;
 
@@ -14,14 +15,29 @@ const DAY_MICROSECONDS: i64 = 86_400_000_000;
 
 /// A partition's rows in order, with their peer groups.
 pub struct Partition {
-    pub rows: Vec<Row>,
+    pub rows: Paged<Row>,
     /// The first ORDER BY key of each row, for RANGE offsets.
-    pub keys: Vec<Datum>,
+    pub keys: Paged<Datum>,
     /// Per row, the number of its peer group.
-    pub group_of: Vec<usize>,
-    /// The rows of each peer group.
-    pub groups: Vec<Range<usize>>,
+    pub group_of: Paged<usize>,
+    /// The first row of each peer group, then the number of rows.
+    pub starts: Paged<usize>,
     pub descending: bool,
+}
+
+impl Partition {
+    fn groups(&self) -> usize {
+        self.starts.count() - 1
+    }
+
+    fn group(&self, group: usize) -> SqlResult<Range<usize>> {
+        Ok(*self.starts.get(group)?..*self.starts.get(group + 1)?)
+    }
+
+    /// The peer group of a row.
+    pub fn peers(&self, row: usize) -> SqlResult<Range<usize>> {
+        self.group(*self.group_of.get(row)?)
+    }
 }
 
 /// The frames of one call over one partition.
@@ -69,10 +85,10 @@ impl<'a> Frames<'a> {
         partition: &Partition,
         row: usize,
         whole: &Range<usize>,
-    ) -> Vec<Range<usize>> {
-        let group = partition.groups[partition.group_of[row]].clone();
+    ) -> SqlResult<Vec<Range<usize>>> {
+        let group = partition.peers(row)?;
         let cuts = match self.frame.exclusion {
-            FrameExclusion::NoOthers => return vec![whole.clone()],
+            FrameExclusion::NoOthers => return Ok(vec![whole.clone()]),
             FrameExclusion::CurrentRow => std::iter::once(row..row + 1).collect(),
             FrameExclusion::Group => vec![group],
             FrameExclusion::Ties => vec![group.start..row, row + 1..group.end],
@@ -92,7 +108,7 @@ impl<'a> Frames<'a> {
         if from < whole.end {
             parts.push(from..whole.end);
         }
-        parts
+        Ok(parts)
     }
 
     /// The index of the first row (`is_start`), or of the first row behind the last.
@@ -103,14 +119,12 @@ impl<'a> Frames<'a> {
         is_start: bool,
         context: &Context,
     ) -> SqlResult<usize> {
-        let count = partition.rows.len();
+        let count = partition.rows.count();
         let (bound, offset) =
             if is_start { (&self.frame.start, &self.start) } else { (&self.frame.end, &self.end) };
-        let group = partition.group_of[row];
-        let edge_of = |group: usize| {
-            let rows = &partition.groups[group];
-            if is_start { rows.start } else { rows.end }
-        };
+        let group = *partition.group_of.get(row)?;
+        let edge_of =
+            |group: usize| partition.starts.get(group + usize::from(!is_start)).map(|edge| *edge);
         let behind = usize::from(!is_start);
         let following = matches!(bound, FrameBound::Following(..));
         Ok(match (bound, offset) {
@@ -118,7 +132,7 @@ impl<'a> Frames<'a> {
             (FrameBound::UnboundedFollowing, _) => count,
             (FrameBound::CurrentRow, _) => match self.frame.mode {
                 FrameMode::Rows => row + behind,
-                FrameMode::Range | FrameMode::Groups => edge_of(group),
+                FrameMode::Range | FrameMode::Groups => edge_of(group)?,
             },
             (_, Offset::Count(offset)) => match (self.frame.mode, following) {
                 (FrameMode::Rows, true) => {
@@ -127,9 +141,9 @@ impl<'a> Frames<'a> {
                 (FrameMode::Rows, false) => (row + behind).saturating_sub(*offset),
                 (_, true) => {
                     let target = group.saturating_add(*offset);
-                    if target < partition.groups.len() { edge_of(target) } else { count }
+                    if target < partition.groups() { edge_of(target)? } else { count }
                 }
-                (_, false) => group.checked_sub(*offset).map_or(0, edge_of),
+                (_, false) => group.checked_sub(*offset).map_or(Ok(0), edge_of)?,
             },
             (_, Offset::Value(offset, functions)) => {
                 range_edge(partition, row, is_start, following, offset, functions, context)?
@@ -213,8 +227,8 @@ fn range_edge(
     functions: &RangeOffset,
     context: &Context,
 ) -> SqlResult<usize> {
-    let key = &partition.keys[row];
-    let peers = &partition.groups[partition.group_of[row]];
+    let key = &*partition.keys.get(row)?;
+    let peers = partition.peers(row)?;
     if key.is_null() {
         // NULLs are near to each other only.
         return Ok(if is_start { peers.start } else { peers.end });
@@ -245,17 +259,16 @@ fn range_edge(
         }
         Err(error) => return Err(error),
     };
-    let is_null = |group: &&Range<usize>| partition.keys[group.start].is_null();
-    let first = partition.groups.first().filter(is_null).map_or(0, |nulls| nulls.end);
+    let (keys, count) = (&partition.keys, partition.keys.count());
+    let first = if keys.get(0)?.is_null() { partition.peers(0)?.end } else { 0 };
     let last =
-        partition.groups.last().filter(is_null).map_or(partition.keys.len(), |nulls| nulls.start);
+        if keys.get(count - 1)?.is_null() { partition.peers(count - 1)?.start } else { count };
     let Some(bound) = bound else {
         return Ok(if following { last } else { first });
     };
-    let keys = &partition.keys[first..last];
     if is_nan(&bound) && !is_nan(key) {
         // Infinity minus infinity: every number is within that distance. NaN sorts above them all.
-        let edge = first + keys.partition_point(|key| is_nan(key) == partition.descending);
+        let edge = keys.partition_point(first..last, |key| is_nan(key) == partition.descending)?;
         let numbers = if partition.descending { edge..last } else { first..edge };
         return Ok(if is_start { numbers.start } else { numbers.end });
     }
@@ -264,7 +277,7 @@ fn range_edge(
         let order = if partition.descending { order.reverse() } else { order };
         if is_start { order == Ordering::Less } else { order != Ordering::Greater }
     };
-    Ok(first + keys.partition_point(before))
+    keys.partition_point(first..last, before)
 }
 
 /// `date ± interval` is a timestamp: compares a key with a bound of a wider type.

@@ -442,8 +442,7 @@ fn oversized_keys_and_columns_are_refused() {
         vec![Datum::text("k".repeat(key)), Datum::text("v".repeat(value))]
     };
     let refused = |row: Row| insert(&target, &[row], &env).unwrap_err().message().to_owned();
-    assert_eq!(insert(&target, &[row(1024, 2_000_000)], &env).expect("valid"), 1);
-    assert_eq!(refused(row(1025, 1)), "key size too large");
-    assert_eq!(refused(row(1, 2 << 20)), "maximum row size exceeded");
-    assert_eq!(refused(row(1, (2 << 20) + 1)), "maximum column size exceeded");
+    assert_eq!(insert(&target, &[row(2_704, 3_000_000)], &env).expect("valid"), 1);
+    assert_eq!(refused(row(2_705, 1)), "key size too large");
+    assert_eq!(refused(row(1, (256 << 20) + 1)), "maximum column size exceeded");
 }

@@ -164,21 +164,21 @@ fn the_first_rows_are_those_of_the_whole_sort() {
 }
 
 #[test]
-fn a_single_group_beyond_the_budget_is_an_error() {
-    let rows = random_rows(8_000, 2, 100_000);
+fn a_single_group_spills_its_distinct_values() {
+    let rows = random_rows(8_000, 2, 3_000);
     let mut aggregate = sum_of(1);
     aggregate.distinct = true;
-    let node = AggregateNode {
+    let node = |sorted| AggregateNode {
         input: values(&rows),
         keys: Vec::new(),
         sets: vec![Vec::new()],
-        aggregates: vec![aggregate],
-        sorted: false,
+        aggregates: vec![aggregate.clone()],
+        sorted,
         with_grouping_mask: false,
     };
-    let error =
-        query(plan(Operator::Aggregate(Box::new(node)), 1), &MemoryEnv::new(TINY)).unwrap_err();
-    assert_eq!(error.sqlstate(), "53200");
+    for sorted in [false, true] {
+        same_rows(|| plan(Operator::Aggregate(Box::new(node(sorted))), 1));
+    }
 }
 
 #[test]

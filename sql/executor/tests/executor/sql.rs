@@ -49,6 +49,10 @@ impl CatalogView for Catalog {
 
 impl Catalog {
     fn new() -> Catalog {
+        Catalog::with_budget(1 << 24)
+    }
+
+    fn with_budget(bytes: usize) -> Catalog {
         let relation = |number: Oid, name: &str| {
             let columns = vec![
                 table_column(1, "id", oid::INT4, true),
@@ -62,7 +66,7 @@ impl Catalog {
             Arc::new(table(number, name, columns, indexes))
         };
         Catalog {
-            env: MemoryEnv::new(1 << 24),
+            env: MemoryEnv::new(bytes),
             relations: vec![relation(20_000, "t"), relation(20_001, "u")],
         }
     }
@@ -145,4 +149,28 @@ fn statements_go_end_to_end() {
     );
     check("DELETE FROM t USING u WHERE t.id = u.id RETURNING t.id", &["2", "3", "4"]);
     check("SELECT count(*) FROM t", &["1"]);
+}
+
+#[test]
+fn windows_not_in_and_ordered_aggregates_that_spill_give_the_same_rows() {
+    let (large, tiny) = (Catalog::new(), Catalog::with_budget(24_000));
+    let rows = "(SELECT g AS id, nullif(g * 7 % 500, 3) AS a, 'v' || g * 13 % 1700 AS b \
+                FROM generate_series(1, 3000) g) r";
+    for query in [
+        "SELECT id, row_number() OVER w, rank() OVER w, dense_rank() OVER w, cume_dist() OVER w, ntile(7) OVER w, \
+         lag(b, 900) OVER w, lead(b, a, 'none') OVER w, first_value(b) OVER w, nth_value(b, 2) OVER w \
+         FROM ROWS_ WINDOW w AS (ORDER BY a) ORDER BY id",
+        "SELECT id, sum(id) FILTER (WHERE id % 3 > 0) OVER (ORDER BY a DESC RANGE BETWEEN 9 PRECEDING AND 2 FOLLOWING), \
+         max(b) OVER (ORDER BY a DESC GROUPS 1 PRECEDING EXCLUDE TIES), count(*) OVER () FROM ROWS_ ORDER BY id",
+        "SELECT id, sum(a) OVER (PARTITION BY id % 2 ORDER BY id) FROM ROWS_ ORDER BY id",
+        "SELECT g, 'v' || g NOT IN (SELECT b FROM ROWS_) FROM generate_series(1500, 1900) g ORDER BY g",
+        "SELECT g, (nullif(g, 9), g * 7 % 499) NOT IN (SELECT id, a FROM ROWS_) FROM generate_series(1, 440) g ORDER BY g",
+        "SELECT id % 3, count(DISTINCT b), sum(DISTINCT a), md5(string_agg(b, '' ORDER BY a DESC, id)), \
+         md5(string_agg(DISTINCT b, '' ORDER BY b DESC)), percentile_disc(0.3) WITHIN GROUP (ORDER BY a) \
+         FROM ROWS_ GROUP BY ROLLUP (id % 3) ORDER BY 1",
+        "SELECT count(DISTINCT b), mode() WITHIN GROUP (ORDER BY b) FROM ROWS_",
+    ] {
+        let query = query.replace("ROWS_", rows);
+        assert_eq!(tiny.run(&query), large.run(&query), "{query}");
+    }
 }

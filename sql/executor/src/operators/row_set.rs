@@ -1,0 +1,115 @@
+//! A set of rows for `IN (SELECT …)`: a hash table, or a list sorted by hash when that exceeds the budget.
+
+use types::{Datum, Row, SqlResult};
+
+use super::paged::{Paged, PagedBuilder};
+use super::sort::{Merge, write_run};
+use crate::context::Context;
+use crate::keys::{HashKey, KeySet, SortOrder};
+use crate::memory::{Reservation, row_bytes};
+use crate::spill::SpillFile;
+
+/// The hash of every so many rows of the list stays in memory.
+const SAMPLE_ROWS: usize = 32;
+/// Other operators may have used up the budget. Runs of at least this part of it keep the number of files small.
+const SMALLEST_RUN_DIVISOR: usize = 4;
+
+pub struct RowSetBuilder {
+    keys: KeySet,
+    reservation: Reservation,
+    runs: Vec<SpillFile>,
+}
+
+pub enum RowSet {
+    Hashed(KeySet, Reservation),
+    Sorted { rows: Paged<Row>, samples: Vec<i64> },
+}
+
+impl RowSetBuilder {
+    pub fn new(context: &Context) -> RowSetBuilder {
+        RowSetBuilder {
+            keys: KeySet::default(),
+            reservation: Reservation::new(context.memory()),
+            runs: Vec::new(),
+        }
+    }
+
+    /// `row` is normalized.
+    pub fn insert(&mut self, row: Row, context: &Context) -> SqlResult<()> {
+        let (bytes, held) = (row_bytes(&row) + 32, &mut self.reservation);
+        if self.keys.insert(HashKey::new(row)) {
+            held.grow(bytes);
+        }
+        if held.should_spill() && held.bytes() >= held.budget() / SMALLEST_RUN_DIVISOR {
+            self.spill(context)?;
+        }
+        Ok(())
+    }
+
+    fn spill(&mut self, context: &Context) -> SqlResult<()> {
+        let keyed = |key: HashKey| (vec![Datum::Int8(key.hash.cast_signed())], key.values);
+        let mut rows = std::mem::take(&mut self.keys).into_iter().map(keyed).collect();
+        self.runs.push(write_run(&mut rows, &SortOrder::ascending(1), context)?);
+        self.reservation.clear();
+        Ok(())
+    }
+
+    pub fn finish(mut self, context: &Context) -> SqlResult<RowSet> {
+        if self.runs.is_empty() {
+            return Ok(RowSet::Hashed(self.keys, self.reservation));
+        }
+        self.spill(context)?;
+        let (mut merge, order) = (Merge::new(&self.runs, 1)?, SortOrder::ascending(1));
+        let (mut rows, mut samples) = (PagedBuilder::new(context), Vec::new());
+        while let Some((hash, mut row)) = merge.next(&order)? {
+            row.extend(hash);
+            if rows.count().is_multiple_of(SAMPLE_ROWS) {
+                samples.push(split_hash(&row).0);
+            }
+            rows.push(row, context)?;
+        }
+        Ok(RowSet::Sorted { rows: rows.finish()?, samples })
+    }
+}
+
+/// A row of the sorted list ends with its hash.
+fn split_hash(row: &[Datum]) -> (i64, &[Datum]) {
+    let [values @ .., Datum::Int8(hash)] = row else { unreachable!("appended by `finish`") };
+    (*hash, values)
+}
+
+impl RowSet {
+    pub fn contains(&self, key: &HashKey) -> SqlResult<bool> {
+        let (rows, samples) = match self {
+            RowSet::Hashed(keys, _) => return Ok(keys.contains(key)),
+            RowSet::Sorted { rows, samples } => (rows, samples),
+        };
+        let wanted = key.hash.cast_signed();
+        let first = samples.partition_point(|hash| *hash < wanted).saturating_sub(1) * SAMPLE_ROWS;
+        for position in first..rows.count() {
+            let row = rows.get(position)?;
+            match split_hash(&row) {
+                (hash, _) if hash > wanted => break,
+                (hash, values) if hash == wanted && HashKey::new(values.to_vec()) == *key => {
+                    return Ok(true);
+                }
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+
+    /// The first answer that `visit` has for a row.
+    pub fn find_map<T>(
+        &self,
+        mut visit: impl FnMut(&[Datum]) -> SqlResult<Option<T>>,
+    ) -> SqlResult<Option<T>> {
+        match self {
+            RowSet::Hashed(keys, _) => keys.iter().find_map(|key| visit(&key.values).transpose()),
+            RowSet::Sorted { rows, .. } => (0..rows.count()).find_map(|position| {
+                rows.get(position).and_then(|row| visit(split_hash(&row).1)).transpose()
+            }),
+        }
+        .transpose()
+    }
+}

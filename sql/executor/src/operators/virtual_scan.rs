@@ -1,0 +1,174 @@
+//! Scans of `pg_catalog`, `information_schema` and `sys`, whose rows are computed.
+//!
+//! A correlated subquery scans the same catalog again for every outer row. So the second large scan of a catalog keeps its rows
+//! for the statement, and later ones look them up by hash: with the scan's equalities, or with the keys of the join above it.
+
+use std::sync::Arc;
+
+use catalog::Relation;
+use planner::expression::Expr;
+use types::{Datum, Oid, Row, SqlResult};
+
+use super::key_filter::KeyFilter;
+use crate::context::Context;
+use crate::evaluate::{evaluate, holds};
+use crate::keys::{FastMap, hash_all};
+use crate::node::{BATCH_ROWS, Batch};
+
+/// A scan that computes no more rows than this has found them by a key.
+const FEW_ROWS: usize = 32;
+/// The catalogs whose rows depend on nothing but the statement's definitions.
+const STABLE_CATALOGS: [&str; 17] = [
+    "pg_attrdef",
+    "pg_attribute",
+    "pg_cast",
+    "pg_class",
+    "pg_collation",
+    "pg_constraint",
+    "pg_depend",
+    "pg_description",
+    "pg_enum",
+    "pg_index",
+    "pg_inherits",
+    "pg_namespace",
+    "pg_operator",
+    "pg_proc",
+    "pg_range",
+    "pg_trigger",
+    "pg_type",
+];
+
+/// The catalogs that a statement has scanned at length; `None` after the first time.
+#[derive(Default)]
+pub struct KeptCatalogs(FastMap<Oid, Option<Kept>>);
+
+struct Kept {
+    rows: Vec<Row>,
+    /// For some columns, the positions of the rows by the hash of their values.
+    indexes: Vec<(Vec<usize>, FastMap<u64, Vec<usize>>)>,
+}
+
+impl Kept {
+    /// The positions, ascending, of the rows whose `columns` have one of the `hashes`.
+    fn look_up(&mut self, columns: Vec<usize>, hashes: &[u64]) -> Vec<usize> {
+        let known = self.indexes.iter().position(|(known, _)| *known == columns);
+        let number = known.unwrap_or_else(|| {
+            let mut index = FastMap::<u64, Vec<usize>>::default();
+            for (position, row) in self.rows.iter().enumerate() {
+                let values = columns.iter().map(|column| row.get(*column).unwrap_or(&Datum::Null));
+                index.entry(hash_all(values)).or_default().push(position);
+            }
+            self.indexes.push((columns, index));
+            self.indexes.len() - 1
+        });
+        let found = hashes.iter().filter_map(|hash| self.indexes[number].1.get(hash));
+        let mut positions: Vec<usize> = found.flatten().copied().collect();
+        positions.sort_unstable();
+        positions.dedup();
+        positions
+    }
+}
+
+#[derive(Default)]
+pub struct VirtualScanState {
+    /// With the scan's columns, not yet filtered.
+    rows: Option<std::vec::IntoIter<Row>>,
+    join_keys: Option<KeyFilter>,
+}
+
+impl VirtualScanState {
+    pub fn take_key_filter(&mut self, filter: KeyFilter) {
+        if filter.keys.few().is_some() {
+            self.join_keys = Some(filter);
+        }
+    }
+
+    pub fn next(
+        &mut self,
+        relation: &Arc<Relation>,
+        columns: &[usize],
+        equals: &[(usize, Expr)],
+        filter: Option<&Expr>,
+        context: &Context,
+    ) -> SqlResult<Option<Batch>> {
+        if self.rows.is_none() {
+            self.rows = Some(self.read(relation, columns, equals, context)?.into_iter());
+        }
+        let (scope, mut batch) = (context.scope(), Vec::new());
+        for row in self.rows.iter_mut().flatten() {
+            if !holds(filter, &row, &scope)? {
+                context.count_removed(1);
+                continue;
+            }
+            batch.push(row);
+            if batch.len() == BATCH_ROWS {
+                break;
+            }
+        }
+        Ok(if batch.is_empty() { None } else { Some(batch) })
+    }
+
+    /// At least the rows that the equalities and the join want.
+    fn read(
+        &self,
+        relation: &Relation,
+        columns: &[usize],
+        equals: &[(usize, Expr)],
+        context: &Context,
+    ) -> SqlResult<Vec<Row>> {
+        let mut known = Vec::with_capacity(equals.len());
+        for (column, expression) in equals {
+            match evaluate(expression, &[], &context.scope())? {
+                Datum::Null => return Ok(Vec::new()),
+                value => known.push((*column, value)),
+            }
+        }
+        let was_scanned = context.kept_catalogs.borrow().0.get(&relation.oid).map(Option::is_some);
+        match was_scanned {
+            None => {
+                let rows = context.env().virtual_rows(relation, &known)?;
+                let is_stable = relation.schema == catalog::PG_CATALOG
+                    && STABLE_CATALOGS.contains(&relation.name.as_str());
+                if is_stable && rows.len() > FEW_ROWS {
+                    context.kept_catalogs.borrow_mut().0.insert(relation.oid, None);
+                }
+                let pick = |mut row: Row| {
+                    columns
+                        .iter()
+                        .map(|column| row.get_mut(*column).map(std::mem::take).unwrap_or_default())
+                        .collect()
+                };
+                return Ok(rows.into_iter().map(pick).collect());
+            }
+            Some(false) => {
+                let kept =
+                    Kept { rows: context.env().virtual_rows(relation, &[])?, indexes: Vec::new() };
+                context.kept_catalogs.borrow_mut().0.insert(relation.oid, Some(kept));
+            }
+            Some(true) => {}
+        }
+        let mut catalogs = context.kept_catalogs.borrow_mut();
+        let kept = catalogs.0.get_mut(&relation.oid).and_then(Option::as_mut).expect("kept above");
+        let positions = match self
+            .join_keys
+            .as_ref()
+            .and_then(|join| Some((&join.columns, join.keys.few()?)))
+        {
+            Some((joined, hashes)) => {
+                kept.look_up(joined.iter().map(|place| columns[*place]).collect(), hashes)
+            }
+            None if known.is_empty() => (0..kept.rows.len()).collect(),
+            None => {
+                let hash = hash_all(known.iter().map(|(_, value)| value));
+                kept.look_up(known.iter().map(|(column, _)| *column).collect(), &[hash])
+            }
+        };
+        let pick = |position: usize| {
+            columns
+                .iter()
+                .map(|column| kept.rows[position].get(*column).cloned().unwrap_or_default())
+                .collect()
+        };
+        Ok(positions.into_iter().map(pick).collect())
+    }
+}
