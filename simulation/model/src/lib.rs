@@ -17,6 +17,8 @@
 //!
 //! A delivery that changes nothing is not explored: losing the message is the same or worse.
 //!
+//! [`staged`] is a separate, abstract model of large transactions.
+//!
 //! What the model does not cover: the conflict memory's eviction and ranges (the adjudicator's own property tests do),
 //! and a transport that brings a request twice although it was sent once, the second time to another process: there A1
 //! leaves out the refusals that say nothing about other copies (`Unavailable`, `TooOld`). Copies that a coordinator
@@ -26,6 +28,7 @@ mod digest;
 pub mod properties;
 pub mod scenarios;
 pub mod search;
+pub mod staged;
 pub mod world;
 
 pub use properties::{Property, Violation};

@@ -3,3 +3,4 @@
 mod exhaustive;
 mod mutations;
 mod random;
+mod staged;

@@ -1,0 +1,56 @@
+//! Large transactions and revalidation: every interleaving, and that each rule is needed.
+
+use model::staged::{Model, Mutation, Plan, Violation};
+
+const fn small(writes: u8, locks: u8) -> Plan {
+    Plan { is_large: false, writes, locks }
+}
+
+const fn large(writes: u8, locks: u8) -> Plan {
+    Plan { is_large: true, writes, locks }
+}
+
+const SCENARIOS: [[Plan; 3]; 5] = [
+    [large(0b11, 0), small(0b01, 0), small(0b11, 0)],
+    [large(0b01, 0b10), small(0b10, 0), small(0, 0b01)],
+    [large(0b01, 0), small(0b10, 0), small(0, 0b10)],
+    [large(0b11, 0), large(0b01, 0), small(0, 0)],
+    [large(0b01, 0b10), large(0b10, 0), small(0, 0)],
+];
+
+/// Three and a half million states, explored if `MODEL_LARGE` is set.
+const LONG_SCENARIOS: [[Plan; 3]; 3] = [
+    [large(0b11, 0), large(0b01, 0), small(0b10, 0)],
+    [large(0b01, 0b10), large(0b10, 0), small(0b01, 0)],
+    [large(0b01, 0), large(0b10, 0), large(0b11, 0)],
+];
+
+/// Checks: D2, I1
+#[test]
+fn large_transactions_are_atomic_and_isolated_and_leave_nothing_behind() {
+    let long = std::env::var_os("MODEL_LARGE").map(|_| LONG_SCENARIOS);
+    for plans in SCENARIOS.into_iter().chain(long.into_iter().flatten()) {
+        let states = Model { plans, mutation: None }.explore();
+        assert!(states.as_ref().is_ok_and(|states| *states > 1_000), "{plans:?}: {states:?}");
+    }
+}
+
+#[test]
+fn each_rule_of_large_transactions_is_needed() {
+    for (mutation, expected) in [
+        (Mutation::NoFence, Violation::MissedConflict),
+        (Mutation::IgnorePrepared, Violation::MissedConflict),
+        (Mutation::PrepareBesideAnother, Violation::MissedConflict),
+        (Mutation::WriteBeforeResolve, Violation::WrongRead),
+        (Mutation::PublishBeforeResolve, Violation::WrongRead),
+        (Mutation::SkipComparison, Violation::MissedConflict),
+        (Mutation::NoLockLog, Violation::MissedConflict),
+        (Mutation::IgnorePublishedLocks, Violation::MissedConflict),
+        (Mutation::PublishAfterAbort, Violation::WrongRead),
+        (Mutation::ResolveTwice, Violation::WrongRead),
+    ] {
+        let explore = |plans| Model { plans, mutation: Some(mutation) }.explore().err();
+        let found = SCENARIOS.into_iter().find_map(explore);
+        assert_eq!(found.as_ref().map(|found| found.0), Some(expected), "{mutation:?}: {found:?}");
+    }
+}
