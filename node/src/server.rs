@@ -327,5 +327,7 @@ fn system_platform(
 fn storage_options(options: &StartOptions) -> StorageOptions {
     let bytes = usize::try_from(options.row_cache).unwrap_or(usize::MAX);
     let row_cache = RowCacheOptions { bytes, ..RowCacheOptions::default() };
-    StorageOptions { row_cache, ..StorageOptions::default() }
+    let retention = options.transactions.version_retention.as_nanos();
+    let retention_nanos = u64::try_from(retention).unwrap_or(u64::MAX);
+    StorageOptions { row_cache, retention_nanos, ..StorageOptions::default() }
 }

@@ -14,11 +14,10 @@ pub fn from_read(error: ReadError) -> SqlError {
             Ok(error) => *error,
             Err(other) => SqlError::new(sqlstate::INTERNAL_ERROR, other.to_string()),
         },
-        ReadError::TooOld { .. } => SqlError::new(
-            sqlstate::PROGRAM_LIMIT_EXCEEDED,
-            "transaction age limit of 300s exceeded",
-        )
-        .hint("The row versions in the transaction's snapshot have been garbage collected."),
+        ReadError::TooOld { .. } => {
+            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "snapshot too old")
+                .hint("The row versions in the transaction's snapshot have been garbage collected.")
+        }
         ReadError::NotYet { .. } => {
             SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "storage has not caught up yet")
         }
@@ -128,13 +127,33 @@ pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
     .hint(format!("Check with SELECT sys.transaction_status('{id}')."))
 }
 
-pub fn transaction_too_large(bytes: usize, limit: usize) -> SqlError {
+/// Cluster version 1 has fixed, smaller limits.
+const FINALIZE_HINT: &str =
+    "Larger ones require cluster version 2: run \"quorate cluster finalize\".";
+
+/// `is_configured`: the limit is the operator's, not that of cluster version 1.
+pub fn transaction_too_large(bytes: usize, limit: usize, is_configured: bool) -> SqlError {
     let mebibytes = limit >> 20;
     SqlError::new(
         sqlstate::PROGRAM_LIMIT_EXCEEDED,
         format!("transaction size limit {mebibytes}mb exceeded"),
     )
     .detail(format!("The transaction has written {} MB.", bytes.div_ceil(1 << 20)))
+    .hint(if is_configured {
+        "The limit is set by --max-transaction-size."
+    } else {
+        FINALIZE_HINT
+    })
+}
+
+pub fn system_writes_too_large(limit: usize) -> SqlError {
+    let message =
+        format!("catalog changes and notifications of a transaction exceed {} MB", limit >> 20);
+    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
+}
+
+pub fn row_too_large_for_version() -> SqlError {
+    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "maximum row size exceeded").hint(FINALIZE_HINT)
 }
 
 pub fn transaction_too_old(limit: std::time::Duration) -> SqlError {
@@ -142,11 +161,24 @@ pub fn transaction_too_old(limit: std::time::Duration) -> SqlError {
         sqlstate::PROGRAM_LIMIT_EXCEEDED,
         format!("transaction age limit of {}s exceeded", limit.as_secs()),
     )
+    .hint("The limit is set by --max-transaction-age.")
 }
 
 pub fn too_many_keys(limit: usize) -> SqlError {
     SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "transaction row limit exceeded")
         .detail(format!("A transaction may write at most {limit} rows and index entries."))
+        .hint(FINALIZE_HINT)
+}
+
+/// Another node took the session of a large transaction for dead, and aborted it.
+pub fn staged_commit_expired() -> SqlError {
+    conflict().detail("The commit made no progress for longer than --large-commit-lease.")
+}
+
+/// Rows that the transaction had committed ahead were taken for those of a dead session.
+pub fn rows_reclaimed() -> SqlError {
+    conflict()
+        .detail("The rows of a new table or index were reclaimed while this node was unreachable.")
 }
 
 /// Somebody has asked the session to end: an administrator, or the node that shuts down.

@@ -1,7 +1,7 @@
 //! The query processor: runs client sessions.
 //!
 //! It holds no durable state. A session arrives from the gateway with its socket and its [`::session::SessionState`]. Its
-//! statements read an MVCC snapshot, and its writes stay in memory until COMMIT submits them to the adjudicators. Between
+//! statements read an MVCC snapshot, and its writes stay with it until COMMIT submits them to the adjudicators. Between
 //! transactions it can move to another query processor. If one crashes, only its open transactions are lost (S1).
 //!
 //! Each module uses only those below it; `cargo xtask tidy` checks that.
@@ -46,6 +46,6 @@ pub use jobs::automatic_analyze;
 pub use processor::Processor;
 pub use services::commit::submit::attempt_ids;
 pub use services::directory::CatalogDirectory;
-pub use services::node::{NodeView, ProcessorConfig, Start};
+pub use services::node::{NodeView, ProcessorConfig, Start, TransactionLimits};
 pub use services::{Services, peers, scram, temporary_tables};
 pub use settings::Settings;

@@ -10,7 +10,7 @@ pub struct SupervisorConfig {
     /// The age at replacement differs from `max_age` by at most this share either way, in percent, so that nodes do
     /// not recycle together.
     pub jitter_percent: u32,
-    /// A draining query processor is terminated after this; transactions live at most 5 minutes.
+    /// A draining query processor is terminated after this, which the node sets above the age limit of transactions.
     pub drain_limit: Duration,
     /// A terminated query processor that still has sessions is given up after this.
     pub terminate_limit: Duration,

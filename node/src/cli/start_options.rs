@@ -1,5 +1,7 @@
 //! The options of `quorate start`.
 
+mod transactions;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -198,6 +200,8 @@ pub struct StartOptions {
     pub max_connections: usize,
     #[command(flatten)]
     pub standby: super::replication::StandbyOptions,
+    #[command(flatten)]
+    pub transactions: transactions::TransactionOptions,
     #[command(flatten)]
     pub backup: super::backup::BackupOptions,
     /// Log level: error, warn, info, debug or trace.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gateway::{Entrance, Gateway, GatewayConfig};
 use query_processor::jobs::garbage::GarbageCollector;
-use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings};
+use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings, TransactionLimits};
 use replication::Gate;
 use session::CancelRegistry;
 use supervisor::Fleet;
@@ -65,9 +65,19 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         options.slow_query.map(|time| i32::try_from(time.as_millis()).unwrap_or(i32::MAX));
     let slow_query =
         slow_millis.map(|millis| ("log_min_duration_statement".to_owned(), millis.to_string()));
+    let (transactions, bytes) =
+        (&options.transactions, |size| usize::try_from(size).unwrap_or(usize::MAX));
     let config = ProcessorConfig {
         settings: slow_query.into_iter().collect(),
-        query_memory: usize::try_from(options.query_memory).unwrap_or(usize::MAX),
+        limits: TransactionLimits {
+            written_bytes: bytes(transactions.max_transaction_size),
+            memory_bytes: bytes(transactions.transaction_memory),
+            ..TransactionLimits::default()
+        },
+        transaction_age: transactions.max_transaction_age,
+        version_retention: transactions.version_retention,
+        staged_commit_lease: transactions.large_commit_lease,
+        query_memory: bytes(options.query_memory),
         spill_directory,
         ..ProcessorConfig::default()
     };

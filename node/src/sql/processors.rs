@@ -81,8 +81,12 @@ impl Processors {
                 Box::pin(async move { host.start().await })
             }),
         };
-        let config =
-            SupervisorConfig { max_age: options.qp_max_age, ..SupervisorConfig::default() };
+        let config = SupervisorConfig {
+            max_age: options.qp_max_age,
+            drain_limit: options.transactions.max_transaction_age
+                + std::time::Duration::from_secs(10),
+            ..SupervisorConfig::default()
+        };
         let (least, most) = (options.qp_min as usize, options.qp_max as usize);
         let size = match options.qp_isolation {
             // Those of one process would share its fate.

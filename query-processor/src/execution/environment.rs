@@ -33,6 +33,7 @@ use crate::execution::lock_visibility::CatalogPin;
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Deadlines;
 use crate::services::commit::CommitFailure;
+use crate::services::snapshots::snapshot_name;
 use crate::services::{Services, interruptible};
 use crate::settings::{self, Settings, search_path};
 use crate::statistics::database::Counter;
@@ -186,9 +187,9 @@ impl StatementEnvironment {
         if !self.may_flush {
             return Ok(());
         }
-        let Some(request) = self.transaction.take_bulk(at_least) else { return Ok(()) };
+        let Some(request) = self.transaction.take_bulk(at_least)? else { return Ok(()) };
         let id = request.id;
-        match self.services.block_on(self.services.commit_visibly(request)) {
+        match self.services.block_on(self.services.commit_ahead(request)) {
             Ok(tau) => {
                 self.transaction.bulk_committed(tau);
                 Ok(())
@@ -332,6 +333,10 @@ impl EvalContext for StatementEnvironment {
     fn catalog_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         if name == "pg_trigger_depth" {
             return Ok(Datum::Int4(self.trigger_depth));
+        }
+        if name == "pg_export_snapshot" {
+            self.transaction.fix_snapshot();
+            return Ok(Datum::text(snapshot_name(self.transaction.tau_start())));
         }
         catalog::call_function(&self.catalog, self, name, arguments)
     }
@@ -619,6 +624,14 @@ impl Environment for StatementEnvironment {
         self.transaction.scan(request, true)
     }
 
+    fn reads_remotely(&self) -> bool {
+        self.services.storage.is_remote()
+    }
+
+    fn prefetch(&self, keys: Vec<Bytes>) -> SqlResult<()> {
+        self.transaction.prefetch(keys)
+    }
+
     fn written_by_nested_statement(&self, key: &[u8]) -> bool {
         self.transaction.written_by_nested_statement(key)
     }
@@ -631,15 +644,20 @@ impl Environment for StatementEnvironment {
         if self.read_only && !is_temporary(&write.key) {
             return Err(transaction::read_only_error("a write"));
         }
+        if !self.transaction.may_spill() && !self.services.allows(protocol::ClusterVersion::V2) {
+            Transaction::check_row_for_version_1(&write)?;
+        }
         self.transaction.write(write)?;
-        self.flush_bulk(BULK_BYTES)
+        self.flush_bulk(BULK_BYTES)?;
+        self.transaction.spill_if_large(self.spill_directory())
     }
 
     fn add(&self, addition: Addition, value: Bytes) -> SqlResult<()> {
         if self.read_only && !is_temporary(&addition.key) {
             return Err(transaction::read_only_error("a write"));
         }
-        self.transaction.add(addition, value)
+        self.transaction.add(addition, value)?;
+        self.transaction.spill_if_large(self.spill_directory())
     }
 
     fn check(&self, check: Check) -> SqlResult<()> {
@@ -647,7 +665,7 @@ impl Environment for StatementEnvironment {
             return Err(transaction::read_only_error("a row lock"));
         }
         self.transaction.check(check);
-        Ok(())
+        self.transaction.spill_if_large(self.spill_directory())
     }
 
     fn guard(&self, start: Bytes, end: Bytes) -> SqlResult<()> {

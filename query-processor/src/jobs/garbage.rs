@@ -1,7 +1,10 @@
 //! Deletes the rows of dropped or rewritten tables, dropped indexes and rolled-back bulk loads.
 //!
-//! Deletion is delayed until no open snapshot can read them, and uses ordinary small transactions. After a crash, a scan of the
-//! stored tables and of this node's temporary table ranges finds what was left.
+//! Deletion uses ordinary small transactions, and waits until no snapshot in the cluster is older than the drop. After a crash, a
+//! scan of the stored tables and indexes and of this node's temporary table ranges finds what was left.
+//!
+//! That scan also finds rows that a live transaction on another node has committed ahead, and its snapshot protects them. If that
+//! node is unreachable for so long that its snapshot is forgotten, the deletion's lock makes its commit fail.
 //!
 //! A standby deletes only its own temporary rows. The rest is the primary's to judge, and is scanned for after a promotion.
 
@@ -12,78 +15,127 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::{
-    FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, is_temporary, prefix_end,
+    FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, is_temporary, prefix_end, table_of,
 };
-use protocol::storage::{Direction, ScanRequest};
-use protocol::transaction::{CommitRequest, Outcome, Write};
+use protocol::storage::{Direction, ReadError, ScanRequest};
+use protocol::transaction::{Check, ConflictClass, Outcome, Write};
 use protocol::{Timestamp, TransactionId};
-use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::services::{Services, temporary_tables};
+use crate::jobs::staged;
+use crate::services::commit::submit::request_at;
+use crate::services::{Services, reclaim_key, temporary_tables};
 
-/// Nobody reads a snapshot older than the transaction age limit and its margin.
-const DELAY: Duration = Duration::from_secs(400);
-/// How often the cluster's role is checked.
-const ROLE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the cluster's role and its oldest snapshot are checked.
+const POLL: Duration = Duration::from_secs(1);
+/// The least delay. The snapshots of other nodes are known after a heartbeat.
+const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
+/// The longest delay. Reads of the past do not need one, because they see old versions of the deleted rows.
+const DELAY: Duration = Duration::from_secs(60);
 /// Keys removed by one transaction.
 const BATCH_KEYS: usize = 5_000;
+const BATCH_BYTES: usize = 8 << 20;
+
+/// A prefix whose rows are garbage.
+struct Waiting {
+    prefix: Vec<u8>,
+    since: Instant,
+    /// The watermark when the collector first saw it. Only older snapshots can belong to its writer.
+    seen_at: Option<Timestamp>,
+}
 
 /// Ranges that wait to be emptied.
 #[derive(Default)]
 pub struct GarbageCollector {
-    waiting: Mutex<VecDeque<(Instant, Vec<u8>)>>,
-    wake: Notify,
+    waiting: Mutex<VecDeque<Waiting>>,
+    /// When many row versions were last superseded, if they may not be collected yet.
+    superseded: Mutex<Option<Instant>>,
 }
 
 impl GarbageCollector {
     pub fn add(&self, prefixes: Vec<Vec<u8>>) {
-        let due = Instant::now() + DELAY;
-        let mut waiting = self.waiting.lock();
-        for prefix in prefixes {
-            // The system's own tables are never garbage.
-            let table = prefix
-                .get(..4)
-                .map(|bytes| u32::from_be_bytes(bytes.try_into().expect("four bytes")));
-            if table.is_some_and(|table| table >= FIRST_USER_TABLE) {
-                waiting.push_back((due, prefix));
-            }
-        }
-        drop(waiting);
-        self.wake.notify_one();
+        // The system's own tables are never garbage.
+        let is_users =
+            |prefix: &Vec<u8>| table_of(prefix).is_some_and(|table| table.0 >= FIRST_USER_TABLE);
+        let waiting = |prefix| Waiting { prefix, since: Instant::now(), seen_at: None };
+        self.waiting.lock().extend(prefixes.into_iter().filter(is_users).map(waiting));
     }
 
-    /// Runs until the runtime ends.
-    pub async fn run(self: Arc<Self>, services: Arc<Services>) {
-        remove_abandoned(&services).await;
-        let mut scanned_epoch = None;
-        loop {
-            let (is_standby, epoch) = (services.node.is_standby(), Some(services.node.epoch()));
-            if !is_standby && std::mem::replace(&mut scanned_epoch, epoch) != epoch {
-                self.find_leftovers(&services);
-            }
-            let next = self.waiting.lock().front().cloned();
-            match next {
-                None => drop(tokio::time::timeout(ROLE_INTERVAL, self.wake.notified()).await),
-                Some((due, _)) if due > Instant::now() => {
-                    tokio::time::sleep_until(due.into()).await;
+    /// Storage collects old versions only while something is written. This makes sure that something is, once they are due.
+    pub(crate) fn collect_versions_later(&self) {
+        *self.superseded.lock() = Some(Instant::now());
+    }
+
+    /// Must be called before the first session begins. The future runs until the runtime ends.
+    pub fn run(self: Arc<Self>, services: Arc<Services>) -> impl Future<Output = ()> {
+        services.spawn(staged::run(
+            Arc::clone(&services),
+            Arc::clone(&self),
+            staged::orphans(&services),
+        ));
+        async move {
+            remove_abandoned(&services).await;
+            let mut scanned_epoch = None;
+            loop {
+                let epoch = Some(services.node.epoch());
+                if !services.node.is_standby()
+                    && std::mem::replace(&mut scanned_epoch, epoch) != epoch
+                {
+                    self.find_leftovers(&services);
                 }
-                Some((_, prefix)) if is_standby && !is_temporary(&prefix) => {
+                while let Some(prefix) = self.next_due(&services)
+                    && self.reclaim(&services, &prefix).await
+                {
                     self.waiting.lock().pop_front();
                 }
-                Some((_, prefix)) => {
-                    // A commit whose outcome was unknown here may name the range, so the catalog must be current.
-                    let is_current = services.fresh_snapshot(Timestamp::ZERO).await.is_ok();
-                    if !is_current
-                        || self.still_garbage(&services, &prefix)
-                            && !remove(&services, &prefix).await
-                    {
-                        tokio::time::sleep(Duration::from_secs(10)).await;
-                        continue;
-                    }
-                    self.waiting.lock().pop_front();
-                }
+                self.wake_storage(&services).await;
+                tokio::time::sleep(POLL).await;
             }
+        }
+    }
+
+    fn next_due(&self, services: &Services) -> Option<Vec<u8>> {
+        let (mut waiting, watermark) = (self.waiting.lock(), services.storage.watermark());
+        let unseen = waiting.iter_mut().rev().take_while(|one| one.seen_at.is_none());
+        unseen.for_each(|one| one.seen_at = Some(watermark));
+        let first = waiting.front()?;
+        let is_due = first.since.elapsed()
+            >= services.config.version_retention.clamp(HEARTBEAT_DELAY, DELAY)
+            && services
+                .storage
+                .oldest_snapshot()
+                .is_none_or(|oldest| Some(oldest) >= first.seen_at);
+        is_due.then(|| first.prefix.clone())
+    }
+
+    /// `false` if it should be tried again later.
+    async fn reclaim(&self, services: &Services, prefix: &[u8]) -> bool {
+        if services.node.is_standby() && !is_temporary(prefix) {
+            return true;
+        }
+        // A commit whose outcome was unknown here may name the range, so the catalog must be current.
+        let Ok(tau) = services.fresh_snapshot(Timestamp::ZERO).await else { return false };
+        if !self.still_garbage(services, prefix) {
+            return true;
+        }
+        let is_removed = remove(services, prefix, tau).await;
+        self.collect_versions_later();
+        is_removed
+    }
+
+    async fn wake_storage(&self, services: &Services) {
+        let retention = services.config.version_retention;
+        let Some(since) = self.superseded.lock().filter(|since| since.elapsed() > retention) else {
+            return;
+        };
+        let age = u64::try_from(since.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let then = services.clock.now().earliest.minus_nanos(age);
+        if services.storage.oldest_snapshot().is_some_and(|oldest| oldest < then) {
+            return;
+        }
+        let nothing = Write { key: reclaim_key(&[]), value: None, class: None };
+        if services.run_small(|_| Ok((vec![nothing.clone()], ()))).await.is_ok() {
+            self.superseded.lock().take_if(|last| *last == since);
         }
     }
 
@@ -100,18 +152,11 @@ impl GarbageCollector {
         match catalogs.iter().find_map(|catalog| catalog.relation_of_table(table)) {
             // Nobody knows of rows that a job makes before it has ended.
             None => crate::jobs::is_filled(services, table) == Ok(false),
-            Some(relation) => match prefix.get(4..PREFIX_BYTES) {
-                Some(number) => {
-                    let number = u16::from_be_bytes(number.try_into().expect("two bytes"));
-                    number != protocol::key::PRIMARY_INDEX
-                        && !relation.indexes.iter().any(|index| index.number == number)
-                }
-                None => false,
-            },
+            Some(relation) => !has_index(relation, prefix),
         }
     }
 
-    /// Tables in storage that no database's catalog knows.
+    /// Tables and indexes in storage that no database's catalog knows.
     fn find_leftovers(&self, services: &Services) {
         let tau = services.storage.watermark();
         let Ok(catalogs) = services.all_catalogs(tau) else { return };
@@ -131,13 +176,17 @@ impl GarbageCollector {
             if cursor.next_batch(&mut rows, 1).is_err() {
                 return;
             }
-            let Some(table) = rows.first().and_then(|row| protocol::key::table_of(&row.key)) else {
+            let Some((table, index)) =
+                rows.first().and_then(|row| table_of(&row.key).zip(row.key.get(..PREFIX_BYTES)))
+            else {
                 break;
             };
-            if catalogs.iter().all(|catalog| catalog.relation_of_table(table).is_none()) {
-                found.push(table.0.to_be_bytes().to_vec());
+            let relation = catalogs.iter().find_map(|catalog| catalog.relation_of_table(table));
+            let prefix = if relation.is_some() { index } else { &index[..size_of_val(&table)] };
+            if relation.is_none_or(|relation| !has_index(relation, prefix)) {
+                found.push(prefix.to_vec());
             }
-            match prefix_end(&table.0.to_be_bytes()) {
+            match prefix_end(prefix) {
                 Some(next) => start = Bytes::from(next),
                 None => break,
             }
@@ -148,12 +197,20 @@ impl GarbageCollector {
     }
 }
 
+/// Whether `prefix` is that of the whole relation, or of one of its indexes.
+fn has_index(relation: &catalog::Relation, prefix: &[u8]) -> bool {
+    let Some(number) = prefix.get(4..PREFIX_BYTES) else { return true };
+    let number = u16::from_be_bytes(number.try_into().expect("two bytes"));
+    number == protocol::key::PRIMARY_INDEX
+        || relation.indexes.iter().any(|index| index.number == number)
+}
+
 /// Removes the temporary tables of sessions that ended with an earlier start of this node. Nobody reads them.
 async fn remove_abandoned(services: &Services) {
     let Ok(ranges) = temporary_tables::abandoned(services) else { return };
     for range in ranges {
         // What is left of it is found at the next start.
-        if !remove(services, &range.prefix).await
+        if !remove(services, &range.prefix, services.storage.watermark()).await
             || temporary_tables::give_back(services, &range).await.is_err()
         {
             return;
@@ -161,49 +218,45 @@ async fn remove_abandoned(services: &Services) {
     }
 }
 
-/// Empties a range; `false` if it should be tried again later.
-async fn remove(services: &Services, prefix: &[u8]) -> bool {
-    let Some(end) = prefix_end(prefix) else { return true };
+/// Empties a range that was garbage at `tau`; `false` if it should be tried again later.
+async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool {
+    let Some(end) = prefix_end(prefix).map(Bytes::from) else { return true };
+    // Each scan continues after the last one, and does not walk over its tombstones.
+    let mut start = Bytes::copy_from_slice(prefix);
     loop {
-        let tau = services.storage.watermark();
-        let request = ScanRequest {
-            start: Bytes::copy_from_slice(prefix),
-            end: Bytes::copy_from_slice(&end),
-            tau,
-            direction: Direction::Ascending,
-            filter: None,
-            limit: Some(BATCH_KEYS as u64),
-        };
-        let mut rows = Vec::new();
-        let Ok(mut cursor) = services.storage.scan(request) else { return false };
-        loop {
-            match cursor.next_batch(&mut rows, BATCH_KEYS) {
-                Ok(true) if rows.len() < BATCH_KEYS => {}
-                Ok(_) => break,
-                Err(_) => return false,
-            }
+        let (direction, limit) = (Direction::Ascending, Some(BATCH_KEYS as u64));
+        let scan = ScanRequest { start, end: end.clone(), tau, direction, filter: None, limit };
+        let Ok(writes) = deletions(services, scan) else { return false };
+        let Some(last) = writes.last() else { return true };
+        start = [&last.key[..], &[0]].concat().into();
+        let mut request = request_at(TransactionId(Uuid::now_v7()), tau, writes);
+        if !is_temporary(prefix) {
+            request
+                .checks
+                .push(Check { key: reclaim_key(prefix), class: ConflictClass::Exclusive });
         }
-        if rows.is_empty() {
-            return true;
-        }
-        let writes =
-            rows.into_iter().map(|row| Write { key: row.key, value: None, class: None }).collect();
-        let request = CommitRequest {
-            id: TransactionId(Uuid::now_v7()),
-            tau_start: tau,
-            writes,
-            additions: Vec::new(),
-            checks: Vec::new(),
-            ranges: Vec::new(),
-            schema: Vec::new(),
+        let Outcome::Committed { tau_commit } = services.commit.commit(request).await else {
+            return false;
         };
-        match services.commit.commit(request).await {
-            Outcome::Committed { tau_commit } => {
-                if services.storage.wait_for(tau_commit).await.is_err() {
-                    return false;
-                }
-            }
-            _ => return false,
+        if services.storage.wait_for(tau_commit).await.is_err() {
+            return false;
+        }
+        tau = tau_commit;
+    }
+}
+
+/// Storage copies each deleted row to its history, so a batch is bounded in bytes too.
+fn deletions(services: &Services, scan: ScanRequest) -> Result<Vec<Write>, ReadError> {
+    let (mut cursor, mut writes, mut bytes) = (services.storage.scan(scan)?, Vec::new(), 0);
+    while bytes < BATCH_BYTES {
+        let visited = cursor.visit(16, &mut |key, value| {
+            bytes += value.len();
+            writes.push(Write { key: Bytes::copy_from_slice(key), value: None, class: None });
+            Ok(())
+        })?;
+        if !visited.more {
+            break;
         }
     }
+    Ok(writes)
 }

@@ -26,6 +26,7 @@ pub mod garbage;
 pub mod restored;
 mod rewrite;
 pub(crate) mod schema_change;
+mod staged;
 pub(crate) mod system_session;
 
 use std::collections::HashMap;

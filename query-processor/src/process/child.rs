@@ -70,7 +70,7 @@ pub fn run(runtime: &Handle) -> io::Result<()> {
             rpc.known.clock.clone(),
             Arc::clone(&registry),
             Arc::new(RemoteNodeView { rpc: Arc::clone(&rpc), number: node }),
-            config,
+            *config,
             |_| crate::process::remote_services::connect(&rpc),
         )
     };

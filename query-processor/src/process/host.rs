@@ -120,6 +120,8 @@ pub struct Child {
     pub sessions: DashMap<i32, SessionHandle>,
     /// By session; gone when the session is idle.
     pub attempts: DashMap<i32, Attempt>,
+    /// Snapshots of the past that it reads, by its own numbers.
+    pub pins: DashMap<u64, protocol::storage::HoldGuard>,
     pub draining: watch::Sender<bool>,
     pub ended: watch::Sender<bool>,
     /// Set when the process has ended and everything that it ever asked for is answered.
@@ -382,7 +384,7 @@ impl Launcher {
         let hello = control.receive_bytes().map_err(broke)?;
         let (hello, _) = hello.ok_or("the process exited; is it a quorate binary?")?;
         let version = check_hello(&String::from_utf8_lossy(&hello))?;
-        let config = self.config.clone();
+        let config = Box::new(self.config.clone());
         let node = self.services.node.number();
         let begin = Call::Begin { node, config, progress: NodeProgress::now(&self.services) };
         control.send(&begin, None, true).map_err(broke)?;
@@ -392,6 +394,7 @@ impl Launcher {
             control,
             sessions: DashMap::new(),
             attempts: DashMap::new(),
+            pins: DashMap::new(),
             draining: watch::Sender::new(false),
             ended: watch::Sender::new(false),
             over: watch::Sender::new(false),

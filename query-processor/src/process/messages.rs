@@ -26,9 +26,9 @@ use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of everything in this file.
-const NUMBER: u32 = 7;
-/// The longest message: a commit of 64 MiB in a million keys fits.
-pub const MAXIMUM_MESSAGE_BYTES: usize = 256 << 20;
+const NUMBER: u32 = 8;
+/// The longest message: a commit of the largest row fits, and a read of a few.
+pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
 /// What the first message of a processor begins with, in every version; its protocol and its program's version follow.
 pub const HELLO: &str = "quorate query processor";
@@ -155,7 +155,7 @@ pub enum Call {
     Begin {
         /// The node's number in its cluster.
         node: u32,
-        config: ProcessorConfig,
+        config: Box<ProcessorConfig>,
         progress: NodeProgress,
     },
     /// The node's memory limits, and what its other processes use. Follows `Begin` and each [`Report::Memory`].
@@ -213,6 +213,10 @@ pub enum Request {
     Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
     /// `Result<Vec<Bytes>, FarReadError>`: keys that cut the range into parts of about the same size, ascending.
     Cut { start: Bytes, end: Bytes, tau: Timestamp, parts: u32 },
+    /// `()`: pins a snapshot until it is unpinned or the process ends.
+    Pin { number: u64, tau: Timestamp },
+    /// `()`
+    Unpin { number: u64 },
     /// `u64`
     StoredBytes { table: TableId, index: Option<u16> },
     /// `Option<Vec<Vec<Vec<u8>>>>`: each value as stored in a row.

@@ -1,6 +1,7 @@
 //! Storage reads by RPC.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -59,9 +60,21 @@ impl ReadStorage for RemoteStorage {
         self.rpc.known.changed_at()
     }
 
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     /// The node holds for each session what it may read, from before its first statement until it is idle.
     fn hold(&self, _tau: Timestamp) -> HoldGuard {
         HoldGuard::new(|| {})
+    }
+
+    /// If the node is gone, this process is about to end.
+    fn hold_past(&self, tau: Timestamp) -> HoldGuard {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let (rpc, number) = (Arc::clone(&self.rpc), NEXT.fetch_add(1, Ordering::Relaxed));
+        let _ = rpc.call::<()>(&Request::Pin { number, tau });
+        HoldGuard::new(move || drop(rpc.call::<()>(&Request::Unpin { number })))
     }
 }
 

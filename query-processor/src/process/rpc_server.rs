@@ -84,6 +84,10 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::Cut { start, end, tau, parts } => {
             respond(services, &to_wire(cut(&**storage, (start, end), tau, parts as usize)))
         }
+        Request::Pin { number, tau } => {
+            respond(services, &drop(child.pins.insert(number, storage.hold(tau))))
+        }
+        Request::Unpin { number } => respond(services, &drop(child.pins.remove(&number))),
         Request::StoredBytes { table, index } => {
             respond(services, &services.node.stored_bytes(table, index))
         }

@@ -1,6 +1,6 @@
 //! Loads and caches catalog snapshots.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use catalog::databases::{cluster_descriptors, own_rows};
@@ -9,6 +9,7 @@ use dashmap::DashMap;
 use executor::vector_lists::Lists;
 use parking_lot::Mutex;
 use protocol::Timestamp;
+use protocol::storage::StoredRow;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -23,9 +24,16 @@ const KEPT_CATALOGS: usize = 4;
 /// Those of all databases together.
 const MAXIMUM_KEPT_CATALOGS: usize = 256;
 
-/// Recent catalog snapshots, newest first.
+/// The descriptor rows that a catalog was made of.
+type Source = (Arc<Catalog>, Vec<StoredRow>);
+
 #[derive(Default)]
-pub struct CatalogCache(Mutex<VecDeque<Arc<Catalog>>>);
+pub struct CatalogCache {
+    /// Newest first.
+    recent: Mutex<VecDeque<Arc<Catalog>>>,
+    /// The last load for each database, which the next one starts from. Locked during a load, so that sessions share it.
+    sources: Mutex<HashMap<Oid, Source>>,
+}
 
 impl Services {
     /// The catalog of `postgres` as of `tau`, which storage has reached. It has the cluster's roles and databases.
@@ -38,14 +46,15 @@ impl Services {
         let changed = self.storage.catalog_changed_at();
         let is_wanted = |known: &Catalog| known.version == changed && known.database == database;
         if changed <= tau {
-            let known = self.catalogs.0.lock();
+            let known = self.catalogs.recent.lock();
             if let Some(found) = known.iter().find(|known| is_wanted(known)) {
                 return Ok(Arc::clone(found));
             }
         }
-        let loaded = Arc::new(self.load_catalog(database, tau, changed.min(tau))?);
+        let loaded = self.load_catalog(database, tau, changed.min(tau))?;
         if changed <= tau {
-            let mut known = self.catalogs.0.lock();
+            let mut known = self.catalogs.recent.lock();
+            known.retain(|one| !is_wanted(one));
             known.push_front(Arc::clone(&loaded));
             let mut of_database = 0;
             known.retain(|one| {
@@ -70,12 +79,33 @@ impl Services {
         database: Oid,
         tau: Timestamp,
         version: Timestamp,
-    ) -> SqlResult<Catalog> {
-        let catalog = Catalog::load(version, database, |start| self.rows_below(start, tau))?;
-        let catalog = catalog.ok_or_else(errors::no_such_database)?;
+    ) -> SqlResult<Arc<Catalog>> {
+        let mut sources = crate::services::interruptible::lock(&self.catalogs.sources)?;
+        if let Some((last, _)) = sources.get(&database).filter(|(last, _)| last.version == version)
+        {
+            return Ok(Arc::clone(last));
+        }
+        let mut rows = self.rows_below(cluster_descriptors(), tau)?;
+        if database != BOOTSTRAP_DATABASE {
+            let [own, _] = own_rows(database);
+            rows.extend(self.rows_below(own, tau)?);
+            rows.sort_by(|left, right| left.key.cmp(&right.key));
+        }
+        let catalog = match sources
+            .get(&database)
+            .and_then(|(last, before)| last.refresh(version, before, &rows))
+        {
+            Some(refreshed) => Some(refreshed),
+            None => Catalog::load(version, database, |start| self.rows_below(start, tau))?,
+        };
+        let catalog = Arc::new(catalog.ok_or_else(errors::no_such_database)?);
         if !catalog.unreadable().is_empty() {
             tracing::error!(database, objects = ?catalog.unreadable(), "catalog entries are unreadable");
         }
+        if sources.len() >= MAXIMUM_KEPT_CATALOGS {
+            sources.clear();
+        }
+        sources.insert(database, (Arc::clone(&catalog), rows));
         Ok(catalog)
     }
 

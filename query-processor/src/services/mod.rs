@@ -5,6 +5,7 @@
 
 pub(crate) mod advisory;
 mod catalogs;
+pub(crate) mod claim;
 pub mod commit;
 pub mod directory;
 pub(crate) mod hot_keys;
@@ -14,10 +15,12 @@ pub(crate) mod monitor;
 pub mod node;
 pub(crate) mod notifications;
 pub(crate) mod outcome;
+pub(crate) mod overlay;
 pub mod peers;
 pub mod scram;
 pub(crate) mod sequences;
 pub(crate) mod snapshots;
+pub(crate) mod staged;
 pub(crate) mod statistics_cache;
 mod tasks;
 pub mod temporary_tables;
@@ -26,7 +29,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use protocol::adjudication::Commit;
-use protocol::key::prefix_end;
+use protocol::key::{LOCK_TABLE, prefix, prefix_end};
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
 use protocol::{ClusterVersion, Timestamp};
 use runtime::Clock;
@@ -44,6 +47,8 @@ use crate::services::notifications::{NotificationService, Notifications};
 use crate::services::outcome::OutcomeExpiry;
 use crate::services::peers::{Broadcast, LocalBroadcast, Peers};
 use crate::services::sequences::{Blocks, SequenceAllocator};
+use crate::services::staged::guard::StagedGuard;
+use crate::services::staged::storage::StagedStorage;
 use crate::services::statistics_cache::StatisticsCache;
 use crate::services::tasks::{JobSignals, Tasks};
 use crate::statistics::activity::SessionList;
@@ -51,6 +56,9 @@ use crate::statistics::usage::Usage;
 
 /// Microseconds between 1970-01-01 and 2000-01-01.
 const EPOCH_DIFFERENCE: i64 = 946_684_800_000_000;
+
+/// The index of [`LOCK_TABLE`] for [`reclaim_key`].
+const RECLAIM_INDEX: u16 = 102;
 
 /// The services that all sessions of a process share. Each one keeps its own state private.
 pub struct Services {
@@ -109,6 +117,13 @@ impl Services {
         node: Arc<dyn NodeView>,
         config: ProcessorConfig,
     ) -> Arc<Services> {
+        let storage = Arc::new(StagedStorage::new(storage));
+        let commit = Arc::new(StagedGuard {
+            commit,
+            storage: Arc::clone(&storage),
+            clock: Arc::clone(&clock),
+            node: Arc::clone(&node),
+        });
         Services::with_shared(storage, commit, clock, registry, node, config, SharedServices::local)
     }
 
@@ -195,6 +210,12 @@ impl Services {
     pub fn read_row(&self, key: &[u8], tau: Timestamp) -> SqlResult<Option<Bytes>> {
         self.storage.get(key, tau).map_err(errors::from_read)
     }
+}
+
+/// The key that is locked while the rows under a prefix are deleted as garbage, and by the transaction that has
+/// committed them ahead.
+pub(crate) fn reclaim_key(rows: &[u8]) -> Bytes {
+    [&prefix(LOCK_TABLE, RECLAIM_INDEX)[..], rows].concat().into()
 }
 
 /// Microseconds since 2000-01-01 UTC, as SQL counts.

@@ -16,8 +16,10 @@ pub struct ProcessorConfig {
     pub limits: TransactionLimits,
     /// A transaction older than this is refused at its next statement and at commit (54000).
     pub transaction_age: Duration,
-    /// How long draining waits for open transactions before it aborts them (57P01).
-    pub drain: Duration,
+    /// How long unpinned row versions are kept.
+    pub version_retention: Duration,
+    /// How long a large commit may make no progress before any node finishes it.
+    pub staged_commit_lease: Duration,
     /// Values of settings that the configuration overrides, by name.
     pub settings: Vec<(String, String)>,
 }
@@ -28,8 +30,9 @@ impl Default for ProcessorConfig {
             query_memory: 128 << 20,
             spill_directory: std::env::temp_dir(),
             limits: TransactionLimits::default(),
-            transaction_age: Duration::from_secs(300),
-            drain: Duration::from_secs(310),
+            transaction_age: Duration::from_secs(24 * 3_600),
+            version_retention: Duration::from_secs(330),
+            staged_commit_lease: Duration::from_secs(30),
             settings: Vec::new(),
         }
     }
@@ -110,13 +113,21 @@ pub trait NodeView: Send + Sync {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct TransactionLimits {
     pub written_bytes: usize,
-    pub written_keys: usize,
+    /// Memory for writes and locks, above which they spill.
+    pub memory_bytes: usize,
+    /// Set for the transactions of clients from cluster version 2 on. Others must fit one journal entry.
+    pub may_spill: bool,
     /// Ranges remembered under SERIALIZABLE; above it the whole table counts as read.
     pub ranges: usize,
 }
 
 impl Default for TransactionLimits {
     fn default() -> TransactionLimits {
-        TransactionLimits { written_bytes: 64 << 20, written_keys: 1_000_000, ranges: 10_000 }
+        TransactionLimits {
+            written_bytes: 64 << 30,
+            memory_bytes: 64 << 20,
+            may_spill: false,
+            ranges: 10_000,
+        }
     }
 }

@@ -146,3 +146,16 @@ impl Services {
         }
     }
 }
+
+/// What `pg_export_snapshot()` returns: the timestamp, in the form of PostgreSQL's names.
+pub fn snapshot_name(tau: Timestamp) -> String {
+    format!("{:08X}-{:08X}-1", tau.0 >> 32, tau.0 as u32)
+}
+
+/// The snapshot that a name stands for, unless it is in the future of `now`.
+pub fn parse_snapshot_name(name: &str, now: Timestamp) -> Option<Timestamp> {
+    let tau = Timestamp(u64::from_str_radix(&name.strip_suffix("-1")?.replace('-', ""), 16).ok()?);
+    // The exporter's clock may be a little ahead.
+    let latest = now.plus_nanos(1_000_000_000);
+    (snapshot_name(tau) == name && tau <= latest).then_some(tau)
+}

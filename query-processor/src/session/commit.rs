@@ -5,15 +5,15 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use protocol::Timestamp;
-use protocol::key::OUTCOME_TABLE;
+use protocol::key::{OUTCOME_TABLE, STAGED_TABLE};
 use protocol::transaction::Refusal;
-use types::{SqlResult, sqlstate};
+use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::execution::current_of::CursorPosition;
 use crate::execution::environment::describe_key;
 use crate::services::commit::CommitFailure;
-use crate::services::{advisory, interruptible, outcome};
+use crate::services::{advisory, interruptible, outcome, reclaim_key};
 use crate::session::Session;
 use crate::session::block::{Block, BlockKind};
 use crate::statistics::database::Counter;
@@ -173,23 +173,36 @@ impl Session {
         if has_temporary {
             Box::pin(self.end_temporary_rows(&transaction)).await?;
         }
+        let staged = match transaction.is_large(&self.services) {
+            true => Some(Box::pin(self.stage(&transaction)).await?),
+            false => None,
+        };
+        let staged =
+            staged.transpose().or_else(|refusal| Err(self.refused(&transaction, refusal)?))?;
         *notified = self.fold_notifications(&transaction)?;
-        if !transaction.has_effects() {
+        if staged.is_none() && !transaction.has_effects() {
             READ_ONLY_COMMITTED.increment(1);
             return self.commit_xid().await;
         }
-        if self.services.node.commits_are_paused() {
+        if staged.is_none() && self.services.node.commits_are_paused() {
             Box::pin(self.wait_for_standby()).await?;
         }
         let mut id = transaction.id(self.services.clock.now().latest);
         let mut request = transaction.commit_request();
-        self.order_against_ddl(&transaction, &mut request).await?;
+        match &staged {
+            None => self.order_against_ddl(&transaction, &mut request).await?,
+            Some(staged) => {
+                staged.publish_with(&mut request);
+                transaction.tables.add_checks(&*self.current_catalog()?, &mut request);
+            }
+        }
         let started = Instant::now();
         if let Some(xid) = self.cell.xid() {
             outcome::record_commit(&self.services, xid, &mut request)?;
             id = protocol::TransactionId(xid.to_uuid());
         }
-        let acknowledgement = self.services.commit_for(Some(self.state.process_id), request);
+        let scope = self.revalidation_scope(&transaction, &request)?;
+        let acknowledgement = self.services.commit_for(self.state.process_id, request, scope);
         let governor = &self.governor;
         let result = match self.services.node.others_commit() {
             true => interruptible::commit(acknowledgement, || governor.check()).await,
@@ -201,39 +214,47 @@ impl Session {
                 self.state.last_commit = self.state.last_commit.max(tau);
                 metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "committed")
                     .increment(1);
+                if let Some(staged) = staged {
+                    Box::pin(self.resolve(staged, tau)).await;
+                }
                 Ok(())
             }
-            Err(CommitFailure::Refused(Refusal::Data { key, .. })) if advisory::is_fence(&key) => {
-                Err(advisory::lost())
-            }
-            Err(CommitFailure::Refused(Refusal::Data { table: OUTCOME_TABLE, .. })) => {
-                Err(outcome::declared_aborted())
-            }
-            Err(CommitFailure::Refused(refusal)) => {
-                let kind = match refusal {
-                    Refusal::Schema { .. } => "schema",
-                    _ => "data",
-                };
-                metrics::counter!("quorate_txn_conflicts_total", "kind" => kind).increment(1);
-                metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "refused")
-                    .increment(1);
-                if let Refusal::Data { key, .. } | Refusal::Fenced { key, .. } = &refusal {
-                    self.services.hot_keys.lost(key);
-                    self.retry.note_conflict(key.clone());
-                }
-                let catalog = self.current_catalog()?;
-                let formats = self.cell.with_settings(|settings| Arc::clone(settings.formats()));
-                let error = errors::from_refusal(refusal.clone(), |table, key| {
-                    describe_key(&catalog, table, key, &formats)
-                });
-                Err(self.note_refusal(&transaction, &refusal, error))
-            }
+            Err(CommitFailure::Refused(refusal)) => Err(self.refused(&transaction, refusal)?),
             Err(CommitFailure::Unknown { reason, .. }) => {
                 metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "unknown")
                     .increment(1);
                 Err(errors::outcome_unknown(id, &reason))
             }
         }
+    }
+
+    /// Counts a refused commit, prepares its retry, and returns the client's error.
+    fn refused(&mut self, transaction: &Transaction, refusal: Refusal) -> SqlResult<SqlError> {
+        if let Refusal::Data { table, key, .. } = &refusal {
+            match *table {
+                OUTCOME_TABLE => return Ok(outcome::declared_aborted()),
+                STAGED_TABLE => return Ok(errors::staged_commit_expired()),
+                _ if advisory::is_fence(key) => return Ok(advisory::lost()),
+                _ if key.starts_with(&reclaim_key(&[])) => return Ok(errors::rows_reclaimed()),
+                _ => {}
+            }
+        }
+        let kind = match refusal {
+            Refusal::Schema { .. } => "schema",
+            _ => "data",
+        };
+        metrics::counter!("quorate_txn_conflicts_total", "kind" => kind).increment(1);
+        metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "refused").increment(1);
+        if let Refusal::Data { key, .. } | Refusal::Fenced { key, .. } = &refusal {
+            self.services.hot_keys.lost(key);
+            self.retry.note_conflict(key.clone());
+        }
+        let catalog = self.current_catalog()?;
+        let formats = self.cell.with_settings(|settings| Arc::clone(settings.formats()));
+        let error = errors::from_refusal(refusal.clone(), |table, key| {
+            describe_key(&catalog, table, key, &formats)
+        });
+        Ok(self.note_refusal(transaction, &refusal, error))
     }
 
     /// What a transaction's end does to portals: only cursors WITH HOLD outlive it, and if it is taken back, only those

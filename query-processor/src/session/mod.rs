@@ -9,6 +9,7 @@ pub(crate) mod ddl;
 mod execute;
 pub(crate) mod handover;
 mod hot_keys;
+mod large_commit;
 mod output;
 mod plan_cache;
 pub(crate) mod portal;

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::Catalog;
+use protocol::ClusterVersion;
 use types::{SqlError, SqlResult};
 
 use crate::errors;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::lock_visibility::{catch_up, may_cross_ddl, move_past_ddl, stale_schema};
 use crate::services::interruptible;
+use crate::services::node::TransactionLimits;
 use crate::services::snapshots::Age;
 use crate::session::Session;
 use crate::session::block::BlockKind;
@@ -66,8 +68,14 @@ impl Session {
                 block.serializable,
                 block.kind == BlockKind::Explicit,
                 Arc::clone(&services.storage),
-                services.config.limits,
+                TransactionLimits {
+                    may_spill: services.allows(ClusterVersion::V2),
+                    ..services.config.limits
+                },
             ));
+            if matches!(block.age, Age::At(_)) {
+                transaction.pin_past();
+            }
             if block.age != Age::Now {
                 services.still_kept(tau_start)?;
                 transaction.lock_horizon.set_age(block.age);

@@ -103,7 +103,7 @@ impl Session {
     ) -> SqlResult<Locked> {
         let ids = environment.transaction.tables.unleased(locks);
         // A read-only transaction may be reading the past, and keeps its snapshot.
-        if ids.is_empty() || environment.read_only {
+        if ids.is_empty() || environment.read_only || environment.transaction.is_snapshot_fixed() {
             return Ok(Locked::SameCatalog);
         }
         self.lease_ids(environment, ids, wait).await

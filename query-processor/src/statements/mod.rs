@@ -10,6 +10,7 @@ mod maintenance;
 mod online_ddl;
 mod prepare;
 mod set;
+mod snapshots;
 mod transaction_control;
 
 use std::collections::VecDeque;

@@ -83,7 +83,7 @@ impl Session {
             Transaction::SetSessionCharacteristics(modes) => {
                 self.set_session_characteristics(modes)
             }
-            Transaction::SetSnapshot(_) => Err(unsupported("SET TRANSACTION SNAPSHOT")),
+            Transaction::SetSnapshot(name) => Box::pin(self.import_snapshot(name)).await,
             Transaction::PrepareTransaction(_) => {
                 let is_sound = self.in_explicit_block()
                     && self.block.as_ref().is_some_and(|block| !block.failed);

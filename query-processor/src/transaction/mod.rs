@@ -1,9 +1,8 @@
 //! An open MVCC transaction: its snapshot, its buffered writes and the conflict checks for its commit.
 //!
-//! Writes stay here until COMMIT. They live in two layers: `earlier` holds what finished statements wrote, `statement`
-//! what the running one has written so far. A statement reads the snapshot under `earlier`, so that it never sees its
-//! own effects; uniqueness checks read through both. A statement that fails drops its layer and leaves no trace.
-//! Savepoints remember the length of an undo log over `earlier`.
+//! Writes stay here until COMMIT, in a [`WriteSet`] that spills to disk. A statement reads the snapshot under the writes of
+//! earlier steps, so that it never sees its own effects; uniqueness checks read all steps. A statement that fails, and a
+//! rollback to a savepoint, drop the later steps. A transaction that is too large for one commit is [`staging`] first.
 //!
 //! *Fresh* tables and indexes are those that this transaction created: nobody else can see them before it commits, so
 //! large amounts of their rows go straight to the journal in commits of their own (`Transaction::take_bulk`), and are
@@ -13,27 +12,30 @@
 
 mod buffered_write;
 mod checked_reads;
+mod commit_request;
+mod fresh;
 mod lock_horizon;
 pub(crate) mod nesting;
 pub(crate) mod notify;
-mod overlay;
+mod prefetch;
 pub(crate) mod read_set;
 pub(crate) mod read_view;
 mod snapshot;
+pub(crate) mod staging;
 pub(crate) mod table_locks;
+mod write_set;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use executor::environment::{DeferredCheck, ReadRequest};
 use parking_lot::Mutex;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX};
-use protocol::storage::{Direction, HoldGuard, ReadStorage, ScanCursor, ScanRequest};
-use protocol::transaction::{
-    Addition, Check, CommitRequest, ConflictClass, RangeCheck, SchemaUse, Write,
-};
+use protocol::storage::{HoldGuard, ReadStorage, ScanCursor, ScanRequest};
+use protocol::transaction::{Addition, Check, ConflictClass, RangeCheck, SchemaUse, Write};
 use protocol::{TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -42,31 +44,43 @@ use crate::services::advisory::HeldLock;
 use crate::services::commit::submit::new_commit_id;
 use crate::services::hot_keys::{HotKeyPermit, HotKeyQueues};
 use crate::services::node::TransactionLimits;
+use crate::services::overlay::{Empty, Overlay, underlying};
 use crate::transaction::buffered_write::BufferedWrite;
+use crate::transaction::fresh::is_fresh;
 use crate::transaction::lock_horizon::LockHorizon;
-use crate::transaction::overlay::{Empty, Overlay};
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_view::ReadView;
 use crate::transaction::table_locks::TableAccess;
+use crate::transaction::write_set::{Step, Version, WriteSet, is_system_key};
 
 /// What a buffered write costs beyond its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 64;
 /// Rows of a fresh table gather up to this before they are committed ahead.
 pub const BULK_BYTES: usize = 8 << 20;
 
-type Layer = BTreeMap<Bytes, BufferedWrite>;
+/// What one journal entry may hold: all writes of a transaction that cannot spill, and the system rows of any.
+const ENTRY_BYTES: usize = 64 << 20;
+const ENTRY_KEYS: usize = 1_000_000;
+/// The largest row, with its stamp, that nodes of cluster version 1 can send to each other.
+const VERSION_1_ROW_BYTES: usize = (2 << 20) + 4;
+/// Keys remembered under SERIALIZABLE; above it their whole tables count as read.
+const READ_KEYS_MAX: usize = 100_000;
 
 struct Inner {
-    earlier: Layer,
-    statement: Layer,
+    writes: WriteSet,
+    /// Locks, as writes without a value.
+    checks: WriteSet,
+    step: Step,
     frames: nesting::Frames,
     undo: Vec<Undo>,
-    checks: BTreeMap<Bytes, ConflictClass>,
-    statement_checks: Vec<Check>,
+    /// A spilled write could not be read where no error could be returned, so the commit must fail.
+    failure: Option<SqlError>,
+    /// Writes have been taken out to be staged.
+    has_staged: bool,
     ranges: Vec<RangeCheck>,
     /// Checked whatever the isolation level: where exclusion constraints looked for other rows.
     guards: Vec<RangeCheck>,
-    read_keys: BTreeMap<Bytes, ()>,
+    read_keys: BTreeSet<Bytes>,
     schema: Vec<SchemaUse>,
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
@@ -76,10 +90,12 @@ struct Inner {
     bytes: usize,
     statement_bytes: usize,
     bulk_bytes: usize,
+    largest_write: usize,
     /// Prefixes that hold rows committed ahead: garbage if the transaction does not commit.
     flushed: Vec<Vec<u8>>,
     reads: ReadSet,
-    views: Vec<Weak<ReadView>>,
+    /// Prefetched keys that storage does not have at these timestamps.
+    absent: HashMap<Bytes, Timestamp>,
     /// Permits on contended keys that the transaction has.
     permits: Vec<HotKeyPermit>,
     /// Advisory locks until its end.
@@ -93,47 +109,55 @@ struct Inner {
 }
 
 impl Inner {
-    /// Moves the `statement` layer to `earlier`. `will_resume` if a statement goes on that must not see these writes.
-    fn flush_statement(&mut self, will_resume: bool) {
+    /// Keeps what the running statement has done so far, and begins the next step.
+    fn flush_statement(&mut self) {
+        self.step += 1;
         self.bytes += std::mem::take(&mut self.statement_bytes);
         self.bulk_bytes = 0;
         self.reads.finish_statement();
-        for (key, write) in std::mem::take(&mut self.statement) {
-            let before = self.earlier.get(&key).cloned();
-            for view in self.views.iter().filter_map(Weak::upgrade) {
-                view.note_write(&key, before.as_ref());
-            }
-            if will_resume {
-                self.frames.note_flushed(&key, before.as_ref().map(|before| before.value.clone()));
-            }
-            let write = write.after(before.as_ref());
-            self.undo.push(Undo::Write(key.clone(), before));
-            self.earlier.insert(key, write);
-        }
-        for check in std::mem::take(&mut self.statement_checks) {
-            let before = self.checks.get(&check.key).copied();
-            let class = before.map_or(check.class, |before| before.min(check.class));
-            self.undo.push(Undo::Check(check.key.clone(), before));
-            self.checks.insert(check.key, class);
-        }
         for check in std::mem::take(&mut self.statement_deferred) {
             self.deferred.push(check);
             self.undo.push(Undo::Deferred);
         }
     }
+
+    fn version(&self, write: BufferedWrite) -> Version {
+        Version { step: self.step, depth: self.frames.depth(), write }
+    }
+
+    /// The first step that a read of `key` does not see. System rows, such as sequences, are visible once they are flushed.
+    fn visible_below(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> Step {
+        match view {
+            Some(view) => view.step(),
+            None if latest => Step::MAX,
+            None if is_system_key(key) => self.step,
+            None => self.frames.start(),
+        }
+    }
+
+    /// Whether `key` was written since the running statement began, at a depth for which `is_wanted` holds.
+    fn written_since_start(&mut self, key: &[u8], is_wanted: impl Fn(u32) -> bool) -> bool {
+        let written = self.writes.was_written(key, self.frames.start(), is_wanted);
+        written.map_err(|error| self.failure = Some(error)).unwrap_or(false)
+    }
 }
 
 enum Undo {
-    Write(Bytes, Option<BufferedWrite>),
     Schema,
     Fresh(Vec<u8>),
-    Check(Bytes, Option<ConflictClass>),
     Deferred,
+}
+
+/// Where a read finds its value.
+enum Source {
+    Written(Option<Bytes>),
+    Storage(Timestamp),
 }
 
 /// A place in the transaction that it can go back to.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
+    step: Step,
     undo: usize,
     bytes: usize,
     locks: usize,
@@ -175,15 +199,16 @@ impl Transaction {
             storage,
             limits,
             inner: Mutex::new(Inner {
-                earlier: Layer::new(),
-                statement: Layer::new(),
+                writes: WriteSet::default(),
+                checks: WriteSet::default(),
+                step: 0,
                 frames: nesting::Frames::default(),
                 undo: Vec::new(),
-                checks: BTreeMap::new(),
-                statement_checks: Vec::new(),
+                failure: None,
+                has_staged: false,
                 ranges: Vec::new(),
                 guards: Vec::new(),
-                read_keys: BTreeMap::new(),
+                read_keys: BTreeSet::new(),
                 schema: Vec::new(),
                 deferred: Vec::new(),
                 statement_deferred: Vec::new(),
@@ -191,9 +216,10 @@ impl Transaction {
                 bytes: 0,
                 statement_bytes: 0,
                 bulk_bytes: 0,
+                largest_write: 0,
                 flushed: Vec::new(),
                 reads: ReadSet::new(long),
-                views: Vec::new(),
+                absent: HashMap::new(),
                 permits: Vec::new(),
                 locks: Vec::new(),
                 refreshes: false,
@@ -209,34 +235,30 @@ impl Transaction {
         *self.id.get_or_init(|| new_commit_id(now))
     }
 
+    /// Whether it may spill, be staged and be revalidated.
+    pub fn may_spill(&self) -> bool {
+        self.limits.may_spill
+    }
+
     /// The snapshot. It moves between statements only, see [`Transaction::refresh`].
     pub fn tau_start(&self) -> Timestamp {
         Timestamp(self.tau_start.load(Ordering::Relaxed))
     }
 
-    /// Takes back the writes of finished statements under `prefix`; their values in the order of keys.
+    /// Takes back the writes under `prefix`. Returns the values of system rows, in the order of keys.
     pub fn take_written(&self, prefix: &[u8]) -> Vec<Bytes> {
-        let mut inner = self.inner.lock();
-        let start = Bytes::copy_from_slice(prefix);
-        let keys: Vec<Bytes> = inner
-            .earlier
-            .range(start..)
-            .map(|(key, _)| key)
-            .take_while(|key| key.starts_with(prefix))
-            .cloned()
-            .collect();
-        keys.iter().filter_map(|key| inner.earlier.remove(key)?.value).collect()
+        self.inner.lock().writes.remove_prefix(prefix)
     }
 
-    /// Changes in place the value that a finished statement wrote to `key`; `None` if there is none. The change is undone
+    /// Changes in place the value that the transaction wrote to a system row; `None` if there is none. The change is undone
     /// only together with that write.
     pub fn update_written<T>(&self, key: &[u8], update: impl FnOnce(&mut Bytes) -> T) -> Option<T> {
-        self.inner.lock().earlier.get_mut(key)?.value.as_mut().map(update)
+        self.inner.lock().writes.newest_in_memory(key)?.write.value.as_mut().map(update)
     }
 
-    /// Whether finished statements write `key`.
+    /// Whether `key` was written recently enough to be in memory.
     pub fn has_written(&self, key: &[u8]) -> bool {
-        self.inner.lock().earlier.contains_key(key)
+        self.inner.lock().writes.newest_in_memory(key).is_some()
     }
 
     /// Whether `key` has changed since the snapshot: to write it now would lose at commit.
@@ -306,55 +328,74 @@ impl Transaction {
     /// `latest` includes what was written since the running statement began.
     fn read(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
         let mut inner = self.inner.lock();
-        if latest && let Some(write) = inner.statement.get(key) {
-            return Ok(write.value.clone());
+        match self.begin_read(&mut inner, view, key, latest)? {
+            Source::Written(value) => Ok(value),
+            Source::Storage(tau) if inner.absent.get(key) == Some(&tau) => Ok(None),
+            Source::Storage(tau) => {
+                drop(inner);
+                self.storage.get(key, tau).map_err(errors::from_read)
+            }
         }
-        let tau = self.read_at(&inner, key);
+    }
+
+    /// Records a read, and finds out where its value is.
+    fn begin_read(
+        &self,
+        inner: &mut Inner,
+        view: Option<&ReadView>,
+        key: &[u8],
+        latest: bool,
+    ) -> SqlResult<Source> {
+        let tau = self.read_at(inner, key);
+        let written = inner.writes.get(key, inner.visible_below(view, key, latest))?;
         if let Some(horizon) = self.lock_horizon.beyond(tau) {
             checked_reads::check_key(&*self.storage, key, tau, horizon)?;
         }
-        if !inner.earlier.is_empty()
-            && let Some(write) = inner.earlier.get(key)
-            && let original = inner.frames.original(key).filter(|_| !latest)
-            && let Some(value) = original.unwrap_or_else(|| Some(write.value.clone()))
-            && let Some(value) = match view {
-                Some(view) => view.visible(key, value),
-                None => Some(value),
-            }
-        {
-            return Ok(value);
+        if let Some(value) = written {
+            return Ok(Source::Written(value));
         }
         if self.serializable {
-            inner.read_keys.insert(Bytes::copy_from_slice(key), ());
+            self.remember_key(inner, key);
         }
         inner.reads.add_key(key);
         self.tables.note_key(key);
-        drop(inner);
-        self.storage.get(key, tau).map_err(errors::from_read)
+        Ok(Source::Storage(tau))
     }
 
+    /// Reads all that the transaction has not written with one request to storage.
     pub fn multi_get(
         &self,
         view: Option<&ReadView>,
         keys: &[Bytes],
     ) -> SqlResult<Vec<Option<Bytes>>> {
-        let simple = {
-            let mut inner = self.inner.lock();
-            let simple = inner.earlier.is_empty()
-                && inner.fresh.is_empty()
-                && !self.serializable
-                && self.lock_horizon.beyond(self.tau_start()).is_none();
-            if simple {
-                keys.iter().for_each(|key| inner.reads.add_key(key));
-                keys.chunk_by(|a, b| a.get(..4) == b.get(..4))
-                    .for_each(|same| self.tables.note_key(&same[0]));
-            }
-            simple
-        };
-        if simple {
+        let mut inner = self.inner.lock();
+        if inner.writes.is_empty()
+            && inner.fresh.is_empty()
+            && !self.serializable
+            && self.lock_horizon.beyond(self.tau_start()).is_none()
+        {
+            keys.iter().for_each(|key| inner.reads.add_key(key));
+            keys.chunk_by(|a, b| a.get(..4) == b.get(..4))
+                .for_each(|same| self.tables.note_key(&same[0]));
+            drop(inner);
             return self.storage.multi_get(keys, self.tau_start()).map_err(errors::from_read);
         }
-        keys.iter().map(|key| self.get_in(view, key)).collect()
+        let (mut values, mut stored) = (vec![None; keys.len()], Vec::new());
+        for (position, key) in keys.iter().enumerate() {
+            match self.begin_read(&mut inner, view, key, false)? {
+                Source::Written(value) => values[position] = value,
+                Source::Storage(tau) => stored.push((tau, position)),
+            }
+        }
+        drop(inner);
+        stored.sort_unstable();
+        for at_once in stored.chunk_by(|left, right| left.0 == right.0) {
+            let keys: Vec<Bytes> =
+                at_once.iter().map(|(_, position)| keys[*position].clone()).collect();
+            let found = self.storage.multi_get(&keys, at_once[0].0).map_err(errors::from_read)?;
+            at_once.iter().zip(found).for_each(|((_, position), value)| values[*position] = value);
+        }
+        Ok(values)
     }
 
     pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
@@ -362,8 +403,9 @@ impl Transaction {
     }
 
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
-        let inner = self.inner.lock();
-        inner.statement.contains_key(key) || inner.frames.was_flushed(key)
+        let mut inner = self.inner.lock();
+        let own = inner.frames.depth();
+        inner.written_since_start(key, |depth| depth == own)
     }
 
     /// Reads a range; `latest` includes the running statement's writes.
@@ -390,57 +432,35 @@ impl Transaction {
         }
         inner.reads.add_range(&request.start, &request.end);
         self.tables.note_key(&request.start);
-        let mut own: Vec<(Bytes, Option<Bytes>)> = Vec::new();
-        let range = request.start.clone()..request.end.clone();
-        if latest && !inner.statement.is_empty() {
-            let mut merged: BTreeMap<Bytes, Option<Bytes>> = inner
-                .earlier
-                .range(range.clone())
-                .map(|(key, write)| (key.clone(), write.value.clone()))
-                .collect();
-            for (key, write) in inner.statement.range(range) {
-                merged.insert(key.clone(), write.value.clone());
-            }
-            own.extend(merged);
-        } else if !latest {
-            own.extend(inner.frames.visible(&inner.earlier, range));
-        } else if !inner.earlier.is_empty() {
-            own.extend(
-                inner.earlier.range(range).map(|(key, write)| (key.clone(), write.value.clone())),
-            );
-        }
-        let tau = self.read_at(&inner, &request.start);
+        let ReadRequest { start, end, direction, filter, limit } = request;
+        let own = inner.writes.changes(
+            (&start, &end),
+            direction,
+            inner.visible_below(view, &start, latest),
+        );
+        let tau = self.read_at(&inner, &start);
         drop(inner);
-        if let Some(view) = view {
-            let visible =
-                |(key, value): (Bytes, _)| view.visible(&key, value).map(|value| (key, value));
-            own = own.into_iter().filter_map(visible).collect();
-        }
-        if request.direction == Direction::Descending {
-            own.reverse();
-        }
-        let limit = request.limit.map(|limit| limit.saturating_add(own.len() as u64));
-        let stored = ScanRequest {
-            start: request.start.clone(),
-            end: request.end.clone(),
-            tau,
-            direction: request.direction,
-            filter: request.filter.clone(),
-            limit,
+        let request = ScanRequest { start, end, tau, direction, filter, limit };
+        let scan = |request| {
+            checked_reads::scan(&*self.storage, request, self.lock_horizon.beyond(tau))
+                .map_err(errors::from_read)
         };
-        let stored = checked_reads::scan(&*self.storage, stored, self.lock_horizon.beyond(tau))
-            .map_err(errors::from_read)?;
-        if own.is_empty() {
-            return Ok(stored);
+        match own {
+            None => scan(request),
+            Some(own) => Ok(Box::new(Overlay::new(scan(underlying(&request))?, own, request))),
         }
-        Ok(Box::new(Overlay {
-            stored,
-            pending: Vec::new(),
-            exhausted: false,
-            own: own.into_iter().peekable(),
-            request,
-            yielded: 0,
-        }))
+    }
+
+    fn remember_key(&self, inner: &mut Inner, key: &[u8]) {
+        inner.read_keys.insert(Bytes::copy_from_slice(key));
+        if inner.read_keys.len() < READ_KEYS_MAX {
+            return;
+        }
+        let keys = std::mem::take(&mut inner.read_keys);
+        for table in keys.iter().filter_map(|key| key.get(..4)).collect::<BTreeSet<_>>() {
+            let end = protocol::key::prefix_end(table).unwrap_or_else(|| vec![u8::MAX; 8]);
+            self.remember_range(inner, &Bytes::copy_from_slice(table), &end.into());
+        }
     }
 
     fn remember_range(&self, inner: &mut Inner, start: &Bytes, end: &Bytes) {
@@ -472,6 +492,16 @@ impl Transaction {
             .collect();
     }
 
+    /// Refuses a row that is too large for cluster version 1.
+    pub fn check_row_for_version_1(write: &Write) -> SqlResult<()> {
+        match write.value.as_ref().is_some_and(|row| row.len() > VERSION_1_ROW_BYTES)
+            && !is_system_key(&write.key)
+        {
+            true => Err(errors::row_too_large_for_version()),
+            false => Ok(()),
+        }
+    }
+
     /// Buffers a write of the running statement.
     pub fn write(&self, write: Write) -> SqlResult<()> {
         let mut guard = self.inner.lock();
@@ -481,9 +511,8 @@ impl Transaction {
         if !inner.fresh.is_empty() && write.value.is_some() && is_fresh(inner, &write.key) {
             // Invisible to everybody else: may be committed ahead in bulk.
             inner.bulk_bytes += size;
-            inner
-                .statement
-                .insert(write.key.clone(), BufferedWrite::whole(write.value, write.class));
+            let version = inner.version(BufferedWrite::whole(write.value, write.class));
+            inner.writes.insert(write.key, version);
             return Ok(());
         }
         if let Some(queues) = &inner.queues
@@ -521,97 +550,43 @@ impl Transaction {
         size: usize,
     ) -> SqlResult<()> {
         inner.statement_bytes += size;
-        let (bytes, keys) =
-            (inner.bytes + inner.statement_bytes, inner.earlier.len() + inner.statement.len());
-        if bytes > self.limits.written_bytes {
-            return Err(errors::transaction_too_large(bytes, self.limits.written_bytes));
+        let (bytes, limits) = (inner.bytes + inner.statement_bytes, &self.limits);
+        let limit = if limits.may_spill { limits.written_bytes } else { ENTRY_BYTES };
+        // A background job must be able to copy one row of any size.
+        inner.largest_write = inner.largest_write.max(size);
+        if bytes.saturating_sub(if limits.may_spill { 0 } else { inner.largest_write }) > limit {
+            return Err(errors::transaction_too_large(bytes, limit, limits.may_spill));
         }
-        if keys >= self.limits.written_keys {
-            return Err(errors::too_many_keys(self.limits.written_keys));
+        if is_system_key(&key) && inner.writes.system_size().bytes + size > ENTRY_BYTES {
+            return Err(errors::system_writes_too_large(ENTRY_BYTES));
         }
-        let write = write.after(inner.statement.get(&key));
-        inner.statement.insert(key, write);
+        if !limits.may_spill && inner.writes.keys_in_memory() >= ENTRY_KEYS {
+            return Err(errors::too_many_keys(ENTRY_KEYS));
+        }
+        let version = inner.version(write);
+        inner.writes.insert(key, version);
         Ok(())
     }
 
-    /// Takes what a fresh table's statement has gathered, if it is worth a commit of its own. Every key must be new to
-    /// this transaction, which holds for COPY and index builds into fresh tables.
-    pub fn take_bulk(&self, at_least: usize) -> Option<CommitRequest> {
-        let mut guard = self.inner.lock();
-        let inner = &mut *guard;
-        if inner.bulk_bytes < at_least.max(1) || inner.fresh.is_empty() {
-            return None;
+    /// Moves writes and locks to temporary files in `directory` if they take too much memory.
+    pub fn spill_if_large(&self, directory: &Path) -> SqlResult<()> {
+        let inner = &mut *self.inner.lock();
+        let bytes =
+            inner.writes.user_size().memory_bytes() + inner.checks.user_size().memory_bytes();
+        if self.limits.may_spill && bytes > self.limits.memory_bytes {
+            inner.writes.spill(directory)?;
+            inner.checks.spill(directory)?;
         }
-        let mut taken = Vec::new();
-        let mut kept = Layer::new();
-        let mut prefixes: Vec<Vec<u8>> = Vec::new();
-        for (key, write) in std::mem::take(&mut inner.statement) {
-            if write.value.is_some() && is_fresh(inner, &key) && !inner.earlier.contains_key(&key) {
-                // Of an existing table only the new index becomes garbage.
-                let length = if inner.fresh.contains_key(&key[..4]) { 4 } else { PREFIX_BYTES };
-                let prefix = key[..length].to_vec();
-                if prefixes.last() != Some(&prefix) {
-                    prefixes.push(prefix);
-                }
-                taken.push(Write { key, value: write.value, class: None });
-            } else {
-                kept.insert(key, write);
-            }
-        }
-        inner.statement = kept;
-        inner.statement_bytes = inner
-            .statement
-            .iter()
-            .map(|(key, write)| {
-                key.len() + write.value.as_ref().map_or(0, Bytes::len) + WRITE_OVERHEAD_BYTES
-            })
-            .sum();
-        inner.bulk_bytes = 0;
-        if taken.is_empty() {
-            return None;
-        }
-        inner.flushed.extend(prefixes);
-        Some(CommitRequest {
-            id: TransactionId(uuid::Uuid::now_v7()),
-            tau_start: self.storage.watermark(),
-            writes: taken,
-            additions: Vec::new(),
-            checks: Vec::new(),
-            ranges: Vec::new(),
-            schema: Vec::new(),
-        })
+        Ok(())
     }
 
-    /// The commit ahead of [`Transaction::take_bulk`] became visible at `tau`.
-    pub fn bulk_committed(&self, tau: Timestamp) {
-        for seen in self.inner.lock().fresh.values_mut() {
-            *seen = (*seen).max(tau);
-        }
-    }
-
-    /// Declares a table that nobody else can see before this transaction commits.
-    pub fn add_fresh_table(&self, table: TableId) {
-        self.add_fresh(table.0.to_be_bytes().to_vec());
-    }
-
-    /// Declares an index that nobody else can see before this transaction commits.
-    pub fn add_fresh_index(&self, table: TableId, number: u16) {
-        self.add_fresh(protocol::key::prefix(table, number).to_vec());
-    }
-
-    fn add_fresh(&self, prefix: Vec<u8>) {
+    pub fn check(&self, Check { key, class }: Check) {
         let mut inner = self.inner.lock();
-        if inner.fresh.insert(prefix.clone(), self.tau_start()).is_none() {
-            inner.undo.push(Undo::Fresh(prefix));
+        // An earlier lock outlives every rollback that this one would.
+        if inner.checks.newest_in_memory(&key).is_none_or(|held| held.write.class > Some(class)) {
+            let version = inner.version(BufferedWrite::whole(None, Some(class)));
+            inner.checks.insert(key, version);
         }
-    }
-
-    pub fn is_fresh_table(&self, table: TableId) -> bool {
-        self.inner.lock().fresh.contains_key(table.0.to_be_bytes().as_slice())
-    }
-
-    pub fn check(&self, check: Check) {
-        self.inner.lock().statement_checks.push(check);
     }
 
     /// Refuses the commit if somebody else has written a key of this range since the snapshot. It stays if the statement is
@@ -666,18 +641,19 @@ impl Transaction {
     /// The running statement succeeded: its writes join those of earlier ones.
     pub fn finish_statement(&self) {
         let mut inner = self.inner.lock();
-        let is_nested = inner.frames.is_nested();
-        inner.flush_statement(is_nested);
-        inner.frames.end_statement();
+        inner.flush_statement();
+        let step = inner.step;
+        inner.frames.end_statement(step);
     }
 
     /// The running statement failed: it leaves no trace.
     pub fn abandon_statement(&self) {
-        let mut inner = self.inner.lock();
+        let inner = &mut *self.inner.lock();
         inner.reads.abandon_statement();
-        inner.statement.clear();
-        inner.frames.end_statement();
-        inner.statement_checks.clear();
+        inner.writes.roll_back_to(inner.step);
+        inner.checks.roll_back_to(inner.step);
+        inner.step += 1;
+        inner.frames.end_statement(inner.step);
         inner.statement_deferred.clear();
         inner.statement_bytes = 0;
         inner.bulk_bytes = 0;
@@ -686,6 +662,7 @@ impl Transaction {
     pub fn mark(&self) -> Mark {
         let inner = self.inner.lock();
         Mark {
+            step: inner.step,
             undo: inner.undo.len(),
             bytes: inner.bytes,
             locks: inner.locks.len(),
@@ -698,25 +675,15 @@ impl Transaction {
         self.abandon_statement();
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
+        inner.writes.roll_back_to(mark.step);
+        inner.checks.roll_back_to(mark.step);
         while inner.undo.len() > mark.undo {
             match inner.undo.pop().expect("longer than the mark") {
-                Undo::Write(key, Some(before)) => {
-                    inner.earlier.insert(key, before);
-                }
-                Undo::Write(key, None) => {
-                    inner.earlier.remove(&key);
-                }
                 Undo::Schema => {
                     inner.schema.pop();
                 }
                 Undo::Fresh(prefix) => {
                     inner.fresh.remove(&prefix);
-                }
-                Undo::Check(key, Some(before)) => {
-                    inner.checks.insert(key, before);
-                }
-                Undo::Check(key, None) => {
-                    inner.checks.remove(&key);
                 }
                 Undo::Deferred => {
                     inner.deferred.pop();
@@ -731,70 +698,19 @@ impl Transaction {
     /// Whether there is anything to commit; read-only transactions ask nobody.
     pub fn has_effects(&self) -> bool {
         let inner = self.inner.lock();
-        !inner.earlier.is_empty() || !inner.checks.is_empty() || !inner.schema.is_empty()
+        !inner.writes.is_empty() || !inner.checks.is_empty() || !inner.schema.is_empty()
     }
 
     /// Whether no statement, finished or not, did more than read.
     pub fn has_only_read(&self) -> bool {
         let inner = self.inner.lock();
-        inner.earlier.is_empty()
-            && inner.statement.is_empty()
+        inner.writes.is_empty()
             && inner.checks.is_empty()
-            && inner.statement_checks.is_empty()
             && inner.deferred.is_empty()
             && inner.statement_deferred.is_empty()
             && inner.schema.is_empty()
             && inner.flushed.is_empty()
     }
-
-    /// Prefixes with rows committed ahead; garbage unless the transaction commits.
-    pub fn flushed_prefixes(&self) -> Vec<Vec<u8>> {
-        self.inner.lock().flushed.clone()
-    }
-
-    /// Everything the adjudicators need. The statement layer is empty by now.
-    pub fn commit_request(&self) -> CommitRequest {
-        let mut guard = self.inner.lock();
-        let inner = &mut *guard;
-        let mut checks: Vec<Check> = Vec::new();
-        for (key, class) in std::mem::take(&mut inner.checks) {
-            let written = inner.earlier.get(&key).and_then(|write| write.class);
-            if written.is_none_or(|written| written > class) {
-                checks.push(Check { key, class });
-            }
-        }
-        let mut writes: Vec<Write> = Vec::with_capacity(inner.earlier.len());
-        let mut additions = Vec::new();
-        for (key, write) in std::mem::take(&mut inner.earlier) {
-            if write.deltas.is_empty() {
-                writes.push(Write { key, value: write.value, class: write.class });
-            } else {
-                additions.push(Addition { key, deltas: write.deltas });
-            }
-        }
-        let mut ranges = Vec::new();
-        if self.serializable && !writes.is_empty() {
-            for (key, ()) in std::mem::take(&mut inner.read_keys) {
-                checks.push(Check { key, class: ConflictClass::Read });
-            }
-            ranges = std::mem::take(&mut inner.ranges);
-        }
-        ranges.append(&mut inner.guards);
-        CommitRequest {
-            id: self.id(self.tau_start()),
-            tau_start: self.tau_start(),
-            writes,
-            additions,
-            checks,
-            ranges,
-            schema: std::mem::take(&mut inner.schema),
-        }
-    }
-}
-
-fn is_fresh(inner: &Inner, key: &[u8]) -> bool {
-    key.get(..4).is_some_and(|prefix| inner.fresh.contains_key(prefix))
-        || key.get(..PREFIX_BYTES).is_some_and(|prefix| inner.fresh.contains_key(prefix))
 }
 
 /// All rows of the table, if the key is one of a secondary index. Entries of such an index are not adjudicated (the key of

@@ -34,6 +34,8 @@ pub struct ReadSet {
     tracks: bool,
     /// Some read was not recorded.
     has_missed: bool,
+    /// Other transactions read the same snapshot.
+    is_fixed: bool,
 }
 
 impl ReadSet {
@@ -46,6 +48,7 @@ impl ReadSet {
             complete: true,
             tracks,
             has_missed: false,
+            is_fixed: false,
         }
     }
 
@@ -59,6 +62,15 @@ impl ReadSet {
     /// Starts recording, which helps only if no read has been missed.
     pub fn track(&mut self) {
         self.tracks |= !self.has_missed;
+    }
+
+    /// What others read is unknown, so no comparison can succeed.
+    pub fn fix(&mut self) {
+        (self.is_fixed, self.has_missed, self.complete, self.tracks) = (true, true, false, false);
+    }
+
+    pub fn is_fixed(&self) -> bool {
+        self.is_fixed
     }
 
     pub fn add_key(&mut self, key: &[u8]) {

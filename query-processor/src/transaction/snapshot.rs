@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::key::FIRST_USER_TABLE;
 use protocol::transaction::{Check, ConflictClass};
 use types::SqlResult;
 
@@ -49,14 +48,27 @@ impl Transaction {
 
     /// Checks for the system rows that were written without being read. A delete conflicts with new dependents too.
     pub(crate) fn checks_of_system_writes(&self) -> Vec<Check> {
-        let end = Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes());
         let inner = self.inner.lock();
-        let written = inner.earlier.range(..end).filter(|(_, write)| write.class.is_some());
-        let check = |(key, write): (&Bytes, &BufferedWrite)| Check {
+        let written = inner.writes.system_writes().filter(|(_, write)| write.class.is_some());
+        let check = |(key, write): (&Bytes, BufferedWrite)| Check {
             key: key.clone(),
             class: write.value.as_ref().map_or(ConflictClass::Exclusive, |_| ConflictClass::Read),
         };
         written.map(check).collect()
+    }
+
+    /// The snapshot is older than the transaction.
+    pub(crate) fn pin_past(&self) {
+        *self.hold.lock() = self.storage.hold_past(self.tau_start());
+    }
+
+    /// The snapshot is shared with other transactions, and never moves from now on.
+    pub(crate) fn fix_snapshot(&self) {
+        self.inner.lock().reads.fix();
+    }
+
+    pub(crate) fn is_snapshot_fixed(&self) -> bool {
+        self.inner.lock().reads.is_fixed()
     }
 
     /// Records reads from now on, so that the snapshot can move later.

@@ -273,11 +273,13 @@ async fn a_driver_cancels_and_goes_on() {
 /// Unlike PostgreSQL, a transaction has a largest size; its session goes on.
 #[tokio::test]
 async fn a_transaction_above_its_limits_is_refused() {
-    let (server, client) = start().await;
+    let server = Server::start(Options::default().with(&["--max-transaction-size", "8MiB"]));
     if server.is_foreign() {
         return;
     }
-    let huge = "insert into t select g, repeat('x', 100000) from generate_series(1, 1000) g";
+    let client = connect(&server).await;
+    run(&client, "create table t (a int primary key, b text)").await;
+    let huge = "insert into t select g, repeat('x', 100000) from generate_series(1, 100) g";
     assert_eq!(failure(&client, huge).await, "54000");
     assert_eq!(rows(&client, "select count(*) from t").await, ["0"]);
     run(&client, "begin; insert into t values (0, 'small')").await;

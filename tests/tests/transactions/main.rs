@@ -10,4 +10,5 @@ mod locks;
 mod online_ddl;
 mod past_reads;
 mod retries;
+mod size;
 mod workloads;

@@ -2,6 +2,8 @@
 
 pub(crate) mod acknowledgement;
 pub(crate) mod history;
+pub(crate) mod lock_log;
+pub(crate) mod revalidation;
 pub(crate) mod submit;
 
 use std::sync::Arc;
@@ -13,6 +15,7 @@ use types::{Oid, SqlResult};
 
 use crate::errors;
 use crate::services::commit::acknowledgement::Acknowledgement;
+use crate::services::commit::revalidation::{Revalidation, Scope};
 use crate::services::snapshots::SNAPSHOT_TIMEOUT;
 use crate::services::{Services, micros_of};
 
@@ -46,17 +49,29 @@ impl Services {
     /// Commits and waits until the commit is visible to reads on this node. It is decided on the node's own threads: what
     /// drops the future does not stop the commit.
     pub fn commit_visibly(&self, request: CommitRequest) -> Acknowledgement {
-        self.commit_for(None, request)
+        self.commit_with(submit::TRIES, None, request, None)
     }
 
-    /// As [`Services::commit_visibly`], for the client of a session.
-    pub fn commit_for(&self, session: Option<i32>, request: CommitRequest) -> Acknowledgement {
-        self.commit_with(submit::TRIES, session, request)
+    /// As [`Services::commit_visibly`], for the client of a session. With a `scope`, a snapshot that the adjudicators cannot
+    /// judge is revalidated.
+    pub(crate) fn commit_for(
+        &self,
+        session: i32,
+        request: CommitRequest,
+        scope: Option<Scope>,
+    ) -> Acknowledgement {
+        self.commit_with(submit::TRIES, Some(session), request, scope)
+    }
+
+    /// As [`Services::commit_visibly`], for rows that are committed ahead. They have no conflicts, so their snapshot may move.
+    pub(crate) fn commit_ahead(&self, request: CommitRequest) -> Acknowledgement {
+        let scope = Scope { private: Vec::new(), tables: Vec::new() };
+        self.commit_with(submit::TRIES, None, request, Some(scope))
     }
 
     /// As [`Services::commit_visibly`], for a query processor that asks again by itself where that helps.
     pub fn commit_once(&self, session: Option<i32>, request: CommitRequest) -> Acknowledgement {
-        self.commit_with(1, session, request)
+        self.commit_with(1, session, request, None)
     }
 
     fn commit_with(
@@ -64,6 +79,7 @@ impl Services {
         tries: usize,
         session: Option<i32>,
         mut request: CommitRequest,
+        scope: Option<Scope>,
     ) -> Acknowledgement {
         let (decision, acknowledgement) = acknowledgement::channel();
         let fenced = session
@@ -86,9 +102,15 @@ impl Services {
         let may_be_unseen =
             session.is_some() && self.node.others_commit() && !request.writes.iter().any(is_job);
         let patience = may_be_unseen.then_some(SNAPSHOT_TIMEOUT);
+        let revalidation = scope.map(|scope| Revalidation {
+            storage: Arc::clone(&storage),
+            clock: Arc::clone(&self.clock),
+            scope,
+        });
         crate::governor::release_commit(&request);
         self.spawn(async move {
-            let result = submit::decide(&*commit, tries, session, request).await;
+            let result =
+                submit::decide(&*commit, tries, session, request, revalidation.as_ref()).await;
             if let Some((process_id, locks)) = lock_holder
                 && !matches!(result, Err(CommitFailure::Unknown { .. }))
             {

@@ -1,20 +1,21 @@
 //! Submits a commit and retries transient refusals.
 //!
 //! Expired votes and a change of leader are not conflicts. The refused attempt can never commit, so the same request is submitted
-//! again under a new id, with the same snapshot. The ids of all attempts can be derived from any one of them: [`attempt_ids`].
+//! again under a new id, with the same snapshot or a revalidated one. The ids of all attempts can be derived from any one of them: [`attempt_ids`].
 
 use std::time::{Duration, Instant};
 
 use protocol::adjudication::Commit;
-use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
+use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus, Write};
 use protocol::{Timestamp, TransactionId};
 use uuid::Uuid;
 
 use crate::services::commit::CommitFailure;
+use crate::services::commit::revalidation::Revalidation;
 
 /// How often a commit is asked for: with the pauses between, for as long as a leader is without followers on a busy machine.
 pub const TRIES: usize = 6;
-/// Larger ones are not kept for another try.
+/// Larger ones are not kept for another try, unless they may have to be revalidated.
 const WRITES_MAX: usize = 10_000;
 /// Before the second try without a leader; longer before each later one.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -29,6 +30,12 @@ const _: () = assert!(TRIES as u128 <= ATTEMPT_MASK + 1);
 pub fn new_commit_id(time: Timestamp) -> TransactionId {
     let builder = uuid::Builder::from_unix_timestamp_millis(time.0 / 1_000_000, &rand::random());
     TransactionId(builder.into_uuid())
+}
+
+/// A request with nothing but writes.
+pub fn request_at(id: TransactionId, tau_start: Timestamp, writes: Vec<Write>) -> CommitRequest {
+    let (additions, checks, ranges, schema) = Default::default();
+    CommitRequest { id, tau_start, writes, additions, checks, ranges, schema }
 }
 
 /// `id`, then all other ids under which the same commit may be attempted.
@@ -52,13 +59,16 @@ pub async fn decide(
     tries: usize,
     session: Option<i32>,
     mut request: CommitRequest,
+    revalidation: Option<&Revalidation>,
 ) -> Result<Timestamp, CommitFailure> {
     let mut attempt = None;
     let mut tries_made = 0;
     let mut retry_ids = attempt_ids(request.id).take(tries).skip(1);
     loop {
         let (id, begun) = (request.id, Instant::now());
-        let retry_id = retry_ids.next().filter(|_| request.writes.len() <= WRITES_MAX);
+        let retry_id = retry_ids
+            .next()
+            .filter(|_| revalidation.is_some() || request.writes.len() <= WRITES_MAX);
         let again = retry_id.map(|id| CommitRequest { id, ..request.clone() });
         let deciding = match session {
             Some(session) => commit.commit_for(session, request),
@@ -74,11 +84,21 @@ pub async fn decide(
             }
             Outcome::Refused(refusal) => refusal,
         };
-        let Some((again, pause)) = again.zip(pause(&refusal, begun.elapsed(), tries_made)) else {
+        let revalidation = revalidation.filter(|_| Revalidation::may_cure(&refusal));
+        let pause = match revalidation {
+            Some(_) => Some(PAUSE * tries_made),
+            None => pause(&refusal, begun.elapsed(), tries_made),
+        };
+        let Some((mut again, pause)) = again.zip(pause) else {
             return Err(CommitFailure::Refused(refusal));
         };
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
+        }
+        if let Some(revalidation) = revalidation {
+            again = Box::pin(revalidation.advance(commit, again, &refusal))
+                .await
+                .map_err(CommitFailure::Refused)?;
         }
         attempt = Some(again.id);
         request = again;
@@ -135,7 +155,7 @@ mod tests {
             ranges: Vec::new(),
             schema: Vec::new(),
         };
-        let result = decide(&busy, TRIES, None, request).await;
+        let result = decide(&busy, TRIES, None, request, None).await;
         (result, busy.asked.into_inner())
     }
 

@@ -4,7 +4,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
 /// The largest field, in bytes.
-const MAXIMUM_FIELD_BYTES: usize = 64 << 20;
+const MAXIMUM_FIELD_BYTES: usize = 256 << 20;
 
 /// The header before the first row.
 pub fn header() -> Vec<u8> {

@@ -231,6 +231,7 @@ impl Importer {
     /// Inserts rows that come with their line numbers, and names the line in an error.
     fn insert_batch(&mut self, rows: Vec<(u64, Row)>) -> SqlResult<()> {
         let mut current = None;
+        self.pipeline.prefetch(rows.iter().map(|(_, row)| row))?;
         let inserted = self.pipeline.insert(rows.into_iter().map(|(line, row)| {
             current = Some(line);
             row

@@ -31,7 +31,7 @@ fn bad(message: impl Into<String>) -> SqlError {
 }
 
 /// The longest line, in bytes.
-pub const MAXIMUM_LINE_BYTES: usize = 64 << 20;
+pub const MAXIMUM_LINE_BYTES: usize = 520 << 20;
 
 impl LineReader {
     pub fn new(options: CopyOptions, names: Vec<String>) -> LineReader {

@@ -112,6 +112,48 @@ impl Catalog {
         Ok((is_bootstrap || catalog.own_database().is_some()).then_some(catalog))
     }
 
+    /// As [`Catalog::load`], but decodes only what has changed. `before` are the descriptor rows that this catalog was loaded
+    /// from, and `after` the present ones, both in key order. `None` if the catalog must be loaded in full.
+    pub fn refresh(
+        &self,
+        version: Timestamp,
+        before: &[StoredRow],
+        after: &[StoredRow],
+    ) -> Option<Catalog> {
+        self.check_complete().ok().filter(|()| self.gaps.names.is_empty())?;
+        let (mut old, mut new) = (before.iter().peekable(), after.iter().peekable());
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        loop {
+            match (old.peek(), new.peek()) {
+                (None, None) => break,
+                (Some(left), Some(right)) if left == right => drop((old.next(), new.next())),
+                (Some(left), right) if right.is_none_or(|right| left.key <= right.key) => {
+                    removed.extend(old.next())
+                }
+                _ => added.extend(new.next()),
+            }
+        }
+        // Overloads are listed in the order of a full load.
+        let decode = |row: &StoredRow| {
+            let (descriptor, extra) = Descriptor::decode_prefix(&row.value)?;
+            let is_own =
+                self.database == BOOTSTRAP_DATABASE || !row.key.starts_with(&cluster_descriptors());
+            (extra.iter().all(|byte| *byte == 0) && !matches!(descriptor, Descriptor::Routine(_)))
+                .then(|| (is_own || descriptor.is_shared()).then_some(descriptor))
+        };
+        let mut catalog = Catalog { version, ..self.clone() };
+        // Names may move from one object to another, so all removals come first.
+        for row in removed {
+            decode(row)?.into_iter().for_each(|descriptor| catalog.remove(descriptor.oid()));
+        }
+        for row in added {
+            decode(row)?
+                .into_iter()
+                .for_each(|one| catalog.put(one.turned(BOOTSTRAP_DATABASE, self.database)));
+        }
+        (self.database == BOOTSTRAP_DATABASE || catalog.own_database().is_some()).then_some(catalog)
+    }
+
     fn hide_dependents(&mut self, gaps: &mut Gaps) {
         let mut dependents: HashMap<Oid, Vec<Oid>> = HashMap::new();
         for relation in self.relations() {
@@ -233,6 +275,29 @@ mod tests {
             catalog.find_relation(&[crate::PUBLIC], name).map(|found| found.expect("not a miss"))
         };
         ["plain", "parent", "child"].map(|name| find(name).is_ok())
+    }
+
+    #[test]
+    fn a_refresh_follows_names_that_are_swapped_and_objects_that_come_and_go() {
+        let rows = |tables: &[(Oid, &str)]| -> Vec<StoredRow> {
+            let row = |(oid, name): &(Oid, &str)| StoredRow {
+                key: crate::descriptor_key(*oid),
+                value: relation(*oid, name, &[]).encode(),
+            };
+            tables.iter().map(row).collect()
+        };
+        let before = rows(&[(PLAIN, "a"), (PARENT, "b"), (CHILD, "c")]);
+        let mut after = rows(&[(PLAIN, "b"), (PARENT, "a"), (POLICIES, "d")]);
+        let old = Catalog::load(Timestamp(1), BOOTSTRAP_DATABASE, |_| Ok(before.clone()));
+        let old = old.expect("loads").expect("exists");
+        let new = old.refresh(Timestamp(2), &before, &after).expect("nothing is unreadable");
+        let named = |name| new.relation_by_name(crate::PUBLIC, name).map(|found| found.oid);
+        assert_eq!(
+            ["a", "b", "c", "d"].map(named),
+            [Some(PARENT), Some(PLAIN), None, Some(POLICIES)]
+        );
+        after[0].value = Bytes::from_static(b"?");
+        assert!(old.refresh(Timestamp(2), &before, &after).is_none());
     }
 
     #[test]

@@ -1,0 +1,45 @@
+//! The options of `quorate start` that limit transactions.
+
+use std::time::Duration;
+
+use clap::Args;
+use units::{parse_duration, parse_size};
+
+const SHORTEST: Duration = Duration::from_secs(1);
+const LONGEST: Duration = Duration::from_secs(30 * 24 * 3_600);
+
+#[derive(Clone, Debug, Args)]
+pub struct TransactionOptions {
+    /// Age at which a transaction fails (54000). While it is open, no node collects row versions that it may read.
+    #[arg(long, env = "QUORATE_MAX_TRANSACTION_AGE", default_value = "24h", value_parser = parse_time, value_name = "TIME", help_heading = "Transactions")]
+    pub max_transaction_age: Duration,
+    /// Size of its writes at which a transaction fails (54000).
+    #[arg(long, env = "QUORATE_MAX_TRANSACTION_SIZE", default_value = "64GiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Transactions")]
+    pub max_transaction_size: u64,
+    /// Memory a transaction may use for its writes before they spill to disk, at most 64MiB.
+    #[arg(long, env = "QUORATE_TRANSACTION_MEMORY", default_value = "64MiB", value_parser = parse_memory, value_name = "SIZE", help_heading = "Transactions")]
+    pub transaction_memory: u64,
+    /// How long old row versions stay readable without a snapshot that pins them, for AS OF SYSTEM TIME.
+    #[arg(long, env = "QUORATE_VERSION_RETENTION", default_value = "330s", value_parser = parse_time, value_name = "TIME", help_heading = "Transactions")]
+    pub version_retention: Duration,
+    /// How long the COMMIT of a large transaction may make no progress before other nodes abort or complete it.
+    #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value = "30s", value_parser = parse_time, value_name = "TIME", help_heading = "Transactions")]
+    pub large_commit_lease: Duration,
+}
+
+fn parse_time(text: &str) -> Result<Duration, String> {
+    let time = parse_duration(text).map_err(|error| error.to_string())?;
+    (SHORTEST..=LONGEST)
+        .contains(&time)
+        .then_some(time)
+        .ok_or_else(|| "expected 1s to 30d".to_owned())
+}
+
+/// What has not spilled must fit one journal entry.
+fn parse_memory(text: &str) -> Result<u64, String> {
+    let size = parse_size(text).map_err(|error| error.to_string())?;
+    (1 << 10..=64 << 20)
+        .contains(&size)
+        .then_some(size)
+        .ok_or_else(|| "expected 1KiB to 64MiB".to_owned())
+}

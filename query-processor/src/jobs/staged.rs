@@ -1,0 +1,72 @@
+//! Finishes large transactions whose session is gone: aborts those that are not published, and resolves the others.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::{Timestamp, TransactionId};
+use types::SqlResult;
+
+use crate::errors;
+use crate::jobs::garbage::GarbageCollector;
+use crate::services::Services;
+use crate::services::staged::state::State;
+use crate::services::staged::steps::{finish, lease_end};
+
+const POLL: Duration = Duration::from_secs(1);
+/// A lease that ends this much later than a new one would comes from a clock that was wrong.
+const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
+
+/// The transactions of this node's earlier runs. Must be called before the first session begins.
+pub fn orphans(services: &Services) -> HashSet<TransactionId> {
+    let states = State::read_all(&*services.storage, services.storage.watermark());
+    let own = states.into_iter().flatten().filter(|state| state.node == services.node.number());
+    own.map(|state| state.id).collect()
+}
+
+/// Runs until the runtime ends.
+pub async fn run(
+    services: Arc<Services>,
+    garbage: Arc<GarbageCollector>,
+    orphans: HashSet<TransactionId>,
+) {
+    let (mut settled_at, opened_at) = (None, services.storage.staged_changed_at());
+    loop {
+        let changed_at = services.storage.staged_changed_at();
+        if settled_at != Some(changed_at) {
+            match round(&services, &orphans).await {
+                Ok(true) => settled_at = Some(changed_at),
+                Ok(false) => {}
+                Err(error) => tracing::debug!(%error, "could not finish a large transaction yet"),
+            }
+            if changed_at > opened_at {
+                garbage.collect_versions_later();
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Returns whether there are no large transactions.
+async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> SqlResult<bool> {
+    let read = |tau| State::read_all(&*services.storage, tau).map_err(errors::from_read);
+    let open = read(services.storage.watermark())?.len();
+    metrics::gauge!("quorate_large_commits").set(open as f64);
+    if open == 0 {
+        return Ok(true);
+    }
+    if services.node.is_standby() {
+        return Ok(false);
+    }
+    // A replica that is behind would see leases that have been renewed since.
+    let now = services.now();
+    let leases = now..lease_end(services).saturating_add(IMPLAUSIBLE_MICROSECONDS);
+    for State { id, lease_until, .. } in read(services.fresh_snapshot(Timestamp::ZERO).await?)? {
+        if orphans.contains(&id) || !leases.contains(&lease_until) {
+            let services = Arc::clone(services);
+            let finished = tokio::task::spawn_blocking(move || finish(&services, id, || Ok(())));
+            finished.await.unwrap_or(Ok(()))?;
+        }
+    }
+    Ok(false)
+}

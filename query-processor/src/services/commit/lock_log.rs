@@ -1,0 +1,84 @@
+//! The lock log: the conflicts of recent commits that cannot be found by comparing rows.
+//!
+//! A commit that takes a row lock, claims a table's definition or writes a system row also writes a list of these. Storage keeps
+//! the lists in commit order for as long as the versions of their time. Only [`revalidation`](super::revalidation) reads them.
+
+use bytes::Bytes;
+use protocol::key::{
+    FIRST_USER_TABLE, LOCK_LOG_INDEX, LOCK_TABLE, OUTCOME_TABLE, PREFIX_BYTES, STAGED_TABLE,
+    is_temporary, prefix, table_of,
+};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::transaction::{CommitRequest, ConflictClass, Write};
+use protocol::{TableId, Timestamp, TransactionId};
+use uuid::Uuid;
+
+use crate::services::claim::{self, Claim};
+use crate::services::staged::state::is_fence;
+
+/// One entry of a commit's list. It is stored as a claim; that of a definition has no class.
+pub enum Lock {
+    Key(Claim),
+    Definition(TableId),
+}
+
+/// Adds the request's list to its writes, if it has anything to list.
+pub fn append(request: &mut CommitRequest) {
+    let mut list = Vec::new();
+    for check in &request.checks {
+        if check.class != ConflictClass::Read && !is_temporary(&check.key) {
+            claim::encode(&check.key, Some(check.class), None, &mut list);
+        }
+    }
+    // Some system rows are written only to cause a conflict, and keep their values.
+    let is_listed = |table: TableId| {
+        table.0 < FIRST_USER_TABLE && table != OUTCOME_TABLE && table != STAGED_TABLE
+    };
+    for write in &request.writes {
+        if write.class.is_some() && table_of(&write.key).is_some_and(is_listed) {
+            claim::encode(&write.key, write.class, None, &mut list);
+        }
+    }
+    for used in &request.schema {
+        if used.concerns_all_shards() && !is_fence(used.table()) {
+            claim::encode(&used.table().0.to_be_bytes(), None, None, &mut list);
+        }
+    }
+    if !list.is_empty() {
+        let key = Bytes::copy_from_slice(&prefix(LOCK_TABLE, LOCK_LOG_INDEX));
+        request.writes.push(Write { key, value: Some(list.into()), class: None });
+    }
+}
+
+/// Visits the locks of the commits after `before` and up to `after`.
+pub fn visit<E: From<ReadError>>(
+    storage: &dyn ReadStorage,
+    (before, after): (Timestamp, Timestamp),
+    mut visitor: impl FnMut(Timestamp, TransactionId, Lock) -> Result<(), E>,
+) -> Result<(), E> {
+    let corrupt = || ReadError::Corrupt("invalid row in the lock log".to_owned());
+    let bound = |tau: Timestamp| -> Bytes {
+        [&prefix(LOCK_TABLE, LOCK_LOG_INDEX)[..], &tau.next().0.to_be_bytes()].concat().into()
+    };
+    let (start, end, direction) = (bound(before), bound(after), Direction::Ascending);
+    let request =
+        ScanRequest { start, end, tau: after, direction, filter: None, limit: Some(u64::MAX) };
+    let (mut cursor, mut rows, mut more) = (storage.scan(request)?, Vec::new(), true);
+    while more {
+        more = cursor.next_batch(&mut rows, 64)?;
+        for row in rows.drain(..) {
+            let (tau, id) = row.key[PREFIX_BYTES..].split_first_chunk().ok_or_else(corrupt)?;
+            let id = TransactionId(Uuid::from_slice(id).map_err(|_| corrupt())?);
+            for claim in Claim::decode_all(row.value)? {
+                let lock = match claim.class {
+                    Some(_) => Lock::Key(claim),
+                    None => Lock::Definition(table_of(&claim.key).ok_or_else(corrupt)?),
+                };
+                visitor(Timestamp(u64::from_be_bytes(*tau)), id, lock)?;
+            }
+        }
+    }
+    // The rows are collected without a trace once `before` is below the horizon.
+    storage.get(&[], before)?;
+    Ok(())
+}

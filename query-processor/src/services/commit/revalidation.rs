@@ -1,0 +1,312 @@
+//! Finds a transaction's conflicts in storage, for the time that the adjudicators cannot judge.
+//!
+//! An adjudicator refuses a snapshot that is older than its conflict memory, its leadership or the fence of a large transaction.
+//! The snapshot pins all later versions, so storage can answer instead. If nothing conflicts up to some recent timestamp, the
+//! request is submitted again with that timestamp as its snapshot.
+//!
+//! | claim | conflicts with |
+//! | --- | --- |
+//! | key share | the deletion of the key |
+//! | any other class; a range | a different value |
+//! | all of them; a table's definition | the [`lock_log`], and the locks of large transactions that it names |
+//!
+//! Upholds: I1
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::adjudication::Commit;
+use protocol::key::{PRIMARY_INDEX, REPLICATION_TABLE, is_temporary, prefix, prefix_end};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
+use protocol::transaction::{
+    CommitRequest, ConflictClass, Outcome, RangeCheck, Refusal, SchemaUse,
+};
+use protocol::{TableId, Timestamp, TransactionId};
+use runtime::Clock;
+
+use crate::services::claim::{Claim, data_conflict};
+use crate::services::commit::lock_log::{self, Lock};
+use crate::services::commit::submit::{new_commit_id, request_at};
+use crate::services::snapshots::SNAPSHOT_TIMEOUT;
+use crate::services::staged::blocks::BlockReader;
+use crate::services::staged::state::{Phase, State, decided_by, is_fence};
+
+/// Why a transaction cannot commit.
+#[derive(Debug)]
+pub enum Invalid {
+    Refused(Refusal),
+    Read(ReadError),
+}
+
+impl From<ReadError> for Invalid {
+    fn from(error: ReadError) -> Invalid {
+        Invalid::Read(error)
+    }
+}
+
+impl Invalid {
+    pub fn into_refusal(self) -> Refusal {
+        match self {
+            Invalid::Refused(refusal) => refusal,
+            Invalid::Read(ReadError::TooOld { oldest }) => Refusal::TooOld { floor: oldest },
+            Invalid::Read(error) => Refusal::Unavailable { reason: error.to_string() },
+        }
+    }
+}
+
+fn conflict<T>(key: &Bytes, winner: Option<TransactionId>) -> Result<T, Invalid> {
+    Err(Invalid::Refused(data_conflict(key, winner)))
+}
+
+/// Waits until storage has reached `tau`, but not for ever.
+pub async fn catch_up(storage: &dyn ReadStorage, tau: Timestamp) -> Result<(), ReadError> {
+    let reached = tokio::time::timeout(SNAPSHOT_TIMEOUT, storage.wait_for(tau)).await;
+    reached.unwrap_or_else(|_| Err(ReadError::NotYet { watermark: storage.watermark() }))
+}
+
+/// Checks claims against what was committed in one interval. [`Validator::check_locks`] comes first.
+pub struct Validator<'a> {
+    storage: &'a Arc<dyn ReadStorage>,
+    interval: (Timestamp, Timestamp),
+    /// Prefixes that only the transaction itself has written.
+    private: &'a [Vec<u8>],
+    /// Large transactions that it must not conflict with.
+    others: Vec<BlockReader>,
+}
+
+impl<'a> Validator<'a> {
+    pub fn new(
+        storage: &'a Arc<dyn ReadStorage>,
+        interval: (Timestamp, Timestamp),
+        private: &'a [Vec<u8>],
+    ) -> Validator<'a> {
+        Validator { storage, interval, private, others: Vec::new() }
+    }
+
+    fn is_shared(&self, key: &[u8]) -> bool {
+        let is_private = |length| {
+            let found = |start: &[u8]| self.private.binary_search_by(|known| known[..].cmp(start));
+            key.get(..length).is_some_and(|start| found(start).is_ok())
+        };
+        !is_temporary(key)
+            && !is_private(size_of::<TableId>())
+            && !is_private(protocol::key::PREFIX_BYTES)
+    }
+
+    /// Adds a large transaction that is prepared at the end of the interval.
+    pub fn add_prepared(&mut self, state: &State) {
+        self.others.push(BlockReader::new(self.storage, state, self.interval.1));
+    }
+
+    /// Reads the lock log. `conflicts` tells whether the transaction conflicts with a lock of another commit.
+    pub fn check_locks(
+        &mut self,
+        mut conflicts: impl FnMut(TransactionId, &Lock) -> Result<bool, ReadError>,
+    ) -> Result<(), Invalid> {
+        lock_log::visit(&**self.storage, self.interval, |tau, id, lock| {
+            match (conflicts(id, &lock)?, lock) {
+                (true, Lock::Key(claim)) => return conflict(&claim.key, Some(id)),
+                (true, Lock::Definition(table)) => {
+                    return Err(Invalid::Refused(Refusal::Schema { table }));
+                }
+                (false, Lock::Key(claim)) => {
+                    if let Some(large) = decided_by(&claim.key)
+                        && let Some(state) = State::read(&**self.storage, large, tau)?
+                        && state.phase == Phase::Published
+                    {
+                        self.others.push(BlockReader::new(self.storage, &state, tau));
+                    }
+                }
+                (false, Lock::Definition(_)) => {}
+            }
+            Ok(())
+        })
+    }
+
+    /// `claims` are in key order.
+    pub fn check_claims(&mut self, claims: &[Claim]) -> Result<(), Invalid> {
+        for other in &mut self.others {
+            for claim in claims {
+                if other.get(&claim.key)?.is_some_and(|staged| staged.conflicts_with(claim)) {
+                    return conflict(&claim.key, None);
+                }
+            }
+        }
+        let is_checked = |claim: &&Claim| claim.class.is_some() && self.is_shared(&claim.key);
+        let checked: Vec<&Claim> = claims.iter().filter(is_checked).collect();
+        let keys: Vec<Bytes> = checked.iter().map(|claim| claim.key.clone()).collect();
+        for changed in self.storage.changed_keys(&keys, self.interval.0, self.interval.1)? {
+            let claim = checked[changed.position];
+            if changed.is_deleted || claim.class != Some(ConflictClass::KeyShare) {
+                return conflict(&claim.key, None);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_range(&self, RangeCheck { start, end }: &RangeCheck) -> Result<(), Invalid> {
+        if start >= end || !self.is_shared(start) {
+            return Ok(());
+        }
+        for other in &self.others {
+            if let Some(staged) = other.conflict_in(start, end)? {
+                return conflict(&staged.key, None);
+            }
+        }
+        let rows = |tau| {
+            let (start, end, direction) = (start.clone(), end.clone(), Direction::Ascending);
+            let limit = Some(u64::MAX);
+            let cursor = self.storage.scan(ScanRequest {
+                start,
+                end,
+                tau,
+                direction,
+                filter: None,
+                limit,
+            })?;
+            let is_shared = |row: &Result<StoredRow, _>| {
+                row.as_ref().map_or(true, |row| self.is_shared(&row.key))
+            };
+            Ok::<_, ReadError>(rows_of(cursor).filter(is_shared))
+        };
+        let (mut before, mut after) = (rows(self.interval.0)?, rows(self.interval.1)?);
+        loop {
+            match (before.next().transpose()?, after.next().transpose()?) {
+                (None, None) => return Ok(()),
+                (Some(old), Some(new)) if old == new => {}
+                (Some(old), Some(new)) => return conflict(&old.key.min(new.key), None),
+                (Some(row), None) | (None, Some(row)) => return conflict(&row.key, None),
+            }
+        }
+    }
+}
+
+fn rows_of(mut cursor: Box<dyn ScanCursor>) -> impl Iterator<Item = Result<StoredRow, ReadError>> {
+    let (mut rows, mut more) = (Vec::new(), true);
+    std::iter::from_fn(move || {
+        while rows.is_empty() && more {
+            match cursor.next_batch(&mut rows, 64) {
+                Ok(has_more) => more = has_more,
+                Err(error) => return Some(Err(error)),
+            }
+            rows.reverse();
+        }
+        rows.pop().map(Ok)
+    })
+}
+
+/// What revalidation needs to know of a session's transaction, beyond its request.
+#[derive(Clone)]
+pub struct Scope {
+    /// Ascending prefixes of the tables and indexes that it has created.
+    pub private: Vec<Vec<u8>>,
+    /// The tables whose rows its [`SchemaUse::DefinitionAndRows`] claims may depend on.
+    pub tables: Vec<TableId>,
+}
+
+/// Moves the snapshot of a refused request forward.
+#[derive(Clone)]
+pub struct Revalidation {
+    pub storage: Arc<dyn ReadStorage>,
+    pub clock: Arc<dyn Clock>,
+    pub scope: Scope,
+}
+
+impl Revalidation {
+    /// Whether the refusal may be due to the snapshot's age alone. A held fence does not say which table it is for.
+    pub fn may_cure(refusal: &Refusal) -> bool {
+        match refusal {
+            Refusal::TooOld { .. } => true,
+            Refusal::Schema { table } => is_fence(*table),
+            Refusal::Fenced { key, .. } => key.is_empty(),
+            _ => false,
+        }
+    }
+
+    /// Returns the request with a later snapshot, or its real conflict.
+    pub async fn advance(
+        &self,
+        commit: &dyn Commit,
+        mut request: CommitRequest,
+        refusal: &Refusal,
+    ) -> Result<CommitRequest, Refusal> {
+        metrics::counter!("quorate_txn_revalidations_total").increment(1);
+        let probe = self.probe_rows(commit, &request).await?;
+        let floor =
+            if let Refusal::TooOld { floor } = refusal { *floor } else { request.tau_start };
+        let tau = probe.map_or_else(|| self.clock.now().latest.max(floor), |(_, tau)| tau);
+        catch_up(&*self.storage, tau).await.map_err(|_| refusal.clone())?;
+        let this = self.clone();
+        let validating = tokio::task::spawn_blocking(move || {
+            this.validate(&request, tau, probe.map(|(id, _)| id)).map_err(Invalid::into_refusal)?;
+            request.tau_start = tau;
+            Ok(request)
+        });
+        validating.await.unwrap_or_else(|_| Err(refusal.clone()))
+    }
+
+    /// Storage does not know who has read a table. So claims that conflict with all users of one are committed on their own,
+    /// if the adjudicators still remember enough. Returns that commit.
+    async fn probe_rows(
+        &self,
+        commit: &dyn Commit,
+        request: &CommitRequest,
+    ) -> Result<Option<(TransactionId, Timestamp)>, Refusal> {
+        let id = new_commit_id(self.clock.now().latest);
+        let mut probe = request_at(id, request.tau_start, Vec::new());
+        probe.schema.extend(request.schema.iter().filter(|used| depends_on_rows(used)));
+        if probe.schema.is_empty() {
+            return Ok(None);
+        }
+        match commit.commit(probe).await {
+            Outcome::Committed { tau_commit } => Ok(Some((id, tau_commit))),
+            Outcome::Refused(refusal @ Refusal::Schema { .. }) => Err(refusal),
+            Outcome::Refused(_) | Outcome::Unknown { .. } => Ok(None),
+        }
+    }
+
+    fn validate(
+        &self,
+        request: &CommitRequest,
+        tau: Timestamp,
+        probe: Option<TransactionId>,
+    ) -> Result<(), Invalid> {
+        let claims = Claim::all_of(request);
+        let mut validator =
+            Validator::new(&self.storage, (request.tau_start, tau), &self.scope.private);
+        validator.check_locks(|id, lock| {
+            Ok(match lock {
+                Lock::Key(lock) => conflicts_with_lock(&claims, &request.ranges, lock),
+                Lock::Definition(table) => {
+                    Some(id) != probe && request.schema.iter().any(|used| used.table() == *table)
+                }
+            })
+        })?;
+        validator.check_claims(&claims)?;
+        // Locks and definitions are logged only on the primary, so this cluster must have been that throughout.
+        let role = prefix(REPLICATION_TABLE, PRIMARY_INDEX).to_vec();
+        let end = prefix_end(&role).expect("not the last key").into();
+        validator.check_range(&RangeCheck { start: role.into(), end })?;
+        request.ranges.iter().try_for_each(|range| validator.check_range(range))?;
+        if probe.is_none() && request.schema.iter().any(depends_on_rows) {
+            for table in &self.scope.tables {
+                let start = prefix(*table, PRIMARY_INDEX).to_vec();
+                let end = prefix_end(&start).expect("not the last key").into();
+                validator.check_range(&RangeCheck { start: start.into(), end })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub fn depends_on_rows(used: &SchemaUse) -> bool {
+    matches!(used, SchemaUse::DefinitionAndRows(_))
+}
+
+fn conflicts_with_lock(claims: &[Claim], ranges: &[RangeCheck], lock: &Claim) -> bool {
+    let from_key = &claims[claims.partition_point(|claim| claim.key < lock.key)..];
+    let mut on_key = from_key.iter().take_while(|claim| claim.key == lock.key);
+    on_key.any(|claim| claim.conflicts_with(lock))
+        || lock.class != Some(ConflictClass::KeyShare)
+            && ranges.iter().any(|range| range.start <= lock.key && lock.key < range.end)
+}

@@ -1,0 +1,116 @@
+//! Merges a storage scan with writes that are not in storage yet: a transaction's own, or those of a large transaction.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use protocol::storage::{Direction, Filtered, ReadError, ScanCursor, ScanRequest, StoredRow};
+
+/// A key with its new value; `None` deletes.
+pub type Change = (Bytes, Option<Bytes>);
+
+/// Changes in the order of the scan.
+pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
+
+pub struct Empty;
+
+impl ScanCursor for Empty {
+    fn next_batch(&mut self, _: &mut Vec<StoredRow>, _: usize) -> Result<bool, ReadError> {
+        Ok(false)
+    }
+
+    fn split(self: Box<Self>, _: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
+        Ok(vec![self])
+    }
+}
+
+/// Which of two keys a scan meets first.
+pub fn scan_order(direction: Direction, left: &[u8], right: &[u8]) -> Ordering {
+    match direction {
+        Direction::Ascending => left.cmp(right),
+        Direction::Descending => right.cmp(left),
+    }
+}
+
+/// The request for the rows below an overlay, which may hide any number of them.
+pub fn underlying(request: &ScanRequest) -> ScanRequest {
+    // A scan with a limit does not fill the row cache.
+    ScanRequest { limit: request.limit.map(|_| u64::MAX), ..request.clone() }
+}
+
+/// A scan under changes: where both have a key, the change counts.
+pub struct Overlay {
+    stored: Box<dyn ScanCursor>,
+    /// Rows read from storage and not yet yielded, last one first.
+    pending: Vec<StoredRow>,
+    exhausted: bool,
+    changes: std::iter::Peekable<Changes>,
+    request: ScanRequest,
+    yielded: u64,
+}
+
+impl Overlay {
+    pub fn new(stored: Box<dyn ScanCursor>, changes: Changes, request: ScanRequest) -> Overlay {
+        let changes = changes.peekable();
+        Overlay { stored, pending: Vec::new(), exhausted: false, changes, request, yielded: 0 }
+    }
+
+    fn fill(&mut self, limit: usize) -> Result<(), ReadError> {
+        while self.pending.is_empty() && !self.exhausted {
+            self.exhausted = !self.stored.next_batch(&mut self.pending, limit)?;
+            self.pending.reverse();
+        }
+        Ok(())
+    }
+
+    fn changed_row(&self, key: Bytes, value: Bytes) -> Result<Option<StoredRow>, ReadError> {
+        let Some(filter) = &self.request.filter else { return Ok(Some(StoredRow { key, value })) };
+        Ok(match filter.apply(&key, &value).map_err(ReadError::Filter)? {
+            Filtered::Drop => None,
+            Filtered::Keep => Some(StoredRow { key, value }),
+            Filtered::Replace(value) => Some(StoredRow { key, value }),
+        })
+    }
+}
+
+impl ScanCursor for Overlay {
+    fn next_batch(&mut self, rows: &mut Vec<StoredRow>, limit: usize) -> Result<bool, ReadError> {
+        let wanted = rows.len() + limit;
+        while rows.len() < wanted {
+            let left = self.request.limit.map_or(u64::MAX, |limit| limit - self.yielded);
+            if left == 0 {
+                return Ok(false);
+            }
+            limits::check();
+            self.fill(limit.min(usize::try_from(left).unwrap_or(usize::MAX)))?;
+            let order = match (self.pending.last(), self.changes.peek()) {
+                (None, None) => return Ok(false),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) | (_, Some(Err(_))) => Ordering::Greater,
+                (Some(stored), Some(Ok((key, _)))) => {
+                    scan_order(self.request.direction, &stored.key, key)
+                }
+            };
+            let row = if order.is_lt() {
+                self.pending.pop()
+            } else {
+                if order.is_eq() {
+                    self.pending.pop();
+                }
+                match self.changes.next().transpose()? {
+                    Some((key, Some(value))) => self.changed_row(key, value)?,
+                    _ => None,
+                }
+            };
+            if let Some(row) = row {
+                rows.push(row);
+                self.yielded += 1;
+            }
+        }
+        Ok(true)
+    }
+
+    /// The changes are one stream, so the scan stays whole.
+    fn split(self: Box<Self>, _: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
+        Ok(vec![self])
+    }
+}

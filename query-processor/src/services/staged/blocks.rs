@@ -1,0 +1,184 @@
+//! Reads the staged blocks of one large transaction as of a timestamp.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::key::prefix_end;
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::transaction::{ConflictClass, Write};
+use protocol::{Timestamp, TransactionId};
+
+use crate::services::claim::Claim;
+use crate::services::staged::state::{State, block_key, last_key_of};
+
+/// A block ends at this size. A point read of a published transaction decodes a whole one.
+pub const BLOCK_BYTES: usize = 16 << 10;
+
+/// Claims in key order, at least one.
+pub struct Block {
+    /// Where it is stored.
+    key: Bytes,
+    pub size_bytes: usize,
+    pub claims: Vec<Claim>,
+}
+
+impl Block {
+    /// The first key after the block.
+    pub fn end(&self) -> Bytes {
+        [&last_key_of(&self.key)[..], &[0]].concat().into()
+    }
+
+    /// Checked, so that a block is resolved only once.
+    pub fn deletion(&self) -> Write {
+        Write { key: self.key.clone(), value: None, class: Some(ConflictClass::Exclusive) }
+    }
+
+    /// The writes that resolve the block. They conflict with nobody, since they change no result.
+    pub fn resolution(&self) -> impl Iterator<Item = Write> {
+        let write = |claim: &Claim| {
+            Some(Write { key: claim.key.clone(), value: claim.write.clone()?, class: None })
+        };
+        self.claims.iter().filter_map(write).chain([self.deletion()])
+    }
+}
+
+pub struct BlockReader {
+    storage: Arc<dyn ReadStorage>,
+    id: TransactionId,
+    tau: Timestamp,
+    first_key: Bytes,
+    /// The last seek and its result, which also serves all keys up to the end of that block.
+    last: Option<(Bytes, Option<Arc<Block>>)>,
+}
+
+impl BlockReader {
+    /// `state` is the transaction's as of `tau`.
+    pub fn new(storage: &Arc<dyn ReadStorage>, state: &State, tau: Timestamp) -> BlockReader {
+        let (storage, first_key) = (Arc::clone(storage), state.first_key.clone());
+        BlockReader { storage, id: state.id, tau, first_key, last: None }
+    }
+
+    /// The first or last block that ends in `start..end`.
+    fn read(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        direction: Direction,
+    ) -> Result<Option<Arc<Block>>, ReadError> {
+        let start = block_key(self.id, start.max(&self.first_key[..]));
+        let end = match end {
+            Some(end) => block_key(self.id, end),
+            None => prefix_end(&block_key(self.id, &[])).expect("not the last key").into(),
+        };
+        if start >= end {
+            return Ok(None);
+        }
+        let request =
+            ScanRequest { start, end, tau: self.tau, direction, filter: None, limit: Some(1) };
+        let (mut cursor, mut rows) = (self.storage.scan(request)?, Vec::new());
+        while cursor.next_batch(&mut rows, 1)? && rows.is_empty() {}
+        let Some(row) = rows.pop() else { return Ok(None) };
+        let size_bytes = row.value.len();
+        Ok(Some(Arc::new(Block {
+            key: row.key,
+            size_bytes,
+            claims: Claim::decode_all(row.value)?,
+        })))
+    }
+
+    /// The first block that ends at or after `key`.
+    pub fn seek(&mut self, key: &[u8]) -> Result<Option<Arc<Block>>, ReadError> {
+        let reaches = |block: &Arc<Block>| block.claims.last().is_some_and(|last| key <= last.key);
+        if let Some((from, found)) = &self.last
+            && from[..] <= *key
+            && found.as_ref().is_none_or(reaches)
+        {
+            return Ok(found.clone());
+        }
+        let found = self.read(key, None, Direction::Ascending)?;
+        self.last = Some((Bytes::copy_from_slice(key), found.clone()));
+        Ok(found)
+    }
+
+    /// The claim on `key`. Look-ups in ascending order read each block once.
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Claim>, ReadError> {
+        let Some(block) = self.seek(key)? else { return Ok(None) };
+        let position = block.claims.binary_search_by(|claim| claim.key[..].cmp(key));
+        Ok(position.ok().map(|position| block.claims[position].clone()))
+    }
+
+    /// The claims in `start..end`.
+    pub fn range(&self, start: Bytes, end: Bytes, direction: Direction) -> Claims {
+        let (storage, first_key) = (Arc::clone(&self.storage), self.first_key.clone());
+        let reader = BlockReader { storage, first_key, last: None, ..*self };
+        Claims { reader, start, end, direction, has_begun: false, ready: Vec::new() }
+    }
+
+    /// The first claim that a read of `start..end` conflicts with.
+    pub fn conflict_in(&self, start: &Bytes, end: &Bytes) -> Result<Option<Claim>, ReadError> {
+        let read = Claim::lock(start.clone(), ConflictClass::Read);
+        let mut claims = self.range(start.clone(), end.clone(), Direction::Ascending);
+        claims
+            .find(|claim| claim.as_ref().map_or(true, |claim| claim.conflicts_with(&read)))
+            .transpose()
+    }
+}
+
+/// An iterator that holds one block at a time.
+pub struct Claims {
+    reader: BlockReader,
+    /// What is left after `ready`.
+    start: Bytes,
+    end: Bytes,
+    direction: Direction,
+    has_begun: bool,
+    /// The next one is last.
+    ready: Vec<Claim>,
+}
+
+impl Claims {
+    fn next_block(&mut self) -> Result<Option<Arc<Block>>, ReadError> {
+        if self.direction == Direction::Ascending {
+            return self.reader.seek(&self.start);
+        }
+        // A block that ends after the range may begin inside it.
+        if !std::mem::replace(&mut self.has_begun, true)
+            && let Some(block) = self.reader.seek(&self.end)?
+        {
+            return Ok(Some(block));
+        }
+        self.reader.read(&self.start, Some(&self.end), Direction::Descending)
+    }
+
+    fn refill(&mut self) -> Result<(), ReadError> {
+        while self.ready.is_empty() && self.start < self.end {
+            let Some(block) = self.next_block()? else {
+                self.start = self.end.clone();
+                break;
+            };
+            let is_inside = |claim: &&Claim| self.start <= claim.key && claim.key < self.end;
+            self.ready.extend(block.claims.iter().filter(is_inside).cloned());
+            match (self.direction, block.claims.first()) {
+                (Direction::Descending, Some(first)) => {
+                    self.end = self.end.clone().min(first.key.clone());
+                }
+                (Direction::Descending, None) => {
+                    return Err(ReadError::Corrupt("a staged block is empty".to_owned()));
+                }
+                (Direction::Ascending, _) => {
+                    self.ready.reverse();
+                    self.start = block.end();
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Iterator for Claims {
+    type Item = Result<Claim, ReadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.refill().map(|()| self.ready.pop()).transpose()
+    }
+}

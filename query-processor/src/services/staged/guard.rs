@@ -1,0 +1,192 @@
+//! The check of every commit of this node against large transactions: rules 2 to 4 of the [protocol](super).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use protocol::adjudication::Commit;
+use protocol::journal::BoxFuture;
+use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, table_of};
+use protocol::storage::{ReadError, ReadStorage};
+use protocol::transaction::{CommitRequest, Outcome, Refusal, SchemaUse, TransactionStatus};
+use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
+use runtime::Clock;
+use smallvec::SmallVec;
+
+use crate::services::claim::{Claim, data_conflict};
+use crate::services::commit::lock_log;
+use crate::services::commit::revalidation::{Invalid, catch_up};
+use crate::services::commit::submit::{new_commit_id, request_at};
+use crate::services::node::NodeView;
+use crate::services::staged::blocks::BlockReader;
+use crate::services::staged::state::{Phase, State, decided_by, fence_of, is_block};
+use crate::services::staged::storage::StagedStorage;
+
+/// How long a commit waits for the decision of a prepared transaction that it conflicts with.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
+const DECISION_POLL: Duration = Duration::from_millis(25);
+/// Attempts to resolve one block. Each fails only if somebody else was faster, or a leader changed.
+const RESOLVE_ATTEMPTS: usize = 10;
+
+#[derive(Clone)]
+pub struct StagedGuard {
+    pub commit: Arc<dyn Commit>,
+    pub storage: Arc<StagedStorage>,
+    pub clock: Arc<dyn Clock>,
+    pub node: Arc<dyn NodeView>,
+}
+
+/// The user tables of a request, and whether it has a checked key in each.
+fn tables_of(request: &CommitRequest) -> SmallVec<[(TableId, bool); 8]> {
+    let writes = request.writes.iter().map(|write| (&write.key, write.class.is_some()));
+    let checked = (request.additions.iter().map(|addition| &addition.key))
+        .chain(request.checks.iter().map(|check| &check.key))
+        .chain(request.ranges.iter().map(|range| &range.start));
+    let mut tables = SmallVec::<[(TableId, bool); 8]>::new();
+    for (key, is_checked) in writes.chain(checked.map(|key| (key, true))) {
+        let Some(table) = table_of(key).filter(|table| table.0 >= FIRST_USER_TABLE) else {
+            continue;
+        };
+        match tables.iter_mut().rfind(|(known, _)| *known == table) {
+            Some((_, was_checked)) => *was_checked |= is_checked,
+            None => tables.push((table, is_checked)),
+        }
+    }
+    tables
+}
+
+impl StagedGuard {
+    fn forward(&self, session: Option<i32>, request: CommitRequest) -> BoxFuture<Outcome> {
+        match session {
+            Some(session) => self.commit.commit_for(session, request),
+            None => self.commit.commit(request),
+        }
+    }
+
+    fn submit(&self, session: Option<i32>, mut request: CommitRequest) -> BoxFuture<Outcome> {
+        if self.node.cluster_version() >= ClusterVersion::V2 {
+            lock_log::append(&mut request);
+        }
+        // Resolving changes no result, so it conflicts with nobody.
+        if request.writes.last().is_some_and(|write| is_block(&write.key)) {
+            return self.forward(session, request);
+        }
+        let tables = tables_of(&request);
+        // Unchecked writes on their own are those of tables that nobody else uses.
+        let shared =
+            tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
+        request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));
+        let tau = request.tau_start;
+        if tables.is_empty() || tau <= self.storage.watermark() && self.storage.is_quiet(tau) {
+            return self.forward(session, request);
+        }
+        let (guard, tables) = (self.clone(), tables.into_iter().map(|(table, _)| table).collect());
+        Box::pin(async move {
+            match guard.admit(&request, tables).await {
+                Ok(()) => guard.forward(session, request).await,
+                Err(invalid) => Outcome::Refused(invalid.into_refusal()),
+            }
+        })
+    }
+
+    async fn admit(&self, request: &CommitRequest, tables: Vec<TableId>) -> Result<(), Invalid> {
+        let tau = request.tau_start;
+        catch_up(&*self.storage, tau).await?;
+        let own = request.checks.iter().find_map(|check| decided_by(&check.key));
+        let mut claims = None;
+        for state in self.storage.pending(tau)?.iter() {
+            if Some(state.id) == own || !tables.iter().any(|table| state.has_table(*table)) {
+                continue;
+            }
+            let claims = claims.get_or_insert_with(|| Claim::all_of(request));
+            let mut reader = BlockReader::new(self.storage.tables(), state, tau);
+            if state.phase == Phase::Published {
+                for claim in claims.iter().filter(|claim| claim.write.is_some()) {
+                    if reader.get(&claim.key)?.is_some_and(|staged| staged.write.is_some()) {
+                        reader = self.resolve(state, &claim.key).await?;
+                    }
+                }
+            } else if let Some(key) = first_conflict(&mut reader, claims, request)?
+                // Two prepared transactions must not wait for each other.
+                && (own.is_some() || !self.aborts(state.id).await?)
+            {
+                return Err(Invalid::Refused(data_conflict(&key, None)));
+            }
+        }
+        Ok(())
+    }
+
+    async fn now(&self) -> Result<Timestamp, Invalid> {
+        catch_up(&*self.storage, self.clock.now().latest).await?;
+        Ok(self.storage.watermark())
+    }
+
+    /// Waits for the decision of a prepared transaction, so that a retry does not meet it again.
+    async fn aborts(&self, id: TransactionId) -> Result<bool, Invalid> {
+        let began = Instant::now();
+        while began.elapsed() < DECISION_TIMEOUT {
+            match State::read(&*self.storage, id, self.now().await?)?.map(|state| state.phase) {
+                Some(Phase::Aborted) => return Ok(true),
+                // One that is gone may have been published.
+                Some(Phase::Published) | None => break,
+                Some(Phase::Staging | Phase::Prepared) => tokio::time::sleep(DECISION_POLL).await,
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes sure that the block with `key` is resolved, and returns a reader of the remaining ones.
+    async fn resolve(&self, state: &State, key: &Bytes) -> Result<BlockReader, Invalid> {
+        let (mut tau, mut failure) = (self.storage.watermark(), Refusal::Expired);
+        for _ in 0..RESOLVE_ATTEMPTS {
+            let mut reader = BlockReader::new(self.storage.tables(), state, tau);
+            let Some(block) = reader.get(key)?.and(reader.seek(key)?) else { return Ok(reader) };
+            let id = new_commit_id(self.clock.now().latest);
+            match self.commit.commit(request_at(id, tau, block.resolution().collect())).await {
+                Outcome::Committed { tau_commit } => catch_up(&*self.storage, tau_commit).await?,
+                Outcome::Refused(refusal @ (Refusal::DiskFull | Refusal::Unavailable { .. })) => {
+                    failure = refusal;
+                    break;
+                }
+                Outcome::Refused(_) | Outcome::Unknown { .. } => {
+                    tokio::time::sleep(DECISION_POLL).await;
+                    self.now().await?;
+                }
+            }
+            tau = self.storage.watermark();
+        }
+        Err(Invalid::Refused(failure))
+    }
+}
+
+fn first_conflict(
+    reader: &mut BlockReader,
+    claims: &[Claim],
+    request: &CommitRequest,
+) -> Result<Option<Bytes>, ReadError> {
+    for claim in claims {
+        if reader.get(&claim.key)?.is_some_and(|staged| staged.conflicts_with(claim)) {
+            return Ok(Some(claim.key.clone()));
+        }
+    }
+    for range in &request.ranges {
+        if let Some(staged) = reader.conflict_in(&range.start, &range.end)? {
+            return Ok(Some(staged.key));
+        }
+    }
+    Ok(None)
+}
+
+impl Commit for StagedGuard {
+    fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
+        self.submit(None, request)
+    }
+
+    fn commit_for(&self, session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
+        self.submit(Some(session), request)
+    }
+
+    fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus> {
+        self.commit.status(id)
+    }
+}

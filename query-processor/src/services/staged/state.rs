@@ -1,0 +1,143 @@
+//! The rows of a large transaction, and the fences of its tables.
+//!
+//! ```text
+//!  staged ‖ 0x0001 ‖ id               its [`State`]
+//!  staged ‖ 0x0101 ‖ id ‖ last key    a block of sorted claims
+//!  staged ‖ 0x0201 ‖ id               the decision key: locked, never written
+//! ```
+//!
+//! Placement ignores the high byte of an index number, so one adjudicator owns all three and most steps need no votes.
+
+use bytes::Bytes;
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, prefix, prefix_end};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::transaction::{Check, ConflictClass, Write};
+use protocol::{TableId, Timestamp, TransactionId};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+const BLOCK_INDEX: u16 = 0x0101;
+const DECISION_INDEX: u16 = 0x0201;
+/// Fences are lock ids in the adjudicators' schema memory. Tables share them, which bounds that memory.
+const FIRST_FENCE: u32 = 0xFFFF_F000;
+const FENCES: u32 = 4_096;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    Staging,
+    Prepared,
+    Published,
+    Aborted,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct State {
+    pub id: TransactionId,
+    pub phase: Phase,
+    /// The node of its session.
+    pub node: u32,
+    /// Microseconds since 2000-01-01 UTC after which any node may finish it.
+    pub lease_until: i64,
+    /// The tables of its keys, ascending; set when it is prepared.
+    pub tables: Vec<TableId>,
+    /// No block is left that ends below this key. Readers start here, and so skip the tombstones of earlier blocks.
+    pub first_key: Bytes,
+}
+
+fn key(index: u16, id: TransactionId, rest: &[u8]) -> Bytes {
+    [&prefix(STAGED_TABLE, index)[..], id.0.as_bytes(), rest].concat().into()
+}
+
+fn id_in(key: &[u8], index: u16) -> Option<TransactionId> {
+    let id = key.strip_prefix(&prefix(STAGED_TABLE, index))?.first_chunk()?;
+    Some(TransactionId(Uuid::from_bytes(*id)))
+}
+
+pub fn block_key(id: TransactionId, last_key: &[u8]) -> Bytes {
+    key(BLOCK_INDEX, id, last_key)
+}
+
+pub fn is_block(key: &[u8]) -> bool {
+    id_in(key, BLOCK_INDEX).is_some()
+}
+
+/// The last key in the block that is stored under `block_key`.
+pub fn last_key_of(block_key: &Bytes) -> Bytes {
+    block_key.slice(PREFIX_BYTES + size_of::<Uuid>()..)
+}
+
+/// The lock that publishing and aborting take.
+pub fn decision(id: TransactionId) -> Check {
+    Check { key: key(DECISION_INDEX, id, &[]), class: ConflictClass::Exclusive }
+}
+
+/// The transaction whose decision key this is.
+pub fn decided_by(key: &[u8]) -> Option<TransactionId> {
+    id_in(key, DECISION_INDEX)
+}
+
+pub fn fence_of(table: TableId) -> TableId {
+    TableId(FIRST_FENCE + table.0 % FENCES)
+}
+
+pub fn is_fence(id: TableId) -> bool {
+    id.0 >= FIRST_FENCE
+}
+
+fn decode(row: &[u8]) -> Result<State, ReadError> {
+    postcard::from_bytes(row).map_err(|error| {
+        ReadError::Corrupt(format!("invalid state of a large transaction: {error}"))
+    })
+}
+
+impl State {
+    pub fn read(
+        storage: &dyn ReadStorage,
+        id: TransactionId,
+        tau: Timestamp,
+    ) -> Result<Option<State>, ReadError> {
+        storage.get(&key(PRIMARY_INDEX, id, &[]), tau)?.as_deref().map(decode).transpose()
+    }
+
+    pub fn read_all(storage: &dyn ReadStorage, tau: Timestamp) -> Result<Vec<State>, ReadError> {
+        let start = prefix(STAGED_TABLE, PRIMARY_INDEX).to_vec();
+        let end = prefix_end(&start).expect("not the last key").into();
+        let (start, direction) = (start.into(), Direction::Ascending);
+        let request =
+            ScanRequest { start, end, tau, direction, filter: None, limit: Some(u64::MAX) };
+        let (mut cursor, mut rows) = (storage.scan(request)?, Vec::new());
+        while cursor.next_batch(&mut rows, 64)? {}
+        rows.iter().map(|row| decode(&row.value)).collect()
+    }
+
+    pub fn has_table(&self, table: TableId) -> bool {
+        self.tables.binary_search(&table).is_ok()
+    }
+
+    pub fn write(&self) -> Write {
+        let value = postcard::to_stdvec(self).expect("plain data").into();
+        Write { value: Some(value), ..self.deletion() }
+    }
+
+    pub fn deletion(&self) -> Write {
+        let class = Some(ConflictClass::Exclusive);
+        Write { key: key(PRIMARY_INDEX, self.id, &[]), value: None, class }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::key::ShardMap;
+
+    use super::*;
+
+    #[test]
+    fn all_keys_of_a_transaction_belong_to_one_shard() {
+        let (map, id) = (ShardMap::new(256), TransactionId(Uuid::from_u128(u128::MAX / 7)));
+        let shard = map.shard_of(&key(PRIMARY_INDEX, id, &[]));
+        assert_eq!(map.shard_of(&block_key(id, b"row")), shard);
+        assert_eq!(map.shard_of(&decision(id).key), shard);
+        assert_eq!(decided_by(&decision(id).key), Some(id));
+        assert_eq!(last_key_of(&block_key(id, b"row")), "row");
+    }
+}

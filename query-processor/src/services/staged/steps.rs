@@ -1,0 +1,121 @@
+//! The commits that change the state of a large transaction, and those that finish it. All of them block.
+
+use std::time::{Duration, Instant};
+
+use protocol::transaction::{CommitRequest, Refusal, Write};
+use protocol::{Timestamp, TransactionId};
+use types::SqlResult;
+
+use crate::errors;
+use crate::services::commit::CommitFailure;
+use crate::services::commit::submit::{new_commit_id, request_at};
+use crate::services::staged::blocks::BlockReader;
+use crate::services::staged::state::{Phase, State, decision};
+use crate::services::{Services, interruptible};
+
+/// The size of one commit. It bounds how long small commits wait behind it, on a slow link and in storage.
+pub const STEP_BYTES: usize = 512 << 10;
+const STEP_KEYS: usize = 4_096;
+/// An aborted transaction's blocks are only deleted, so a step takes more of them.
+const DISCARD_BYTES: usize = 8 << 20;
+/// How long one step is retried. Elections take a few seconds.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// When a lease that is renewed now ends.
+pub fn lease_end(services: &Services) -> i64 {
+    let lease = i64::try_from(services.config.staged_commit_lease.as_micros());
+    services.now().saturating_add(lease.unwrap_or(i64::MAX))
+}
+
+/// Commits what `make` adds to an empty request, given the transaction's state at the request's snapshot. Returns `None` if it
+/// adds nothing.
+///
+/// Each step writes the state row, so a late copy of an earlier one is refused and an unknown outcome can be retried.
+pub fn commit_step(
+    services: &Services,
+    id: TransactionId,
+    make: impl Fn(Option<State>, &mut CommitRequest) -> SqlResult<()>,
+) -> SqlResult<Option<Timestamp>> {
+    let (began, mut tau) = (Instant::now(), services.storage.watermark());
+    loop {
+        let mut request = request_at(new_commit_id(services.clock.now().latest), tau, Vec::new());
+        make(State::read(&*services.storage, id, tau).map_err(errors::from_read)?, &mut request)?;
+        if request.writes.is_empty() {
+            return Ok(None);
+        }
+        let committing = async { Ok(services.commit_visibly(request).await) };
+        let refusal = match interruptible::block_on(services, committing)? {
+            Ok(tau) => return Ok(Some(tau)),
+            Err(CommitFailure::Refused(refusal)) => refusal,
+            Err(CommitFailure::Unknown { reason, .. }) => Refusal::Unavailable { reason },
+        };
+        let is_stale = matches!(
+            refusal,
+            Refusal::Data { .. }
+                | Refusal::Schema { .. }
+                | Refusal::TooOld { .. }
+                | Refusal::Unavailable { .. }
+        );
+        // With its old snapshot it waits for fences instead of losing to them.
+        let is_early = matches!(refusal, Refusal::Fenced { .. } | Refusal::Expired);
+        if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
+            return Err(errors::from_refusal(refusal, |_, _| None));
+        }
+        std::thread::sleep(PAUSE);
+        if is_stale {
+            interruptible::block_on(services, services.reached(services.clock.now().latest))?;
+            tau = services.storage.watermark();
+        }
+    }
+}
+
+/// Aborts the transaction unless it is published, then resolves or deletes its blocks. Any number of callers may do this at
+/// once. `between` runs before each commit.
+pub fn finish(
+    services: &Services,
+    id: TransactionId,
+    mut between: impl FnMut() -> SqlResult<()>,
+) -> SqlResult<()> {
+    let step = |state: Option<State>, request: &mut CommitRequest| {
+        let Some(state) = state else { return Ok(()) };
+        let state = State { lease_until: lease_end(services), ..state };
+        match state.phase {
+            Phase::Staging | Phase::Prepared => {
+                request.writes.push(State { phase: Phase::Aborted, ..state }.write());
+                request.checks.push(decision(id));
+            }
+            Phase::Published | Phase::Aborted => {
+                request.writes = remove_blocks(services, state, request.tau_start)?;
+            }
+        }
+        Ok(())
+    };
+    loop {
+        between()?;
+        if commit_step(services, id, step)?.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// The state row, then the writes that remove the next blocks.
+fn remove_blocks(services: &Services, mut state: State, tau: Timestamp) -> SqlResult<Vec<Write>> {
+    let is_published = state.phase == Phase::Published;
+    let mut reader = BlockReader::new(&services.storage, &state, tau);
+    let (mut writes, mut bytes) = (vec![state.deletion()], 0);
+    while bytes < if is_published { STEP_BYTES } else { DISCARD_BYTES } && writes.len() < STEP_KEYS
+    {
+        let Some(block) = reader.seek(&state.first_key).map_err(errors::from_read)? else {
+            return Ok(writes);
+        };
+        match is_published {
+            true => writes.extend(block.resolution()),
+            false => writes.push(block.deletion()),
+        }
+        bytes += block.size_bytes;
+        state.first_key = block.end();
+    }
+    writes[0] = state.write();
+    Ok(writes)
+}

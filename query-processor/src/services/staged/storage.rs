@@ -1,0 +1,243 @@
+//! Storage as SQL sees it: the tables, under the unresolved blocks of published large transactions.
+//!
+//! While no large transaction is prepared or published, a read costs two atomic loads more.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use protocol::journal::BoxFuture;
+use protocol::key::{FIRST_USER_TABLE, table_of};
+use protocol::storage::{
+    ChangeWatch, Changed, Direction, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest,
+    compare_values,
+};
+
+use crate::services::overlay::{Changes, Overlay, underlying};
+use crate::services::staged::blocks::BlockReader;
+use crate::services::staged::state::{Phase, State};
+
+/// Timestamps whose pending transactions are cached.
+const CACHED: usize = 64;
+/// Unresolved keys that a change watch reports at once.
+const WATCHED_KEYS_MAX: usize = 4_000_000;
+
+pub struct StagedStorage {
+    tables: Arc<dyn ReadStorage>,
+    /// A value of `staged_changed_at` at which nothing was pending.
+    quiet_at: AtomicU64,
+    /// Newest first.
+    cache: Mutex<VecDeque<(Timestamp, Arc<[State]>)>>,
+}
+
+fn is_user_key(key: &[u8]) -> bool {
+    key >= &FIRST_USER_TABLE.to_be_bytes()[..]
+}
+
+fn overlaps(state: &State, start: &[u8], end: &[u8]) -> bool {
+    let first = table_of(start).map_or(0, |table| table.0);
+    let mut tables = state.tables.iter();
+    tables.any(|table| first <= table.0 && table.0.to_be_bytes()[..] < *end)
+}
+
+fn changes(reader: &BlockReader, start: &Bytes, end: &Bytes, direction: Direction) -> Changes {
+    let claims = reader.range(start.clone(), end.clone(), direction);
+    Box::new(
+        claims.filter_map(|claim| claim.map(|claim| Some((claim.key, claim.write?))).transpose()),
+    )
+}
+
+impl StagedStorage {
+    pub fn new(tables: Arc<dyn ReadStorage>) -> StagedStorage {
+        StagedStorage { tables, quiet_at: AtomicU64::new(u64::MAX), cache: Mutex::default() }
+    }
+
+    /// Storage without the blocks.
+    pub fn tables(&self) -> &Arc<dyn ReadStorage> {
+        &self.tables
+    }
+
+    /// Whether nothing is known to be pending at `tau`, which storage has reached.
+    pub fn is_quiet(&self, tau: Timestamp) -> bool {
+        let changed = self.tables.staged_changed_at();
+        changed <= tau && self.quiet_at.load(Ordering::Relaxed) == changed.0
+    }
+
+    /// The transactions that are prepared or published at `tau`.
+    pub fn pending(&self, tau: Timestamp) -> Result<Arc<[State]>, ReadError> {
+        let watermark = self.tables.watermark();
+        if tau > watermark {
+            return Err(ReadError::NotYet { watermark });
+        }
+        let changed = self.tables.staged_changed_at();
+        let version = changed.min(tau);
+        if let Some((_, found)) = self.cache.lock().iter().find(|(known, _)| *known == version) {
+            return Ok(Arc::clone(found));
+        }
+        let mut states = State::read_all(&*self.tables, tau)?;
+        states.retain(|state| matches!(state.phase, Phase::Prepared | Phase::Published));
+        if states.is_empty() && changed <= tau {
+            self.quiet_at.store(changed.0, Ordering::Relaxed);
+        }
+        let (states, mut cache) = (Arc::from(states), self.cache.lock());
+        cache.truncate(CACHED - 1);
+        cache.push_front((version, Arc::clone(&states)));
+        Ok(states)
+    }
+
+    /// Readers for the published transactions that `is_wanted` chooses. No two of them write the same key.
+    fn published(
+        &self,
+        tau: Timestamp,
+        is_wanted: impl Fn(&State) -> bool,
+    ) -> Result<Vec<BlockReader>, ReadError> {
+        if self.is_quiet(tau) {
+            return Ok(Vec::new());
+        }
+        let pending = self.pending(tau)?;
+        let published =
+            pending.iter().filter(|state| state.phase == Phase::Published && is_wanted(state));
+        Ok(published.map(|state| BlockReader::new(&self.tables, state, tau)).collect())
+    }
+
+    fn published_on<K: AsRef<[u8]>>(
+        &self,
+        keys: &[K],
+        tau: Timestamp,
+    ) -> Result<Vec<BlockReader>, ReadError> {
+        if !keys.iter().any(|key| is_user_key(key.as_ref())) {
+            return Ok(Vec::new());
+        }
+        let tables = || keys.iter().filter_map(|key| table_of(key.as_ref()));
+        self.published(tau, |state| tables().any(|table| state.has_table(table)))
+    }
+}
+
+/// What one of the transactions has written to `key`, if any has.
+fn staged_write(
+    readers: &mut [BlockReader],
+    key: &[u8],
+) -> Result<Option<Option<Bytes>>, ReadError> {
+    for reader in readers {
+        if let Some(value) = reader.get(key)?.and_then(|claim| claim.write) {
+            // The value must not keep its block in memory.
+            return Ok(Some(value.as_deref().map(Bytes::copy_from_slice)));
+        }
+    }
+    Ok(None)
+}
+
+impl ReadStorage for StagedStorage {
+    fn watermark(&self) -> Timestamp {
+        self.tables.watermark()
+    }
+
+    fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>> {
+        self.tables.wait_for(tau)
+    }
+
+    fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
+        match staged_write(&mut self.published_on(&[key], tau)?, key)? {
+            Some(value) => Ok(value),
+            None => self.tables.get(key, tau),
+        }
+    }
+
+    fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
+        let mut values = self.tables.multi_get(keys, tau)?;
+        let mut readers = self.published_on(keys, tau)?;
+        for (key, value) in keys.iter().zip(&mut values) {
+            if let Some(staged) = staged_write(&mut readers, key)? {
+                *value = staged;
+            }
+        }
+        Ok(values)
+    }
+
+    fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
+        let ScanRequest { start, end, tau, direction, .. } = &request;
+        let readers = match is_user_key(end) {
+            true => self.published(*tau, |state| overlaps(state, start, end))?,
+            false => Vec::new(),
+        };
+        let Some((top, below)) = readers.split_first() else { return self.tables.scan(request) };
+        let mut cursor = self.tables.scan(underlying(&request))?;
+        for reader in below {
+            let changes = changes(reader, start, end, *direction);
+            cursor = Box::new(Overlay::new(cursor, changes, underlying(&request)));
+        }
+        let changes = changes(top, start, end, *direction);
+        Ok(Box::new(Overlay::new(cursor, changes, request)))
+    }
+
+    fn catalog_changed_at(&self) -> Timestamp {
+        self.tables.catalog_changed_at()
+    }
+
+    fn changed_at(&self) -> Timestamp {
+        self.tables.changed_at()
+    }
+
+    fn staged_changed_at(&self) -> Timestamp {
+        self.tables.staged_changed_at()
+    }
+
+    fn changed_keys(
+        &self,
+        keys: &[Bytes],
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Vec<Changed>, ReadError> {
+        if self.published_on(keys, before)?.is_empty() && self.published_on(keys, after)?.is_empty()
+        {
+            return self.tables.changed_keys(keys, before, after);
+        }
+        compare_values(self, keys, before, after)
+    }
+
+    fn is_remote(&self) -> bool {
+        self.tables.is_remote()
+    }
+
+    fn oldest_snapshot(&self) -> Option<Timestamp> {
+        self.tables.oldest_snapshot()
+    }
+
+    fn hold(&self, tau: Timestamp) -> HoldGuard {
+        self.tables.hold(tau)
+    }
+
+    fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
+        let resolved = self.tables.watch(start.clone(), end.clone())?;
+        let storage = StagedStorage::new(Arc::clone(&self.tables));
+        Some(Arc::new(Watch { resolved, storage, start, end }))
+    }
+}
+
+/// Reports a key from when it is published, not only when it is resolved.
+struct Watch {
+    resolved: Arc<dyn ChangeWatch>,
+    storage: StagedStorage,
+    start: Bytes,
+    end: Bytes,
+}
+
+impl ChangeWatch for Watch {
+    fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>> {
+        let (mut keys, Watch { start, end, .. }) = (self.resolved.take(up_to)?, self);
+        for reader in self.storage.published(up_to, |state| overlaps(state, start, end)).ok()? {
+            for change in changes(&reader, start, end, Direction::Ascending) {
+                keys.push(Bytes::copy_from_slice(&change.ok()?.0));
+                if keys.len() > WATCHED_KEYS_MAX {
+                    return None;
+                }
+            }
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        Some(keys)
+    }
+}

@@ -1,0 +1,65 @@
+//! The parts of COMMIT that only long and large transactions need.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use protocol::key::FIRST_USER_TABLE;
+use protocol::transaction::{CommitRequest, Refusal};
+use protocol::{TableId, Timestamp};
+use types::SqlResult;
+
+use crate::services::commit::relation_of;
+use crate::services::commit::revalidation::{Scope, depends_on_rows};
+use crate::services::commit::submit::request_at;
+use crate::session::Session;
+use crate::transaction::Transaction;
+use crate::transaction::staging::StagedCommit;
+
+impl Session {
+    /// Waits for table locks first: once it is prepared, the transaction must not wait for anybody.
+    pub async fn stage(
+        &mut self,
+        transaction: &Arc<Transaction>,
+    ) -> SqlResult<Result<StagedCommit, Refusal>> {
+        if self.services.node.commits_are_paused() {
+            self.wait_for_standby().await?;
+        }
+        let id = protocol::TransactionId(uuid::Uuid::nil());
+        let mut uses = request_at(id, transaction.tau_start(), Vec::new());
+        uses.schema = transaction.schema_uses();
+        self.order_against_ddl(transaction, &mut uses).await?;
+        let (services, transaction) = (Arc::clone(&self.services), Arc::clone(transaction));
+        self.run_blocking(move || transaction.stage(&services)).await
+    }
+
+    /// The transaction has committed, whatever happens here. Waiting keeps loads from running ahead of storage.
+    pub async fn resolve(&mut self, staged: StagedCommit, tau: Timestamp) {
+        if let Err(error) = self.run_blocking(move || staged.resolve(tau)).await {
+            tracing::debug!(%error, "a large transaction is resolved in the background");
+        }
+    }
+
+    /// What a revalidation of the request must know; `None` if some node may not log its locks.
+    pub fn revalidation_scope(
+        &self,
+        transaction: &Transaction,
+        request: &CommitRequest,
+    ) -> SqlResult<Option<Scope>> {
+        if !transaction.may_spill() {
+            return Ok(None);
+        }
+        let mut tables = BTreeSet::<TableId>::new();
+        if request.schema.iter().any(depends_on_rows) {
+            let catalog = self.services.catalog_of(self.cell.database_oid(), request.tau_start)?;
+            let claimed = request.schema.iter().filter(|used| depends_on_rows(used));
+            let relations = claimed.filter_map(|used| catalog.relation(relation_of(used.table())));
+            tables.extend(relations.map(|relation| relation.table_id));
+            tables.extend(transaction.tables.tables_read());
+            tables.retain(|table| table.0 >= FIRST_USER_TABLE);
+        }
+        Ok(Some(Scope {
+            private: transaction.private_prefixes(),
+            tables: tables.into_iter().collect(),
+        }))
+    }
+}

@@ -1,0 +1,52 @@
+//! Turns a transaction into what the adjudicators decide on.
+
+use protocol::key::is_temporary;
+use protocol::transaction::{Addition, Check, CommitRequest, ConflictClass, SchemaUse, Write};
+
+use crate::services::commit::submit::request_at;
+use crate::services::reclaim_key;
+use crate::transaction::Transaction;
+
+impl Transaction {
+    /// The relations that it has written or defined.
+    pub fn schema_uses(&self) -> Vec<SchemaUse> {
+        self.inner.lock().schema.clone()
+    }
+
+    /// Takes everything that is not staged. No statement is running.
+    pub fn commit_request(&self) -> CommitRequest {
+        let inner = &mut *self.inner.lock();
+        let has_written = !inner.writes.is_empty() || inner.has_staged;
+        let writes = Vec::with_capacity(inner.writes.keys_in_memory());
+        let mut request = request_at(self.id(self.tau_start()), self.tau_start(), writes);
+        for (key, write) in inner.writes.take_all() {
+            if write.deltas.is_empty() {
+                request.writes.push(Write { key, value: write.value, class: write.class });
+            } else {
+                request.additions.push(Addition { key, deltas: write.deltas });
+            }
+        }
+        for (key, lock) in inner.checks.take_all() {
+            let position = request.writes.binary_search_by(|write| write.key.cmp(&key));
+            let written = position.ok().and_then(|position| request.writes[position].class);
+            let class = lock.class.filter(|class| written.is_none_or(|written| written > *class));
+            request.checks.extend(class.map(|class| Check { key, class }));
+        }
+        let read = |key| Check { key, class: ConflictClass::Read };
+        // Either this commit or the deletion of its rows, as those of a dead session, must fail.
+        let kept = inner
+            .flushed
+            .iter()
+            .filter(|prefix| inner.fresh.contains_key(*prefix) && !is_temporary(prefix));
+        request.checks.extend(
+            kept.map(|prefix| Check { key: reclaim_key(prefix), class: ConflictClass::Exclusive }),
+        );
+        if self.serializable && has_written {
+            request.checks.extend(std::mem::take(&mut inner.read_keys).into_iter().map(read));
+            request.ranges = std::mem::take(&mut inner.ranges);
+        }
+        request.ranges.append(&mut inner.guards);
+        request.schema = std::mem::take(&mut inner.schema);
+        request
+    }
+}

@@ -1,0 +1,255 @@
+//! Stages, prepares and validates the writes of a large transaction: steps 1 to 3 of [`crate::services::staged`].
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use protocol::key::table_of;
+use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
+use protocol::{Timestamp, TransactionId};
+use types::{SqlError, SqlResult};
+use uuid::Uuid;
+
+use crate::errors;
+use crate::services::claim::Claim;
+use crate::services::commit::lock_log::Lock;
+use crate::services::commit::revalidation::{Invalid, Validator};
+use crate::services::staged::blocks::{BLOCK_BYTES, BlockReader};
+use crate::services::staged::state::{Phase, State, block_key, decision, fence_of};
+use crate::services::staged::steps::{STEP_BYTES, commit_step, finish, lease_end};
+use crate::services::{Services, interruptible};
+use crate::transaction::Transaction;
+
+/// In a cluster, larger commits are staged even if they fit in memory. Votes are valid for a quarter of a second, in which a
+/// link of 100 Mbit/s carries 3 MB.
+const DIRECT_CLUSTER_BYTES: usize = 2 << 20;
+
+/// Why staging ended early.
+enum Failure {
+    Refused(Refusal),
+    Error(SqlError),
+}
+
+impl From<SqlError> for Failure {
+    fn from(error: SqlError) -> Failure {
+        Failure::Error(error)
+    }
+}
+
+impl<E: Into<Invalid>> From<E> for Failure {
+    fn from(invalid: E) -> Failure {
+        match invalid.into() {
+            Invalid::Refused(refusal) => Failure::Refused(refusal),
+            Invalid::Read(error) => Failure::Error(errors::from_read(error)),
+        }
+    }
+}
+
+/// A large transaction of this session. Dropping it aborts or resolves it in the background.
+pub struct StagedCommit {
+    services: Arc<Services>,
+    state: State,
+    /// When the state row was last written; `None` before the first time.
+    renewed: Option<Instant>,
+}
+
+impl Drop for StagedCommit {
+    fn drop(&mut self) {
+        let (services, id) = (Arc::clone(&self.services), self.state.id);
+        let work = move || {
+            if let Err(error) = finish(&services, id, || Ok(())) {
+                tracing::debug!(%error, %id, "left a large transaction to the background job");
+            }
+        };
+        self.services.spawn(async { drop(tokio::task::spawn_blocking(work)) });
+    }
+}
+
+impl Transaction {
+    /// Whether the commit needs [`Transaction::stage`].
+    pub fn is_large(&self, services: &Services) -> bool {
+        let inner = self.inner.lock();
+        let bytes = inner.writes.user_size().bytes + inner.checks.user_size().bytes;
+        inner.writes.has_spilled()
+            || inner.checks.has_spilled()
+            || inner.failure.is_some()
+            || self.limits.may_spill
+                && bytes > DIRECT_CLUSTER_BYTES
+                && services.node.others_commit()
+    }
+
+    /// Takes the writes and locks of user tables out of the transaction and makes them ready to be published. Blocks.
+    pub fn stage(&self, services: &Arc<Services>) -> SqlResult<Result<StagedCommit, Refusal>> {
+        let claims = {
+            let inner = &mut *self.inner.lock();
+            inner.failure.take().map_or(Ok(()), Err)?;
+            inner.has_staged = !inner.writes.is_empty();
+            inner.writes.spill(&services.config.spill_directory)?;
+            inner.checks.spill(&services.config.spill_directory)?;
+            with_locks(inner.writes.take_spilled(), inner.checks.take_spilled())
+        };
+        let mut staged = StagedCommit::new(services);
+        staged.write_blocks(claims)?;
+        let prepared_at = staged.prepare()?;
+        match staged.validate(self, prepared_at) {
+            Ok(()) => Ok(Ok(staged)),
+            Err(Failure::Refused(refusal)) => Ok(Err(refusal)),
+            Err(Failure::Error(error)) => Err(error),
+        }
+    }
+}
+
+/// Merges writes and locks by key. A key with both gets the stronger class.
+fn with_locks(
+    writes: impl Iterator<Item = SqlResult<Claim>>,
+    locks: impl Iterator<Item = SqlResult<Claim>>,
+) -> impl Iterator<Item = SqlResult<Claim>> {
+    let locks = locks.map(|lock| Ok(Claim { write: None, ..lock? }));
+    let (mut writes, mut locks) = (writes.peekable(), locks.peekable());
+    std::iter::from_fn(move || {
+        let order = match (writes.peek(), locks.peek()) {
+            (Some(Ok(write)), Some(Ok(lock))) => write.key.cmp(&lock.key),
+            (Some(Err(_)), _) | (_, None) => Ordering::Less,
+            (None, _) | (_, Some(Err(_))) => Ordering::Greater,
+        };
+        match order {
+            Ordering::Less => writes.next(),
+            Ordering::Greater => locks.next(),
+            Ordering::Equal => {
+                let (write, lock) = (writes.next()?.ok()?, locks.next()?.ok()?);
+                Some(Ok(Claim { class: write.class.into_iter().chain(lock.class).min(), ..write }))
+            }
+        }
+    })
+}
+
+impl StagedCommit {
+    fn new(services: &Arc<Services>) -> StagedCommit {
+        let state = State {
+            id: TransactionId(Uuid::new_v4()),
+            phase: Phase::Staging,
+            node: services.node.number(),
+            lease_until: 0,
+            tables: Vec::new(),
+            first_key: Bytes::new(),
+        };
+        metrics::counter!("quorate_txn_staged_total").increment(1);
+        StagedCommit { services: Arc::clone(services), state, renewed: None }
+    }
+
+    /// Commits the state with a new lease, together with `blocks` and `schema`.
+    fn commit(&mut self, blocks: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
+        let make = |stored: Option<State>, request: &mut CommitRequest| {
+            if stored.map_or(self.renewed.is_some(), |stored| stored.phase == Phase::Aborted) {
+                return Err(errors::staged_commit_expired());
+            }
+            let state = State { lease_until: lease_end(&self.services), ..self.state.clone() };
+            request.writes.push(state.write());
+            request.writes.extend_from_slice(blocks);
+            request.schema.extend_from_slice(schema);
+            Ok(())
+        };
+        let tau = commit_step(&self.services, self.state.id, make)?;
+        self.renewed = Some(Instant::now());
+        Ok(tau.expect("the state is always written"))
+    }
+
+    /// Notices interrupts, and renews the lease in time.
+    fn keep_alive(&mut self) -> SqlResult<()> {
+        interruptible::check_thread()?;
+        let period = self.services.config.staged_commit_lease / 4;
+        if self.renewed.is_some_and(|renewed| renewed.elapsed() >= period) {
+            self.commit(&[], &[])?;
+        }
+        Ok(())
+    }
+
+    fn write_blocks(&mut self, claims: impl Iterator<Item = SqlResult<Claim>>) -> SqlResult<()> {
+        let (mut blocks, mut block, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut claims, mut tables) = (claims.peekable(), Vec::new());
+        while let Some(claim) = claims.next().transpose()? {
+            tables.extend(table_of(&claim.key).filter(|table| tables.last() != Some(table)));
+            claim.encode(&mut block);
+            let is_last = claims.peek().is_none();
+            if block.len() >= BLOCK_BYTES || is_last {
+                bytes += block.len();
+                let value = Some(std::mem::take(&mut block).into());
+                blocks.push(Write {
+                    key: block_key(self.state.id, &claim.key),
+                    value,
+                    class: None,
+                });
+            }
+            if bytes >= STEP_BYTES || is_last {
+                interruptible::check_thread()?;
+                self.commit(&std::mem::take(&mut blocks), &[])?;
+                bytes = 0;
+            }
+        }
+        self.state.tables = tables;
+        Ok(())
+    }
+
+    fn prepare(&mut self) -> SqlResult<Timestamp> {
+        self.state.phase = Phase::Prepared;
+        let fences: BTreeSet<_> = self.state.tables.iter().copied().map(fence_of).collect();
+        self.commit(&[], &fences.into_iter().map(SchemaUse::Definition).collect::<Vec<_>>())
+    }
+
+    fn validate(&mut self, transaction: &Transaction, tau: Timestamp) -> Result<(), Failure> {
+        let (services, private) = (Arc::clone(&self.services), transaction.private_prefixes());
+        let mut own = BlockReader::new(&services.storage, &self.state, tau);
+        let mut validator =
+            Validator::new(&services.storage, (transaction.tau_start(), tau), &private);
+        let mut others = State::read_all(&*services.storage, tau)?;
+        others.retain(|other| {
+            other.id != self.state.id
+                && other.tables.iter().any(|table| self.state.has_table(*table))
+        });
+        for other in others.iter().filter(|other| other.phase == Phase::Prepared) {
+            validator.add_prepared(other);
+        }
+        validator.check_locks(|_, lock| {
+            let has_table =
+                |lock: &Claim| table_of(&lock.key).is_some_and(|table| self.state.has_table(table));
+            let conflicts = match lock {
+                Lock::Key(lock) if has_table(lock) => {
+                    own.get(&lock.key)?.is_some_and(|claim| claim.conflicts_with(lock))
+                }
+                // Definitions are checked with the publishing commit.
+                Lock::Key(_) | Lock::Definition(_) => false,
+            };
+            self.keep_alive()
+                .map_err(|error| protocol::storage::ReadError::Filter(Box::new(error)))?;
+            Ok(conflicts)
+        })?;
+        let mut key = Bytes::new();
+        while let Some(block) = own.seek(&key)? {
+            self.keep_alive()?;
+            validator.check_claims(&block.claims)?;
+            key = block.end();
+        }
+        // Published transactions must not write the same keys, because readers do not order them.
+        for other in others.iter().filter(|other| other.phase == Phase::Published) {
+            finish(&services, other.id, || self.keep_alive())?;
+        }
+        Ok(())
+    }
+
+    /// Makes `request`, the rest of the transaction, the publishing commit.
+    pub fn publish_with(&self, request: &mut CommitRequest) {
+        let lease_until = lease_end(&self.services);
+        let state = State { phase: Phase::Published, lease_until, ..self.state.clone() };
+        // The snapshot is older than this session's own writes of the state. The decision key is checked instead.
+        request.writes.push(Write { class: None, ..state.write() });
+        request.checks.push(decision(state.id));
+    }
+
+    /// Moves the writes that were published at `tau` to their tables. Blocks.
+    pub fn resolve(&self, tau: Timestamp) -> SqlResult<()> {
+        interruptible::block_on(&self.services, self.services.reached(tau))?;
+        finish(&self.services, self.state.id, interruptible::check_thread)
+    }
+}

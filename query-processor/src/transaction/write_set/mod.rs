@@ -1,0 +1,306 @@
+//! A transaction's writes or locks, with all their versions: in memory, and in sorted runs on disk once they are many.
+//!
+//! Each version has the *step* in which it was made. Steps only grow, and a new one begins whenever a statement ends or calls
+//! another. So a statement's view, a cursor's view and a savepoint are each just a step, as with PostgreSQL's command ids.
+//!
+//! Rows of system tables are never spilled.
+
+mod run;
+mod spilled;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Bound;
+use std::path::Path;
+
+use bytes::Bytes;
+use protocol::key::FIRST_USER_TABLE;
+use protocol::storage::{Direction, ReadError};
+use smallvec::SmallVec;
+use types::SqlResult;
+
+use self::spilled::Spilled;
+use crate::services::claim::Claim;
+use crate::services::overlay::{Change, Changes, scan_order};
+use crate::transaction::buffered_write::BufferedWrite;
+
+/// The memory that a version takes beyond its key and value.
+const VERSION_OVERHEAD_BYTES: usize = 256;
+const FIRST_USER_KEY: &[u8] = &FIRST_USER_TABLE.to_be_bytes();
+
+pub type Step = u64;
+
+#[derive(Clone, Debug)]
+pub struct Version {
+    pub step: Step,
+    /// The number of suspended statements at the time.
+    pub depth: u32,
+    pub write: BufferedWrite,
+}
+
+/// Oldest first; never empty.
+type Versions = SmallVec<[Version; 1]>;
+
+pub fn is_system_key(key: &[u8]) -> bool {
+    key < FIRST_USER_KEY
+}
+
+/// What is in memory, of system rows or of the others.
+#[derive(Clone, Copy, Default)]
+pub struct Size {
+    /// Bytes of keys and values.
+    pub bytes: usize,
+    pub versions: usize,
+}
+
+impl Size {
+    pub fn memory_bytes(self) -> usize {
+        self.bytes + self.versions * VERSION_OVERHEAD_BYTES
+    }
+}
+
+#[derive(Default)]
+struct Sizes {
+    system: Size,
+    user: Size,
+}
+
+impl Sizes {
+    fn of(&mut self, key: &[u8]) -> &mut Size {
+        if is_system_key(key) { &mut self.system } else { &mut self.user }
+    }
+
+    fn add(&mut self, key: &[u8], version: &Version) {
+        let size = self.of(key);
+        size.bytes += key.len() + version.write.value.as_ref().map_or(0, Bytes::len);
+        size.versions += 1;
+    }
+
+    fn remove(&mut self, key: &[u8], version: &Version) {
+        let (size, value) = (self.of(key), version.write.value.as_ref());
+        // A value may have been changed in place.
+        size.bytes = size.bytes.saturating_sub(key.len() + value.map_or(0, Bytes::len));
+        size.versions -= 1;
+    }
+}
+
+#[derive(Default)]
+pub struct WriteSet {
+    /// Newer than everything in `spilled`.
+    memory: BTreeMap<Bytes, Versions>,
+    /// The keys of the versions in memory, in the order of their steps.
+    log: Vec<(Step, Bytes)>,
+    sizes: Sizes,
+    spilled: Spilled,
+}
+
+impl WriteSet {
+    pub fn is_empty(&self) -> bool {
+        self.memory.is_empty() && self.spilled.is_empty()
+    }
+
+    pub fn has_spilled(&self) -> bool {
+        !self.spilled.is_empty()
+    }
+
+    pub fn keys_in_memory(&self) -> usize {
+        self.memory.len()
+    }
+
+    pub fn system_size(&self) -> Size {
+        self.sizes.system
+    }
+
+    pub fn user_size(&self) -> Size {
+        self.sizes.user
+    }
+
+    /// `version` is of the newest step.
+    pub fn insert(&mut self, key: Bytes, mut version: Version) {
+        let versions = self.memory.entry(key.clone()).or_default();
+        let replaced = versions.last().is_some_and(|last| last.step == version.step);
+        if let Some(before) = replaced.then(|| versions.pop()).flatten() {
+            self.sizes.remove(&key, &before);
+            version.write = version.write.after(Some(&before.write));
+        }
+        self.sizes.add(&key, &version);
+        if !replaced {
+            self.log.push((version.step, key));
+        }
+        versions.push(version);
+    }
+
+    /// The newest version of `key`, if it is in memory.
+    pub fn newest_in_memory(&mut self, key: &[u8]) -> Option<&mut Version> {
+        self.memory.get_mut(key)?.last_mut()
+    }
+
+    /// The last write of `key` before step `before`; the inner `None` is a deletion.
+    pub fn get(&self, key: &[u8], before: Step) -> SqlResult<Option<Option<Bytes>>> {
+        if let Some(version) = self.memory.get(key).and_then(|versions| visible(versions, before)) {
+            return Ok(Some(version.write.value.clone()));
+        }
+        if self.spilled.is_empty() {
+            return Ok(None);
+        }
+        let found = self.spilled.find(key, |version| version.step < before)?;
+        // The value must not keep its block in memory.
+        Ok(found.map(|version| version.write.value.as_deref().map(Bytes::copy_from_slice)))
+    }
+
+    /// Whether `key` was written in step `since` or later, at a depth for which `is_wanted` holds.
+    pub fn was_written(
+        &self,
+        key: &[u8],
+        since: Step,
+        is_wanted: impl Fn(u32) -> bool,
+    ) -> SqlResult<bool> {
+        let decides = |version: &Version| version.step < since || is_wanted(version.depth);
+        let in_memory = self.memory.get(key).and_then(|all| all.iter().rfind(|one| decides(one)));
+        let step = match in_memory {
+            Some(version) => Some(version.step),
+            None => self.spilled.find(key, decides)?.map(|version| version.step),
+        };
+        Ok(step.is_some_and(|step| step >= since))
+    }
+
+    /// The last write before step `before` of each key in a range, unaffected by later changes; `None` if there is certainly none.
+    pub fn changes(
+        &self,
+        (start, end): (&Bytes, &Bytes),
+        direction: Direction,
+        before: Step,
+    ) -> Option<Changes> {
+        let change = |(key, versions): (&Bytes, &Versions)| {
+            Some((key.clone(), visible(versions, before)?.write.value.clone()))
+        };
+        let mut recent: Vec<Change> =
+            self.memory.range::<Bytes, _>(start..end).filter_map(change).collect();
+        if direction == Direction::Descending {
+            recent.reverse();
+        }
+        if self.spilled.is_empty() {
+            return (!recent.is_empty()).then(|| Box::new(recent.into_iter().map(Ok)) as Changes);
+        }
+        let mut recent = recent.into_iter().peekable();
+        let mut older =
+            self.spilled.changes((start.clone(), end.clone()), direction, before).peekable();
+        if recent.peek().is_none() && older.peek().is_none() {
+            return None;
+        }
+        Some(Box::new(std::iter::from_fn(move || {
+            if let Some((key, _)) = recent.peek() {
+                older.next_if(|older| older.as_ref().is_ok_and(|(older, _)| older == key));
+                let is_later = |(older, _): &Change| scan_order(direction, older, key).is_gt();
+                if older.peek().is_none_or(|older| older.as_ref().is_ok_and(is_later)) {
+                    return recent.next().map(Ok);
+                }
+            }
+            Some(older.next()?.map_err(|error| ReadError::Filter(Box::new(error))))
+        })))
+    }
+
+    /// Forgets the versions of step `step` and later.
+    pub fn roll_back_to(&mut self, step: Step) {
+        while let Some((_, key)) = self.log.pop_if(|(made, _)| *made >= step) {
+            let Entry::Occupied(mut entry) = self.memory.entry(key.clone()) else { continue };
+            while entry.get().last().is_some_and(|last| last.step >= step) {
+                entry.get_mut().pop().inspect(|version| self.sizes.remove(&key, version));
+            }
+            if entry.get().is_empty() {
+                entry.remove();
+            }
+        }
+        self.spilled.roll_back_to(step);
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Option<BufferedWrite> {
+        let versions = self.memory.remove(key)?;
+        versions.iter().for_each(|version| self.sizes.remove(key, version));
+        fold(versions)
+    }
+
+    /// Takes back all writes under `prefix`. Returns the last values of those in memory, in key order.
+    pub fn remove_prefix(&mut self, prefix: &[u8]) -> Vec<Bytes> {
+        let from = self.memory.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        let keys: Vec<Bytes> =
+            from.map(|(key, _)| key).take_while(|key| key.starts_with(prefix)).cloned().collect();
+        if !self.spilled.is_empty() {
+            self.spilled.discard(&Bytes::copy_from_slice(prefix));
+        }
+        keys.iter().filter_map(|key| self.remove(key)?.value).collect()
+    }
+
+    /// Removes and returns the values that were put in the newest step `step`, under keys that `is_wanted` chooses and that have no
+    /// other version.
+    pub fn take_new(
+        &mut self,
+        step: Step,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> SqlResult<Vec<(Bytes, Bytes)>> {
+        let first = self.log.partition_point(|(made, _)| *made < step);
+        let mut is_taken = Vec::with_capacity(self.log.len() - first);
+        for (_, key) in &self.log[first..] {
+            let is_new = |all: &Versions| matches!(&all[..], [only] if only.write.value.is_some());
+            let is_new = is_wanted(key) && self.memory.get(key).is_some_and(is_new);
+            is_taken.push(is_new && self.spilled.find(key, |_| true)?.is_none());
+        }
+        let mut taken = Vec::new();
+        for ((made, key), is_taken) in self.log.split_off(first).into_iter().zip(is_taken) {
+            match is_taken.then(|| self.remove(&key)?.value).flatten() {
+                Some(value) => taken.push((key, value)),
+                None => self.log.push((made, key)),
+            }
+        }
+        taken.sort_by(|left, right| left.0.cmp(&right.0));
+        Ok(taken)
+    }
+
+    /// The combined write of each system key.
+    pub fn system_writes(&self) -> impl Iterator<Item = (&Bytes, BufferedWrite)> {
+        let system = self.memory.iter().take_while(|(key, _)| is_system_key(key));
+        system.filter_map(|(key, versions)| Some((key, fold(versions.clone())?)))
+    }
+
+    /// Moves all but system rows to disk. A failure loses nothing.
+    pub fn spill(&mut self, directory: &Path) -> SqlResult<()> {
+        if self.sizes.user.versions == 0 {
+            return Ok(());
+        }
+        let user =
+            self.memory.range::<[u8], _>((Bound::Included(FIRST_USER_KEY), Bound::Unbounded));
+        self.spilled.add(
+            directory,
+            self.memory.len(),
+            user.map(|(key, versions)| (key, &versions[..])),
+        )?;
+        drop(self.memory.split_off(FIRST_USER_KEY));
+        self.log.retain(|(_, key)| is_system_key(key));
+        self.sizes.user = Size::default();
+        metrics::counter!("quorate_txn_spills_total").increment(1);
+        self.spilled.compact(directory)
+    }
+
+    /// Takes what is on disk: the combined write of each key, in key order.
+    pub fn take_spilled(&mut self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
+        std::mem::take(&mut self.spilled).claims()
+    }
+
+    /// Takes everything, none of which is on disk: the combined write of each key, in key order.
+    pub fn take_all(&mut self) -> impl Iterator<Item = (Bytes, BufferedWrite)> + use<> {
+        assert!(self.spilled.is_empty(), "spilled writes are staged before the commit");
+        let memory = std::mem::take(self).memory;
+        memory.into_iter().filter_map(|(key, versions)| Some((key, fold(versions)?)))
+    }
+}
+
+fn visible(versions: &Versions, before: Step) -> Option<&Version> {
+    versions[..versions.partition_point(|version| version.step < before)].last()
+}
+
+fn fold(versions: Versions) -> Option<BufferedWrite> {
+    let writes = versions.into_iter().map(|version| version.write);
+    writes.reduce(|before, write| write.after(Some(&before)))
+}

@@ -1,0 +1,173 @@
+//! A sorted run: part of a write set in an unnamed temporary file, which a crash leaves no trace of.
+//!
+//! The file is a sequence of blocks, and a block a sequence of entries: a key with its encoded versions, newest first. The last key
+//! of each block and a Bloom filter stay in memory.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use protocol::storage::Direction;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::services::claim::{self, Claim};
+
+const BLOCK_BYTES: usize = 8 << 10;
+/// Keys for each word of the Bloom filter: about one false positive in a hundred.
+const KEYS_PER_WORD: usize = 5;
+
+/// A key and its encoded versions.
+pub type Entry = (Bytes, Bytes);
+
+fn file_error(action: &str, error: &io::Error) -> SqlError {
+    let state = match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => sqlstate::DISK_FULL,
+        _ => sqlstate::IO_ERROR,
+    };
+    SqlError::new(state, format!("could not {action} the transaction's temporary file: {error}"))
+}
+
+struct BlockPlace {
+    last_key: Box<[u8]>,
+    offset: u64,
+    bytes: usize,
+}
+
+pub struct Run {
+    file: File,
+    first_key: Bytes,
+    blocks: Vec<BlockPlace>,
+    bloom: Vec<u64>,
+    keys: usize,
+    /// The block that was read last, by its number.
+    cached: Mutex<Option<(usize, Arc<[Entry]>)>>,
+}
+
+impl Run {
+    /// Writes at most `keys` entries, which ascend.
+    pub fn write(
+        directory: &Path,
+        keys: usize,
+        entries: impl Iterator<Item = SqlResult<(Bytes, Vec<u8>)>>,
+    ) -> SqlResult<Run> {
+        let mut run = Run {
+            file: tempfile::tempfile_in(directory).map_err(|error| file_error("create", &error))?,
+            first_key: Bytes::new(),
+            blocks: Vec::new(),
+            bloom: vec![0; keys / KEYS_PER_WORD + 1],
+            keys: 0,
+            cached: Mutex::default(),
+        };
+        let (mut block, mut offset, mut entries) = (Vec::new(), 0, entries.peekable());
+        while let Some((key, versions)) = entries.next().transpose()? {
+            if run.keys == 0 {
+                run.first_key = Bytes::copy_from_slice(&key);
+            }
+            run.keys += 1;
+            let (word, bits) = run.bloom_bits(&key);
+            run.bloom[word] |= bits;
+            claim::encode_without_value(&key, None, Some(Some(&versions)), &mut block);
+            let bytes = block.len() + versions.len();
+            if bytes < BLOCK_BYTES && entries.peek().is_some() {
+                block.extend_from_slice(&versions);
+                continue;
+            }
+            // The last entry may be too large to copy.
+            for part in [&block, &versions] {
+                run.file.write_all_at(part, offset).map_err(|error| file_error("write", &error))?;
+                offset += part.len() as u64;
+            }
+            run.blocks.push(BlockPlace {
+                last_key: key[..].into(),
+                offset: offset - bytes as u64,
+                bytes,
+            });
+            block.clear();
+        }
+        Ok(run)
+    }
+
+    pub fn keys(&self) -> usize {
+        self.keys
+    }
+
+    fn bloom_bits(&self, key: &[u8]) -> (usize, u64) {
+        let checksum = u64::from(crc32c::crc32c(key));
+        let hash = checksum.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let bits = 1 << (hash >> 58)
+            | 1 << (hash >> 52 & 63)
+            | 1 << (hash >> 46 & 63)
+            | 1 << (hash >> 40 & 63);
+        ((checksum % self.bloom.len() as u64) as usize, bits)
+    }
+
+    /// The number of the first block that ends at or after `key`.
+    fn seek(&self, key: &[u8]) -> usize {
+        self.blocks.partition_point(|block| *block.last_key < *key)
+    }
+
+    fn block(&self, number: usize) -> SqlResult<Arc<[Entry]>> {
+        let mut cached = self.cached.lock();
+        if let Some((_, entries)) = cached.as_ref().filter(|(known, _)| *known == number) {
+            return Ok(Arc::clone(entries));
+        }
+        let place = &self.blocks[number];
+        let mut bytes = vec![0; place.bytes];
+        self.file
+            .read_exact_at(&mut bytes, place.offset)
+            .map_err(|error| file_error("read", &error))?;
+        let claims = Claim::decode_all(bytes.into()).map_err(errors::from_read)?;
+        let entry = |claim: Claim| (claim.key, claim.write.flatten().unwrap_or_default());
+        let entries: Arc<[Entry]> = claims.into_iter().map(entry).collect();
+        *cached = Some((number, Arc::clone(&entries)));
+        Ok(entries)
+    }
+
+    /// The encoded versions of `key`.
+    pub fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        if *key < *self.first_key || self.blocks.last().is_none_or(|last| *last.last_key < *key) {
+            return Ok(None);
+        }
+        let (word, bits) = self.bloom_bits(key);
+        if self.bloom[word] & bits != bits {
+            return Ok(None);
+        }
+        let entries = self.block(self.seek(key))?;
+        let position = entries.binary_search_by(|(known, _)| known[..].cmp(key));
+        Ok(position.ok().map(|position| entries[position].1.clone()))
+    }
+
+    /// The entries in `start..end`, one block at a time.
+    pub fn range(
+        self: &Arc<Self>,
+        (start, end): (Bytes, Bytes),
+        direction: Direction,
+    ) -> impl Iterator<Item = SqlResult<Entry>> + Send + use<> {
+        let run = Arc::clone(self);
+        let last = if end <= run.first_key { 0 } else { run.blocks.len().min(run.seek(&end) + 1) };
+        let (mut numbers, mut positions) = (run.seek(&start)..last, 0..0);
+        let mut entries: Arc<[Entry]> = Arc::default();
+        let step = move |range: &mut std::ops::Range<usize>| match direction {
+            Direction::Ascending => range.next(),
+            Direction::Descending => range.next_back(),
+        };
+        std::iter::from_fn(move || {
+            loop {
+                if let Some(position) = step(&mut positions) {
+                    return Some(Ok(entries[position].clone()));
+                }
+                match run.block(step(&mut numbers)?) {
+                    Ok(block) => entries = block,
+                    Err(error) => return Some(Err(error)),
+                }
+                let first_at = |bound: &Bytes| entries.partition_point(|(key, _)| key < bound);
+                positions = first_at(&start)..first_at(&end);
+            }
+        })
+    }
+}

@@ -1,0 +1,250 @@
+//! The sorted runs of one write set, and their merge.
+//!
+//! A version is stored as its step (8 bytes), its depth (4) and a claim without a key. Runs never change: a rollback only hides
+//! their later steps.
+
+use std::iter::Peekable;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use protocol::key::FIRST_USER_TABLE;
+use protocol::storage::{Direction, ReadError};
+use protocol::transaction::ConflictClass;
+use smallvec::SmallVec;
+use types::SqlResult;
+
+use crate::errors;
+use crate::services::claim::{self, Claim};
+use crate::services::overlay::{Change, scan_order};
+use crate::transaction::buffered_write::BufferedWrite;
+use crate::transaction::write_set::run::{Entry, Run};
+use crate::transaction::write_set::{Step, Version};
+
+/// So many runs of one level are merged into one of the next.
+const FAN_IN: usize = 8;
+
+#[derive(Clone)]
+struct Spill {
+    run: Arc<Run>,
+    level: u32,
+    /// Later steps were rolled back.
+    valid_below: Step,
+    /// Prefixes whose writes were taken back.
+    discarded: Vec<Bytes>,
+}
+
+impl Spill {
+    fn has(&self, key: &[u8]) -> bool {
+        !self.discarded.iter().any(|prefix| key.starts_with(prefix))
+    }
+}
+
+/// The encoded versions of a key in each run that has it, newest first, with that run's `valid_below`.
+type Parts = SmallVec<[(Bytes, Step); 2]>;
+
+/// An addition becomes a write of the whole row.
+fn encode(version: &Version, bytes: &mut Vec<u8>) {
+    let class = match version.write.class {
+        Some(ConflictClass::Delta) => Some(ConflictClass::NonKeyUpdate),
+        class => class,
+    };
+    bytes.put_u64_le(version.step);
+    bytes.put_u32_le(version.depth);
+    claim::encode(&[], class, Some(version.write.value.as_deref()), bytes);
+}
+
+fn decode(bytes: &mut Bytes) -> Result<Version, ReadError> {
+    let header = bytes.try_get_u64_le().ok().zip(bytes.try_get_u32_le().ok());
+    let (step, depth) =
+        header.ok_or_else(|| ReadError::Corrupt("truncated spilled write".to_owned()))?;
+    let Claim { class, write, .. } = Claim::decode(bytes)?;
+    Ok(Version { step, depth, write: BufferedWrite::whole(write.flatten(), class) })
+}
+
+/// The first version, from the newest, for which `is_wanted` holds.
+fn find_in(
+    parts: Parts,
+    mut is_wanted: impl FnMut(&Version) -> bool,
+) -> SqlResult<Option<Version>> {
+    for (mut bytes, valid_below) in parts {
+        while !bytes.is_empty() {
+            let version = decode(&mut bytes).map_err(errors::from_read)?;
+            if version.step < valid_below && is_wanted(&version) {
+                return Ok(Some(version));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// All keys that can be spilled.
+fn user_keys() -> (Bytes, Bytes) {
+    (Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes()), Bytes::from_static(&[u8::MAX; 8]))
+}
+
+/// Oldest first.
+#[derive(Default)]
+pub struct Spilled(Vec<Spill>);
+
+impl Spilled {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds a run of ascending keys with their versions, oldest first.
+    pub fn add<'a>(
+        &mut self,
+        directory: &Path,
+        keys: usize,
+        entries: impl Iterator<Item = (&'a Bytes, &'a [Version])>,
+    ) -> SqlResult<()> {
+        let entries = entries.map(|(key, versions)| {
+            let mut bytes = Vec::new();
+            versions.iter().rev().for_each(|version| encode(version, &mut bytes));
+            Ok((key.clone(), bytes))
+        });
+        self.push(Run::write(directory, keys, entries)?, 0);
+        Ok(())
+    }
+
+    fn push(&mut self, run: Run, level: u32) {
+        if run.keys() > 0 {
+            let run = Arc::new(run);
+            self.0.push(Spill { run, level, valid_below: Step::MAX, discarded: Vec::new() });
+        }
+    }
+
+    /// Keeps the number of runs logarithmic. A failure changes nothing.
+    pub fn compact(&mut self, directory: &Path) -> SqlResult<()> {
+        while let Some(first) = self.0.len().checked_sub(FAN_IN)
+            && let level = self.0[first].level
+            && self.0[first..].iter().all(|spill| spill.level == level)
+        {
+            let spills = &self.0[first..];
+            let entries = Merge::new(spills, user_keys(), Direction::Ascending).map(|entry| {
+                let ((key, parts), mut bytes) = (entry?, Vec::new());
+                limits::check();
+                find_in(parts, |version| {
+                    encode(version, &mut bytes);
+                    false
+                })?;
+                Ok((key, bytes))
+            });
+            let entries =
+                entries.filter(|entry| !entry.as_ref().is_ok_and(|(_, bytes)| bytes.is_empty()));
+            let run =
+                Run::write(directory, spills.iter().map(|spill| spill.run.keys()).sum(), entries)?;
+            self.0.truncate(first);
+            self.push(run, level + 1);
+        }
+        Ok(())
+    }
+
+    pub fn roll_back_to(&mut self, step: Step) {
+        self.0.iter_mut().for_each(|spill| spill.valid_below = spill.valid_below.min(step));
+    }
+
+    pub fn discard(&mut self, prefix: &Bytes) {
+        self.0.iter_mut().for_each(|spill| spill.discarded.push(prefix.clone()));
+    }
+
+    /// The first version of `key`, from the newest, for which `is_wanted` holds.
+    pub fn find(
+        &self,
+        key: &[u8],
+        mut is_wanted: impl FnMut(&Version) -> bool,
+    ) -> SqlResult<Option<Version>> {
+        for spill in self.0.iter().rev().filter(|spill| spill.has(key)) {
+            let parts = spill.run.get(key)?.map(|bytes| (bytes, spill.valid_below));
+            if let Some(found) = find_in(parts.into_iter().collect(), &mut is_wanted)? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The last write before step `before` of each key in a range.
+    pub fn changes(
+        &self,
+        range: (Bytes, Bytes),
+        direction: Direction,
+        before: Step,
+    ) -> impl Iterator<Item = SqlResult<Change>> + Send + use<> {
+        let visible = move |(key, parts)| {
+            let found = find_in(parts, |version| version.step < before)?;
+            Ok(found.map(|version| (key, version.write.value)))
+        };
+        Merge::new(&self.0, range, direction)
+            .filter_map(move |entry| entry.and_then(visible).transpose())
+    }
+
+    /// The last value of each key with the strongest class of its versions, in key order.
+    pub fn claims(&self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
+        let fold = |(key, parts): (Bytes, Parts)| {
+            let mut last: Option<BufferedWrite> = None;
+            find_in(parts, |version| {
+                last = Some(match last.take() {
+                    Some(later) => later.after(Some(&version.write)),
+                    None => version.write.clone(),
+                });
+                false
+            })?;
+            Ok(last.map(|write| Claim { key, class: write.class, write: Some(write.value) }))
+        };
+        let merge = Merge::new(&self.0, user_keys(), Direction::Ascending);
+        merge.filter_map(move |entry| entry.and_then(fold).transpose())
+    }
+}
+
+type Entries = Box<dyn Iterator<Item = SqlResult<Entry>> + Send>;
+
+/// Each key of several runs once, with its versions from all of them.
+struct Merge {
+    /// Newest first, each with its `valid_below`.
+    sources: Vec<(Peekable<Entries>, Step)>,
+    direction: Direction,
+}
+
+impl Merge {
+    fn new(spills: &[Spill], range: (Bytes, Bytes), direction: Direction) -> Merge {
+        let source = |spill: &Spill| {
+            let (entries, spill) = (spill.run.range(range.clone(), direction), spill.clone());
+            let valid_below = spill.valid_below;
+            let entries =
+                entries.filter(move |entry| entry.as_ref().map_or(true, |(key, _)| spill.has(key)));
+            ((Box::new(entries) as Entries).peekable(), valid_below)
+        };
+        Merge { sources: spills.iter().rev().map(source).collect(), direction }
+    }
+}
+
+impl Iterator for Merge {
+    type Item = SqlResult<(Bytes, Parts)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let mut first: Option<&Bytes> = None;
+        let mut holders = SmallVec::<[usize; 4]>::new();
+        for (number, (source, _)) in self.sources.iter_mut().enumerate() {
+            let key = match source.peek() {
+                None => continue,
+                Some(Err(error)) => return Some(Err(error.clone())),
+                Some(Ok((key, _))) => key,
+            };
+            let order = first.map(|first| scan_order(self.direction, key, first));
+            if order.is_none_or(std::cmp::Ordering::is_lt) {
+                first = Some(key);
+                holders.clear();
+            }
+            if order.is_none_or(std::cmp::Ordering::is_le) {
+                holders.push(number);
+            }
+        }
+        let key = first?.clone();
+        let take = |number: usize| {
+            let (source, valid_below) = &mut self.sources[number];
+            Some((source.next()?.ok()?.1, *valid_below))
+        };
+        Some(Ok((key, holders.into_iter().filter_map(take).collect())))
+    }
+}

@@ -1,0 +1,90 @@
+//! A write set that spills at random times against a plain list of its writes.
+
+use protocol::transaction::ConflictClass;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+fn key(number: u32) -> Bytes {
+    [FIRST_USER_KEY, &number.to_be_bytes()].concat().into()
+}
+
+fn compare(set: &WriteSet, model: &[(Bytes, Version)], random: &mut StdRng, step: Step) {
+    let before = random.next_u64() % (step + 2);
+    let (start, end) = (key(random.next_u32() % 30), key(30 + random.next_u32() % 40));
+    let earlier = model.iter().filter(|(_, version)| version.step < before);
+    let visible: BTreeMap<Bytes, Option<Bytes>> =
+        earlier.map(|(key, version)| (key.clone(), version.write.value.clone())).collect();
+    assert_eq!(set.get(&start, before).expect("readable"), visible.get(&start).cloned());
+    let is_nested = |(key, version): &(Bytes, Version)| {
+        *key == start && version.step >= before && version.depth == 1
+    };
+    let was_written = set.was_written(&start, before, |depth| depth == 1).expect("readable");
+    assert_eq!(was_written, model.iter().any(is_nested));
+    let mut expected: Vec<Change> =
+        visible.into_iter().filter(|(key, _)| (&start..&end).contains(&key)).collect();
+    for direction in [Direction::Ascending, Direction::Descending] {
+        let changes = set.changes((&start, &end), direction, before).into_iter().flatten();
+        assert_eq!(changes.collect::<Result<Vec<_>, _>>().expect("readable"), expected);
+        expected.reverse();
+    }
+}
+
+fn run(seed: u64) {
+    let (mut random, directory) = (StdRng::seed_from_u64(seed), std::env::temp_dir());
+    let (mut set, mut model, mut step) = (WriteSet::default(), Vec::new(), 0);
+    for round in 0..1_500u32 {
+        match random.next_u32() % 40 {
+            0..=2 => set.spill(&directory).expect("writable"),
+            3 => {
+                let mark = step - random.next_u64() % (step + 1).min(4);
+                set.roll_back_to(mark);
+                model.retain(|(_, version): &(Bytes, Version)| version.step < mark);
+                step += 1;
+            }
+            4..=9 => step += 1,
+            10..=13 => compare(&set, &model, &mut random, step),
+            choice => {
+                let value = (choice > 17).then(|| round.to_string().repeat(100).into());
+                let class = if choice == 20 {
+                    ConflictClass::Exclusive
+                } else {
+                    ConflictClass::NonKeyUpdate
+                };
+                let write = BufferedWrite::whole(value, Some(class));
+                let (key, version) =
+                    (key(random.next_u32() % 64), Version { step, depth: step as u32 % 2, write });
+                set.insert(key.clone(), version.clone());
+                model.push((key, version));
+            }
+        }
+    }
+    let mut expected = BTreeMap::<Bytes, BufferedWrite>::new();
+    for (key, version) in model {
+        expected.insert(key.clone(), version.write.after(expected.get(&key)));
+    }
+    let claim = |(key, write): (Bytes, BufferedWrite)| Claim {
+        key,
+        class: write.class,
+        write: Some(write.value),
+    };
+    set.spill(&directory).expect("writable");
+    let claims: Vec<Claim> = set.take_spilled().collect::<SqlResult<_>>().expect("readable");
+    assert_eq!(claims, expected.into_iter().map(claim).collect::<Vec<_>>());
+}
+
+#[test]
+fn spilling_and_merging_change_no_read_and_no_rollback() {
+    let seeds = std::env::var("SEED").map_or(0..=7, |seed| {
+        let seed = seed.parse().expect("a number");
+        seed..=seed
+    });
+    for seed in seeds {
+        let result = std::panic::catch_unwind(|| run(seed));
+        assert!(
+            result.is_ok(),
+            "replay: SEED={seed} cargo test -p query-processor --lib write_set"
+        );
+    }
+}

@@ -1,0 +1,50 @@
+//! A restore to any instant of a large commit has all of it or none.
+
+use tests::Server;
+use tests::command::assert_intact;
+use tests::connect::{connect, rows};
+
+use crate::store::{Store, options};
+use crate::{archived, sql};
+
+/// Checks: D2
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_to_the_middle_of_a_large_commit_is_atomic() {
+    let store = Store::directory();
+    let source = Server::start(store.options().with(&["--transaction-memory", "48KiB"]));
+    let load = "create table t (id int primary key, round int, pad text);
+                insert into t select g, 0, repeat('x', 4000) from generate_series(1, 1000) g";
+    sql(&source, load).await;
+    archived(&source).await;
+    let (writer, reader) = (connect(&source).await, connect(&source).await);
+    let watching = async {
+        let mut last_old = None;
+        loop {
+            let seen = rows(&reader, "select clock_timestamp(), round from t where id = 1")
+                .await
+                .remove(0);
+            let (time, round) = seen.split_once('|').expect("two columns");
+            match round {
+                "0" => last_old = Some(time.to_owned()),
+                _ => return (last_old, time.to_owned()),
+            }
+        }
+    };
+    let (_, (last_old, first_new)) =
+        tokio::join!(rows(&writer, "update t set round = 1"), watching);
+    archived(&source).await;
+    // One instant has staged blocks only, or just the decision; the other has unresolved ones.
+    for (time, expected) in
+        [(last_old, &["1000|0", "1000|1000"][..]), (Some(first_new), &["1000|1000"])]
+    {
+        let time = time.expect("the update takes longer than a read");
+        let restored = store.fork(&["restore", "--to", &time], options());
+        let found = sql(&restored, "select count(*), sum(round) from t").await.remove(0);
+        assert!(expected.contains(&&found[..]), "{found} at {time}");
+        assert_eq!(
+            sql(&restored, "update t set round = 7 where id = 1000 returning round").await,
+            ["7"]
+        );
+        assert_intact(&restored);
+    }
+}

@@ -1,0 +1,148 @@
+//! Transactions that outlive the retention of row versions, their query processor and their adjudicator.
+
+use tests::connect::{connect, failure, rows};
+use tests::server::{metric, starts};
+use tests::wait::poll_async;
+use tests::{Options, Server, forming};
+use tokio_postgres::Client;
+
+use super::{LIMIT, isolated, run, value, wait_for_metric};
+
+const COLLECTED: &str = "quorate_storage_collected_versions_total";
+const SNAPSHOT: &str = "begin isolation level repeatable read";
+
+fn forgetful() -> Options {
+    Options::default().with(&["--version-retention", "3s"])
+}
+
+/// Writes for twice the retention of [`forgetful`], so that every version that nobody pins is collected.
+async fn outlast_retention(client: &Client) {
+    let until = value(client, "select now() + interval '6 seconds'").await;
+    let write = format!("update clock set n = n + 1 returning now() > '{until}'");
+    let done = poll_async(LIMIT, || async { (value(client, &write).await == "t").then_some(()) });
+    done.await.expect("time passes");
+}
+
+const TABLES: &str = "create table clock as select 0 n; create table gone as select generate_series(1, 500) n;
+    create table t (id int primary key, n int); insert into t select g, 0 from generate_series(1, 10) g;
+    create table child (parent int references t)";
+
+/// Checks: I2, S2
+#[tokio::test]
+async fn an_imported_snapshot_outlives_its_exporter_recycles_and_a_drop() {
+    let mut nodes = vec![Server::start(forgetful())];
+    let gateway = isolated(forgetful()).with(&["--role", "gateway", "--qp-max-age", "2s"]);
+    nodes.extend(forming::join(&nodes[0], vec![gateway]));
+    let (writer, exporter, importer) =
+        (connect(&nodes[0]).await, connect(&nodes[0]).await, connect(&nodes[1]).await);
+    run(&writer, TABLES).await;
+    let name = rows(&exporter, &format!("{SNAPSHOT}; select pg_export_snapshot()")).await.remove(0);
+    run(&writer, "update t set n = 1; drop table gone").await;
+    outlast_retention(&writer).await;
+    for (before, name, code) in [
+        ("begin isolation level read committed", &name[..], "0A000"),
+        (SNAPSHOT, "1-2", "22023"),
+        (&format!("{SNAPSHOT}; select 1"), &name, "25001"),
+    ] {
+        assert_eq!(
+            failure(&importer, &format!("{before}; set transaction snapshot '{name}'")).await,
+            code
+        );
+        run(&importer, "rollback").await;
+    }
+    run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
+    let before = starts(&nodes[1]);
+    outlast_retention(&writer).await;
+    run(&exporter, "commit").await;
+    outlast_retention(&writer).await;
+    assert!(starts(&nodes[1]) > before);
+    assert_eq!(
+        value(&importer, "select sum(n), (select count(*) from gone) from t").await,
+        "0|500"
+    );
+    let collected = metric(&nodes[0], COLLECTED).unwrap_or_default();
+    run(&importer, "commit").await;
+    // The dropped rows and their tombstones go although nobody writes any more.
+    wait_for_metric(&nodes[0], COLLECTED, collected + 1_000.0).await;
+    assert_eq!(
+        failure(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await,
+        "72000"
+    );
+}
+
+/// Checks: I1
+#[tokio::test]
+async fn writers_commit_after_their_adjudicators_have_forgotten_unless_they_conflict() {
+    let mut nodes = forming::nodes(3, &Options::default());
+    let leader = forming::leaders(&nodes[0])[0] as usize - 1;
+    let server = &nodes[(leader + 1) % 3];
+    let other = connect(server).await;
+    run(&other, TABLES).await;
+    run(&other, "create table altered (n int); create table indexed (n int); create table quiet as select 1 n").await;
+    let serializable =
+        "set transaction isolation level serializable; insert into clock select count(*) from gone";
+    let cases = [
+        ("update t set n = 1 where id = 1", "update t set n = 1 where id = 2", "ok"),
+        ("update t set n = 1 where id = 3", "update t set n = 2 where id = 3", "40001"),
+        ("insert into t values (11, 0)", "insert into t values (11, 0)", "40001"),
+        ("delete from t where id = 4", "insert into child values (4)", "40001"),
+        ("insert into child values (5)", "delete from t where id = 5", "40001"),
+        ("insert into child values (6)", "update t set n = 1 where id = 6", "ok"),
+        ("select from t where id = 7 for update", "select from t where id = 7 for update", "40001"),
+        ("insert into altered values (1)", "alter table altered add check (n > 1)", "40001"),
+        (serializable, "insert into gone values (0)", "40001"),
+        (
+            "create table loaded as select repeat('x', 100000) from generate_series(1, 100)",
+            "select 1",
+            "ok",
+        ),
+        ("create index on quiet (n)", "select 1", "ok"),
+        ("create unique index on indexed (n)", "insert into indexed values (1), (1)", "40001"),
+    ];
+    let mut open = Vec::new();
+    for (long, beside, _) in cases {
+        let client = connect(server).await;
+        run(&client, &format!("begin; {long}")).await;
+        run(&other, beside).await;
+        open.push(client);
+    }
+    // Every shard that it led gets a new adjudicator.
+    let survivor = (leader + 1) % 3;
+    nodes[leader].kill();
+    let all_shards =
+        || async { other.batch_execute("create table if not exists later ()").await.ok() };
+    poll_async(LIMIT, all_shards).await.expect("new leaders");
+    for (client, (long, beside, expected)) in open.iter().zip(cases) {
+        let ended = client.batch_execute("commit").await;
+        let ended =
+            ended.map_or_else(|error| tests::connect::sqlstate(&error), |()| "ok".to_owned());
+        assert_eq!(ended, expected, "{long} beside {beside}");
+    }
+    wait_for_metric(&nodes[survivor], "quorate_txn_revalidations_total", 1.0).await;
+    assert_eq!(value(&other, "select count(*) from loaded").await, "100");
+}
+
+#[tokio::test]
+async fn rows_committed_ahead_are_not_reclaimed_by_a_node_that_starts_meanwhile() {
+    let mut nodes = vec![Server::start(forgetful())];
+    let (loader, writer) = (connect(&nodes[0]).await, connect(&nodes[0]).await);
+    run(&writer, TABLES).await;
+    run(
+        &loader,
+        "begin; create table loaded as select repeat('x', 100000) from generate_series(1, 100)",
+    )
+    .await;
+    nodes.extend(forming::join(&nodes[0], vec![forgetful()]));
+    outlast_retention(&writer).await;
+    outlast_retention(&writer).await;
+    run(&loader, "commit").await;
+    assert_eq!(value(&connect(&nodes[1]).await, "select count(*) from loaded").await, "100");
+}
+
+#[tokio::test]
+async fn a_transaction_above_the_age_limit_is_refused() {
+    let server = Server::start(Options::default().with(&["--max-transaction-age", "1s"]));
+    let client = connect(&server).await;
+    assert_eq!(failure(&client, "select pg_sleep(60)").await, "54000");
+    assert_eq!(value(&client, "select 1").await, "1");
+}
