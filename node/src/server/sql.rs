@@ -79,7 +79,6 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         staged_commit_lease: transactions.large_commit_lease,
         query_memory: bytes(options.query_memory),
         spill_directory,
-        ..ProcessorConfig::default()
     };
     let attempt_ids = |id| query_processor::attempt_ids(id).collect();
     let gate = Gate::new(member.commits().clone(), member.storage().clone(), attempt_ids);
