@@ -62,7 +62,7 @@ pub fn commit_step(
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));
         }
-        std::thread::sleep(PAUSE);
+        services.block_on(async { tokio::time::sleep(PAUSE).await });
         if is_stale {
             interruptible::block_on(services, services.reached(services.clock.now().latest))?;
             tau = services.storage.watermark();
