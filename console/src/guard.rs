@@ -63,7 +63,7 @@ pub async fn check(
     };
     let is_api = request.uri().path().starts_with(crate::api::PREFIX);
     let is_own_name = |name: &str| {
-        host.advertised_host().is_some_and(|own| matches_name(own, name))
+        host.host_names().iter().any(|own| matches_name(own, name))
             || host.tls().is_some_and(|tls| tls.names.iter().any(|own| matches_name(own, name)))
     };
     let checked = check_host(request.headers(), is_own_name).and_then(|authority| {

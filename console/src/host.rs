@@ -38,8 +38,8 @@ pub trait Host: Send + Sync {
     /// Called for each TLS connection and for each request to a host name, so it must be cheap.
     fn tls(&self) -> Option<Arc<Tls>>;
 
-    /// The host name that the process advertises, if any.
-    fn advertised_host(&self) -> Option<&str>;
+    /// The host names that the process was configured with.
+    fn host_names(&self) -> &[String];
 
     /// The reports of all nodes that answer within about a second, by node; the serving node's comes first. Each has the
     /// samples after the slot that `known` gives for it.

@@ -153,8 +153,8 @@ mod tests {
         fn tls(&self) -> Option<Arc<Tls>> {
             None
         }
-        fn advertised_host(&self) -> Option<&str> {
-            None
+        fn host_names(&self) -> &[String] {
+            &[]
         }
         fn reports(&self, _: &BTreeMap<u32, u64>) -> BoxFuture<'_, Vec<(u32, Report)>> {
             Box::pin(async { Vec::new() })
