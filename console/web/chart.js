@@ -7,6 +7,7 @@ import { timeOfDay } from "./format.js";
 import uPlot from "./vendor/uplot/uPlot.esm.js";
 
 const HEIGHT = 190;
+const TICK_SECONDS = [10, 20, 30, 60, 120, 300, 600, 1200, 1800, 3600];
 /** The server sends a point for every two seconds, but no more than this many. */
 const MAXIMUM_POINTS = 150;
 
@@ -59,7 +60,7 @@ function options(lines, format) {
       y: { range: (_plot, _low, high) => [0, high > 0 ? high * 1.1 : 1] },
     },
     axes: [
-      { ...axis, size: 28, space: 80, grid: { show: false }, values: (_plot, times) => times.map(timeOfDay) },
+      { ...axis, size: 28, space: 70, incrs: TICK_SECONDS, grid: { show: false }, values: (_plot, times) => times.map(timeOfDay) },
       { ...axis, size: 58, grid: { stroke: colour("--line"), width: 1 }, values: (_plot, ticks) => ticks.map(format) },
     ],
     series: [

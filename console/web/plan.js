@@ -57,7 +57,7 @@ export function planTable(json) {
     ? [
         ["Rows", ({ node }) => format.number(node["Actual Rows"]), "number"],
         ["Loops", ({ node }) => format.number(node["Actual Loops"]), "number"],
-        ["Time", ({ node }) => format.milliseconds(weight(node)), "number"],
+        ["Time", ({ node }) => format.milliseconds("Actual Total Time" in node ? weight(node) : null), "number"],
       ]
     : [["Cost", ({ node }) => format.number(weight(node)), "number"]];
   /** @type {Column<Step>} */

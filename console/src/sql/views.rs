@@ -20,7 +20,7 @@ pub fn find(name: &str) -> Option<&'static str> {
 const VIEWS: &[(&str, &str)] = &[
     (
         "sessions",
-        "SELECT pid, usename, datname, application_name, host(client_addr) AS client, state,
+        "SELECT pid, usename, datname, application_name, client_addr AS client, state,
                 extract(epoch FROM clock_timestamp() - state_change) AS state_seconds,
                 extract(epoch FROM clock_timestamp() - xact_start) AS transaction_seconds,
                 left(query, 2000) AS query
@@ -32,14 +32,15 @@ const VIEWS: &[(&str, &str)] = &[
         "SELECT left(query, 2000) AS query, pg_get_userbyid(userid) AS role, datname,
                 calls, total_exec_time, mean_exec_time, max_exec_time, rows
          FROM pg_stat_statements console_view LEFT JOIN pg_database ON pg_database.oid = dbid
-         WHERE queryid IS NOT NULL AND strpos(query, ' console_view ') = 0
+         WHERE queryid IS NOT NULL AND strpos(query, 'console_view') = 0
          ORDER BY total_exec_time DESC LIMIT 100",
     ),
     (
         "hot_keys",
         "SELECT relation_name, key, count(*) AS conflicts,
                 extract(epoch FROM clock_timestamp() - max(happened_at)) AS age_seconds
-         FROM sys.conflicts console_view GROUP BY relation_name, key ORDER BY 3 DESC, 4 LIMIT 20",
+         FROM sys.conflicts console_view WHERE kind = 'data'
+         GROUP BY relation_name, key ORDER BY 3 DESC, 4 LIMIT 20",
     ),
     (
         "conflicts",

@@ -73,7 +73,7 @@ function figures(status, archiver) {
     { class: "tiles" },
     tile("Backup", stateBadge(status.state), archiver),
     tile("Restorable", format.seconds(covered), gaps > 0 ? `with ${format.plural(gaps, "gap")}` : "without gaps"),
-    tile("Lag", format.seconds(status.lag_seconds), "age of the latest restorable time"),
+    tile("Lag", format.seconds(status.lag_seconds), "behind the present"),
     tile("Retention", format.seconds(status.retention_seconds)),
     tile("Archive size", format.bytes(status.size_bytes), status.encrypted ? "encrypted" : "not encrypted"),
   );

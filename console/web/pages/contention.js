@@ -17,10 +17,10 @@ export function contentionPage(refresh) {
   const picker = nodePicker(refresh);
   const charts = [
     conflictChart(),
-    chart("Hot-key queue", "Writers per second that waited for a contended row", [["Waits", "hot_key_waits"]], format.number),
+    chart("Hot-key queue", "Waits for a contended row, per second", [["Waits", "hot_key_waits"]], format.number),
     chart("Time in the hot-key queue", "Per wait", [["Mean", "hot_key_wait_ms"]], format.milliseconds),
   ];
-  const hotKeys = viewPanel("hot_keys", "No conflicts on this node.", [
+  const hotKeys = viewPanel("hot_keys", "No conflicts over rows on this node.", [
     ["Table", (row) => row.relation_name],
     ["Key", (row) => row.key, "code"],
     ["Conflicts", (row) => format.number(row.conflicts), "number"],

@@ -39,7 +39,7 @@ export function overviewPage(refresh) {
 export function conflictChart() {
   /** @type {[string, keyof Point][]} */
   const lines = [["Data", "data_conflicts"], ["Schema", "schema_conflicts"], ["Before commit", "early_conflicts"]];
-  return chart("Conflicts", "Per second, including those that the server retried", lines, format.number);
+  return chart("Conflicts", "Per second, including retried ones", lines, format.number);
 }
 
 /**

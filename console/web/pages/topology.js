@@ -70,7 +70,7 @@ function nodeBox(node) {
 /** @param {Snapshot} snapshot */
 function replication(snapshot) {
   const { epoch, clusters: all } = globalView(snapshot);
-  if (all.length < 2) return card("Standby clusters", "None. Start one with quorate start --standby-of.");
+  if (all.length < 2) return card("Standby clusters", `None. Add one with quorate ${snapshot.demo ? "demo --standbys 1" : "start --standby-of"}.`);
   /** @type {Column<TopologyCluster>[]} */
   const columns = [
     ["Cluster", (one) => h("span", { title: one.id }, one.id.slice(0, 8))],

@@ -16,8 +16,8 @@ use crate::cli::status;
 use crate::exit::{Exit, from_io};
 use crate::security::issue::{Authority, Kind, Request};
 
-/// Days that the demo's certificates hold.
-const DAYS: u32 = 30;
+/// Days that the demo's certificates hold; long enough that the status does not warn of their expiry.
+const DAYS: u32 = 365;
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
