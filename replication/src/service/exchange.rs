@@ -189,13 +189,16 @@ impl Replication {
     /// Takes a summary that came directly from its cluster. Returns the record afterwards.
     async fn hear(&self, peer: Summary) -> Result<Arc<Record>> {
         let current = || self.record().ok_or_else(|| Error::unavailable("the node is starting"));
-        if receive(&*current()?, &peer)?.is_some() {
+        let is_transition = receive(&*current()?, &peer)?.is_some();
+        // First, so that whoever sees the transition knows the sender's addresses.
+        {
+            let mut memory = self.memory.lock();
+            memory.peers.note(peer.clone(), self.uptime());
+            memory.has_news = true;
+        }
+        if is_transition {
             self.update(Changes::NONE, |record, _| receive(record, &peer)).await?;
         }
-        let mut memory = self.memory.lock();
-        memory.peers.note(peer, self.uptime());
-        memory.has_news = true;
-        drop(memory);
         current()
     }
 
