@@ -56,6 +56,8 @@ pub struct GatewayConfig {
     /// The process ids that this node assigns.
     pub process_ids: Range<i32>,
     pub forward_cancel: Option<ForwardCancel>,
+    /// Also gets every encrypted CancelRequest, which a proxy may have sent to the wrong cluster.
+    pub forward_encrypted_cancel: Option<ForwardCancel>,
 }
 
 /// The longest startup packet, PostgreSQL's constant.
@@ -92,6 +94,7 @@ impl Default for GatewayConfig {
             connection_threads: 0,
             process_ids: session::process_ids(1),
             forward_cancel: None,
+            forward_encrypted_cancel: None,
         }
     }
 }

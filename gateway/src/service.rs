@@ -353,10 +353,15 @@ async fn prepare(
             // Whether it fitted is not told.
             match &shared.config.forward_cancel {
                 Some(forward) if !shared.registry.contains(process_id) => {
-                    forward(process_id, key).await
+                    forward(process_id, key.clone()).await
                 }
                 _ => shared.registry.cancel(process_id, &key),
             }
+            if let (Some(forward), Some(_)) = (&shared.config.forward_encrypted_cancel, &peer.tls) {
+                forward(process_id, key).await;
+            }
+            // libpq reports the cancellation as failed if TLS ends without close_notify.
+            peer.stream()?.shutdown().await?;
             return Ok(None);
         }
     };

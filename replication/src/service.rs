@@ -4,6 +4,7 @@
 //! also contacts the other clusters and applies the primary's commits. If two nodes both take that role, their commits conflict.
 
 mod applier;
+mod cancel;
 mod commands;
 mod exchange;
 mod export;
@@ -105,6 +106,7 @@ pub struct Replication {
     /// Set once the node can commit.
     is_ready: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     describer: OnceLock<Describer>,
+    canceller: OnceLock<cancel::Canceller>,
     /// The clusters that have gauges.
     shown_standbys: Mutex<BTreeSet<String>>,
 }
@@ -142,6 +144,7 @@ impl Replication {
             epoch: AtomicU64::new(1),
             is_ready: OnceLock::new(),
             describer: OnceLock::new(),
+            canceller: OnceLock::new(),
             shown_standbys: Mutex::default(),
         });
         service.refresh()?;

@@ -38,6 +38,8 @@ pub enum Request {
     Describe,
     /// Answered with an [`Exchanged`].
     Exchange { header: Header, summary: Box<Summary>, revision: Revision, wants_others: bool },
+    /// A client's CancelRequest. Answered with nothing.
+    Cancel { header: Header, process_id: i32, key: Vec<u8> },
 }
 
 #[derive(Serialize, Deserialize)]

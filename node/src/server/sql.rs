@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gateway::{Entrance, Gateway, GatewayConfig};
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings, TransactionLimits};
-use replication::Gate;
+use replication::{Gate, Replication};
 use session::CancelRegistry;
 use supervisor::Fleet;
 
@@ -35,7 +35,10 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     processors::serve_control_socket(&directory.path, processors.clone())?;
     let fleet = status.processors.get_or_init(|| processors).fleet.clone();
     let (access, sessions) = (status.access.clone(), status.sessions.clone());
-    Ok((Box::new(open_gateway(options, server.files, access, services, fleet, sessions)), password))
+    let replication = status.replication.clone();
+    replication.set_canceller(peers::forward_cancel(services.clone()));
+    let open = open_gateway(options, server.files, access, services, fleet, sessions, replication);
+    Ok((Box::new(open), password))
 }
 
 fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
@@ -102,6 +105,7 @@ fn open_gateway(
     services: Arc<Services>,
     route: Arc<Fleet>,
     registry: Arc<CancelRegistry>,
+    replication: Arc<Replication>,
 ) -> impl Fn(Vec<Entrance>) -> Result<Arc<Gateway>, Exit> + use<> {
     let (insecure, maximum_connections) = (options.insecure, files.sessions);
     metrics::gauge!("quorate_sessions_limit").set(maximum_connections as f64);
@@ -117,6 +121,7 @@ fn open_gateway(
             validate: Arc::new(Settings::check),
             process_ids: session::process_ids(services.node.number()),
             forward_cancel: Some(peers::forward_cancel(services.clone())),
+            forward_encrypted_cancel: Some(peers::cancel_in_other_clusters(replication.clone())),
             ..GatewayConfig::default()
         };
         let directory = Arc::new(CatalogDirectory::new(services.clone()));

@@ -42,6 +42,13 @@ pub fn forward_cancel(services: Arc<Services>) -> ForwardCancel {
     })
 }
 
+/// Sends a CancelRequest on to the other clusters of the global database.
+pub fn cancel_in_other_clusters(replication: Arc<replication::Replication>) -> ForwardCancel {
+    Arc::new(move |process_id, key| {
+        Box::pin(replication.clone().cancel_in_other_clusters(process_id, key))
+    })
+}
+
 struct Client {
     membership: Arc<Membership>,
     heartbeats: Arc<Heartbeats>,

@@ -43,6 +43,9 @@ impl Service for PeerService {
             match service.check_active().and_then(|()| wire::from_json(&body)) {
                 Err(error) => wire::to_json(&Err::<(), Error>(error)),
                 Ok(Request::Describe) => wire::to_json(&service.description().await),
+                Ok(Request::Cancel { header, process_id, key }) => {
+                    wire::to_json(&service.answer_cancel(&header, process_id, key).await)
+                }
                 Ok(Request::Exchange { header, summary, revision, wants_others }) => {
                     wire::to_json(&service.answer(&header, *summary, revision, wants_others).await)
                 }
@@ -213,7 +216,7 @@ impl Replication {
         nodes.map(|node| node.node_addr.clone()).collect()
     }
 
-    fn link(&self, cluster: Uuid) -> Arc<Link> {
+    pub(super) fn link(&self, cluster: Uuid) -> Arc<Link> {
         self.links.lock().entry(cluster).or_default().clone()
     }
 
