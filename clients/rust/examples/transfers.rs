@@ -11,7 +11,7 @@ const ACCOUNTS: i32 = 100;
 const WORKERS: usize = 4;
 
 async fn transfer(pool: &Pool, number: i32) -> Result<(), Error> {
-    let (source, target) = (number % ACCOUNTS, number / 3 % ACCOUNTS);
+    let (source, target) = (number % ACCOUNTS, number % ACCOUNTS * 7 % ACCOUNTS);
     let amount = number % 9 + 1;
     pool.transaction(|tx| async move {
         let update = "UPDATE account SET balance = balance + $1::int WHERE id = $2";

@@ -7,6 +7,7 @@ mod demo;
 mod homes;
 mod membership;
 mod readers;
+mod rust_driver;
 mod shared_state;
 mod standby;
 mod three_nodes;

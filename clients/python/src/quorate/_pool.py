@@ -1,0 +1,317 @@
+"""The pool, and transactions that are applied exactly once.
+
+A transaction that fails before COMMIT was sent has not committed, and can run again. So the last
+statement before COMMIT fetches the transaction's id. If COMMIT then gets no definite answer,
+pg_xact_status on any node of the primary gives a final one.
+
+Example: the network drops the COMMIT, and the node does not notice that the client is gone. The
+status stays "in progress" until the idle timeout that was set with the id ends the session. Then
+it is "aborted", and the body runs again. Had the COMMIT arrived, the status would be "committed",
+and the body's first result would be returned.
+"""
+
+import inspect
+import itertools
+import math
+import random
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Generic, TypeVar
+
+import psycopg
+from psycopg import IsolationLevel
+from psycopg.rows import scalar_row
+from psycopg_pool import PoolClosed, PoolTimeout
+
+from ._cluster import Cluster, summary
+from ._config import Address, Login
+from ._errors import ConfigError, OutcomeUnknown, RetriesExhausted, Unavailable
+from ._node import Connection, NodeOptions
+from ._routing import Access, Routing
+
+T = TypeVar("T")
+
+# Both also fail if the body has swallowed an error, where COMMIT would roll back silently.
+_BEFORE_COMMIT = {
+    Access.WRITE: "SELECT pg_current_xact_id()::text, "
+    "set_config('idle_in_transaction_session_timeout', '5s', true)",
+    Access.READ: "SELECT NULL",
+}
+_FIRST_BACKOFF = 0.002
+_MAXIMUM_BACKOFF = 0.25
+_STATUS_PAUSE = 0.1
+# Each follows a probe that found the node writable. More mean that the role or body is read-only.
+_MAXIMUM_READ_ONLY_ERRORS = 4
+_READ_ONLY_PAUSE = 0.1
+# psycopg_pool reports no connection errors, so a long wait is interrupted to try another node.
+_LONGEST_WAIT_ON_ONE_NODE = 5.0
+
+
+class _Retry(Enum):
+    CONFLICT = auto()
+    # The cluster may have stopped being primary.
+    READ_ONLY = auto()
+    NODE_FAILURE = auto()
+
+
+_RETRIES = {
+    "40001": _Retry.CONFLICT,
+    "40P01": _Retry.CONFLICT,
+    "25006": _Retry.READ_ONLY,
+    **dict.fromkeys(["08000", "08006", "08007", "57P01", "57P02", "57P03"], _Retry.NODE_FAILURE),
+}
+
+
+@dataclass
+class _Prepared(Generic[T]):
+    """A transaction that has reached COMMIT."""
+
+    result: T
+    transaction_id: int | None
+
+
+@dataclass
+class _Failure:
+    """An attempt that did not commit and can be repeated."""
+
+    retry: _Retry
+    address: Address
+    error: psycopg.Error
+
+
+class Pool:
+    """Connections to all nodes of a global database. Safe to share between threads.
+
+    The constructor probes the seeds and the nodes that they list, and raises Unavailable if no
+    seed accepts the login. Create the pool after a fork, not before. All times are in seconds.
+
+    Args:
+        conninfo: A libpq URL or key=value string. Its hosts are the seeds.
+        region: The preferred region. By default, the nodes with the shortest round trip.
+        max_lag: Standbys that are further behind serve no reads.
+        discovery: Whether nodes other than the seeds are used.
+        max_size: The number of pooled connections per node.
+        timeout: Limits the wait for a connection, the retries of a transaction, and the
+            resolution of a lost COMMIT, each. It does not limit statements.
+        probe_interval: The pause between two probes of a node.
+        silence_timeout: A node that leaves a probe unanswered this long loses its connections.
+        configure: Called with each new pooled connection, for example to set its row factory.
+    """
+
+    def __init__(
+        self,
+        conninfo: str,
+        *,
+        region: str | None = None,
+        max_lag: float | None = None,
+        discovery: bool = True,
+        max_size: int = 16,
+        timeout: float = 60.0,
+        probe_interval: float = 0.5,
+        silence_timeout: float = 2.0,
+        configure: Callable[[Connection], None] | None = None,
+    ) -> None:
+        if max_size < 1:
+            raise ConfigError("max_size must be at least 1")
+        times = (timeout, probe_interval, silence_timeout)
+        if not all(0 < one <= threading.TIMEOUT_MAX for one in times):
+            raise ConfigError(
+                "timeout, probe_interval and silence_timeout must be positive numbers"
+            )
+        if max_lag is not None and not max_lag >= 0:
+            raise ConfigError("max_lag must not be negative")
+        login = Login(conninfo)
+        routing = Routing(login.seeds, region=region, max_lag=max_lag, discovery=discovery)
+        options = NodeOptions(max_size, silence_timeout, configure)
+        self._timeout = timeout
+        self._cluster = Cluster(login, routing, options, probe_interval)
+        try:
+            self._cluster.start(timeout)
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Stop the probes and close the connections. Borrowed ones close when they return."""
+        self._cluster.close()
+
+    def __enter__(self) -> "Pool":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<quorate.Pool {self._cluster.describe()}>"
+
+    @contextmanager
+    def writer(self) -> Iterator[Connection]:
+        """Lend an autocommit connection to a near node of the primary. Nothing is retried."""
+        with self._borrow(Access.WRITE, self._deadline()) as (_, connection):
+            yield connection
+
+    @contextmanager
+    def reader(self) -> Iterator[Connection]:
+        """Lend an autocommit connection to a near reader or standby, or else to a writer."""
+        with self._borrow(Access.READ, self._deadline()) as (_, connection):
+            yield connection
+
+    def transaction(
+        self, body: Callable[[Connection], T], *, isolation: IsolationLevel | None = None
+    ) -> T:
+        """Run `body` in a transaction on the primary, and commit it exactly once.
+
+        **The body may run several times**, after a conflict, a node failure or a switchover, so it
+        must have no effects outside the database. The result is that of the run that committed.
+
+        An exception of the body rolls the transaction back. After any Exception but
+        OutcomeUnknown, nothing was committed.
+        """
+        return self._run(Access.WRITE, body, isolation)
+
+    def read(
+        self, body: Callable[[Connection], T], *, isolation: IsolationLevel | None = None
+    ) -> T:
+        """Run `body` in a read-only transaction on a reader, with the same retries.
+
+        A standby may not have the latest commits yet.
+        """
+        return self._run(Access.READ, body, isolation)
+
+    def committed(self, transaction_id: int) -> bool:
+        """Tell whether the transaction with this pg_current_xact_id() committed.
+
+        Either answer is final. Without one within the timeout, raise OutcomeUnknown.
+        """
+        deadline = self._deadline()
+        while True:
+            try:
+                status = self._status(transaction_id, deadline)
+            except (psycopg.Error, OSError, Unavailable) as error:
+                reason = summary(error)
+            else:
+                if status in ("committed", "aborted"):
+                    return status == "committed"
+                if status is None:
+                    raise OutcomeUnknown(transaction_id, "the database no longer has its status")
+                reason = f'its status is "{status}"'
+            time.sleep(_STATUS_PAUSE)
+            if time.monotonic() >= deadline:
+                raise OutcomeUnknown(transaction_id, reason)
+
+    def _status(self, transaction_id: int, deadline: float) -> str | None:
+        with self._borrow(Access.WRITE, deadline) as (_, connection):
+            cursor = psycopg.Cursor(connection, row_factory=scalar_row)
+            cursor.execute("SELECT pg_xact_status(%s::text::xid8)", [str(transaction_id)])
+            return cursor.fetchone()
+
+    def _deadline(self) -> float:
+        return time.monotonic() + self._timeout
+
+    @contextmanager
+    def _borrow(self, access: Access, deadline: float) -> Iterator[tuple[Address, Connection]]:
+        with ExitStack() as stack:
+            while True:
+                address, node = self._cluster.choose(access, deadline)
+                wait = min(max(deadline - time.monotonic(), 0.001), _LONGEST_WAIT_ON_ONE_NODE)
+                try:
+                    connection = stack.enter_context(node.connection(wait))
+                    break
+                except (PoolClosed, PoolTimeout):
+                    if time.monotonic() >= deadline:
+                        cause = "no free connection (psycopg.pool logs failed logins)"
+                        raise Unavailable(f"{cause}: {self._cluster.describe()}") from None
+            try:
+                yield address, connection
+            finally:
+                if connection.broken:
+                    self._cluster.suspect(address, "a connection was lost")
+
+    def _run(
+        self, access: Access, body: Callable[[Connection], T], isolation: IsolationLevel | None
+    ) -> T:
+        deadline = math.inf
+        read_only_errors = 0
+        backoff = _FIRST_BACKOFF
+        attempts = itertools.count(1)
+        while isinstance(outcome := self._attempt(access, body, isolation), _Failure):
+            attempt, pause = next(attempts), backoff * random.random()
+            if outcome.retry is _Retry.READ_ONLY:
+                read_only_errors += 1
+                if access is Access.READ or read_only_errors > _MAXIMUM_READ_ONLY_ERRORS:
+                    raise outcome.error
+                pause += _READ_ONLY_PAUSE * read_only_errors
+            if outcome.retry is not _Retry.CONFLICT:
+                self._cluster.suspect(outcome.address, summary(outcome.error))
+            deadline = min(deadline, self._deadline())
+            if time.monotonic() >= deadline:
+                raise RetriesExhausted(attempt, summary(outcome.error)) from outcome.error
+            time.sleep(pause)
+            backoff = min(backoff * 2, _MAXIMUM_BACKOFF)
+        return outcome.result
+
+    def _attempt(
+        self, access: Access, body: Callable[[Connection], T], isolation: IsolationLevel | None
+    ) -> "_Prepared[T] | _Failure":
+        prepared: _Prepared[T] | None = None
+        with self._borrow(access, self._deadline()) as (address, connection):
+            try:
+                with _transaction(connection, access, isolation):
+                    prepared = _prepare(connection, access, body)
+                if connection.closed:
+                    # psycopg's transaction block skips COMMIT silently on a broken connection.
+                    raise psycopg.OperationalError("the connection is lost")
+                if prepared is None:
+                    # psycopg's transaction block has swallowed it, but there is no result.
+                    raise psycopg.Rollback
+                return prepared
+            except psycopg.Error as caught:
+                error, is_lost = caught, connection.broken
+        retry = _RETRIES.get(error.sqlstate or "")
+        if is_lost and (prepared or (not error.sqlstate and _is_operational(error))):
+            retry = retry or _Retry.NODE_FAILURE
+        is_violation = (error.sqlstate or "").startswith("23")
+        proves_abort = is_violation or retry in (_Retry.CONFLICT, _Retry.READ_ONLY)
+        in_doubt = None if proves_abort else prepared
+        if in_doubt and in_doubt.transaction_id and self.committed(in_doubt.transaction_id):
+            return in_doubt
+        if retry is None:
+            raise error
+        return _Failure(retry, address, error)
+
+
+def _is_operational(error: psycopg.Error) -> bool:
+    return isinstance(error, psycopg.OperationalError)
+
+
+@contextmanager
+def _transaction(
+    connection: Connection, access: Access, isolation: IsolationLevel | None
+) -> Iterator[None]:
+    previous = connection.isolation_level, connection.read_only
+    connection.isolation_level = isolation or connection.isolation_level
+    connection.read_only = True if access is Access.READ else connection.read_only
+    try:
+        with connection.transaction():
+            yield
+    finally:
+        if connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE:
+            connection.isolation_level, connection.read_only = previous
+
+
+def _prepare(
+    connection: Connection, access: Access, body: Callable[[Connection], T]
+) -> _Prepared[T]:
+    result = body(connection)
+    if inspect.iscoroutine(result) or inspect.isgenerator(result):
+        result.close()
+        raise TypeError("a transaction's body must finish its work before it returns")
+    if connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE:
+        raise psycopg.ProgrammingError("a transaction's body must not run COMMIT or ROLLBACK")
+    cursor = psycopg.Cursor(connection, row_factory=scalar_row)
+    transaction_id = cursor.execute(_BEFORE_COMMIT[access].encode()).fetchone()
+    return _Prepared(result, int(transaction_id) if transaction_id else None)

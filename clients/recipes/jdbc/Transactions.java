@@ -1,0 +1,133 @@
+import com.zaxxer.hikari.HikariDataSource;
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.SQLTransientConnectionException;
+import java.sql.Statement;
+import java.time.Duration;
+import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
+
+/** Applies transactions exactly once, through conflicts, lost connections and switchovers. */
+public final class Transactions {
+    /** May run several times, so it must have no effects outside the database. It must not commit. */
+    public interface Body<T> {
+        T run(Connection connection) throws SQLException;
+    }
+
+    /** The transaction may have committed. Ask {@link #committed} again before repeating it. */
+    public static final class OutcomeUnknownException extends Exception {
+        private static final long serialVersionUID = 1;
+        public final String transactionId;
+
+        OutcomeUnknownException(String transactionId, SQLException cause) {
+            super("the outcome of transaction " + transactionId + " is unknown", cause);
+            this.transactionId = transactionId;
+        }
+    }
+
+    // The timeout ends a session whose COMMIT never arrives, which makes its outcome final.
+    private static final String BEFORE_COMMIT = "SELECT pg_current_xact_id()::text, "
+            + "set_config('idle_in_transaction_session_timeout', '5s', true)";
+    private static final Set<String> CONFLICTS = Set.of("40001", "40P01");
+    private static final Set<String> WRONG_NODE = Set.of("25006", "25P03", "57P01", "57P02", "57P03");
+
+    private final HikariDataSource pool;
+    private final Duration timeout;
+
+    /** The pool's URL needs targetServerType=primary and a socketTimeout. */
+    public Transactions(HikariDataSource pool, Duration timeout) {
+        this.pool = pool;
+        this.timeout = timeout;
+    }
+
+    /** After an SQLException, nothing was committed. */
+    public <T> T run(Body<T> body) throws SQLException, OutcomeUnknownException {
+        long deadline = System.nanoTime() + timeout.toNanos();
+        for (int attempt = 1; ; attempt++) {
+            try {
+                return attempt(body);
+            } catch (SQLException error) {
+                boolean isRetryable = CONFLICTS.contains(state(error)) || needsAnotherNode(error);
+                long limit = Math.min(250, 1L << Math.min(attempt, 8));
+                if (!isRetryable || !pause(ThreadLocalRandom.current().nextLong(limit), deadline)) {
+                    throw error;
+                }
+            }
+        }
+    }
+
+    private <T> T attempt(Body<T> body) throws SQLException, OutcomeUnknownException {
+        T result = null;
+        String id = null;
+        // The pool rolls back a transaction that is still open.
+        try (Connection connection = pool.getConnection()) {
+            try (Statement statement = connection.createStatement()) {
+                connection.setAutoCommit(false);
+                result = body.run(connection);
+                id = first(statement.executeQuery(BEFORE_COMMIT));
+                connection.commit();
+                return result;
+            } catch (SQLException error) {
+                if (needsAnotherNode(error)) {
+                    pool.evictConnection(connection);
+                }
+                throw error;
+            }
+        } catch (SQLException error) {
+            if (id != null && !CONFLICTS.contains(state(error)) && committed(id)) {
+                return result;
+            }
+            throw error;
+        }
+    }
+
+    /** Whether the transaction with this pg_current_xact_id() committed. Either answer is final. */
+    public boolean committed(String id) throws OutcomeUnknownException {
+        long deadline = System.nanoTime() + timeout.toNanos();
+        SQLException last = null;
+        do {
+            try (Connection connection = pool.getConnection();
+                    PreparedStatement query = connection.prepareStatement("SELECT pg_xact_status(?::xid8)")) {
+                query.setString(1, id);
+                String status = first(query.executeQuery());
+                if (status == null) {
+                    break;
+                } else if (!status.equals("in progress")) {
+                    return status.equals("committed");
+                }
+                // A former primary would say "in progress" forever.
+                pool.evictConnection(connection);
+            } catch (SQLException error) {
+                last = error;
+            }
+        } while (pause(200, deadline));
+        throw new OutcomeUnknownException(id, last);
+    }
+
+    private static boolean needsAnotherNode(SQLException error) {
+        boolean isLost = state(error).startsWith("08") && !state(error).equals("08P01");
+        return isLost || WRONG_NODE.contains(state(error)) || error instanceof SQLTransientConnectionException;
+    }
+
+    private static String state(SQLException error) {
+        return error.getSQLState() == null ? "" : error.getSQLState();
+    }
+
+    private static String first(ResultSet rows) throws SQLException {
+        rows.next();
+        return rows.getString(1);
+    }
+
+    /** Returns false after the deadline or an interrupt. */
+    private static boolean pause(long millis, long deadline) {
+        try {
+            Thread.sleep(millis);
+            return System.nanoTime() - deadline < 0;
+        } catch (InterruptedException interrupted) {
+            Thread.currentThread().interrupt();
+            return false;
+        }
+    }
+}

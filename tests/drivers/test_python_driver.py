@@ -1,0 +1,210 @@
+"""The Python driver against real nodes."""
+
+import itertools
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import psycopg
+import pytest
+from psycopg import errors
+from psycopg.rows import dict_row
+
+import quorate
+import relay
+from nodes import GlobalDatabase, Node, free_port, run, url, wait_for
+
+Connection = psycopg.Connection[Any]
+INSERT = "INSERT INTO t VALUES (1)"
+
+
+@pytest.fixture
+def pool(node: Node) -> Iterator[quorate.Pool]:
+    with quorate.Pool(url([node]), max_size=1) as pool:
+        with pool.writer() as connection:
+            connection.execute("DROP TABLE IF EXISTS t; CREATE TABLE t (a int)")
+        yield pool
+
+
+def value(sql: str) -> Callable[[Connection], Any]:
+    return lambda connection: connection.execute(sql.encode()).fetchall()[0][0]
+
+
+def count(pool: quorate.Pool) -> int:
+    return pool.read(value("SELECT count(*) FROM t"))
+
+
+@pytest.mark.parametrize(("cut", "runs"), [(relay.Cut.BEFORE, 2), (relay.Cut.AFTER, 1)])
+def test_a_lost_commit_runs_again_only_if_it_aborted(
+    pool: quorate.Pool, cut: relay.Cut, runs: int
+) -> None:
+    counter = itertools.count(1)
+    relay.pending["postgres"].append(cut)
+    assert (
+        pool.transaction(lambda connection: (connection.execute(INSERT), next(counter))[1]) == runs
+    )
+    assert count(pool) == 1
+
+
+def test_an_outcome_that_is_not_known_in_time_is_its_own_error(
+    node: Node, pool: quorate.Pool
+) -> None:
+    with quorate.Pool(url([node]), timeout=2) as impatient:
+        relay.pending["postgres"].append(relay.Cut.HALF_OPEN)
+        with pytest.raises(quorate.OutcomeUnknown) as unknown:
+            impatient.transaction(lambda connection: connection.execute(INSERT))
+    assert not pool.committed(unknown.value.transaction_id)
+    assert count(pool) == 0
+
+
+def test_a_conflict_is_retried(node: Node, pool: quorate.Pool) -> None:
+    pool.transaction(lambda connection: connection.execute(INSERT))
+    seen = []
+
+    def body(connection: Connection) -> None:
+        seen.append(value("SELECT a FROM t")(connection))
+        if len(seen) == 1:
+            with node.connect() as other:
+                other.execute("UPDATE t SET a = 5")
+        connection.execute("UPDATE t SET a = %s", [seen[-1] * 2])
+
+    pool.transaction(body, isolation=psycopg.IsolationLevel.REPEATABLE_READ)
+    assert (seen, pool.read(value("SELECT a FROM t"))) == ([1, 5], 10)
+
+
+def test_endless_deadlocks_end_at_the_timeout(node: Node) -> None:
+    deadlock = "DO $$ BEGIN RAISE deadlock_detected; END $$"
+    with quorate.Pool(url([node]), timeout=2) as pool, pytest.raises(quorate.RetriesExhausted) as e:
+        pool.transaction(lambda connection: connection.execute(deadlock))
+    assert e.value.attempts > 1
+    assert isinstance(e.value.__cause__, errors.DeadlockDetected)
+
+
+def raises(error: Exception) -> Callable[[Connection], None]:
+    def body(_: Connection) -> None:
+        raise error
+
+    return body
+
+
+def swallows_an_error(connection: Connection) -> None:
+    with pytest.raises(errors.DivisionByZero):
+        connection.execute("SELECT 1 / 0")
+
+
+async def is_async(_: Connection) -> None:
+    pass
+
+
+@pytest.mark.parametrize(
+    ("ending", "expected"),
+    [
+        (raises(KeyError()), KeyError),
+        (raises(psycopg.Rollback()), psycopg.Rollback),
+        (value("SELECT 1 / 0"), errors.DivisionByZero),
+        (value("SET TRANSACTION READ ONLY; DELETE FROM t"), errors.ReadOnlySqlTransaction),
+        (swallows_an_error, errors.InFailedSqlTransaction),
+        (Connection.commit, psycopg.ProgrammingError),
+        (is_async, TypeError),
+    ],
+)
+def test_a_failed_body_commits_nothing(
+    pool: quorate.Pool, ending: Callable[[Connection], Any], expected: type[Exception]
+) -> None:
+    with pytest.raises(expected):
+        pool.transaction(lambda connection: (connection.execute(INSERT), ending(connection))[1])
+    assert count(pool) == 0
+
+
+def test_a_violation_at_commit_is_not_retried(pool: quorate.Pool) -> None:
+    with pool.writer() as connection:
+        connection.execute("ALTER TABLE t ADD UNIQUE (a) DEFERRABLE INITIALLY DEFERRED")
+    with pytest.raises(errors.UniqueViolation):
+        pool.transaction(lambda connection: connection.execute("INSERT INTO t VALUES (1), (1)"))
+
+
+def test_a_read_cannot_write_and_leaves_the_connection_as_it_was(pool: quorate.Pool) -> None:
+    with pytest.raises(errors.ReadOnlySqlTransaction):
+        pool.read(value(INSERT), isolation=psycopg.IsolationLevel.SERIALIZABLE)
+    assert pool.transaction(value("SHOW transaction_read_only")) == "off"
+    assert pool.transaction(value("SHOW transaction_isolation")) != "serializable"
+    assert pool.transaction(value("SHOW idle_in_transaction_session_timeout")) != "5s"
+
+
+def test_a_slow_statement_finishes_and_a_silent_node_is_left(node: Node) -> None:
+    def sleep(seconds: int) -> None:
+        with pool.writer() as connection:
+            has_started.set()
+            connection.execute("SELECT pg_sleep(%s)", [seconds])
+
+    with quorate.Pool(url([node])) as pool, ThreadPoolExecutor() as threads:
+        has_started = threading.Event()
+        endless = threads.submit(sleep, 100)
+        assert has_started.wait(60)
+        sleep(3)
+        assert not endless.done()
+        with node.paused():
+            paused = time.monotonic()
+            assert isinstance(endless.exception(30), psycopg.OperationalError)
+            print(f"left the silent node after {time.monotonic() - paused:.2f} s")
+        assert pool.read(value("SELECT 1")) == 1
+
+
+def test_one_seed_leads_to_all_writers_and_the_standby(database: GlobalDatabase) -> None:
+    def ports(pool: quorate.Pool, method: Callable[..., Any]) -> set[int]:
+        return {method(pool, lambda connection: connection.info.port) for _ in range(6)}
+
+    primary, standby = (
+        {node.port for node in nodes} for nodes in (database.primary, database.standby)
+    )
+    with quorate.Pool(url(database.standby), region="west") as west:
+        wait_for(lambda: ports(west, quorate.Pool.transaction) == primary, "all writers")
+        wait_for(lambda: ports(west, quorate.Pool.read) == standby, "the standby")
+    with quorate.Pool(url(database.standby), region="east") as east:
+        wait_for(lambda: ports(east, quorate.Pool.read) == primary, "the local nodes")
+
+
+def test_a_transaction_finishes_on_a_draining_node(database: GlobalDatabase) -> None:
+    with quorate.Pool(url(database.primary)) as pool, ThreadPoolExecutor() as threads:
+        with pool.writer() as connection, connection.transaction():
+            port = connection.info.port
+            node = value("SELECT node_id FROM sys.topology WHERE is_self")(connection)
+            where = ("--data-dir", database.primary[0].data_dir)
+            drain = threads.submit(run, "node", "drain", node, *where)
+            wait_for(lambda: f"{port}: primary" not in repr(pool), "the pool to avoid the node")
+            connection.execute("SELECT pg_sleep(3)")
+        drain.result()
+        run("node", "undrain", node, *where)
+        wait_for(lambda: f"{port}: primary" in repr(pool), "the node's return")
+
+
+def test_tls_and_a_role_without_privileges_work(secure_node: Node) -> None:
+    def login(user: str, password: str) -> str:
+        tls = f"sslmode=verify-full&sslrootcert={secure_node.data_dir}/certs/ca.crt"
+        return f"postgresql://{user}:{password}@{secure_node.sql_addr}/postgres?{tls}"
+
+    def configure(connection: Connection) -> None:
+        connection.row_factory = dict_row
+
+    password = (secure_node.data_dir / "admin-password").read_text().strip()
+    with psycopg.connect(login("admin", password), autocommit=True) as connection:
+        connection.execute("CREATE ROLE app LOGIN PASSWORD 'a long secret'")
+    with quorate.Pool(login("app", "a%20long%20secret"), configure=configure) as pool:
+        sql = "SELECT current_user::text AS name, pg_current_xact_id()::text AS id"
+        row = pool.transaction(lambda connection: connection.execute(sql).fetchall()[0])
+        assert row["name"] == "app" and pool.committed(int(row["id"]))
+    with pytest.raises(quorate.Unavailable, match="password authentication failed"):
+        quorate.Pool(login("app", "wrong"))
+
+
+def test_bad_seeds_are_refused_and_no_thread_remains(node: Node, database: GlobalDatabase) -> None:
+    with pytest.raises(quorate.ConfigError, match="different databases"):
+        quorate.Pool(url([node, database.primary[0]]))
+    with pytest.raises(quorate.Unavailable, match="refused"):
+        quorate.Pool(f"host=127.0.0.1 port={free_port()}")
+    names = ("quorate", "pool-")
+    wait_for(
+        lambda: not any(one.name.startswith(names) for one in threading.enumerate()), "the end"
+    )

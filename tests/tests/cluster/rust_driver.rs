@@ -1,0 +1,221 @@
+//! The Rust driver against real nodes. `tests/drivers` runs it through kills and switchovers.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use quorate_client::{Config, Error, Pool};
+use rustix::process::Signal;
+use tests::connect::{connect, rows};
+use tests::server::free_address;
+use tests::wait::poll_async;
+use tests::{Options, Server};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio_postgres::IsolationLevel;
+
+fn config(address: SocketAddr) -> Config {
+    format!("postgresql://admin@{address}/postgres?sslmode=disable").parse().expect("a URL")
+}
+
+async fn server_with_table() -> Server {
+    let server = Server::start(Options::default());
+    connect(&server).await.batch_execute("create table t (a int)").await.expect("created");
+    server
+}
+
+/// Inserts a row, and returns how often the body ran.
+async fn insert(pool: &Pool) -> Result<u32, Error> {
+    let runs = &AtomicU32::new(0);
+    pool.transaction(|tx| async move {
+        tx.batch_execute("insert into t values (1)").await?;
+        Ok(runs.fetch_add(1, Ordering::Relaxed) + 1)
+    })
+    .await
+}
+
+async fn count(pool: &Pool) -> i64 {
+    let query = "select count(*) from t";
+    pool.read(|tx| async move { Ok(tx.query_one(query, &[]).await?.get(0)) }).await.expect("read")
+}
+
+/// What happens to the next COMMIT.
+#[derive(Clone, Copy, PartialEq)]
+enum Cut {
+    None,
+    Request,
+    /// The request is lost, and the node's side stays open.
+    HalfOpen,
+    Answer,
+}
+
+async fn relay(target: SocketAddr) -> (SocketAddr, watch::Sender<Cut>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (address, cut) = (listener.local_addr().expect("bound"), watch::Sender::new(Cut::None));
+    let shared = cut.clone();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(carry(client, target, shared.clone()));
+        }
+    });
+    (address, cut)
+}
+
+async fn carry(
+    mut client: TcpStream,
+    target: SocketAddr,
+    next: watch::Sender<Cut>,
+) -> std::io::Result<()> {
+    let mut node = TcpStream::connect(target).await?;
+    let (mut request, mut answer) = ([0; 4_096], [0; 4_096]);
+    let mut cut = Cut::None;
+    loop {
+        tokio::select! {
+            read = client.read(&mut request) => {
+                let request = &request[..read?];
+                if request.ends_with(b"COMMIT\0") {
+                    cut = next.send_replace(Cut::None);
+                }
+                match cut {
+                    _ if request.is_empty() => return Ok(()),
+                    Cut::None | Cut::Answer => node.write_all(request).await?,
+                    Cut::Request => return Ok(()),
+                    Cut::HalfOpen => client.shutdown().await?,
+                }
+                if cut == Cut::HalfOpen {
+                    return node.read_u8().await.map(drop);
+                }
+            }
+            read = node.read(&mut answer) => match read? {
+                length if length == 0 || cut == Cut::Answer => return Ok(()),
+                length => client.write_all(&answer[..length]).await?,
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lost_commit_is_applied_once_or_reported_as_unknown() {
+    let server = server_with_table().await;
+    let (address, cut) = relay(server.sql_address()).await;
+    let mut config = config(address);
+    (config.discovery, config.max_size) = (false, 1);
+    let pool = Pool::connect(config.clone()).await.unwrap();
+    cut.send_replace(Cut::Request);
+    assert_eq!(insert(&pool).await.unwrap(), 2);
+    cut.send_replace(Cut::Answer);
+    assert_eq!(insert(&pool).await.unwrap(), 1);
+    config.timeout = Duration::from_secs(2);
+    let impatient = Pool::connect(config).await.unwrap();
+    cut.send_replace(Cut::HalfOpen);
+    match insert(&impatient).await {
+        Err(Error::OutcomeUnknown { transaction_id, .. }) => {
+            assert!(!pool.committed(transaction_id).await.unwrap());
+        }
+        other => panic!("{other:?}"),
+    }
+    assert_eq!(count(&pool).await, 2);
+}
+
+#[tokio::test]
+async fn a_failed_or_dropped_body_commits_nothing() {
+    let server = server_with_table().await;
+    let mut config = config(server.sql_address());
+    (config.max_size, config.timeout) = (1, Duration::from_secs(3));
+    let pool = Pool::connect(config).await.unwrap();
+    for (ending, code) in [
+        ("select 1 / 0", "22012"),
+        ("set transaction read only; delete from t", "25006"),
+        ("do $$ begin raise deadlock_detected; end $$", "40P01"),
+    ] {
+        let sql = &format!("insert into t values (1); {ending}");
+        let error = pool.transaction(|tx| async move { Ok(tx.batch_execute(sql).await?) }).await;
+        let error = error.unwrap_err();
+        assert_eq!(error.code().map(|code| code.code()), Some(code), "{error}");
+        assert_eq!(matches!(error, Error::RetriesExhausted { .. }), code == "40P01", "{error}");
+    }
+    let swallowed = pool.transaction(|tx| async move {
+        Ok(tx.batch_execute("insert into t values (1); select 1 / 0").await.is_err())
+    });
+    assert_eq!(swallowed.await.unwrap_err().code().map(|code| code.code()), Some("25P02"));
+    let given_up = pool.transaction(|tx| async move {
+        tx.batch_execute("insert into t values (1)").await?;
+        Err::<(), _>(Error::application("out of stock"))
+    });
+    assert_eq!(given_up.await.unwrap_err().to_string(), "out of stock");
+    let has_written = &tokio::sync::Notify::new();
+    let dropped = pool.transaction(|tx| async move {
+        tx.batch_execute("insert into t values (1)").await?;
+        has_written.notify_one();
+        std::future::pending::<Result<(), Error>>().await
+    });
+    tokio::select! {
+        ended = dropped => panic!("{ended:?}"),
+        () = has_written.notified() => {}
+    }
+    assert_eq!(insert(&pool).await.unwrap(), 1);
+    assert_eq!(count(&pool).await, 1);
+}
+
+#[tokio::test]
+async fn a_conflict_is_retried_at_the_chosen_isolation_level() {
+    let server = server_with_table().await;
+    let mut config = config(server.sql_address());
+    config.isolation = Some(IsolationLevel::Serializable);
+    let (pool, other) = (Pool::connect(config).await.unwrap(), &connect(&server).await);
+    insert(&pool).await.unwrap();
+    let doubled = pool.transaction(|tx| async move {
+        assert_eq!(rows(&tx, "show transaction_isolation").await, ["serializable"]);
+        let seen: i32 = tx.query_one("select a from t", &[]).await?.get(0);
+        other.batch_execute("update t set a = 5 where a = 1").await?;
+        Ok(tx.execute("update t set a = $1", &[&(seen * 2)]).await?)
+    });
+    assert_eq!(doubled.await.unwrap(), 1);
+    assert_eq!(rows(other, "select a from t").await, ["10"]);
+}
+
+#[tokio::test]
+async fn a_slow_statement_finishes_and_a_silent_node_is_left() {
+    let server = server_with_table().await;
+    let pool = Pool::connect(config(server.sql_address())).await.unwrap();
+    let connection = pool.writer().await.unwrap();
+    let endless =
+        tokio::spawn(async move { connection.batch_execute("select pg_sleep(100)").await });
+    pool.writer().await.unwrap().batch_execute("select pg_sleep(3)").await.unwrap();
+    assert!(!endless.is_finished());
+    server.signal(Signal::STOP);
+    let paused = Instant::now();
+    let ended = tokio::time::timeout(Duration::from_secs(30), endless).await;
+    assert!(ended.unwrap().unwrap().unwrap_err().is_closed());
+    eprintln!("left the silent node after {:.2?}", paused.elapsed());
+    server.signal(Signal::CONT);
+    assert_eq!(insert(&pool).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn the_reader_address_is_discovered_over_tls() {
+    let reader = free_address().to_string();
+    let server = Server::start(Options::secure().with(&["--reader-addr", &reader]));
+    let other = Server::start(Options::secure());
+    let open = async |password: &str, parameters: &str| {
+        let url = format!("postgresql://admin:{password}@{}/postgres?", server.sql_address());
+        Pool::connect((url + parameters).parse()?).await
+    };
+    let trusting = |server: &Server| {
+        format!("sslmode=verify-full&sslrootcert={}", server.authority_file().display())
+    };
+    for parameters in [trusting(&server), "channel_binding=require".to_owned()] {
+        let pool = open(&server.password(), &parameters).await.unwrap();
+        let query = "select pg_is_in_recovery()";
+        assert_eq!(rows(&pool.writer().await.unwrap(), query).await, ["f"]);
+        // Until the reader address has answered a probe, the writer serves reads.
+        let is_read_only =
+            || async { (rows(&pool.reader().await.unwrap(), query).await == ["t"]).then_some(()) };
+        assert!(poll_async(Duration::from_secs(60), is_read_only).await.is_some(), "{pool:?}");
+    }
+    let error = open("wrong", &trusting(&server)).await.unwrap_err().to_string();
+    assert!(error.contains("28P01"), "{error}");
+    let error = open(&server.password(), &trusting(&other)).await.unwrap_err().to_string();
+    assert!(error.contains("certificate"), "{error}");
+}
