@@ -1,6 +1,7 @@
 //! The wire protocol, authentication, malformed input and resource limits.
 
 mod access;
+mod console;
 mod drivers;
 mod encodings;
 mod hostile;

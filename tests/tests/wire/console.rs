@@ -1,0 +1,335 @@
+//! The guards of the web console: host and origin checks, login, TLS, access rules and limits.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde_json::{Value, json};
+use tests::namespace::Namespace;
+use tests::server::http_get;
+use tests::wait::poll;
+use tests::{Options, Server};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+struct Response {
+    status: u16,
+    head: String,
+    body: String,
+}
+
+impl Response {
+    fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or_else(|_| panic!("not JSON: {self:?}"))
+    }
+
+    fn error(&self) -> String {
+        self.json()["error"]["message"].as_str().unwrap_or_default().to_owned()
+    }
+}
+
+#[derive(Clone)]
+struct Browser {
+    address: SocketAddr,
+    tls: Option<Arc<rustls::ClientConfig>>,
+    headers: Vec<(&'static str, String)>,
+}
+
+impl Browser {
+    fn at(address: SocketAddr) -> Browser {
+        let headers =
+            vec![("Host", address.to_string()), ("Content-Type", "application/json".to_owned())];
+        Browser { address, tls: None, headers }
+    }
+
+    fn with(&self, name: &'static str, value: &str) -> Browser {
+        let mut changed = self.clone();
+        changed.headers.retain(|header| header.0 != name);
+        changed.headers.push((name, value.to_owned()));
+        changed
+    }
+
+    fn with_tls(&self, server: &Server) -> Browser {
+        let mut roots = rustls::RootCertStore::empty();
+        let ca = CertificateDer::from_pem_file(server.authority_file()).expect("a CA file");
+        roots.add(ca).expect("a CA");
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = rustls::ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("ring has them");
+        let config = config.with_root_certificates(roots).with_no_client_auth();
+        Browser { tls: Some(Arc::new(config)), ..self.clone() }
+    }
+
+    /// HTTP/1.0, so that the body is not chunked.
+    fn request(&self, method: &str, path: &str, body: &str) -> String {
+        let headers = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n"));
+        let (headers, length) = (headers.collect::<String>(), body.len());
+        format!("{method} {path} HTTP/1.0\r\n{headers}Content-Length: {length}\r\n\r\n{body}")
+    }
+
+    fn send(&self, method: &str, path: &str, body: &str) -> Response {
+        fn exchange(mut stream: impl Read + Write, request: &str) -> Vec<u8> {
+            // A refusal may reset the connection before all of the request is sent.
+            let _ = stream.write_all(request.as_bytes());
+            let mut bytes = Vec::new();
+            let _ = stream.read_to_end(&mut bytes);
+            bytes
+        }
+        let (request, stream) =
+            (self.request(method, path, body), TcpStream::connect(self.address));
+        let stream = stream.expect("the node listens");
+        stream.set_read_timeout(Some(LIMIT)).expect("a valid timeout");
+        let bytes = match self.tls.clone() {
+            None => exchange(stream, &request),
+            Some(config) => {
+                let client = rustls::ClientConnection::new(config, self.address.ip().into());
+                exchange(rustls::StreamOwned::new(client.expect("a client"), stream), &request)
+            }
+        };
+        let text = String::from_utf8_lossy(&bytes);
+        let (head, body) = text.split_once("\r\n\r\n").expect("a response");
+        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+        Response { status: status.expect("a status"), head: head.to_owned(), body: body.to_owned() }
+    }
+
+    fn get(&self, path: &str) -> Response {
+        self.send("GET", path, "")
+    }
+
+    fn post(&self, route: &str, body: Value) -> Response {
+        self.send("POST", &format!("/console/api/{route}"), &body.to_string())
+    }
+
+    fn try_sign_in(&self, user: &str, password: &str) -> Response {
+        self.post("session", json!({ "user": user, "password": password, "database": "postgres" }))
+    }
+
+    fn sign_in(&self, user: &str, password: &str) -> Browser {
+        let response = self.try_sign_in(user, password);
+        let token = response.json()["token"].as_str().map(|token| format!("Bearer {token}"));
+        self.with("Authorization", &token.unwrap_or_else(|| panic!("{response:?}")))
+    }
+
+    fn submit(&self, sql: &str, mode: &str) -> Response {
+        self.post("sql", json!({ "database": "postgres", "sql": sql, "mode": mode }))
+    }
+
+    fn outcome(&self, sql: &str) -> Value {
+        let response = self.submit(sql, "run");
+        assert!(response.json()["ok"].is_object(), "{sql}: {response:?}");
+        response.json()["ok"].take()
+    }
+
+    /// The first value of the last result.
+    fn value(&self, sql: &str) -> String {
+        let outcome = self.outcome(sql);
+        assert!(outcome["error"].is_null(), "{sql}: {outcome}");
+        let last = outcome["results"].as_array().and_then(|results| results.last());
+        last.and_then(|table| table["rows"][0][0].as_str()).unwrap_or_default().to_owned()
+    }
+
+    fn wait_for(&self, sql: &str, wanted: &str) {
+        poll(LIMIT, || (self.value(sql) == wanted).then_some(())).expect(sql);
+    }
+}
+
+#[test]
+fn console_refuses_other_hosts_and_origins_in_both_modes() {
+    for options in [Options::default(), Options::secure()] {
+        let server = Server::start(options);
+        let password = if server.is_secure() { server.password() } else { String::new() };
+        let anonymous = Browser::at(server.http_address());
+        let page = anonymous.get("/");
+        assert!(page.head.contains("default-src 'none'; script-src 'self';"), "{page:?}");
+        assert!(!page.head.contains("unsafe") && page.body.contains("main.js"), "{page:?}");
+        assert_eq!(anonymous.get("/console/assets/../../Cargo.toml").status, 404);
+        for path in ["cluster", "views/sessions?database=postgres"] {
+            assert_eq!(anonymous.get(&format!("/console/api/{path}")).status, 401, "{path}");
+        }
+        for route in ["sql", "signal", "demo"] {
+            assert_eq!(anonymous.post(route, json!({})).status, 401, "{route}");
+        }
+        assert_eq!(anonymous.send("POST", "/console/report", "0").status, 401);
+
+        let admin = anonymous.sign_in("admin", &password);
+        for (name, value, status) in [
+            ("Host", "rebound.test", 403),
+            ("Origin", "http://other.test", 403),
+            ("Origin", "http://127.0.0.1:1", 403),
+            ("Origin", "null", 403),
+            ("Sec-Fetch-Site", "same-site", 403),
+            ("Content-Type", "text/plain", 415),
+        ] {
+            let other = admin.with(name, value);
+            assert_eq!(other.try_sign_in("admin", &password).status, status, "{name}");
+            assert_eq!(other.submit("CREATE TABLE forged ()", "run").status, status, "{name}");
+        }
+        let admin = admin.with("Origin", &format!("http://{}", server.http_address()));
+        assert_eq!(admin.value("SELECT to_regclass('forged') IS NULL"), "t");
+        assert_eq!(admin.post("demo", json!({ "action": "heal" })).status, 404);
+
+        let renamed = anonymous.with("Host", "rebound.test");
+        assert_eq!(renamed.get("/").status, 403);
+        for path in ["/healthz", "/readyz", "/metrics", "/api/v1/status"] {
+            assert_eq!(renamed.get(path).status, 200, "{path}");
+        }
+        assert_eq!(renamed.get("/nothing").status, 404);
+    }
+}
+
+#[test]
+fn console_sessions_have_their_roles_privileges_and_end() {
+    let server = Server::start(Options::secure().with(&["--qp-isolation", "process"]));
+    let anonymous = Browser::at(server.http_address());
+    for user in ["admin", "nobody"] {
+        let refused = anonymous.try_sign_in(user, "wrong");
+        let message = format!("password authentication failed for user \"{user}\"");
+        assert_eq!((refused.status, refused.error()), (401, message));
+    }
+    assert_eq!(anonymous.try_sign_in("admin\0options", &server.password()).status, 400);
+    let admin = anonymous.sign_in("admin", &server.password());
+    admin.value("CREATE TABLE secrets (a int); CREATE ROLE ann LOGIN PASSWORD 'pässword'");
+    let ann = anonymous.sign_in("ann", "pässword");
+    assert_eq!(ann.value("RESET ROLE; RESET SESSION AUTHORIZATION; SELECT current_user"), "ann");
+    for sql in ["TABLE secrets", "SET ROLE admin"] {
+        assert_eq!(ann.outcome(sql)["error"]["code"], "42501", "{sql}");
+    }
+    let pid: i32 = admin.value("SELECT pg_backend_pid()").parse().unwrap();
+    let refused =
+        ann.post("signal", json!({ "database": "postgres", "pid": pid, "signal": "terminate" }));
+    assert_eq!(refused.json()["error"]["code"], "42501");
+
+    const SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'ann'";
+    assert_eq!(ann.send("DELETE", "/console/api/session", "").status, 200);
+    assert_eq!(ann.get("/console/api/cluster").status, 401);
+    admin.wait_for(SESSIONS, "0");
+
+    let ann = anonymous.sign_in("ann", "pässword");
+    admin.value("ALTER ROLE ann PASSWORD 'changed'");
+    assert!(ann.submit("SELECT 1", "run").error().contains("password authentication failed"));
+    assert_eq!(ann.get("/console/api/cluster").status, 401);
+    assert!(!server.log().contains("pässword"));
+}
+
+#[test]
+fn console_needs_tls_from_the_network_and_applies_access_rules_to_the_browser() {
+    // In a network of its own, connections to this address also come from it, and not from loopback.
+    let host = Ipv4Addr::new(10, 77, 0, 1);
+    let (namespace, _device) = Namespace::create(host).expect("a network namespace");
+    namespace.within(|| {
+        let node = Some(SocketAddr::from((host, 7000)));
+        let server = Server::start(Options { node, ..Options::secure() });
+        let plain = Browser::at(server.http_address());
+        let page = plain.get("/");
+        assert_eq!(page.status, 307);
+        assert!(page.head.contains(&format!("https://{}/", server.http_address())), "{page:?}");
+        assert_eq!(plain.try_sign_in("admin", &server.password()).status, 403);
+        assert_eq!(http_get(server.http_address(), "/readyz").unwrap().0, 200);
+
+        let secure = plain.with_tls(&server);
+        assert_eq!([secure.get("/").status, secure.get("/readyz").status], [200, 200]);
+        let admin = secure.sign_in("admin", &server.password());
+        assert_eq!(admin.value("SELECT host(inet_client_addr())"), host.to_string());
+        assert_eq!(Browser { tls: None, ..admin.clone() }.get("/console/api/cluster").status, 403);
+
+        let try_with_rules = |rules: &str, password: &str| {
+            std::fs::write(server.data_directory().join("pg_hba.conf"), rules).unwrap();
+            assert_eq!(admin.value("SELECT pg_reload_conf()"), "t");
+            secure.try_sign_in("admin", password)
+        };
+        let password = server.password();
+        for (rules, password, message) in [
+            (
+                "host all all 127.0.0.0/8 trust",
+                &password[..],
+                "no pg_hba.conf entry for host \"10.",
+            ),
+            ("host all all all trust", "wrong", "password authentication failed"),
+            ("hostssl all all all cert", &password[..], "requires a valid client certificate"),
+        ] {
+            let refused = try_with_rules(rules, password);
+            assert!(refused.status == 401 && refused.error().contains(message), "{refused:?}");
+        }
+        assert_eq!(try_with_rules("host all all 10.77.0.0/24 trust", &password).status, 200);
+    });
+}
+
+#[test]
+fn console_bounds_requests_and_results() {
+    let server = Server::start(Options::default());
+    let admin = Browser::at(server.http_address()).sign_in("admin", "");
+    let shown = |sql| {
+        let table = admin.outcome(sql)["results"][0].take();
+        (table["rows"].as_array().unwrap().len(), table["omitted_rows"].as_u64().unwrap())
+    };
+    assert_eq!(shown("SELECT generate_series(1, 5000)"), (1_000, 4_000));
+    assert_eq!(shown("SELECT repeat('x', 1000000) FROM generate_series(1, 5)"), (2, 3));
+    assert_eq!(shown("SELECT repeat('x', n) FROM (VALUES (1), (5000000), (1)) v(n)"), (1, 2));
+    assert_eq!(shown("COPY (SELECT generate_series(1, 3)) TO STDOUT"), (3, 0));
+    let script = admin.outcome(&("SELECT 1;".repeat(150) + "SELECT 'last'"));
+    assert_eq!(script["omitted_results"], 51);
+    assert_eq!(script["results"][99]["rows"][0][0], "last");
+    let notices = "DO $$ BEGIN FOR n IN 1..150 LOOP RAISE NOTICE 'n'; END LOOP; END $$";
+    assert_eq!(admin.outcome(notices)["omitted_notices"], 50);
+
+    admin.value("CREATE TABLE t (a int); INSERT INTO t VALUES (1)");
+    assert_eq!(admin.outcome("COPY t FROM STDIN")["error"]["code"], "57014");
+    for mode in ["explain", "analyze"] {
+        assert_eq!(
+            admin.submit("SELECT 1; DELETE FROM t", mode).json()["ok"]["error"]["code"],
+            "42601"
+        );
+    }
+    assert!(admin.submit("SET client_encoding = LATIN1", "run").error().contains("UTF8"));
+    assert_eq!(admin.submit("SELECT 1\0; DELETE FROM t", "run").status, 400);
+    assert_eq!(admin.try_sign_in(&"a".repeat(5_000), "").status, 413);
+    assert_eq!(admin.submit(&" ".repeat(1 << 20), "run").status, 413);
+    assert_eq!(admin.value("SELECT count(*) FROM t"), "1");
+}
+
+#[test]
+fn console_cancels_abandoned_statements_and_never_continues_a_lost_transaction() {
+    let server = Server::start(Options::default());
+    let [one, other] = [(); 2].map(|()| Browser::at(server.http_address()).sign_in("admin", ""));
+    let pid = one.value("CREATE TABLE t (a int); SELECT pg_backend_pid()");
+    let state = format!("SELECT state FROM pg_stat_activity WHERE pid = {pid}");
+    let body = json!({ "database": "postgres", "sql": "SELECT pg_sleep(600)" }).to_string();
+    let mut stream = TcpStream::connect(server.http_address()).unwrap();
+    stream.write_all(one.request("POST", "/console/api/sql", &body).as_bytes()).unwrap();
+    other.wait_for(&state, "active");
+    assert_eq!(one.submit("SELECT 1", "run").error(), "a statement is already running");
+    drop(stream);
+    other.wait_for(&state, "idle");
+
+    let begun = poll(LIMIT, || one.submit("BEGIN", "run").json().get("ok").cloned());
+    assert_eq!(begun.unwrap()["transaction"], "open");
+    other.value(&format!("SELECT pg_terminate_backend({pid})"));
+    other.wait_for(&state, "");
+    assert!(one.submit("INSERT INTO t VALUES (1)", "run").error().contains("SQL session ended"));
+    assert_eq!(one.value("SELECT count(*) FROM t"), "0");
+}
+
+#[test]
+fn console_of_one_node_adds_up_the_commits_of_all() {
+    let first = Server::start(Options::adjudicators(1));
+    let second =
+        Server::start(Options::default().with(&["--join", &first.node_address().to_string()]));
+    let [watcher, writer] =
+        [&first, &second].map(|node| Browser::at(node.http_address()).sign_in("admin", ""));
+    writer.value("CREATE TABLE t (a int)");
+    let writes = || {
+        let cluster = watcher.get("/console/api/cluster?seconds=300").json();
+        let rates =
+            cluster["points"].as_array()?.iter().filter_map(|point| point["writes"].as_f64());
+        (cluster["reports"].as_array()?.len() == 2).then(|| rates.sum::<f64>() * 2.0)
+    };
+    let before = poll(LIMIT, writes).expect("both nodes report");
+    (0..20).for_each(|_| drop(writer.value("INSERT INTO t VALUES (1)")));
+    let counted = poll(LIMIT, || writes().filter(|now| now - before > 19.5));
+    assert!(counted.is_some_and(|now| now - before < 25.0), "{before} then {:?}", writes());
+}
