@@ -25,20 +25,20 @@ async fn wait_until(client: &Client, condition: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_counts_its_rows_files_times_and_sessions() {
-    for server in servers(&[]) {
+    for server in servers(&["--query-memory", "1MiB"]) {
         let client = connect(&server).await;
         let run = async |sql: &str| client.batch_execute(sql).await.expect(sql);
         run("create table t (id int primary key, n int)").await;
         run("insert into t select i, i from generate_series(1, 10) i").await;
+        run("select n from t").await;
+        wait_until(&client, "tup_returned = 10 and stats_reset is null and sessions = 1").await;
+        run("select n from t where id = 5").await;
+        wait_until(&client, "tup_returned = 11 and tup_fetched = 1 and temp_files = 0").await;
         run("update t set n = 0 where n <= 3; delete from t where n = 10").await;
         wait_until(&client, "(tup_inserted, tup_updated, tup_deleted) = (10, 3, 1)").await;
-        wait_until(&client, "tup_returned = 20 and stats_reset is null and sessions = 1").await;
-        run("select n from t where id = 5").await;
-        wait_until(&client, "tup_returned = 21 and tup_fetched = 1 and temp_files = 0").await;
 
-        run("set work_mem = '64kB'; select from generate_series(1, 9000) i order by md5(i::text)")
-            .await;
-        wait_until(&client, "temp_files > 0 and temp_bytes > 9000 * 32").await;
+        run("select repeat('x', 1000) || i from generate_series(1, 4000) i order by 1").await;
+        wait_until(&client, "temp_files > 0 and temp_bytes > 2000000").await;
         run("begin").await;
         let other = connect(&server).await;
         other.batch_execute("select pg_sleep(0.2)").await.expect("slept");
