@@ -96,7 +96,7 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
 }
 
 /// A command that the shell does not have by itself.
-async fn more(runner: &Runner, command: &str, argument: &str) -> Result<bool, ShellError> {
+async fn more(runner: &mut Runner, command: &str, argument: &str) -> Result<bool, ShellError> {
     let answer = match runner.more.clone() {
         Some(more) => more.0.run(command, argument).await,
         None => None,
@@ -104,7 +104,14 @@ async fn more(runner: &Runner, command: &str, argument: &str) -> Result<bool, Sh
     match answer {
         Some(Ok(text)) => {
             write!(std::io::stdout(), "{text}")?;
-            return Ok(true);
+            let Some(port) = runner.more.as_ref().and_then(|more| more.0.take_new_port()) else {
+                return Ok(true);
+            };
+            runner.options.port = Some(port);
+            match runner.reconnect(None).await {
+                Ok(()) => return Ok(true),
+                Err(error) => complain(&error.to_string())?,
+            }
         }
         Some(Err(problem)) => complain(&problem)?,
         None => complain(&format!("invalid command {command}\nTry \\? for help."))?,

@@ -90,6 +90,9 @@ pub type Answer<'a> = Pin<Box<dyn Future<Output = Option<Result<String, String>>
 pub trait MoreCommands: Send + Sync {
     /// Runs a command, given with its backslash and without what stands behind it.
     fn run<'a>(&'a self, command: &'a str, argument: &'a str) -> Answer<'a>;
+
+    /// Asked after a command has succeeded: another port of the same host that the session should move to.
+    fn take_new_port(&self) -> Option<u16>;
 }
 
 /// Why the shell gave up; SQL errors and lost sessions are exit codes instead.

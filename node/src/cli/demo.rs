@@ -6,6 +6,7 @@
 mod console;
 mod nodes;
 mod relay;
+mod standbys;
 mod workload;
 
 use std::path::PathBuf;
@@ -14,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use nodes::Nodes;
+use nodes::{Nodes, Shape};
+use replication::Operation;
 use tokio::signal::unix::SignalKind;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -34,6 +36,8 @@ In the shell, and with --execute:
   \\demo partition A B       cut the links between two nodes or regions
   \\demo latency A B 80ms    set the round-trip time between two nodes or regions
   \\demo heal                restore all links
+  \\demo switchover [N]      make a standby, or that of node or region N, the primary without loss
+  \\demo failover [N]        promote it at once; commits that it lacks are lost
   \\q                        stop all nodes and quit")]
 pub struct DemoOptions {
     /// Number of regions.
@@ -42,6 +46,9 @@ pub struct DemoOptions {
     /// Nodes in each region.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=15))]
     nodes_per_region: u32,
+    /// Standby clusters of one node, each in a region of its own.
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=10))]
+    standbys: u32,
     /// Round-trip time between regions.
     #[arg(long, default_value = "30ms", value_parser = units::parse_duration, value_name = "TIME")]
     latency: Duration,
@@ -121,8 +128,10 @@ pub async fn run(options: DemoOptions) -> Result<ExitCode, Exit> {
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let folder = Folder::make(options.data_dir.as_ref())?;
     let path = folder.path.clone();
+    let (regions, per_region, standbys) =
+        (options.regions, options.nodes_per_region, options.standbys);
     let prepared =
-        Nodes::prepare(path, options.regions, options.nodes_per_region, options.latency).await?;
+        Nodes::prepare(path, Shape { regions, per_region, standbys }, options.latency).await?;
     let nodes = Arc::new(Mutex::new(prepared));
     let ended = tokio::select! {
         code = show(&options, &nodes) => code,
@@ -141,11 +150,14 @@ async fn show(options: &DemoOptions, nodes: &Arc<Mutex<Nodes>>) -> Result<i32, E
     let begun = Instant::now();
     let target = {
         let mut nodes = nodes.lock().await;
-        let numbers: Vec<u32> = nodes.all.iter().map(|node| node.number).collect();
-        for number in numbers {
-            nodes.start(number)?;
+        // A standby needs a primary that is ready.
+        for is_standby in [false, true] {
+            let wanted = nodes.all.iter().filter(|node| node.is_standby == is_standby);
+            for number in wanted.map(|node| node.number).collect::<Vec<_>>() {
+                nodes.start(number)?;
+            }
+            nodes.become_ready().await?;
         }
-        nodes.become_ready().await?;
         print_endpoints(&nodes, begun.elapsed(), options.latency)?
     };
     console::start(nodes, &target).await?;
@@ -228,9 +240,13 @@ impl shell::MoreCommands for Commands {
             Some(self.demo(argument).await.map_err(|failure| failure.to_string()))
         })
     }
+
+    fn take_new_port(&self) -> Option<u16> {
+        self.0.try_lock().ok()?.promoted_port.take()
+    }
 }
 
-const USAGE: &str = "\\demo ls | kill N | restart N | partition A B | latency A B 80ms | heal";
+const USAGE: &str = "\\demo ls | kill N | restart N | partition A B | latency A B 80ms | heal | switchover [N] | failover [N]";
 
 impl Commands {
     async fn demo(&self, argument: &str) -> Result<String, Exit> {
@@ -263,6 +279,12 @@ impl Commands {
             ["heal"] => {
                 nodes.heal();
                 Ok("all links restored\n".to_owned())
+            }
+            ["switchover", name @ ..] if name.len() <= 1 => {
+                standbys::promote(&mut nodes, Operation::Switchover, name.first().copied()).await
+            }
+            ["failover", name @ ..] if name.len() <= 1 => {
+                standbys::promote(&mut nodes, Operation::Failover, name.first().copied()).await
             }
             _ => Err(usage()),
         }

@@ -1,6 +1,7 @@
 //! `quorate rollout`, and the agent that it runs on other hosts.
 
-use std::io::Read;
+use std::ffi::OsString;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -96,9 +97,14 @@ pub fn agent() -> Agent<LocalNodes> {
     Agent::new(LocalNodes, release)
 }
 
+/// This process's environment without Quorate's options, which may hold the join list or the archive of another cluster.
+pub fn environment_for_new_nodes() -> Vec<(OsString, OsString)> {
+    let is_option = |name: &str| name.starts_with("QUORATE_") && !name.starts_with("QUORATE_LOG");
+    std::env::vars_os().filter(|(name, _)| !name.to_str().is_some_and(is_option)).collect()
+}
+
 /// Writes a line of progress. A closed terminal or pipe must not end an operation halfway.
 pub fn progress(line: &str) {
-    use std::io::Write;
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 

@@ -208,3 +208,24 @@ fn a_cluster_commits_after_a_rest_although_answers_take_longer_than_its_heartbea
     let output = command.output().expect("the program starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
+
+#[test]
+fn the_shell_follows_a_switchover_and_a_failover() {
+    let mut demo =
+        Demo::start(&["--regions", "1", "--standbys", "1", "--latency", "4ms", "--empty"]);
+    let urls = urls(&demo.until("logs and data in"));
+    demo.ask("create table t as select 'first' as n;", "SELECT 1");
+    demo.ask("\\demo switchover", "node 2 (standby-1) now accepts writes");
+    demo.ask("insert into t select n || ', second' from t returning n;", "first, second");
+    let refused = sql(&urls[0], "delete from t");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("read-only"), "{refused:?}");
+    let has_both = || {
+        String::from_utf8_lossy(&sql(&urls[0], "table t").stdout).contains("second").then_some(())
+    };
+    assert!(tests::wait::poll(ANSWER_LIMIT, has_both).is_some(), "the stream is not reversed");
+    demo.ask("\\demo kill 2", "node 2 killed");
+    demo.ask("\\demo failover", "node 1 (eu-west) now accepts writes");
+    demo.ask("insert into t select count(*) || ' rows' from t returning n;", "2 rows");
+    demo.say("\\q");
+    assert!(demo.process.wait().expect("it ends").success());
+}

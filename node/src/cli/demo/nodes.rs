@@ -25,8 +25,19 @@ const POLL: Duration = Duration::from_millis(50);
 /// Regions by name; more of them are numbered.
 const REGIONS: [&str; 5] = ["eu-west", "us-east", "ap-south", "sa-east", "af-south"];
 
+/// The first primary's nodes, and the number of its standbys.
+#[derive(Clone, Copy)]
+pub struct Shape {
+    pub regions: u32,
+    pub per_region: u32,
+    pub standbys: u32,
+}
+
 pub struct Node {
+    /// Unique in the demo. In its own cluster a standby is node 1.
     pub number: u32,
+    /// Whether it began as a standby.
+    pub is_standby: bool,
     pub region: String,
     pub zone: String,
     pub sql: SocketAddr,
@@ -40,6 +51,8 @@ pub struct Node {
 pub struct Nodes {
     pub all: Vec<Node>,
     pub folder: PathBuf,
+    /// The SQL port of a new primary that the shell has not yet moved to.
+    pub promoted_port: Option<u16>,
     links: HashMap<(u32, u32), Link>,
     usual: Duration,
 }
@@ -57,14 +70,13 @@ impl Nodes {
     /// Makes certificates and the network; starts nothing yet. `latency` is a round trip between regions.
     pub async fn prepare(
         folder: PathBuf,
-        regions: u32,
-        per_region: u32,
+        Shape { regions, per_region, standbys }: Shape,
         latency: Duration,
     ) -> Result<Nodes, Exit> {
         let failed = |error: std::io::Error| {
             Exit::failure(format!("could not set up the demo network: {error}"))
         };
-        let count = regions * per_region;
+        let (first_standby, count) = (regions * per_region, regions * per_region + standbys);
         let addresses = free_addresses(count as usize * 3).await.map_err(failed)?;
         let authority = Authority::create(DAYS)?;
         make_folder(&folder)?;
@@ -72,19 +84,24 @@ impl Nodes {
         let mut all = Vec::new();
         for (index, ports) in (0..count).zip(addresses.chunks_exact(3)) {
             let (number, region) = (index + 1, index / per_region);
-            let named = REGIONS.get(region as usize).map(|name| (*name).to_owned());
+            let is_standby = index >= first_standby;
+            let (id, named) = match is_standby {
+                true => (1, Some(format!("standby-{}", number - first_standby))),
+                false => (number, REGIONS.get(region as usize).map(|name| (*name).to_owned())),
+            };
             let certificates = folder.join(format!("certs-{number}"));
             make_folder(&certificates)?;
             let names = vec![
-                transport::node_name(u64::from(number)),
+                transport::node_name(u64::from(id)),
                 "127.0.0.1".to_owned(),
                 "localhost".to_owned(),
             ];
-            let subject = format!("node {number}");
+            let subject = format!("node {id}");
             authority
                 .issue(&certificates, &Request { kind: Kind::Node, subject, names, days: DAYS })?;
             all.push(Node {
                 number,
+                is_standby,
                 region: named.unwrap_or_else(|| format!("region-{}", region + 1)),
                 zone: format!("{}", char::from(b'a' + (index % per_region) as u8)),
                 sql: ports[0],
@@ -94,7 +111,8 @@ impl Nodes {
                 child: None,
             });
         }
-        let mut nodes = Nodes { all, folder, links: HashMap::new(), usual: latency / 2 };
+        let mut nodes =
+            Nodes { all, folder, promoted_port: None, links: HashMap::new(), usual: latency / 2 };
         nodes.connect().await.map_err(failed)?;
         Ok(nodes)
     }
@@ -136,7 +154,8 @@ impl Nodes {
 
     /// Each region, if there are several, may be the home of tables.
     fn homes(&self) -> String {
-        let mut regions: Vec<&str> = self.all.iter().map(|node| node.region.as_str()).collect();
+        let primary = self.all.iter().filter(|node| !node.is_standby);
+        let mut regions: Vec<&str> = primary.map(|node| node.region.as_str()).collect();
         regions.dedup();
         if regions.len() > 1 { regions.join(",") } else { String::new() }
     }
@@ -162,14 +181,14 @@ impl Nodes {
         command.args(["--node-addr", &node.peer.to_string()]);
         // Caches for a demonstration: several nodes share a machine.
         command.args(["--cache", "32MiB", "--row-cache", "32MiB", "--json", "--end-with-parent"]);
-        // The environment may name the archive of a real cluster.
-        command.env_remove("QUORATE_ARCHIVE").env_remove("QUORATE_ARCHIVE_KEY_FILE");
+        command.env_clear().envs(crate::cli::rollout::environment_for_new_nodes());
         if number == 1 {
             command.arg("--archive").arg(archive);
         }
         match number {
             1 if !homes.is_empty() => drop(command.args(["--home-regions", &homes])),
             1 => {}
+            _ if node.is_standby => drop(command.args(["--standby-of", &first.to_string()])),
             _ => drop(command.args(["--join", &first.to_string()])),
         }
         if !node.ways.is_empty() {
@@ -189,13 +208,14 @@ impl Nodes {
         found.ok_or_else(|| Exit::failure(format!("there is no node {number}")))
     }
 
-    /// Waits until all nodes serve and all journals have their voters.
+    /// Waits until all started nodes serve and all journals have their voters.
     pub async fn become_ready(&mut self) -> Result<(), Exit> {
-        let voters = self.all.len().min(3);
+        let voters = self.all.iter().filter(|node| !node.is_standby).count().min(3);
         let begun = Instant::now();
         loop {
             let mut waiting = None;
-            for node in &mut self.all {
+            for node in self.all.iter_mut().filter(|node| node.child.is_some()) {
+                let voters = if node.is_standby { 1 } else { voters };
                 if let Some(child) = &mut node.child
                     && let Ok(Some(code)) = child.try_wait()
                 {
