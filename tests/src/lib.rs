@@ -18,6 +18,7 @@
 //! | [`changes`] | such changes, made under these clients, also through a kill |
 //! | [`golden`] | data directories of earlier releases, and the scripts that write and read them |
 //! | [`command`] | other subcommands of the program, run against a node |
+//! | [`endpoint`] | a `quorate endpoint` process |
 //! | [`pgbench`] | pgbench through restarts, and that all it counted is stored |
 //! | [`upgrades`] | other binaries, nodes that the program starts, and a load that reconnects |
 //! | [`wait`] | polling with a deadline |
@@ -32,6 +33,7 @@ pub mod changes;
 pub mod command;
 pub mod connect;
 pub mod disk;
+pub mod endpoint;
 pub mod forming;
 pub mod global;
 pub mod golden;

@@ -37,6 +37,8 @@ pub struct Campaign {
     pub clients: usize,
     /// Between two faults at least.
     pub pause: Duration,
+    /// A run of switchovers lasts until it has made this many.
+    pub switchovers: u64,
     pub seed: u64,
     /// Where the report goes, and what is kept of runs.
     pub folder: PathBuf,
@@ -125,6 +127,9 @@ impl Campaign {
     fn one(&self, layout: Option<Layout>, plan: &Plan) -> Entry {
         let cluster = match (layout, self.bad_days) {
             (Some(layout), Some(wiring)) => Cluster::for_bad_days(layout, plan.nemesis, wiring),
+            (Some(layout), None) if plan.nemesis == Nemesis::Switchover => {
+                Cluster::for_switchovers(layout, self.switchovers)
+            }
             (Some(layout), None) => Cluster::start(layout, plan.nemesis),
             (None, _) => Cluster::foreign(&self.nodes),
         };
@@ -132,7 +137,7 @@ impl Campaign {
         if self.histories || !report.is_valid() {
             report.findings.extend(self.keep(layout, &report, &cluster).err());
         }
-        if !report.is_valid() || plan.nemesis.cuts_links() {
+        if !report.is_valid() || plan.nemesis.cuts_links() || cluster.pair.is_some() {
             println!("{report}");
         }
         Entry {

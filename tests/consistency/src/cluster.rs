@@ -23,6 +23,7 @@ use crate::layout::{Layout, Seat};
 use crate::nemesis::Nemesis;
 use crate::network::{Network, Ways, Wiring};
 use crate::session::{Entrance, have_written};
+use crate::switchovers::Pair;
 
 /// So long a node whose writes are limited may take to meet the limit; then it is killed.
 const TORN_LIMIT: Duration = Duration::from_secs(2);
@@ -69,6 +70,8 @@ pub struct Cluster {
     pub(crate) next: usize,
     /// What disturbs processes from within; gone with the cluster.
     pub(crate) folder: Option<TempDir>,
+    /// Only for switchovers.
+    pub(crate) pair: Option<Pair>,
 }
 
 impl Cluster {
@@ -105,6 +108,7 @@ impl Cluster {
             home_regions: homes.map(|seat| seat.zone_as_region()).collect(),
             next: 0,
             folder: Some(folder),
+            pair: None,
         };
         for (place, seat) in seats.iter().enumerate() {
             let own = cluster.start_node(*seat, place, cluster.own.first());
@@ -164,6 +168,7 @@ impl Cluster {
             home_regions: Vec::new(),
             next: 0,
             folder: None,
+            pair: None,
         }
     }
 
@@ -186,6 +191,9 @@ impl Cluster {
 
     /// Where clients find the nodes that serve them.
     pub fn entrances(&self) -> Vec<Entrance> {
+        if let Some(pair) = &self.pair {
+            return vec![Entrance { address: pair.endpoint.writer(), tls: None }];
+        }
         let foreign = self.foreign.iter().map(|address| Entrance { address: *address, tls: None });
         self.own.iter().filter_map(Own::entrance).chain(foreign).collect()
     }

@@ -72,6 +72,7 @@ impl Deeds {
                 ((kinds.len() as u64) < wanted.min(MIXED_KINDS))
                     .then(|| format!("only {} kinds of faults", kinds.len()))
             }
+            Nemesis::Switchover => (done == 0).then(|| "no switchover came to its end".to_owned()),
             _ => (done < 1 + minutes).then(|| format!("only {done} faults came to their end")),
         }
     }
@@ -121,6 +122,7 @@ pub fn disturb(
         for (switches, node) in switches.iter().zip(cluster.entrances()) {
             switches.lead_to(node.address);
         }
+        let is_over = kind == Nemesis::Switchover && outcome == Ok(false);
         match outcome {
             Ok(true) => deeds.timeline.push(Fault { kind, from, to: begun.elapsed() }),
             // A node that tore no write was killed instead, which may be all that a short run has time for.
@@ -130,7 +132,7 @@ pub fn disturb(
             Ok(false) => {}
             Err(finding) => deeds.findings.push(finding),
         }
-        if kind != Nemesis::None {
+        if kind != Nemesis::None && !is_over {
             deeds.faults += 1;
         }
     }
@@ -193,6 +195,7 @@ fn once(
         Nemesis::Storm => return Ok(cluster.kill_processor(random)),
         Nemesis::Upgrade => cluster.upgrade(random)?,
         Nemesis::Rolling => cluster.maintain_next()?,
+        Nemesis::Switchover => return cluster.switch_over(),
         Nemesis::Members => cluster.replace(random)?,
         Nemesis::Cut | Nemesis::Stall => network(kind, random, switches),
         Nemesis::Part | Nemesis::OneWay | Nemesis::Bridge | Nemesis::Slow | Nemesis::Loss => {

@@ -25,6 +25,7 @@
 //! | [`nemesis`], [`disturb`] | the kinds of faults; who does them |
 //! | [`bad_days`] | faults that last, the reaction that each must have, and that the survivors go on |
 //! | `links` | one cut link between two leaders, and that writes resume |
+//! | `switchovers` | a primary and a standby behind an endpoint, which swap roles |
 //! | `authority` | certificates of nodes, also such that expire |
 //! | [`session`] | one client's connection, and what an end of a transaction means |
 //! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`] | the workloads, each with its judge |
@@ -62,6 +63,7 @@ pub mod registers;
 pub mod run;
 pub mod sequences;
 pub mod session;
+mod switchovers;
 pub mod timeline;
 pub mod unique;
 pub mod verdict;

@@ -43,6 +43,9 @@ struct Arguments {
     /// Extra seconds between faults.
     #[arg(long, default_value_t = 0)]
     pause: u64,
+    /// Number of switchovers; their run lasts until all are made.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
+    switchovers: u64,
     /// Seed for the driver's choices; fault timing still depends on the machine.
     #[arg(long)]
     seed: Option<u64>,
@@ -85,6 +88,7 @@ fn main() -> ExitCode {
         time: Duration::from_secs(arguments.seconds),
         clients: arguments.clients,
         pause: Duration::from_secs(arguments.pause),
+        switchovers: arguments.switchovers,
         seed,
         folder: arguments.folder,
         histories: arguments.histories,

@@ -71,6 +71,8 @@ pub enum Nemesis {
     OneWayLink,
     /// Unequal clock bounds throughout; cut links, kills and long pauses in turn.
     MixedLinks,
+    /// A primary and its standby swap roles, behind `quorate endpoint`.
+    Switchover,
     /// A node comes back with an earlier copy of its directory.
     OldData,
     /// A node of another cluster takes a member's address and tries to join.
@@ -101,7 +103,7 @@ pub enum Nemesis {
 
 impl Nemesis {
     /// All but those that only [`bad_days`] have.
-    pub const ALL: [Nemesis; 27] = [
+    pub const ALL: [Nemesis; 28] = [
         Nemesis::None,
         Nemesis::Kill,
         Nemesis::Torn,
@@ -129,6 +131,7 @@ impl Nemesis {
         Nemesis::Link,
         Nemesis::OneWayLink,
         Nemesis::MixedLinks,
+        Nemesis::Switchover,
     ];
 
     /// Why it cannot be had with these nodes; without a layout they are those of somebody else.

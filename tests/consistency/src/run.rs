@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
@@ -61,6 +61,8 @@ struct Progress {
     committed: Cell<u64>,
     undisturbed_seconds: u64,
     latest: Instant,
+    /// Switchovers that are still to be made.
+    remaining: Arc<AtomicU64>,
 }
 
 /// What is left when clients and faults have ended.
@@ -135,6 +137,7 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
         committed: Cell::new(0),
         undisturbed_seconds: plan.undisturbed_seconds(),
         latest: end + MOST_MORE,
+        remaining: cluster.pair.as_ref().map(|pair| pair.remaining.clone()).unwrap_or_default(),
     };
     let progress: Vec<Rc<Progress>> = works.iter().map(|_| Rc::new(progress())).collect();
     let mut random = StdRng::seed_from_u64(plan.seed);
@@ -191,7 +194,8 @@ async fn client(work: &Work, mut session: Session, progress: &Progress, seed: u6
         if now >= session.until {
             let seconds = progress.undisturbed_seconds;
             let has_commits = progress.committed.get() >= ENOUGH + seconds * ENOUGH_PER_SECOND;
-            if now >= progress.latest || work.has_enough(seconds).unwrap_or(has_commits) {
+            let is_over = now >= progress.latest || work.has_enough(seconds).unwrap_or(has_commits);
+            if is_over && progress.remaining.load(Ordering::Relaxed) == 0 {
                 return tried;
             }
             session.until = now + MORE;

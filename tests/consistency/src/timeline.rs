@@ -95,6 +95,7 @@ fn is_excused(code: &str, nemesis: Nemesis) -> bool {
         "40001" | "23505" => true,
         _ if nemesis == Nemesis::NoQuorum => NO_QUORUM.contains(&code),
         "57014" => nemesis.cancels(),
+        "25006" => nemesis == Nemesis::Switchover,
         "53100" => nemesis.fills_disks(),
         // Nodes that end, that cannot reach a majority, or that do not know how a commit ended.
         "57P01" | "57P02" | "57P03" | "08006" | "08007" | "40003" => !nemesis.is_unnoticed(),

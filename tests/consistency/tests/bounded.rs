@@ -91,6 +91,14 @@ fn writes_resume_while_a_link_between_two_leaders_is_cut_one_way() {
     valid(Layout::Three, Nemesis::OneWayLink, &[Workload::Bank, Workload::Sequence]);
 }
 
+#[test]
+fn switchovers_behind_an_endpoint_show_no_anomaly() {
+    let plan = plan(Nemesis::Switchover, &[Workload::Append, Workload::Bank]);
+    let (report, _cluster) = run(&plan, Cluster::for_switchovers(Layout::One, 3));
+    assert!(report.is_valid(), "seed {}\n{report}", plan.seed);
+    assert_eq!(report.faults.1.len(), 3);
+}
+
 /// The victim is the leader. On loopback, so that it is the same test for root and for others.
 fn bad_day(nemesis: Nemesis) {
     let plan = plan(nemesis, &[Workload::Bank, Workload::Append]);
