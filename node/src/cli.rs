@@ -3,6 +3,7 @@
 pub mod address;
 mod admin;
 mod backup;
+mod blue_green;
 mod cert;
 mod check;
 #[cfg(test)]
@@ -85,6 +86,9 @@ enum Command {
     Upgrade(UpgradeOptions),
     /// Serve stable writer and reader addresses, as a TCP proxy and as DNS.
     Endpoint(Box<endpoint::EndpointOptions>),
+    /// Run another binary on a standby, switch to it, and switch back.
+    #[command(subcommand)]
+    BlueGreen(blue_green::BlueGreenCommand),
     /// Upgrade clusters ring by ring and node by node, with health gates and rollback.
     Rollout(rollout::RolloutOptions),
     /// Answer one request of a rollout that runs on another host.
@@ -248,6 +252,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Clone(options) => {
             restore::run(Method::Clone, options).await.map(|()| ExitCode::SUCCESS)
         }
+        Command::BlueGreen(command) => command.run().await.map(|()| ExitCode::SUCCESS),
         Command::Rollout(options) => rollout::run(options).await.map(|()| ExitCode::SUCCESS),
         Command::RolloutAgent => rollout::serve_request().await.map(|()| ExitCode::SUCCESS),
         Command::Demo(options) => demo::run(options).await,

@@ -35,6 +35,9 @@ pub struct Running {
     /// The authority that signed its certificate, if it is not in the data directory.
     #[serde(default)]
     pub authority: Option<PathBuf>,
+    /// Its `--hba-file`.
+    #[serde(default)]
+    pub hba_file: Option<PathBuf>,
     /// What commands that change the cluster say to prove that they may read this file.
     #[serde(default)]
     pub command_token: String,

@@ -6,6 +6,7 @@ pub mod check;
 pub mod console;
 pub mod replication;
 mod status;
+pub mod transactions;
 
 pub use self::status::{
     CORRUPT, NodeEntry, NodeStatus, Phase, StatusDocument, install_metrics, resync_router, router,

@@ -55,6 +55,8 @@ struct Server {
     member: Arc<Member>,
     status: Arc<NodeStatus>,
     checks: Arc<CheckService>,
+    /// Set once the node serves SQL.
+    sql_services: Arc<std::sync::OnceLock<Arc<query_processor::Services>>>,
 }
 
 type SqlListeners = Vec<(SqlAddress, TcpListener)>;
@@ -182,6 +184,7 @@ impl Server {
             member,
             status,
             checks,
+            sql_services: Arc::default(),
         };
         server.serve_http(http_listener, token)?;
         Ok(Some((server, listeners.sql)))
@@ -191,6 +194,7 @@ impl Server {
     fn serve_http(&self, listener: LimitedListener, command_token: String) -> Result<(), Exit> {
         let router = http::router(self.status.clone())
             .merge(self.checks.router())
+            .merge(http::transactions::router(self.sql_services.clone()))
             .merge(http::backup::router(self.status.clone(), command_token.clone()))
             .merge(http::replication::router(
                 self.status.replication.clone(),
@@ -207,6 +211,11 @@ impl Server {
             http_addr: self.status.http_addr.clone(),
             secure: self.status.secure,
             authority: ca_file.and_then(|file| std::fs::canonicalize(file).ok()),
+            hba_file: self
+                .options
+                .hba_file
+                .as_ref()
+                .and_then(|file| std::path::absolute(file).ok()),
             command_token,
         })
     }

@@ -29,6 +29,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     }
     status.replication.set_describer(standby::describer(&services));
     server.checks.enable_sql(&services);
+    server.sql_services.get_or_init(|| services.clone());
     restart::reap_inherited_children();
     let processors = Processors::start(options, &services).await?;
     peers::connect(member, &server.rpc, &services);

@@ -4,11 +4,16 @@
 //! without waiting, because the quorum may need all of them. Nodes that still serve follow one at a time, and never at the cost
 //! of the quorum. Draining is tried, but a broken binary may be unable to commit it.
 
+use std::time::Duration;
+
 use super::upgrade::{Context, Upgrade};
 use super::{Operation, Outcome, Step};
 use crate::health;
 use crate::observation::{Binary, Observation};
 use crate::progress::Phase;
+
+/// A short timeout is meant to find a broken binary soon, not to give up on the way back.
+const MINIMUM_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Upgrade {
     /// The binary to restart the node on, if that is still to do.
@@ -32,7 +37,8 @@ impl Upgrade {
             return self.blocked(context, &error);
         }
         let elapsed = self.attempt.stage.elapsed(context.now);
-        let is_late = elapsed > context.gates.timeout.saturating_add(context.gates.drain);
+        let is_late = elapsed
+            > context.gates.timeout.max(MINIMUM_TIMEOUT).saturating_add(context.gates.drain);
         let remaining = context.view.observed().filter(|node| self.restore_target(node).is_some());
         let next = remaining.max_by_key(|node| node.is_drained());
         let drained = context.view.observed().find(|node| {

@@ -2,11 +2,13 @@
 
 mod advisory;
 mod availability;
+mod blue_green;
 mod counters;
 mod demo;
 mod homes;
 mod membership;
 mod readers;
+mod rollout;
 mod rust_driver;
 mod shared_state;
 mod standby;

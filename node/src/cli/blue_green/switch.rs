@@ -1,0 +1,84 @@
+//! `quorate blue-green status`, `switch` and `rollback`.
+
+use std::time::Duration;
+
+use replication::{Command, Operation, Outcome};
+use rollout::guardrails::Direction;
+
+use super::survey::{self, Survey};
+use super::{Deployment, Guardrails, Report, SwitchOptions};
+use crate::cli::http_client;
+use crate::cli::rollout::{body, progress};
+use crate::data_directory::Running;
+use crate::exit::Exit;
+use crate::http::admin::{self, UpgradeCommand};
+
+const NO_PRIMARY: &str = "neither blue nor green is the primary";
+
+pub async fn status(deployment: &Deployment, guardrails: Guardrails) -> Result<Report, Exit> {
+    let green = survey::running("green", &deployment.green_dir());
+    let node = green.or_else(|_| survey::running("blue", &deployment.blue_dir()))?;
+    let survey = Survey::take(deployment, &node).await?;
+    let direction = survey.next().ok_or_else(|| Exit::failure(NO_PRIMARY))?;
+    let next = if direction == Direction::Switch { "a switch" } else { "a rollback" };
+    let guardrails = survey.violations(direction, guardrails.into());
+    let message = match guardrails.is_empty() {
+        true => format!("{next} is possible"),
+        false => format!("{next} would be refused: {}", guardrails.join("; ")),
+    };
+    Ok(Report { guardrails, ..Report::new(Outcome::Done, message) }.with(&survey))
+}
+
+/// Holds green's cluster version if its binary has a newer one: blue could not follow that.
+pub async fn hold(survey: &Survey, green: &Running) -> Result<(), Exit> {
+    if survey.green.versions().is_some_and(|(active, supported)| active < supported) {
+        progress("holding green's cluster version");
+        let reply = http_client::post(green, admin::PATH, &UpgradeCommand::Hold).await;
+        body(reply).await.map_err(Exit::failure)?;
+    }
+    Ok(())
+}
+
+pub async fn run(direction: Direction, options: &SwitchOptions) -> Result<Report, Exit> {
+    let (deployment, (_, color)) = (&options.deployment, direction.colors());
+    let data_dir = match direction {
+        Direction::Switch => deployment.green_dir(),
+        Direction::Rollback => deployment.blue_dir(),
+    };
+    let target = survey::running(color, &data_dir)?;
+    let survey = Survey::take(deployment, &target).await?;
+    if survey.next().ok_or_else(|| Exit::failure(NO_PRIMARY))? != direction {
+        let message = format!("{color} is already the primary");
+        return Ok(Report::new(Outcome::Unchanged, message).with(&survey));
+    }
+    let guardrails = survey.violations(direction, options.guardrails.into());
+    if !guardrails.is_empty() {
+        let message = format!("nothing was changed: {}", guardrails.join("; "));
+        return Ok(Report { guardrails, ..Report::new(Outcome::Refused, message) }.with(&survey));
+    }
+    progress("the guardrails pass");
+    if direction == Direction::Switch && !options.dry_run {
+        hold(&survey, &target).await?;
+    }
+    let milliseconds = |time: Duration| Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    let command = Command {
+        dry_run: options.dry_run,
+        timeout_ms: milliseconds(options.timeout),
+        max_lag_ms: milliseconds(options.guardrails.max_lag),
+        ..Command::new(Operation::Switchover)
+    };
+    let result = crate::cli::replication::submit(&target, &command).await?;
+    let message = match result.outcome {
+        Outcome::Done | Outcome::Unchanged => format!("{color} is the primary"),
+        Outcome::DryRun => format!("dry run: {color} can become the primary"),
+        Outcome::Refused | Outcome::TimedOut => result.message,
+    };
+    let report = Report {
+        write_gap_seconds: result.write_gap_seconds,
+        ..Report::new(result.outcome, message)
+    };
+    Ok(match Survey::take(deployment, &target).await {
+        Ok(survey) => report.with(&survey),
+        Err(_) => report,
+    })
+}

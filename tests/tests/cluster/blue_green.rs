@@ -1,0 +1,138 @@
+//! `quorate blue-green` on real clusters. `TESTS_ROLLOUT_NODES=3` gives blue and green three nodes each.
+
+use std::path::{Path, PathBuf};
+
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+use tests::connect::{connect, failure, rows};
+use tests::endpoint::Endpoint;
+use tests::upgrades::{Detached, ReconnectingLoad, broken_binary, new_binary, old_binary, runs};
+use tests::wait::poll;
+use tests::{Options, Server, bank, command, forming};
+
+const LIMIT: std::time::Duration = std::time::Duration::from_secs(120);
+
+struct Deployment {
+    green: Vec<Detached>,
+    blue: Vec<Server>,
+    folder: TempDir,
+}
+
+impl Deployment {
+    fn start(count: usize, options: Options) -> Deployment {
+        let folder = TempDir::new().expect("a directory");
+        let name = |number| if number == 1 { "green".to_owned() } else { format!("green-{number}") };
+        let green = (1..=count).map(|number| Detached(folder.path().join(name(number)))).collect();
+        let options = Options { program: Some(old_binary()), adjudicators: Some(1), ..options };
+        Deployment { green, blue: forming::nodes(count, &options), folder }
+    }
+
+    /// The exit code and the report.
+    fn run(&self, arguments: &[&str]) -> (Option<i32>, Value) {
+        let green = ["--json", "--green-dir", text(&self.green[0].0)];
+        let finished = command::run(&self.blue[0].data_directory(), &[&["blue-green"], arguments, &green].concat());
+        let report = serde_json::from_str(&finished.stdout).unwrap_or_else(|_| panic!("{finished:?}"));
+        (finished.code, report)
+    }
+
+    fn expect(&self, arguments: &[&str], code: i32, message: &str) -> Value {
+        let (found, report) = self.run(arguments);
+        assert!(found == Some(code) && report["message"].to_string().contains(message), "{report:#}");
+        report
+    }
+
+    /// On a busy machine the lag guardrail refuses now and then.
+    fn switch(&self, verb: &str) -> Value {
+        let done = poll(LIMIT, || Some(self.run(&[verb]).1).filter(|report| report["outcome"] != "refused"));
+        let report = done.unwrap_or_else(|| self.run(&[verb]).1);
+        assert_eq!(report["outcome"], "done", "{report:#}");
+        report
+    }
+
+    fn on_green(&self, sql: &str) -> command::Finished {
+        let password = self.blue[0].is_secure().then(|| self.blue[0].password()).unwrap_or_default();
+        let arguments = ["sql", "--quiet", "--format", "csv", "-c", sql];
+        command::run_with(&self.green[0].0, &arguments, &[("QUORATE_PASSWORD", &password)])
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("UTF-8")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_under_load_keeps_the_writes_that_were_made_on_green() {
+    let count = std::env::var("TESTS_ROLLOUT_NODES").map_or(1, |text| text.parse().expect("a number"));
+    let deployment = Deployment::start(count, Options::default().with(&["--qp-isolation", "process"]));
+    let blue = &deployment.blue[0];
+    bank::create(blue).await.expect("tables");
+    let endpoint = Endpoint::start(blue);
+    let load = ReconnectingLoad::start(vec![endpoint.writer()]);
+    load.progress().await;
+
+    let new = new_binary(deployment.folder.path());
+    let create = ["create", "--binary", text(&new)];
+    deployment.expect(&[&create[..], &["--dry-run"]].concat(), 0, "nothing was started");
+    assert!(!deployment.path("green").exists() && !deployment.path("green.json").exists());
+    let broken = broken_binary(deployment.path("broken"), "echo out of luck; exit 1");
+    deployment.expect(&["create", "--binary", text(&broken)], 1, "exited: out of luck");
+    assert_eq!(deployment.expect(&create, 0, "has caught up")["active"], "blue");
+    assert_eq!(deployment.expect(&create, 0, "has caught up")["outcome"], "unchanged");
+    assert!(deployment.green.iter().all(|node| runs(&node.0, &new)));
+    assert!(deployment.on_green("create table early ()").stderr.contains("read-only"));
+
+    let open = connect(blue).await;
+    open.batch_execute("begin; select pg_sleep(0.3)").await.expect("a transaction");
+    deployment.expect(&["switch", "--max-transaction-age", "200ms"], 1, "a transaction on blue");
+    drop(open);
+    deployment.expect(&["switch", "--max-lag", "0s"], 1, "--max-lag");
+    deployment.expect(&["rollback"], 0, "blue is already the primary");
+
+    assert_eq!(deployment.switch("switch")["active"], "green");
+    deployment.expect(&["switch"], 0, "green is already the primary");
+    assert_eq!(failure(&connect(blue).await, "create table late ()").await, "25006");
+    let written = deployment.on_green("create table on_green as select 42 as answer");
+    assert_eq!(written.code, Some(0), "{written:?}");
+    load.progress().await;
+
+    assert_eq!(deployment.switch("rollback")["active"], "blue");
+    let tally = load.end().await;
+    assert_eq!(tally.strange.iter().find(|error| !error.starts_with("25006")), None);
+    assert_eq!(rows(&connect(blue).await, "table on_green").await, ["42"]);
+    assert_eq!(bank::violations(blue, &tally.acknowledged).await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secure_green_gets_certificates_and_a_switch_that_fails_changes_nothing() {
+    let deployment = Deployment::start(1, Options::secure());
+    let (blue, program) = (&deployment.blue[0], tests::server::program());
+    let client = connect(blue).await;
+    client.batch_execute("create table t as select 1 as n").await.expect("a table");
+    let create = ["create", "--binary", text(program)];
+    deployment.expect(&create, 0, "has caught up");
+    assert!(deployment.on_green("select n + 1 from t").stdout.contains('2'));
+
+    deployment.expect(&["switch", "--timeout", "0s", "--max-lag", "1min"], 4, "");
+    blue.signal(Signal::STOP);
+    deployment.expect(&["switch"], 1, "blue is unhealthy");
+    blue.signal(Signal::CONT);
+    deployment.green[0].kill();
+    deployment.expect(&["status"], 0, "green is unhealthy");
+    client.batch_execute("insert into t values (2)").await.expect("blue is still the primary");
+
+    let stranger = Server::start(Options::adjudicators(1));
+    let arguments = ["blue-green", "switch", "--green-dir", text(&deployment.green[0].0)];
+    deployment.expect(&create, 0, "has caught up");
+    let refused = command::run(&stranger.data_directory(), &arguments);
+    assert!(refused.code == Some(1) && refused.stderr.contains("does not replicate"), "{refused:?}");
+    let refused = command::run(&stranger.data_directory(), &[&["blue-green"], &create[..], &arguments[2..]].concat());
+    assert!(refused.code == Some(1) && refused.stderr.contains("is not empty"), "{refused:?}");
+
+    deployment.switch("switch");
+    assert!(deployment.on_green("insert into t select sum(n) * 11 from t returning n").stdout.contains("33"));
+}
