@@ -22,7 +22,8 @@ struct Deployment {
 impl Deployment {
     fn start(count: usize, options: Options) -> Deployment {
         let folder = TempDir::new().expect("a directory");
-        let name = |number| if number == 1 { "green".to_owned() } else { format!("green-{number}") };
+        let name =
+            |number| if number == 1 { "green".to_owned() } else { format!("green-{number}") };
         let green = (1..=count).map(|number| Detached(folder.path().join(name(number)))).collect();
         let options = Options { program: Some(old_binary()), adjudicators: Some(1), ..options };
         Deployment { green, blue: forming::nodes(count, &options), folder }
@@ -31,27 +32,37 @@ impl Deployment {
     /// The exit code and the report.
     fn run(&self, arguments: &[&str]) -> (Option<i32>, Value) {
         let green = ["--json", "--green-dir", text(&self.green[0].0)];
-        let finished = command::run(&self.blue[0].data_directory(), &[&["blue-green"], arguments, &green].concat());
-        let report = serde_json::from_str(&finished.stdout).unwrap_or_else(|_| panic!("{finished:?}"));
+        let finished = command::run(
+            &self.blue[0].data_directory(),
+            &[&["blue-green"], arguments, &green].concat(),
+        );
+        let report =
+            serde_json::from_str(&finished.stdout).unwrap_or_else(|_| panic!("{finished:?}"));
         (finished.code, report)
     }
 
     fn expect(&self, arguments: &[&str], code: i32, message: &str) -> Value {
         let (found, report) = self.run(arguments);
-        assert!(found == Some(code) && report["message"].to_string().contains(message), "{report:#}");
+        assert!(
+            found == Some(code) && report["message"].to_string().contains(message),
+            "{report:#}"
+        );
         report
     }
 
     /// On a busy machine the lag guardrail refuses now and then.
     fn switch(&self, verb: &str) -> Value {
-        let done = poll(LIMIT, || Some(self.run(&[verb]).1).filter(|report| report["outcome"] != "refused"));
+        let done = poll(LIMIT, || {
+            Some(self.run(&[verb]).1).filter(|report| report["outcome"] != "refused")
+        });
         let report = done.unwrap_or_else(|| self.run(&[verb]).1);
         assert_eq!(report["outcome"], "done", "{report:#}");
         report
     }
 
     fn on_green(&self, sql: &str) -> command::Finished {
-        let password = self.blue[0].is_secure().then(|| self.blue[0].password()).unwrap_or_default();
+        let blue = &self.blue[0];
+        let password = if blue.is_secure() { blue.password() } else { String::new() };
         let arguments = ["sql", "--quiet", "--format", "csv", "-c", sql];
         command::run_with(&self.green[0].0, &arguments, &[("QUORATE_PASSWORD", &password)])
     }
@@ -67,8 +78,10 @@ fn text(path: &Path) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_under_load_keeps_the_writes_that_were_made_on_green() {
-    let count = std::env::var("TESTS_ROLLOUT_NODES").map_or(1, |text| text.parse().expect("a number"));
-    let deployment = Deployment::start(count, Options::default().with(&["--qp-isolation", "process"]));
+    let count =
+        std::env::var("TESTS_ROLLOUT_NODES").map_or(1, |text| text.parse().expect("a number"));
+    let deployment =
+        Deployment::start(count, Options::default().with(&["--qp-isolation", "process"]));
     let blue = &deployment.blue[0];
     bank::create(blue).await.expect("tables");
     let endpoint = Endpoint::start(blue);
@@ -129,10 +142,21 @@ async fn a_secure_green_gets_certificates_and_a_switch_that_fails_changes_nothin
     let arguments = ["blue-green", "switch", "--green-dir", text(&deployment.green[0].0)];
     deployment.expect(&create, 0, "has caught up");
     let refused = command::run(&stranger.data_directory(), &arguments);
-    assert!(refused.code == Some(1) && refused.stderr.contains("does not replicate"), "{refused:?}");
-    let refused = command::run(&stranger.data_directory(), &[&["blue-green"], &create[..], &arguments[2..]].concat());
+    assert!(
+        refused.code == Some(1) && refused.stderr.contains("does not replicate"),
+        "{refused:?}"
+    );
+    let refused = command::run(
+        &stranger.data_directory(),
+        &[&["blue-green"], &create[..], &arguments[2..]].concat(),
+    );
     assert!(refused.code == Some(1) && refused.stderr.contains("is not empty"), "{refused:?}");
 
     deployment.switch("switch");
-    assert!(deployment.on_green("insert into t select sum(n) * 11 from t returning n").stdout.contains("33"));
+    assert!(
+        deployment
+            .on_green("insert into t select sum(n) * 11 from t returning n")
+            .stdout
+            .contains("33")
+    );
 }
