@@ -13,6 +13,8 @@ pub enum Measurement {
     Failover(Options),
     /// Disjoint writes with 1, 2 and 4 adjudicator shards.
     Shards(Options),
+    /// Lag, switchover and failover of a standby cluster at 80 ms.
+    Standby(Options),
     /// Inserts and failover beside PostgreSQL with two standbys and MariaDB Galera.
     Peers(peers::Options),
 }
@@ -33,6 +35,7 @@ pub fn run(measurement: &Measurement) -> Result<(), String> {
         Measurement::Latency(options) => ("latency", options),
         Measurement::Failover(options) => ("failover", options),
         Measurement::Shards(options) => ("shards", options),
+        Measurement::Standby(options) => ("standby", options),
         Measurement::Peers(options) => return peers::run(options),
     };
     let mut command = cargo();

@@ -1,8 +1,8 @@
-//! How fast clusters of real nodes are, beside the goals: `cargo xtask bench cluster latency | failover | shards`.
+//! How fast clusters of real nodes are, beside the goals: `cargo xtask bench cluster latency | failover | shards | standby`.
 //!
 //! | module | what it holds |
 //! | --- | --- |
-//! | [`latency`], [`failover`], [`shards`] | the measurements, each with its method |
+//! | [`latency`], [`failover`], [`shards`], [`standby`] | the measurements, each with its method |
 //! | [`cores`] | what shards would do with more cores, simulated |
 //! | [`cluster`] | nodes in zones and regions, and who leads |
 //! | [`table`] | the rows that are written, and keys for a chosen shard |
@@ -19,6 +19,7 @@ mod floors;
 mod latency;
 mod report;
 mod shards;
+mod standby;
 mod table;
 
 use std::path::PathBuf;
@@ -51,6 +52,8 @@ enum Measurement {
     Failover(failover::Options),
     /// Disjoint writes with 1, 2 and 4 adjudicator shards.
     Shards(shards::Options),
+    /// Lag, switchover and failover of a standby cluster at 80 ms.
+    Standby(standby::Options),
     /// One end of a round trip through the relay; `latency` starts it.
     #[command(hide = true)]
     Ping(floors::Ping),
@@ -62,6 +65,7 @@ async fn measure(arguments: &Arguments) -> Result<String> {
         Measurement::Latency(options) => latency::run(options, folder).await?,
         Measurement::Failover(options) => failover::run(options, folder).await?,
         Measurement::Shards(options) => shards::run(options, folder).await?,
+        Measurement::Standby(options) => standby::run(options, folder).await?,
         Measurement::Ping(ping) => return Ok(ping.median_millis()?.to_string()),
     };
     Ok(if arguments.json { report.to_json().to_string() } else { report.to_table() })
