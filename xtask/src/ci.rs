@@ -82,11 +82,11 @@ fn client_tests(binary: &Path) -> Outcome {
     in_parallel(
         || {
             combine([
-                clients(&["psql", "catalogs", "drivers", "pgbench", "recycle"]),
+                clients(&["psql", "catalogs", "drivers", "failover", "pgbench", "recycle"]),
                 xtask(&random_changes),
             ])
         },
-        || combine([clients(&["orms"]), xtask(&["diff-postgres"])]),
+        || combine([clients(&["orms", "deploy"]), xtask(&["diff-postgres"])]),
     )
 }
 

@@ -2,7 +2,7 @@
 
 use protocol::transaction::ConflictClass;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngCore, SeedableRng};
 
 use super::*;
 
