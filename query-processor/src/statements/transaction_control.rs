@@ -302,7 +302,7 @@ impl Session {
         block.constraint_timing.extend(chosen.iter().copied());
         if !set.deferred {
             let all = chosen.iter().any(|(oid, _)| *oid == 0);
-            let due = environment.transaction.take_deferred(|check| {
+            let due = environment.transaction.take_immediate(|check| {
                 all || chosen.iter().any(|(oid, _)| *oid == check.constraint)
             });
             self.run_blocking(move || {

@@ -146,6 +146,8 @@ enum Undo {
     Schema,
     Fresh(Vec<u8>),
     Deferred,
+    /// Deferred checks that were run early, each with the position that it had.
+    Immediate(Vec<(usize, DeferredCheck)>),
 }
 
 /// Where a read finds its value.
@@ -634,6 +636,17 @@ impl Transaction {
         taken
     }
 
+    /// As [`Transaction::take_deferred`], for SET CONSTRAINTS: a rollback to a savepoint defers the checks again.
+    pub fn take_immediate(&self, wanted: impl Fn(&DeferredCheck) -> bool) -> Vec<DeferredCheck> {
+        let mut inner = self.inner.lock();
+        let all = std::mem::take(&mut inner.deferred).into_iter().enumerate();
+        let (taken, kept): (Vec<_>, Vec<_>) = all.partition(|(_, check)| wanted(check));
+        inner.deferred = kept.into_iter().map(|(_, check)| check).collect();
+        let due = taken.iter().map(|(_, check)| check.clone()).collect();
+        inner.undo.push(Undo::Immediate(taken));
+        due
+    }
+
     pub fn has_deferred_on(&self, table: types::Oid) -> bool {
         self.inner.lock().deferred.iter().any(|check| check.child == table)
     }
@@ -687,6 +700,14 @@ impl Transaction {
                 }
                 Undo::Deferred => {
                     inner.deferred.pop();
+                }
+                Undo::Immediate(taken) => {
+                    let mut kept = std::mem::take(&mut inner.deferred).into_iter();
+                    for (position, check) in taken {
+                        let between = position - inner.deferred.len();
+                        inner.deferred.extend(kept.by_ref().take(between).chain([check]));
+                    }
+                    inner.deferred.extend(kept);
                 }
             }
         }
