@@ -86,7 +86,7 @@ fn client_tests(binary: &Path) -> Outcome {
                 xtask(&random_changes),
             ])
         },
-        || combine([clients(&["orms", "deploy"]), xtask(&["diff-postgres"])]),
+        || combine([clients(&["orms", "deploy", "console"]), xtask(&["diff-postgres"])]),
     )
 }
 
