@@ -11,10 +11,11 @@ use membership::{Identity, Member};
 use protocol::ClusterVersion;
 use protocol::transaction::DecidedTransaction;
 use query_processor::Services;
-use query_processor::jobs::commit_description;
+use query_processor::jobs::commit_description::{CommitDescriber, CommitDescription};
 use replication::service::{Config, Describer, describe};
 use replication::{Description, Replication};
 use transport::{Security, TransportConfig};
+use types::{SqlError, sqlstate};
 
 use super::Server;
 use super::disk_space::SpaceGuard;
@@ -208,17 +209,17 @@ pub fn describer(services: &Arc<Services>) -> Describer {
         commit_time: WallTime,
         commit_id: String,
         #[serde(flatten)]
-        description: commit_description::CommitDescription,
+        description: CommitDescription,
     }
-    let services = services.clone();
-    Arc::new(move |commit: &DecidedTransaction| {
-        let ahead = u64::try_from(services.clock.ahead_of_wall().as_nanos()).unwrap_or(0);
+    let (clock, describer) = (services.clock.clone(), CommitDescriber::new(services.clone()));
+    Arc::new(move |commit: &DecidedTransaction, output: &mut dyn std::io::Write| {
+        let ahead = u64::try_from(clock.ahead_of_wall().as_nanos()).unwrap_or(0);
         let commit_time = WallTime::from_nanos(commit.tau_commit.minus_nanos(ahead).0);
-        let description =
-            commit_description::describe(&services, commit).map_err(|error| error.to_string())?;
-        let line =
-            |description| Line { commit_time, commit_id: commit.id.to_string(), description };
-        Ok(description
-            .map(|description| serde_json::to_string(&line(description)).expect("plain data")))
+        let mut emit = |description| {
+            let line = Line { commit_time, commit_id: commit.id.to_string(), description };
+            writeln!(output, "{}", serde_json::to_string(&line).expect("plain data"))
+                .map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))
+        };
+        describer.describe(commit, &mut emit).map_err(|error| error.to_string())
     })
 }

@@ -3,33 +3,42 @@
 //! A commit holds rows as they were afterwards, so an insert and an update look alike. Index entries, sequences and statistics
 //! are left out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use catalog::{Catalog, Descriptor, Relation};
 use executor::RowCodec;
+use parking_lot::Mutex;
 use protocol::key::{
-    DESCRIPTOR_TABLE, FIRST_USER_TABLE, PRIMARY_INDEX, is_temporary, prefix, table_of,
+    DESCRIPTOR_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, is_temporary,
+    prefix, table_of,
 };
 use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta};
-use protocol::{TableId, Timestamp};
+use protocol::{TableId, Timestamp, TransactionId};
 use serde::Serialize;
 use types::SqlResult;
 use types::charset::Charset;
 use types::formats::Formats;
+use uuid::Uuid;
 
+use crate::errors;
 use crate::execution::expressions::describe_key;
 use crate::jobs::system_session::SystemSession;
 use crate::services::Services;
 use crate::services::outcome::{Xid, records};
+use crate::services::staged::blocks::BlockReader;
+use crate::services::staged::state::{Phase, State, is_block};
 use crate::wire::Format;
 
 #[derive(Serialize)]
 pub struct CommitDescription {
     /// What `pg_current_xact_id()` returned, if the transaction asked.
     pub xid: Option<String>,
+    /// The same in all parts of a transaction that did not fit one commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub large_transaction: Option<TransactionId>,
     pub changes: Vec<Change>,
 }
 
@@ -95,30 +104,101 @@ fn name_of(object: &Descriptor) -> Option<String> {
     })
 }
 
-/// `None` for a commit that changed nothing that users see. Blocks.
-pub fn describe(
-    services: &Arc<Services>,
-    commit: &DecidedTransaction,
-) -> SqlResult<Option<CommitDescription>> {
-    let mut tables = Tables::new(services, commit.tau_commit)?;
-    let (mut xid, mut changes) = (None, Vec::new());
-    for DecidedWrite { key, value } in &commit.writes {
-        let id = key.last_chunk().map(|bytes| Xid(i64::from_be_bytes(*bytes)));
-        if let Some(id) = id.filter(|id| records::key(*id) == key) {
-            xid = Some(id.0.to_string());
-        } else if table_of(key) == Some(DESCRIPTOR_TABLE) {
-            changes.push(match value.as_deref().and_then(Descriptor::decode) {
-                Some(object) => Change::Define { oid: object.oid(), name: name_of(&object) },
-                None => Change::Drop { catalog_key: hex(key) },
-            });
-        } else {
-            changes.extend(tables.describe(key, RowChange::Write(value.as_deref()))?);
+/// The large transaction of a key in the staging table.
+fn staged_id(key: &[u8]) -> Option<TransactionId> {
+    let id = key.get(PREFIX_BYTES..)?.first_chunk()?;
+    Some(TransactionId(Uuid::from_bytes(*id)))
+}
+
+/// The large transaction whose blocks a commit moves to their tables or discards.
+fn moved_by(commit: &DecidedTransaction) -> Option<TransactionId> {
+    let deletes_block = |write: &&DecidedWrite| write.value.is_none() && is_block(&write.key);
+    staged_id(&commit.writes.iter().find(deletes_block)?.key)
+}
+
+fn published_by(commit: &DecidedTransaction) -> Option<TransactionId> {
+    let is_state =
+        |write: &&DecidedWrite| write.key.starts_with(&prefix(STAGED_TABLE, PRIMARY_INDEX));
+    let row = commit.writes.iter().find(is_state)?.value.as_deref()?;
+    let state: State = postcard::from_bytes(row).ok()?;
+    (state.phase == Phase::Published).then_some(state.id)
+}
+
+/// Describes the lost commits of a cluster that accepts no more writes, in order.
+pub struct CommitDescriber {
+    services: Arc<Services>,
+    /// The large transactions published by those commits. Moving the rows of an earlier one loses nothing.
+    published: Mutex<HashSet<TransactionId>>,
+}
+
+impl CommitDescriber {
+    pub fn new(services: Arc<Services>) -> CommitDescriber {
+        CommitDescriber { services, published: Mutex::default() }
+    }
+
+    /// Emits nothing for a commit that changed nothing that users see, and one description for each part of a large
+    /// transaction. Returns whether the commit is that of a transaction that is described. Blocks.
+    pub fn describe(
+        &self,
+        commit: &DecidedTransaction,
+        emit: &mut dyn FnMut(CommitDescription) -> SqlResult<()>,
+    ) -> SqlResult<bool> {
+        let moved = moved_by(commit);
+        if moved.is_some_and(|id| !self.published.lock().contains(&id)) {
+            return Ok(false);
         }
+        let published = published_by(commit).filter(|_| moved.is_none());
+        let large_transaction = moved.or(published);
+        let mut tables = Tables::new(&self.services, commit.tau_commit)?;
+        let (mut xid, mut changes) = (None, Vec::new());
+        for DecidedWrite { key, value } in &commit.writes {
+            let id = key.last_chunk().map(|bytes| Xid(i64::from_be_bytes(*bytes)));
+            match id.filter(|id| records::key(*id) == key) {
+                Some(id) => xid = Some(id.0.to_string()),
+                None => changes.extend(tables.describe_write(key, value.as_deref())?),
+            }
+        }
+        for addition in &commit.additions {
+            changes.extend(tables.describe(&addition.key, RowChange::Add(&addition.deltas))?);
+        }
+        if changes.is_empty() && published.is_none() {
+            return Ok(false);
+        }
+        emit(CommitDescription { xid, large_transaction, changes })?;
+        if let Some(id) = published {
+            self.published.lock().insert(id);
+            self.describe_unmoved(id, &mut tables, emit)?;
+        }
+        Ok(moved.is_none())
     }
-    for addition in &commit.additions {
-        changes.extend(tables.describe(&addition.key, RowChange::Add(&addition.deltas))?);
+
+    /// The blocks that no later commit has moved.
+    fn describe_unmoved(
+        &self,
+        id: TransactionId,
+        tables: &mut Tables<'_>,
+        emit: &mut dyn FnMut(CommitDescription) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let storage = &self.services.storage;
+        let tau = storage.watermark();
+        let _pin = storage.hold(tau);
+        let Some(state) = State::read(&**storage, id, tau).map_err(errors::from_read)? else {
+            return Ok(());
+        };
+        let (mut reader, mut key) =
+            (BlockReader::new(storage, &state, tau), state.first_key.clone());
+        while let Some(block) = reader.seek(&key).map_err(errors::from_read)? {
+            let mut changes = Vec::new();
+            for write in block.resolution() {
+                changes.extend(tables.describe_write(&write.key, write.value.as_deref())?);
+            }
+            if !changes.is_empty() {
+                emit(CommitDescription { xid: None, large_transaction: Some(id), changes })?;
+            }
+            key = block.end();
+        }
+        Ok(())
     }
-    Ok((!changes.is_empty()).then_some(CommitDescription { xid, changes }))
 }
 
 /// Finds tables in the present catalogs, and those dropped since in the catalogs of the commit while storage has them.
@@ -142,6 +222,16 @@ impl<'a> Tables<'a> {
             self.catalogs.extend(self.services.all_catalogs(self.not_loaded.take()?).ok()?);
             self.catalogs.iter().find_map(has_it)
         })
+    }
+
+    fn describe_write(&mut self, key: &[u8], value: Option<&[u8]>) -> SqlResult<Option<Change>> {
+        if table_of(key) != Some(DESCRIPTOR_TABLE) {
+            return self.describe(key, RowChange::Write(value));
+        }
+        Ok(Some(match value.and_then(Descriptor::decode) {
+            Some(object) => Change::Define { oid: object.oid(), name: name_of(&object) },
+            None => Change::Drop { catalog_key: hex(key) },
+        }))
     }
 
     fn describe(&mut self, key: &[u8], change: RowChange<'_>) -> SqlResult<Option<Change>> {

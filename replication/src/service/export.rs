@@ -15,9 +15,10 @@ use crate::batch::{BATCH_BYTES, changes_of};
 use crate::error::{Error, Result};
 use crate::state::Export;
 
-/// Turns a commit into one line of the file; `None` for internal work that changes nothing that users see.
-pub type Describer =
-    Arc<dyn Fn(&DecidedTransaction) -> std::result::Result<Option<String>, String> + Send + Sync>;
+/// Writes the lines of a commit, and returns whether it counts as a transaction. Internal work does not.
+pub type Describer = Arc<
+    dyn Fn(&DecidedTransaction, &mut dyn Write) -> std::result::Result<bool, String> + Send + Sync,
+>;
 
 #[derive(Default)]
 struct Written {
@@ -77,10 +78,8 @@ fn write_file(
                 continue;
             }
             written.has_writes = true;
-            if let Some(line) = describer(&commit).map_err(Error::Unavailable)? {
-                writeln!(output, "{line}").map_err(failed)?;
-                written.transactions += 1;
-            }
+            written.transactions +=
+                u64::from(describer(&commit, &mut output).map_err(Error::Unavailable)?);
         }
     }
     output.flush().and_then(|()| output.get_ref().sync_all()).map_err(failed)?;

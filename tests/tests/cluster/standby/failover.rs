@@ -131,3 +131,50 @@ async fn a_live_primary_is_fenced_and_every_acknowledged_write_is_kept_or_export
     catch_up(&new, &old).await;
     converge(&new, &old, "select count(*) from log").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_transaction_arrives_whole_or_is_exported_whole() {
+    let mut old = Server::start(small().with(&["--transaction-memory", "48KiB"]));
+    run(
+        &old,
+        "create table t (id int primary key, n int, v text);
+         insert into t select g, 0, repeat('v', 1000) from generate_series(1, 3000) g",
+    )
+    .await;
+    let mut new = global::standby(&old, small());
+    let update = |client: tokio_postgres::Client| {
+        tokio::spawn(async move { client.batch_execute("update t set n = n + 1").await })
+    };
+    // Polls without a pause, to catch the transaction while its rows are being moved.
+    let until_sum = async |server: &Server, before: &str, after: &str| {
+        let (client, begun) = (connect(server).await, std::time::Instant::now());
+        while let [sum] = &rows(&client, "select sum(n) from t").await[..]
+            && sum != after
+        {
+            assert!(sum == before && begun.elapsed() < global::LIMIT, "{sum}");
+        }
+    };
+    let kept = update(connect(&old).await);
+    until_sum(&new, "0", "3000").await;
+    new.kill();
+    kept.await.expect("no panic").expect("committed");
+    let lost = update(connect(&old).await);
+    until_sum(&old, "3000", "6000").await;
+    old.kill();
+    drop(lost);
+    new.restart();
+    global::failover(&new);
+    old.restart();
+    let status = global::wait_status(&old, |status| status["lost_transactions"] == 1);
+    let text = std::fs::read_to_string(status["lost_transactions_file"].as_str().expect("a path"))
+        .expect("the export");
+    let mut ids = BTreeSet::new();
+    for line in text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")) {
+        assert!(line["large_transaction"].is_string());
+        for change in line["changes"].as_array().expect("a list") {
+            assert!(change["row"]["n"] == "2" && ids.insert(change["key"].to_string()), "{change}");
+        }
+    }
+    assert_eq!(ids.len(), 3_000);
+    assert_eq!(converge(&new, &old, "select sum(n) from t").await, ["3000"]);
+}
