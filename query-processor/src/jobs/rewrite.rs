@@ -405,8 +405,10 @@ impl<'a> Rewrite<'a> {
 
     /// Names that the new definition brings may have been taken meanwhile.
     fn check_names(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
-        let names =
-            |relation: &Relation| Descriptor::Relation(Box::new(relation.clone())).name_keys();
+        let database = environment.catalog.database;
+        let names = |relation: &Relation| {
+            Descriptor::Relation(Box::new(relation.clone())).keys_in(database).1
+        };
         let known = names(&self.old);
         for name in names(&self.new).iter().filter(|name| !known.contains(name)) {
             if environment.transaction.get(name)?.is_some() {

@@ -133,3 +133,15 @@ async fn a_database_with_the_locale_c_changes_the_case_of_ascii_only() {
     assert_eq!(rows(&usual, query).await, ["éa|t|t|éa"]);
     assert_eq!(rows(&plain, query).await, ["Éa|f|f|éa"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_key_is_added_although_another_database_has_its_name() {
+    let server = Server::start(Options::default());
+    let first = connect(&server).await;
+    run(&first, "create table t (id int primary key)").await;
+    run(&first, "create database shop").await;
+    let shop = enter(&server, "shop", "admin").await.expect("a session");
+    run(&shop, "create table t as select generate_series(1, 2000) as id").await;
+    run(&shop, "alter table only t add constraint t_pkey primary key (id)").await;
+    assert_eq!(failure(&shop, "insert into t values (1)").await, "23505");
+}
