@@ -8,7 +8,6 @@ import subprocess
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import dns.message
@@ -45,11 +44,8 @@ def assert_cancels(
 
 def test_clients_follow_a_switchover_and_back(database: GlobalDatabase) -> None:
     hosts = ",".join(node.sql_addr for node in database.nodes)
-    java = [
-        "java",
-        "-XX:TieredStopAtLevel=1",
-        str(Path(__file__).with_name("TargetServerType.java")),
-    ]
+    # SIGQUIT makes a Java program that hangs print its stacks.
+    java = ["timeout", "-s", "QUIT", "-k", "5", "90", "java", "-XX:TieredStopAtLevel=1"]
     with Endpoint(database.standby, "--dns-addr", "127.0.0.1:0") as endpoint:
         for primary, standby in [("west", "east"), ("east", "west")]:
             database.switch_over()
@@ -59,8 +55,9 @@ def test_clients_follow_a_switchover_and_back(database: GlobalDatabase) -> None:
                         (primary, False) if wanted in ("read-write", "primary") else (standby, True)
                     )
                     assert ask(url(nodes), target_session_attrs=wanted) == found, wanted
-            printed = subprocess.check_output([*java, hosts], text=True, timeout=120)
-            assert printed.split() == [primary, standby, standby]
+            command = [*java, "TargetServerType", hosts]
+            printed = subprocess.run(command, stdout=subprocess.PIPE, text=True).stdout
+            assert printed.split() == [primary, standby, standby], printed
             writers = sorted(node.sql_addr for node in database.primary)
             readers = sorted(node.sql_addr for node in database.standby)
             endpoint.wait_event(
