@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from harness import PSQL, QUORATE, ROOT, Case, main, run
+from harness import PSQL, QUORATE, ROOT, Case, get, main, run
 
 INSTALLED = [
     "bin/quorate",
@@ -57,6 +57,7 @@ class Packages(Case):
         run(quorate, "status", "--config", config, "--wait", "120s")
         url, password = run(quorate, "url", "--config", config).strip(), (data / "admin-password").read_text().strip()
         self.assertEqual(run(PSQL, "-XAt", url, "-c", "select 6 * 7", env={"PGPASSWORD": password}), "42\n")
+        self.assertIn("<html", get("127.0.0.1", 8432, "/") or "", "the console")
         node.terminate()
         self.assertEqual(node.wait(120), 0)
         shutil.rmtree(data)
