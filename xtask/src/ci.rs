@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! set-up ─ tidy ─ rustfmt ─ build ─┬─ Rust tests ─┬─ psql, catalogs, drivers, pgbench ─┬─ doc tests
-//!                                  │              └─ ORMs, dumps, diff-postgres ───────┤
+//!                                  │              └─ ORMs, deployment, console, diffs ─┤
 //!                                  └─ clippy and type check, at the lowest priority ───┘
 //! ```
 
@@ -99,7 +99,8 @@ struct Build {
 
 impl Build {
     fn run() -> Result<Build, String> {
-        step(cargo().args(["build", "--workspace", "--bin", "quorate", "--tests"]))?;
+        let targets = ["--bin", "quorate", "--tests", "--example", "transfers"];
+        step(cargo().args(["build", "--workspace"]).args(targets))?;
         let target = chores::target_folder();
         let binary = std::env::var_os("QUORATE_BIN")
             .map_or_else(|| target.join("debug/quorate"), PathBuf::from);
