@@ -40,8 +40,8 @@ async fn tenants_spread_over_storage_shards_and_a_gateway_batches_its_unique_che
         assert_eq!(failure(&client, &format!("insert into t values {duplicates}")).await, "23505");
     }
     assert_eq!(value(&client, "select count(*) from t").await, "1200");
-    // The rows were written twice, 2.4 MB in all.
+    // Each shard stores about half of the 1.2 MB of rows. Placed by key prefix, one would store only index entries.
     for half in &others[..2] {
-        wait_for_metric(half, "quorate_storage_written_bytes", 1_000_000.0).await;
+        wait_for_metric(half, "quorate_storage_written_bytes", 500_000.0).await;
     }
 }
