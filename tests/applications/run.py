@@ -1,0 +1,187 @@
+"""Runs applications on three nodes in locking mode, each in an empty database."""
+
+import argparse
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import psycopg
+
+from balancer import Balancer, ServerError
+from catalog import APPLICATIONS, Application
+from nodes import Node, wait_for
+
+HERE = Path(__file__).resolve().parent
+TIMEOUT_SECONDS = 900
+OUTPUT_LINES_SHOWN = 40
+
+
+@dataclass(frozen=True)
+class Result:
+    application: Application
+    output: str
+    # None if the script timed out.
+    exit_code: int | None
+    errors: list[ServerError]
+
+    @property
+    def version(self) -> str:
+        lines = (line for line in self.output.splitlines() if line.startswith("version\t"))
+        return next(lines, "").removeprefix("version\t")
+
+    @property
+    def unexpected(self) -> list[ServerError]:
+        return [error for error in self.errors if error.sqlstate not in self.application.expected]
+
+    @property
+    def has_passed(self) -> bool:
+        return self.exit_code == 0 and not self.unexpected
+
+    def summary(self) -> str:
+        if self.has_passed:
+            return "works"
+        outcome = {0: "completes", None: "times out"}.get(self.exit_code, "fails")
+        if not self.unexpected:
+            return f"**{outcome}**"
+        return f"**{outcome}**; unexpected errors: {count_sqlstates(self.unexpected)}"
+
+    def details(self) -> list[str]:
+        lines = self.output.splitlines()[-OUTPUT_LINES_SHOWN:] if self.exit_code != 0 else []
+        for error, count in Counter(self.unexpected).most_common(10):
+            lines.append(f"{error.sqlstate} ({count}): {error.message}")
+            lines.append(f"    in: {' '.join(error.statement.split())[:1000]}")
+        return lines
+
+
+def count_sqlstates(errors: list[ServerError]) -> str:
+    counts = Counter(error.sqlstate for error in errors)
+    return ", ".join(f"{sqlstate} ({count})" for sqlstate, count in sorted(counts.items()))
+
+
+def install(item: str) -> str:
+    command = [str(HERE.parent / "setup"), "--path", item]
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def url(port: int, database: str) -> str:
+    return f"postgresql://admin@127.0.0.1:{port}/{database}"
+
+
+def has_three_voters(node: Node) -> bool:
+    journals = json.loads(node.get("/api/v1/status") or "{}").get("journals", [])
+    return {(len(one["voters"]), one["is_changing"]) for one in journals} == {(3, False)}
+
+
+@contextmanager
+def three_nodes() -> Iterator[list[int]]:
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        nodes: list[Node] = []
+        for zone in "abc":
+            join = ["--join", nodes[0].node_addr] if nodes else []
+            options = ["--concurrency", "locking", "--locality", f"region=local,zone={zone}"]
+            nodes.append(Node(Path(folder), *options, *join))
+            stack.callback(nodes[-1].close)
+            nodes[-1].wait_ready()
+        wait_for(lambda: has_three_voters(nodes[0]), "three voters")
+        yield [node.port for node in nodes]
+
+
+def run_script(application: Application, database_url: str) -> tuple[str, int | None]:
+    packages = install(application.packages)
+    # Proxy and PG variables would send connections elsewhere.
+    environment = {name: os.environ[name] for name in ("PATH", "TMPDIR") if name in os.environ}
+    environment |= {"LANG": "C.UTF-8", "DO_NOT_TRACK": "1", "NODE_PATH": f"{packages}/node_modules"}
+    is_javascript = application.is_javascript
+    interpreter = f"{install('nodejs-22')}/node" if is_javascript else f"{packages}/bin/python"
+    script = str(HERE / "programs" / application.script)
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as output:
+        process = subprocess.Popen(
+            [interpreter, script, database_url, *map(install, application.tools)],
+            cwd=folder,
+            env=environment | {"HOME": folder},
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+        )
+        try:
+            exit_code = process.wait(TIMEOUT_SECONDS)
+        except subprocess.TimeoutExpired:
+            exit_code = None
+        finally:
+            # Also ends the servers that the script started.
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        output.seek(0)
+        return output.read(), exit_code
+
+
+def run(application: Application, server_name: str, ports: list[int]) -> Result:
+    database = "app_" + application.key.replace("-", "_")
+    with psycopg.connect(url(ports[0], "postgres"), autocommit=True) as connection:
+        connection.execute(f"drop database if exists {database}")
+        connection.execute(f"create database {database}")
+    balancer = Balancer(ports)
+    started = time.monotonic()
+    try:
+        output, exit_code = run_script(application, url(balancer.port, database))
+    finally:
+        balancer.close()
+    result = Result(application, output, exit_code, list(balancer.errors))
+    print(
+        f"{'ok' if result.has_passed else 'FAILED':7} {application.name} on {server_name}, "
+        f"{time.monotonic() - started:.0f} s; errors: {count_sqlstates(result.errors) or 'none'}",
+        *(f"        {line}" for line in result.details()),
+        sep="\n",
+        flush=True,
+    )
+    return result
+
+
+def table(results: dict[str, list[Result]]) -> str:
+    """Markdown with a row for each application and a column for each server."""
+    header = ["program", "version", "use", *results]
+    rows = [header, ["---"] * len(header)]
+    for row in zip(*results.values(), strict=True):
+        application = row[0].application
+        rows.append([application.name, row[0].version, application.use, *map(Result.summary, row)])
+    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def main() -> int:
+    by_key = {application.key: application for application in APPLICATIONS}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", help=f"some of: {' '.join(by_key)}; all by default")
+    parser.add_argument("--ports", type=int, nargs="+", help="use these running local servers")
+    parser.add_argument("--control-port", type=int, help="also run on this local PostgreSQL")
+    parser.add_argument("--table", type=Path, help="write the results to this file")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.names) - set(by_key):
+        parser.error(f"unknown applications {' '.join(unknown)}; choose from {' '.join(by_key)}")
+    applications = [by_key[name] for name in arguments.names or by_key]
+    # Lets the cleanup run.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+
+    with ExitStack() as stack:
+        ports = arguments.ports or stack.enter_context(three_nodes())
+        results = {"Quorate": [run(one, "Quorate", ports) for one in applications]}
+    if arguments.control_port:
+        name = "PostgreSQL 16"
+        results[name] = [run(one, name, [arguments.control_port]) for one in applications]
+    if arguments.table:
+        arguments.table.write_text(table(results))
+    return 0 if all(one.has_passed for column in results.values() for one in column) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
