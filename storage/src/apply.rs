@@ -31,6 +31,7 @@ use crate::layout::{
     APPLIED_KEY, Applied, GarbageKind, encode_garbage, encode_timestamp, history_key, kind_of,
     latest_header, outcome_key, split_latest, timed_key,
 };
+use crate::sorted_reads::{self, SCAN_KEYS_MIN};
 
 /// Size at which a `Garbage` record is closed, so that collecting goes in small steps.
 const GARBAGE_RECORD_BYTES: usize = 8 << 10;
@@ -44,6 +45,14 @@ struct Newest {
     value: Option<Bytes>,
     /// Written in this batch.
     changed: bool,
+}
+
+impl Newest {
+    fn stored(stored: Option<Bytes>) -> Result<Option<Newest>, EngineError> {
+        let Some(stored) = stored else { return Ok(None) };
+        let (tau, value) = split_latest(&stored)?;
+        Ok(Some(Newest { tau, value: value.map(|value| stored.slice_ref(value)), changed: false }))
+    }
 }
 
 /// A batch in the making.
@@ -108,7 +117,11 @@ impl<'a> BatchBuilder<'a> {
         self.last_tau = tau;
         self.transactions += 1;
         self.size_bytes += transaction.size_bytes();
-        for write in transaction.writes.iter().filter(|write| share.has(&write.key)) {
+        let writes = || transaction.writes.iter().filter(|write| share.has(&write.key));
+        if transaction.writes.len() >= SCAN_KEYS_MIN {
+            self.read_ahead(writes().map(|write| &write.key[..]).collect())?;
+        }
+        for write in writes() {
             self.write(write, transaction.id, tau)?;
         }
         for addition in transaction.additions.iter().filter(|addition| share.has(&addition.key)) {
@@ -181,20 +194,24 @@ impl<'a> BatchBuilder<'a> {
         Ok(())
     }
 
+    /// Reads the stored versions of many keys together.
+    fn read_ahead(&mut self, mut keys: Vec<&'a [u8]>) -> Result<(), EngineError> {
+        keys.sort();
+        self.newest.reserve(keys.len());
+        for (key, stored) in keys.iter().zip(sorted_reads::read(self.engine, &keys)?) {
+            if let Entry::Vacant(entry) = self.newest.entry(key) {
+                entry.insert(Newest::stored(stored)?);
+            }
+        }
+        Ok(())
+    }
+
     /// The newest version of a key, in this batch or stored.
     fn newest(&mut self, key: &'a [u8]) -> Result<Option<Newest>, EngineError> {
         match self.newest.entry(key) {
             Entry::Occupied(entry) => Ok(entry.get().clone()),
             Entry::Vacant(entry) => {
-                let stored = self.engine.get(Space::Latest, key)?;
-                let newest = match &stored {
-                    None => None,
-                    Some(stored) => {
-                        let (tau, value) = split_latest(stored)?;
-                        let value = value.map(|value| stored.slice_ref(value));
-                        Some(Newest { tau, value, changed: false })
-                    }
-                };
+                let newest = Newest::stored(self.engine.get(Space::Latest, key)?)?;
                 Ok(entry.insert(newest).clone())
             }
         }
@@ -238,7 +255,10 @@ impl<'a> BatchBuilder<'a> {
     pub fn finish(mut self, applied: &mut Applied) -> WriteBatch {
         self.close_garbage();
         self.close_outcomes();
-        for (key, newest) in &self.newest {
+        // In key order, each insertion into the memtable follows the path of the one before.
+        let mut versions: Vec<_> = self.newest.iter().collect();
+        versions.sort_unstable_by_key(|(key, _)| **key);
+        for (key, newest) in versions {
             if let Some(Newest { tau, value, changed: true }) = newest {
                 let header = latest_header(*tau, value.as_ref());
                 let value = value.as_deref().unwrap_or_default();

@@ -64,6 +64,7 @@ mod maintenance;
 mod measure;
 mod row_cache;
 pub mod scattered;
+mod sorted_reads;
 mod storage;
 mod watches;
 

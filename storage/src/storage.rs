@@ -440,8 +440,10 @@ impl ReadStorage for Storage {
     ) -> Result<Vec<Changed>, ReadError> {
         self.check_watermark(after)?;
         let mut changed = Vec::new();
-        for (position, key) in keys.iter().enumerate() {
-            let Some(newest) = self.engine.get(Space::Latest, key)? else { continue };
+        let borrowed: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
+        let stored = crate::sorted_reads::read(self.engine.as_ref(), &borrowed)?;
+        for (position, (key, newest)) in keys.iter().zip(stored).enumerate() {
+            let Some(newest) = newest else { continue };
             if split_latest(&newest)?.0 > before
                 && let new = self.get(key, after)?
                 && new != self.get(key, before)?

@@ -1,0 +1,88 @@
+//! Looks up many keys of `Latest` at once, with a scan where they are close together.
+//!
+//! Applying a write needs the version before it. A point read searches every level of the engine, while the next pair of an open
+//! scan costs a fraction of that. The keys of a bulk load or a large UPDATE are neighbours, or lie in an empty range.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use protocol::key::PREFIX_BYTES;
+use protocol::storage::Direction;
+
+use crate::engine::{EngineError, KvEngine, Space};
+
+/// Fewer keys of one index do not pay for opening a scan.
+pub const SCAN_KEYS_MIN: usize = 64;
+/// A scan is given up when it has passed more pairs than this for each key, after an allowance of [`SCAN_KEYS_MIN`].
+const PAIRS_PER_KEY: usize = 4;
+
+/// What is stored under each key. Any order is correct, but only ascending keys are scanned for.
+pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
+    let mut values = Vec::with_capacity(keys.len());
+    for run in keys.chunk_by(|a, b| a < b && a.get(..PREFIX_BYTES) == b.get(..PREFIX_BYTES)) {
+        let before = values.len();
+        if run.len() >= SCAN_KEYS_MIN {
+            scan(engine, run, &mut values)?;
+        }
+        for key in &run[values.len() - before..] {
+            values.push(engine.get(Space::Latest, key)?);
+        }
+    }
+    Ok(values)
+}
+
+/// Appends the values of the first keys, as long as they are dense.
+fn scan(
+    engine: &dyn KvEngine,
+    keys: &[&[u8]],
+    values: &mut Vec<Option<Bytes>>,
+) -> Result<(), EngineError> {
+    let (first, last) = (Bound::Included(keys[0]), Bound::Included(keys[keys.len() - 1]));
+    let mut pairs = engine.view().range(Space::Latest, first, last, Direction::Ascending);
+    let (mut done, mut passed) = (0, 0);
+    while passed <= SCAN_KEYS_MIN + PAIRS_PER_KEY * done {
+        let pair = pairs.next()?;
+        passed += 1;
+        while done < keys.len() && pair.is_none_or(|(stored, _)| keys[done] <= stored) {
+            let found = pair.filter(|(stored, _)| keys[done] == *stored);
+            values.push(found.map(|(_, value)| Bytes::copy_from_slice(value)));
+            done += 1;
+        }
+        if done == keys.len() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::WriteBatch;
+    use crate::engine::memory::MemoryEngine;
+
+    #[test]
+    fn dense_sparse_absent_and_unordered_keys_read_as_point_reads_do() {
+        let key = |number: u32| {
+            [&[0, 0, 1, 0, 0, (number / 9_000) as u8], &number.to_be_bytes()[..]].concat()
+        };
+        let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
+        for number in (100..10_000).filter(|number| number % 3 > 0) {
+            batch.put(Space::Latest, &key(number), &[&number.to_le_bytes()]);
+        }
+        engine.write(&batch).expect("written");
+        let cases: [Vec<u32>; 6] = [
+            (0..11_000).collect(),
+            (0..11_000).step_by(50).collect(),
+            (0..200).chain((200..8_000).step_by(97)).collect(),
+            (20_000..20_500).collect(),
+            (0..500).rev().collect(),
+            (0..300).chain(299..400).chain(0..100).collect(),
+        ];
+        for numbers in cases {
+            let keys: Vec<Vec<u8>> = numbers.into_iter().map(key).collect();
+            let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+            assert_eq!(read(&engine, &keys), engine.multi_get(Space::Latest, &keys));
+        }
+    }
+}
