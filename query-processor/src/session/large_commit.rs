@@ -6,11 +6,13 @@ use std::sync::Arc;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::transaction::{CommitRequest, Refusal};
 use protocol::{TableId, Timestamp};
-use types::SqlResult;
+use session::StopReason;
+use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::services::commit::relation_of;
 use crate::services::commit::revalidation::{Scope, depends_on_rows};
 use crate::services::commit::submit::request_at;
+use crate::services::staged::temporary::{self, Claims};
 use crate::session::Session;
 use crate::transaction::Transaction;
 use crate::transaction::staging::StagedCommit;
@@ -33,10 +35,32 @@ impl Session {
     }
 
     /// The transaction has committed, whatever happens here. Waiting keeps loads from running ahead of storage.
-    pub async fn resolve(&mut self, staged: StagedCommit, tau: Timestamp) {
+    pub async fn resolve(&mut self, mut staged: StagedCommit, tau: Timestamp) {
+        if let Some(claims) = staged.take_temporary() {
+            self.apply_temporary_writes(claims).await;
+        }
         if let Err(error) = self.run_blocking(move || staged.resolve(tau)).await {
             tracing::debug!(%error, "a large transaction is resolved in the background");
         }
+    }
+
+    /// Ends the session if its temporary tables cannot be brought to the committed state.
+    async fn apply_temporary_writes(&mut self, claims: Claims) {
+        let services = Arc::clone(&self.services);
+        let applied = tokio::task::spawn_blocking(move || temporary::apply(&services, claims));
+        let reason = match applied.await {
+            Ok(Ok(tau)) => {
+                self.state.last_commit = self.state.last_commit.max(tau);
+                return;
+            }
+            Ok(Err(error)) => error.message().to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let message = "the transaction committed, but its temporary tables could not be written";
+        tracing::warn!(reason, "{message}; terminating the session");
+        let warning = SqlError::new(sqlstate::WARNING, message).severity(Severity::Warning);
+        self.cell.notice(warning.detail(reason));
+        self.handle.stop(StopReason::Terminate);
     }
 
     /// What a revalidation of the request must know; `None` if some node may not log its locks.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::key::table_of;
+use parking_lot::Mutex;
+use protocol::key::{is_temporary, table_of};
 use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
 use protocol::{Timestamp, TransactionId};
 use types::{SqlError, SqlResult};
@@ -19,6 +20,7 @@ use crate::services::commit::revalidation::{Invalid, Validator};
 use crate::services::staged::blocks::{BLOCK_BYTES, BlockReader};
 use crate::services::staged::state::{Phase, State, block_key, decision, fence_of};
 use crate::services::staged::steps::{STEP_BYTES, commit_step, finish, lease_end};
+use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
 
@@ -53,10 +55,16 @@ pub struct StagedCommit {
     state: State,
     /// When the state row was last written; `None` before the first time.
     renewed: Option<Instant>,
+    /// Whether it writes or locks rows of other than temporary tables. If not, nothing is staged.
+    is_shared: bool,
+    temporary: Mutex<Option<Claims>>,
 }
 
 impl Drop for StagedCommit {
     fn drop(&mut self) {
+        if !self.is_shared {
+            return;
+        }
         let (services, id) = (Arc::clone(&self.services), self.state.id);
         let work = move || {
             if let Err(error) = finish(&services, id, || Ok(())) {
@@ -90,8 +98,19 @@ impl Transaction {
             inner.checks.spill(&services.config.spill_directory)?;
             with_locks(inner.writes.take_spilled(), inner.checks.take_spilled())
         };
-        let mut staged = StagedCommit::new(services);
-        staged.write_blocks(claims)?;
+        let claims: Box<dyn Iterator<Item = _> + Send> = Box::new(claims);
+        let (mut claims, mut staged) = (claims.peekable(), StagedCommit::new(services));
+        let is_shared =
+            |claim: &SqlResult<Claim>| !claim.as_ref().is_ok_and(|claim| is_temporary(&claim.key));
+        staged.is_shared = claims.peek().is_some_and(is_shared);
+        if staged.is_shared {
+            metrics::counter!("quorate_txn_staged_total").increment(1);
+        }
+        staged.write_blocks(std::iter::from_fn(|| claims.next_if(is_shared)))?;
+        *staged.temporary.get_mut() = Some(claims);
+        if !staged.is_shared {
+            return Ok(Ok(staged));
+        }
         let prepared_at = staged.prepare()?;
         match staged.validate(self, prepared_at) {
             Ok(()) => Ok(Ok(staged)),
@@ -135,8 +154,8 @@ impl StagedCommit {
             tables: Vec::new(),
             first_key: Bytes::new(),
         };
-        metrics::counter!("quorate_txn_staged_total").increment(1);
-        StagedCommit { services: Arc::clone(services), state, renewed: None }
+        let (services, temporary) = (Arc::clone(services), Mutex::default());
+        StagedCommit { services, state, renewed: None, is_shared: false, temporary }
     }
 
     /// Commits the state with a new lease, together with `blocks` and `schema`.
@@ -243,8 +262,13 @@ impl StagedCommit {
         let lease_until = lease_end(&self.services);
         let state = State { phase: Phase::Published, lease_until, ..self.state.clone() };
         // The snapshot is older than this session's own writes of the state. The decision key is checked instead.
-        request.writes.push(Write { class: None, ..state.write() });
+        request.writes.extend(self.is_shared.then(|| Write { class: None, ..state.write() }));
         request.checks.push(decision(state.id));
+    }
+
+    /// The writes to temporary tables, which the session must apply once the transaction has committed.
+    pub fn take_temporary(&mut self) -> Option<Claims> {
+        self.temporary.get_mut().take()
     }
 
     /// Moves the writes that were published at `tau` to their tables. Blocks.

@@ -34,3 +34,4 @@ pub(crate) mod guard;
 pub(crate) mod state;
 pub(crate) mod steps;
 pub(crate) mod storage;
+pub(crate) mod temporary;

@@ -15,12 +15,12 @@ use crate::services::{Services, interruptible};
 
 /// The size of one commit. It bounds how long small commits wait behind it, on a slow link and in storage.
 pub const STEP_BYTES: usize = 512 << 10;
-const STEP_KEYS: usize = 4_096;
+pub const STEP_KEYS: usize = 4_096;
 /// An aborted transaction's blocks are only deleted, so a step takes more of them.
 const DISCARD_BYTES: usize = 8 << 20;
 /// How long one step is retried. Elections take a few seconds.
-const STEP_TIMEOUT: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(10);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+pub const PAUSE: Duration = Duration::from_millis(10);
 
 /// When a lease that is renewed now ends.
 pub fn lease_end(services: &Services) -> i64 {

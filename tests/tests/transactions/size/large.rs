@@ -192,3 +192,28 @@ async fn large_values_and_keys_survive_a_restart() {
     let client = connect(&server).await;
     assert_eq!(value(&client, "select length(k), octet_length(v) from t").await, "2700|20000000");
 }
+
+/// Staged blocks reach standbys and backups, which must not get temporary rows.
+#[tokio::test]
+async fn temporary_rows_are_not_staged_but_commit_and_abort_with_the_rest() {
+    for options in [spilling(), isolated(spilling())] {
+        let server = Server::start(options);
+        let (client, other) = (connect(&server).await, connect(&server).await);
+        run(
+            &client,
+            "create table shared (id int primary key, n int); insert into shared values (1, 0)",
+        )
+        .await;
+        run(&client, "create temp table own (id int primary key, n int); create index on own (n)")
+            .await;
+        run(&client, "insert into own select generate_series(1, 5000), 0").await;
+        run(&client, "begin; savepoint s; delete from own; rollback to s; commit").await;
+        assert_eq!(metric(&server, "quorate_txn_staged_total").unwrap_or(0.0), 0.0);
+        let both = "update own set n = n + 1 where id > 4000; update shared set n = n + 1";
+        assert_eq!(commit_after(&client, &other, both, "update shared set n = 10").await, "40001");
+        let totals = "select count(*), sum(n), (select count(*) from own where n = 1), (select n from shared) from own";
+        assert_eq!(value(&client, totals).await, "5000|0|0|10");
+        run(&client, both).await;
+        assert_eq!(value(&client, totals).await, "5000|1000|1000|11");
+    }
+}

@@ -1,0 +1,58 @@
+//! The writes of a large transaction to temporary tables.
+//!
+//! They are not staged, because standbys and backups get the staged blocks but must not get temporary rows. Only their session
+//! reads them, so they need no atomic commit: it applies them after the commit point, before its next statement. If that fails,
+//! the session ends, and its temporary tables with it.
+
+use std::iter::Peekable;
+use std::time::Instant;
+
+use protocol::Timestamp;
+use protocol::transaction::Write;
+use types::SqlResult;
+
+use crate::errors;
+use crate::services::Services;
+use crate::services::claim::Claim;
+use crate::services::commit::CommitFailure;
+use crate::services::commit::submit::{new_commit_id, request_at};
+use crate::services::staged::steps::{PAUSE, STEP_BYTES, STEP_KEYS, STEP_TIMEOUT};
+
+/// Writes and locks in key order. Temporary tables come last.
+pub type Claims = Peekable<Box<dyn Iterator<Item = SqlResult<Claim>> + Send>>;
+
+/// Commits the writes in small steps, and returns the timestamp of the last. Blocks, and ignores interrupts.
+pub fn apply(services: &Services, claims: Claims) -> SqlResult<Timestamp> {
+    let (mut writes, mut bytes) = (Vec::new(), 0);
+    for claim in claims {
+        let Claim { key, write: Some(value), .. } = claim? else { continue };
+        if bytes >= STEP_BYTES || writes.len() >= STEP_KEYS {
+            commit(services, &std::mem::take(&mut writes))?;
+            bytes = 0;
+        }
+        bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
+        writes.push(Write { key, value, class: None });
+    }
+    if writes.is_empty() { Ok(Timestamp::ZERO) } else { commit(services, &writes) }
+}
+
+/// An unknown outcome is not retried: the first attempt could still overwrite what the session commits next.
+fn commit(services: &Services, writes: &[Write]) -> SqlResult<Timestamp> {
+    let began = Instant::now();
+    loop {
+        let id = new_commit_id(services.clock.now().latest);
+        let request = request_at(id, services.storage.watermark(), writes.to_vec());
+        match services.block_on(services.commit_ahead(request)) {
+            Ok(tau) => return Ok(tau),
+            Err(CommitFailure::Refused(_)) if began.elapsed() < STEP_TIMEOUT => {
+                services.block_on(async { tokio::time::sleep(PAUSE).await });
+            }
+            Err(CommitFailure::Refused(refusal)) => {
+                return Err(errors::from_refusal(refusal, |_, _| None));
+            }
+            Err(CommitFailure::Unknown { reason, .. }) => {
+                return Err(errors::outcome_unknown(id, &reason));
+            }
+        }
+    }
+}
