@@ -12,8 +12,10 @@ use executor::Environment;
 use executor::evaluate::Scope;
 use executor::modify::writer::index_values;
 use executor::rows::{IndexEntry, split_entry};
+use executor::vector_lists::generations::{Generation, State, is_background_key, state_key};
 use executor::vector_lists::list_prefix;
-use protocol::key::prefix;
+use parking_lot::Mutex;
+use protocol::key::{PREFIX_BYTES, prefix};
 use protocol::storage::StoredRow;
 use types::{Datum, SqlResult};
 
@@ -31,6 +33,9 @@ pub struct IndexCheck {
     hasher: RandomState,
     /// Hashes of the expected entries minus those of the stored ones.
     sums: Vec<u64>,
+    is_vector: bool,
+    /// The lists that a vector index has got in the background, with the state that they were read for.
+    generations: Mutex<(Option<State>, Vec<Generation>)>,
 }
 
 /// How a stored entry relates to the row that it points to, with a description of that row.
@@ -58,6 +63,8 @@ impl IndexCheck {
             },
             hasher: RandomState::new(),
             sums: vec![0; BUCKETS],
+            is_vector: index.is_vector(),
+            generations: Mutex::default(),
         }
     }
 
@@ -88,7 +95,14 @@ impl IndexCheck {
     }
 
     pub fn subtract_entry(&mut self, entry: &StoredRow) {
-        self.accumulate(&entry.key, &entry.value, u64::wrapping_sub);
+        if !self.is_hint(entry) {
+            self.accumulate(&entry.key, &entry.value, u64::wrapping_sub);
+        }
+    }
+
+    /// The entries that a vector index gets in the background may be stale.
+    fn is_hint(&self, entry: &StoredRow) -> bool {
+        self.is_vector && is_background_key(&entry.key)
     }
 
     /// Discards the fingerprint: every entry will be looked up.
@@ -141,7 +155,7 @@ impl IndexCheck {
         entry: &StoredRow,
         reporter: &mut Reporter,
     ) -> SqlResult<()> {
-        if self.sums[self.bucket(&entry.key)] == 0 {
+        if self.sums[self.bucket(&entry.key)] == 0 || self.is_hint(entry) {
             return Ok(());
         }
         let (kind, example) = match self.judge(table, &entry.key, &entry.value)? {
@@ -193,7 +207,34 @@ impl IndexCheck {
         let lists = |position| table.environment.vector_lists(table.codec, position);
         let mut entries = table.codec.index_entries(self.position, &values, row, key, &lists)?;
         entries.dedup();
+        if let ([entry], [Datum::Vector(vector)]) = (&entries[..], &values[..])
+            && self.was_moved(table, entry, vector)?
+        {
+            entries.clear();
+        }
         Ok(entries)
+    }
+
+    /// Whether the entry of a vector index has left the pending list for the right list of a generation.
+    fn was_moved(&self, table: &Table<'_>, entry: &IndexEntry, vector: &[f32]) -> SqlResult<bool> {
+        let (environment, index) = (table.environment, &entry.key[..PREFIX_BYTES]);
+        let Some(class) = table.codec.index(self.position)?.vector else { return Ok(false) };
+        let Some(state) = environment.get(&state_key(index))? else { return Ok(false) };
+        if environment.get(&entry.key)?.is_some() {
+            return Ok(false);
+        }
+        let (state, (known, generations)) = (State::decode(&state)?, &mut *self.generations.lock());
+        if *known != Some(state) {
+            *generations = state.generations(class, index, |request| environment.scan(request))?;
+            *known = Some(state);
+        }
+        let suffix = split_entry(&entry.value)?.0;
+        for key in generations.iter().filter_map(|one| one.entry_key(vector, suffix)) {
+            if environment.get(&key)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn accumulate(&mut self, key: &[u8], value: &[u8], operation: fn(u64, u64) -> u64) {

@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use catalog::Relation;
+use executor::vector_lists::generations::TRAINING_ROWS_MIN;
 use executor::vector_lists::{Lists, Reservoir, SAMPLE_PER_LIST, SAMPLE_ROWS_MAX};
 use executor::{Environment, RowCodec};
 use functions::vector_index::VectorClass;
+use protocol::ClusterVersion;
 use protocol::key::prefix;
 use protocol::transaction::Write;
 use types::{SqlError, SqlResult, sqlstate};
@@ -56,18 +58,36 @@ pub fn lists(
     Ok(read)
 }
 
-fn class(relation: &Relation, position: usize) -> SqlResult<VectorClass> {
+pub fn class(relation: &Relation, position: usize) -> SqlResult<VectorClass> {
     relation.indexes[position]
         .vector_class()
         .ok_or_else(|| SqlError::new(sqlstate::INTERNAL_ERROR, "index is not a vector index"))
 }
 
-/// Makes the centres of an index that is about to be built, from the rows that are there.
+/// Makes the centres of an index that is about to be built, from the rows that are there. An `hnsw` index on few
+/// rows gets none, which leaves it to the background job.
 pub fn train(
     environment: &Arc<StatementEnvironment>,
     relation: &Arc<Relation>,
     position: usize,
 ) -> SqlResult<()> {
+    let (mut lists, rows) = centres(environment, relation, position)?;
+    if rows < TRAINING_ROWS_MIN
+        && relation.indexes[position].method == "hnsw"
+        && !relation.is_temporary()
+        && environment.services.node.cluster_version() >= ClusterVersion::V2
+    {
+        lists = Lists::one(class(relation, position)?);
+    }
+    keep(environment, relation, position, lists)
+}
+
+/// Centres from a sample of the rows that the index covers, and the number of those rows.
+pub fn centres(
+    environment: &Arc<StatementEnvironment>,
+    relation: &Arc<Relation>,
+    position: usize,
+) -> SqlResult<(Lists, u64)> {
     let index = &relation.indexes[position];
     let asked = index.options.iter().find(|(name, _)| name == "lists");
     let asked = asked.and_then(|(_, value)| value.parse().ok()).unwrap_or(USUAL_LISTS);
@@ -84,12 +104,13 @@ pub fn train(
         let bound = target.indexes.get(position);
         executor::sample_vectors(&**environment, &codec, position, bound, &rows, &mut sample)
     })?;
-    let count = if is_fixed { asked } else { sample.seen().isqrt().clamp(1, LISTS_MAX) as usize };
+    let rows = sample.seen();
+    let count = if is_fixed { asked } else { rows.isqrt().clamp(1, LISTS_MAX) as usize };
     let check = || environment.check_interrupts_now();
     let seed = u64::from(index.oid);
     let lists =
         Lists::train(class(relation, position)?, &sample.into_sample(), count, seed, &check)?;
-    keep(environment, relation, position, lists)
+    Ok((lists, rows))
 }
 
 /// Gives an index of a table that is written anew the centres that it had.

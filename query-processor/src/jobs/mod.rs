@@ -1,4 +1,5 @@
-//! Background jobs: online schema changes, auto-analyze and garbage collection. This file schedules the schema changes.
+//! Background jobs: online schema changes, auto-analyze, vector index maintenance and garbage collection. This file
+//! schedules the schema changes.
 //!
 //! An online index build has three steps:
 //!
@@ -28,6 +29,7 @@ mod rewrite;
 pub(crate) mod schema_change;
 mod staged;
 pub(crate) mod system_session;
+mod vector_lists;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -49,6 +51,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 /// Runs until the services are gone.
 pub fn start(services: &Arc<Services>) {
     catalog_migration::start(services);
+    vector_lists::start(services);
     let weak: Weak<Services> = Arc::downgrade(services);
     services.spawn(async move {
         let mut worker = Worker::default();

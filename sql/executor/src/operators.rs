@@ -22,6 +22,7 @@ pub mod set_operation;
 pub mod simple;
 pub mod sort;
 pub mod top_n;
+mod vector_search;
 pub mod virtual_scan;
 pub mod window;
 pub mod window_frame;

@@ -8,14 +8,16 @@
 //! A search looks at the lists whose centres are nearest to what is sought. The centres are made once, when the index is
 //! built, from a sample of the rows, and never change: so a row's list follows from its vector alone, an entry is written
 //! and removed with its row as in any index, and writers of different rows have nothing in common. Without centres, as
-//! when the table was empty, all rows are in list 0.
+//! when the table was empty, all rows are in list 0, and [`generations`] may sort them into lists later.
 //!
 //! The centres are those of k-means (Lloyd 1982), begun with rows far apart (k-means++, Arthur and Vassilvitskii 2007);
 //! lists around them are the inverted file of Sivic and Zisserman (2003), which pgvector calls `ivfflat`.
 
+pub mod generations;
+
 use bytes::Bytes;
 use functions::vector_index::VectorClass;
-use protocol::key::{PREFIX_BYTES, prefix_end};
+use protocol::key::prefix_end;
 use protocol::storage::{Direction, ScanCursor};
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -51,6 +53,11 @@ impl Lists {
     /// How many lists there are; at least one.
     pub fn count(&self) -> usize {
         self.centres().len().max(1)
+    }
+
+    /// Whether it has no centres, so that all entries are written to list 0.
+    pub fn is_untrained(&self) -> bool {
+        self.centres.is_empty()
     }
 
     /// What the centres occupy.
@@ -131,7 +138,7 @@ impl Lists {
     }
 
     /// Keys and values of the centres of the index with this prefix.
-    pub fn rows(&self, index: &[u8; PREFIX_BYTES]) -> Vec<(Bytes, Bytes)> {
+    pub fn rows(&self, index: &[u8]) -> Vec<(Bytes, Bytes)> {
         let value = |centre: &[f32]| -> Bytes {
             centre.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>().into()
         };
@@ -144,11 +151,11 @@ impl Lists {
     /// Reads the centres of the index with this prefix.
     pub fn read(
         class: VectorClass,
-        index: &[u8; PREFIX_BYTES],
+        index: &[u8],
         scan: impl FnOnce(ReadRequest) -> SqlResult<Box<dyn ScanCursor>>,
     ) -> SqlResult<Lists> {
-        let start = [&index[..], &[CENTRE]].concat();
-        let end = [&index[..], &[ENTRY]].concat();
+        let start = [index, &[CENTRE]].concat();
+        let end = [index, &[ENTRY]].concat();
         let mut cursor = scan(ReadRequest {
             start: start.into(),
             end: end.into(),
@@ -184,19 +191,27 @@ impl Lists {
 }
 
 /// What all entries of a list start with.
-pub fn list_prefix(index: &[u8; PREFIX_BYTES], list: u32) -> Bytes {
+pub fn list_prefix(index: &[u8], list: u32) -> Bytes {
     key(index, ENTRY, list)
 }
 
 /// First and last key of a list's entries, the last excluded.
-pub fn list_range(index: &[u8; PREFIX_BYTES], list: u32) -> (Bytes, Bytes) {
-    let start = list_prefix(index, list);
+pub fn list_range(index: &[u8], list: u32) -> (Bytes, Bytes) {
+    range_of(list_prefix(index, list))
+}
+
+/// The range of the entries of all lists.
+pub fn entry_range(index: &[u8]) -> (Bytes, Bytes) {
+    range_of([index, &[ENTRY]].concat().into())
+}
+
+fn range_of(start: Bytes) -> (Bytes, Bytes) {
     let end = prefix_end(&start).unwrap_or_default();
     (start, end.into())
 }
 
-fn key(index: &[u8; PREFIX_BYTES], kind: u8, list: u32) -> Bytes {
-    [&index[..], &[kind], &list.to_be_bytes()].concat().into()
+fn key(index: &[u8], kind: u8, list: u32) -> Bytes {
+    [index, &[kind], &list.to_be_bytes()].concat().into()
 }
 
 /// The nearest centre and how far it is; the first of several that are as near.
@@ -311,6 +326,8 @@ impl Reservoir {
 
 #[cfg(test)]
 mod tests {
+    use protocol::key::PREFIX_BYTES;
+
     use super::*;
 
     const INDEX: [u8; PREFIX_BYTES] = [7; PREFIX_BYTES];

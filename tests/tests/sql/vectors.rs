@@ -1,6 +1,10 @@
 //! The type `vector`: text and binary, distances, exact nearest neighbours, errors as pgvector words them.
 
+use std::time::Duration;
+
+use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
+use tests::wait::poll_async;
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
@@ -252,4 +256,41 @@ async fn hnsw_indexes_serve_every_distance() {
     let classes = "select amname, opcname, opcdefault from pg_opclass join pg_am on opcmethod = pg_am.oid \
                    where amname in ('ivfflat', 'hnsw') and opcname like '%l2%' order by 1";
     assert_eq!(rows(&client, classes).await, ["hnsw|vector_l2_ops|f", "ivfflat|vector_l2_ops|t"]);
+}
+
+/// Waits until a search reads less than a third of the table's rows.
+async fn wait_for_lists(client: &Client, table_rows: usize) {
+    let explain = "explain (analyze, costs off, timing off) select id from c order by e <-> '[9,9,9,9,9,9]' limit 10";
+    let is_sorted = poll_async(Duration::from_secs(120), || async {
+        let plan = rows(client, explain).await;
+        let scan = plan.iter().find(|line| line.contains("Index Scan using near"))?;
+        let read: usize = scan.split_once("rows=")?.1.split(' ').next()?.parse().ok()?;
+        (read < table_rows / 3).then_some(())
+    });
+    assert!(is_sorted.await.is_some(), "{:?}", rows(client, explain).await);
+}
+
+#[tokio::test]
+async fn an_hnsw_index_that_is_older_than_its_rows_gets_lists_in_the_background() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let (table, load) = CLUSTERS.split_once(';').expect("two statements");
+    run(&client, &format!("{table}; create index near on c using hnsw (e vector_l2_ops)")).await;
+    run(&client, &format!("{load} analyze c")).await;
+    wait_for_lists(&client, 3000).await;
+    assert!(recall(&client, "<->").await >= 90);
+    // These leave stale entries behind.
+    run(&client, "update c set e = '[900,9,9,9,9,9]' where id = 1; update c set e = null where id = 2; delete from c where id = 3").await;
+    let moved = "select id from c order by e <-> '[900,9,9,9,9,9]' limit 1";
+    let all = "select count(*), count(distinct id) from (select id from c order by e <-> '[1,1,1,1,1,1]' limit 9999) n";
+    run(&client, "set enable_seqscan = off").await;
+    assert_eq!(rows(&client, moved).await, ["1"]);
+    assert_eq!(rows(&client, all).await, ["3001|3001"]);
+    assert_intact(&server);
+    // Three times as many rows, elsewhere, need new centres.
+    run(&client, "insert into c select id + 10000 * n, kind, e + array[0, 0, 0, 0, 0, 200 * n]::vector from c, generate_series(1, 2) n; analyze c").await;
+    wait_for_lists(&client, 9000).await;
+    assert_eq!(rows(&client, moved).await, ["1"]);
+    assert_eq!(rows(&client, all).await, ["9003|9003"]);
+    assert_intact(&server);
 }

@@ -1,0 +1,256 @@
+//! Sorts the entries of `hnsw` indexes that were created without centres into lists: see [`generations`].
+//!
+//! Every step is one small transaction that writes the index's state row, so the jobs of several nodes cannot interleave. It
+//! checks that the rows it moves are unchanged, and claims nothing that could abort a writer or DDL.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use catalog::{IndexKey, IndexState, Relation};
+use executor::environment::ReadRequest;
+use executor::rows::split_entry;
+use executor::vector_lists::generations::{self, Generation, State, TRAINING_ROWS_MIN};
+use executor::vector_lists::{Lists, entry_range};
+use executor::{Environment, RowCodec};
+use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
+use protocol::storage::{Direction, StoredRow};
+use protocol::transaction::{Check, ConflictClass, Refusal, Write};
+use protocol::{ClusterVersion, Timestamp};
+use types::{Datum, Oid, SqlResult};
+
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::vector_indexes::{centres, class};
+use crate::jobs::system_session::SystemSession;
+use crate::services::Services;
+use crate::services::commit::CommitFailure;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+const STEP_ENTRIES: usize = 1_000;
+/// The next generation is trained when there are this many times more entries than the current one was trained on.
+const GROWTH: u64 = 3;
+/// Rows that may be left pending because they were written during a step, before the index has to wait for the next round.
+const CONTENDED_MAX: usize = 32;
+
+/// Runs until the services are gone.
+pub fn start(services: &Arc<Services>) {
+    let weak = Arc::downgrade(services);
+    services.spawn(async move {
+        let mut seen = Timestamp::ZERO;
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let Some(services) = weak.upgrade() else { return };
+            let changed = services.storage.changed_at();
+            if changed == seen
+                || services.node.is_standby()
+                || services.node.cluster_version() < ClusterVersion::V2
+            {
+                continue;
+            }
+            seen = changed;
+            for (table, index) in hnsw_indexes(&services) {
+                if let Err(error) = maintain(&services, table, index).await {
+                    tracing::warn!(%error, index, "could not maintain a vector index");
+                }
+            }
+        }
+    });
+}
+
+fn hnsw_indexes(services: &Services) -> Vec<(Oid, Oid)> {
+    let catalogs = services.all_catalogs(services.storage.watermark()).unwrap_or_default();
+    let tables = catalogs.iter().flat_map(|catalog| catalog.relations());
+    let tables = tables.filter(|table| !table.is_partitioned());
+    tables
+        .flat_map(|table| {
+            let indexes = table.indexes.iter().filter(|index| index.method == "hnsw");
+            indexes.map(|index| (table.oid, index.oid))
+        })
+        .collect()
+}
+
+/// How far one pass over an index has come.
+#[derive(Clone, Default)]
+struct Progress {
+    /// Whether it has been decided if a new generation is due.
+    has_judged: bool,
+    /// The range that entries are moved from, without the part that is done.
+    source: Option<(Bytes, Bytes)>,
+    contended: HashSet<Bytes>,
+}
+
+async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult<()> {
+    let system = SystemSession::new(services, table)?;
+    let mut progress = Progress::default();
+    while progress.contended.len() < CONTENDED_MAX {
+        let (environment, began) = (system.begin().await?, Instant::now());
+        let (context, before) = (Arc::clone(&environment), progress.clone());
+        let step = move || match Step::new(&context, table, index)? {
+            Some(step) => step.run(before),
+            None => Ok(None),
+        };
+        let Some(after) = system.run(step).await? else { break };
+        match system.commit(&environment).await {
+            Ok(_) => progress = after,
+            Err(CommitFailure::Refused(
+                Refusal::Data { key, .. } | Refusal::Fenced { key, .. },
+            )) if key.starts_with(&prefix_of_rows(&environment, table)) => {
+                progress.contended.insert(key);
+            }
+            // Another node is at work, or the cluster cannot commit now.
+            Err(_) => break,
+        }
+        // At most half of a core, except for training.
+        tokio::time::sleep(began.elapsed().min(Duration::from_millis(200))).await;
+    }
+    Ok(())
+}
+
+fn prefix_of_rows(environment: &StatementEnvironment, table: Oid) -> [u8; PREFIX_BYTES] {
+    let table = environment.catalog.relation(table).expect("the step has found it");
+    prefix(table.table_id, protocol::key::PRIMARY_INDEX)
+}
+
+/// One transaction on one index.
+struct Step<'a> {
+    environment: &'a Arc<StatementEnvironment>,
+    relation: &'a Arc<Relation>,
+    codec: Arc<RowCodec>,
+    position: usize,
+    index: [u8; PREFIX_BYTES],
+}
+
+impl<'a> Step<'a> {
+    /// `None` if the index is gone or has centres of its own.
+    fn new(
+        environment: &'a Arc<StatementEnvironment>,
+        table: Oid,
+        index: Oid,
+    ) -> SqlResult<Option<Step<'a>>> {
+        let Some(relation) = environment.catalog.relation(table) else { return Ok(None) };
+        let mut indexes = relation.indexes.iter();
+        let found = indexes.position(|one| one.oid == index && one.state == IndexState::Valid);
+        let Some(position) = found else { return Ok(None) };
+        let codec = RowCodec::cached(relation)?;
+        let index = prefix(relation.table_id, relation.indexes[position].number);
+        let is_untrained = environment.vector_lists(&codec, position)?.is_untrained();
+        Ok(is_untrained.then_some(Step { environment, relation, codec, position, index }))
+    }
+
+    /// Buffers the writes of the step; `None` if there is nothing to do.
+    fn run(&self, mut progress: Progress) -> SqlResult<Option<Progress>> {
+        let state_key = generations::state_key(&self.index);
+        let stored = self.environment.get(&state_key)?;
+        let stored = stored.as_deref().map(State::decode).transpose()?;
+        let is_due = !std::mem::replace(&mut progress.has_judged, true) && self.is_due(stored)?;
+        let state = match (is_due, stored) {
+            (true, _) => Some(self.train(stored)?),
+            (false, Some(state)) => self.move_entries(state, &mut progress)?,
+            (false, None) => None,
+        };
+        let Some(state) = state else { return Ok(None) };
+        let (value, class) = (Some(state.encode()), Some(ConflictClass::Exclusive));
+        self.environment.transaction.write(Write { key: state_key, value, class })?;
+        Ok(Some(progress))
+    }
+
+    /// Whether a new generation should be trained.
+    fn is_due(&self, state: Option<State>) -> SqlResult<bool> {
+        let State { has_previous, trained_rows, entries, .. } = state.unwrap_or_default();
+        if has_previous {
+            return Ok(false);
+        }
+        let missing = (GROWTH * trained_rows).max(TRAINING_ROWS_MIN).saturating_sub(entries);
+        let (start, end) = entry_range(&self.index);
+        let (direction, limit) = (Direction::Ascending, Some(missing.max(1)));
+        let request = ReadRequest { start, end, direction, filter: None, limit };
+        let (mut cursor, mut pending, mut more) = (self.environment.scan(request)?, 0, true);
+        while more {
+            let mut count = |_: &[u8], _: &[u8]| {
+                pending += 1;
+                Ok(())
+            };
+            more = cursor.visit(STEP_ENTRIES, &mut count).map_err(errors::from_read)?.more;
+        }
+        Ok(pending >= missing)
+    }
+
+    fn train(&self, before: Option<State>) -> SqlResult<State> {
+        let (lists, trained_rows) = self
+            .environment
+            .as_owner(self.relation, |owner| centres(owner, self.relation, self.position))?;
+        let current = before.map_or(0, |before| before.current.wrapping_add(1));
+        for (key, value) in lists.rows(&generations::generation_prefix(&self.index, current)) {
+            self.write(key, Some(value))?;
+        }
+        Ok(State { current, has_previous: before.is_some(), trained_rows, entries: 0 })
+    }
+
+    /// Moves the next entries of the previous generation, or else of the pending list.
+    fn move_entries(&self, mut state: State, progress: &mut Progress) -> SqlResult<Option<State>> {
+        let previous = generations::generation_prefix(&self.index, state.current.wrapping_sub(1));
+        let whole = entry_range(if state.has_previous { &previous } else { &self.index });
+        let source = progress.source.take().filter(|source| source.1 == whole.1).unwrap_or(whole);
+        let entries = self.read(source.clone(), STEP_ENTRIES)?;
+        let Some(last) = entries.last() else {
+            if !std::mem::take(&mut state.has_previous) {
+                return Ok(None);
+            }
+            let end = prefix_end(&previous).expect("an index's prefix is not the last");
+            for centre in self.read((previous.into(), end.into()), usize::MAX)? {
+                self.write(centre.key, None)?;
+            }
+            return Ok(Some(state));
+        };
+        progress.source = Some(([&last.key[..], &[0]].concat().into(), source.1));
+        let prefix = generations::generation_prefix(&self.index, state.current);
+        let scan = |request| self.environment.scan(request);
+        let lists = Lists::read(class(self.relation, self.position)?, &prefix, scan)?;
+        let current = Generation { prefix, lists };
+        let suffixes = entries.iter().map(|entry| Ok(split_entry(&entry.value)?.0));
+        let suffixes: Vec<&[u8]> = suffixes.collect::<SqlResult<_>>()?;
+        let keys: Vec<Bytes> =
+            suffixes.iter().map(|suffix| self.codec.row_key_from_suffix(suffix)).collect();
+        let rows = self.environment.multi_get(&keys)?;
+        for (((entry, suffix), key), row) in entries.iter().zip(suffixes).zip(keys).zip(rows) {
+            // A writer that changes the vector meanwhile puts a pending entry, which only a move from there would delete.
+            if !state.has_previous {
+                if progress.contended.contains(&key) {
+                    continue;
+                }
+                self.environment.transaction.check(Check { key, class: ConflictClass::Read });
+            }
+            self.write(entry.key.clone(), None)?;
+            if let Datum::Vector(vector) = self.vector_of(row.as_deref())?
+                && let Some(moved) = current.entry_key(&vector, suffix)
+            {
+                self.write(moved, Some(entry.value.clone()))?;
+                state.entries += 1;
+            }
+        }
+        Ok(Some(state))
+    }
+
+    fn vector_of(&self, row: Option<&[u8]>) -> SqlResult<Datum> {
+        let key = &self.relation.indexes[self.position].columns[0].key;
+        let mut columns = self.relation.columns.iter();
+        match row.zip(columns.position(|column| *key == IndexKey::Column(column.number))) {
+            Some((row, column)) => Ok(self.codec.decode(row)?.swap_remove(column)),
+            None => Ok(Datum::Null),
+        }
+    }
+
+    fn read(&self, (start, end): (Bytes, Bytes), limit: usize) -> SqlResult<Vec<StoredRow>> {
+        let (direction, limit) = (Direction::Ascending, Some(limit as u64));
+        let request = ReadRequest { start, end, direction, filter: None, limit };
+        let (mut cursor, mut rows) = (self.environment.scan(request)?, Vec::new());
+        while cursor.next_batch(&mut rows, STEP_ENTRIES).map_err(errors::from_read)? {}
+        Ok(rows)
+    }
+
+    fn write(&self, key: Bytes, value: Option<Bytes>) -> SqlResult<()> {
+        self.environment.transaction.write(Write { key, value, class: None })
+    }
+}

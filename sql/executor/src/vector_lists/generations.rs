@@ -1,0 +1,103 @@
+//! Lists that a background job builds for an index that was created without centres.
+//!
+//! ```text
+//! state       prefix(table, n) ‖ 2                        → [`State`]
+//! generation  prefix(table, n) ‖ 3 ‖ number (4 bytes) ‖   centres and entries, as in the parent module
+//! ```
+//!
+//! Writers know only list 0, the *pending* list: they put a row's entry there whenever its vector changes, and delete it from
+//! there. The job moves entries to the nearest list of the current generation. When the table has grown, it trains the next
+//! generation and moves the entries of the previous one too. So no writer conflicts with it, and at every snapshot each row is
+//! pending or in the list of its present vector in one of two generations.
+//!
+//! An entry of a generation is a hint. Its row may have been deleted or changed, and may have other entries. A search reads
+//! the row itself, once, and the next generation drops the stale entries.
+
+use bytes::{Buf, Bytes};
+use functions::vector_index::VectorClass;
+use protocol::key::PREFIX_BYTES;
+use protocol::storage::ScanCursor;
+use types::{SqlError, SqlResult, sqlstate};
+
+use super::{ENTRY, Lists, list_prefix};
+use crate::environment::ReadRequest;
+
+const STATE: u8 = 2;
+const GENERATION: u8 = 3;
+/// Fewer rows are searched exactly: centres made of them would not fit those to come.
+pub const TRAINING_ROWS_MIN: u64 = 2_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct State {
+    /// The generation that entries are moved to.
+    pub current: u32,
+    /// Whether the one before it still has entries.
+    pub has_previous: bool,
+    /// The rows that the current generation was trained on.
+    pub trained_rows: u64,
+    /// The entries that it has received, including stale ones.
+    pub entries: u64,
+}
+
+/// The centres of one generation, and the prefix of its keys.
+pub struct Generation {
+    pub prefix: Vec<u8>,
+    pub lists: Lists,
+}
+
+pub fn state_key(index: &[u8]) -> Bytes {
+    [index, &[STATE]].concat().into()
+}
+
+pub fn generation_prefix(index: &[u8], number: u32) -> Vec<u8> {
+    [index, &[GENERATION], &number.to_be_bytes()].concat()
+}
+
+/// Whether a key of a vector index is the job's rather than a writer's.
+pub fn is_background_key(key: &[u8]) -> bool {
+    key.get(PREFIX_BYTES).is_some_and(|kind| *kind > ENTRY)
+}
+
+impl State {
+    pub fn encode(&self) -> Bytes {
+        let counts = [self.trained_rows.to_be_bytes(), self.entries.to_be_bytes()].concat();
+        [&self.current.to_be_bytes()[..], &[self.has_previous.into()], &counts].concat().into()
+    }
+
+    pub fn decode(mut bytes: &[u8]) -> SqlResult<State> {
+        let mut read = || {
+            Some(State {
+                current: bytes.try_get_u32().ok()?,
+                has_previous: bytes.try_get_u8().ok()? != 0,
+                trained_rows: bytes.try_get_u64().ok()?,
+                entries: bytes.try_get_u64().ok()?,
+            })
+        };
+        read().ok_or_else(|| {
+            SqlError::new(sqlstate::INDEX_CORRUPTED, "vector index state is truncated")
+        })
+    }
+
+    /// The generations that have entries, the current one first.
+    pub fn generations(
+        &self,
+        class: VectorClass,
+        index: &[u8],
+        scan: impl Fn(ReadRequest) -> SqlResult<Box<dyn ScanCursor>>,
+    ) -> SqlResult<Vec<Generation>> {
+        let previous = self.has_previous.then(|| self.current.wrapping_sub(1));
+        let read = |number| {
+            let prefix = generation_prefix(index, number);
+            Ok(Generation { lists: Lists::read(class, &prefix, &scan)?, prefix })
+        };
+        std::iter::once(self.current).chain(previous).map(read).collect()
+    }
+}
+
+impl Generation {
+    /// The key of the entry for a row with this vector; `None` if the vector belongs in no list.
+    pub fn entry_key(&self, vector: &[f32], suffix: &[u8]) -> Option<Bytes> {
+        let list = list_prefix(&self.prefix, self.lists.list_of(vector)?);
+        Some([&list[..], suffix].concat().into())
+    }
+}
