@@ -67,11 +67,18 @@ pub fn compare(left: &Datum, right: &Datum) -> Ordering {
     }
 }
 
-/// As [`compare`], for values whose type is known: the padding of `char(n)` does not count.
+/// As [`compare`], for values whose type is known: the padding of `char(n)` does not count, and text search values
+/// have an order of their own.
 pub fn compare_as(type_oid: Oid, left: &Datum, right: &Datum) -> Ordering {
     match (left, right) {
         (Datum::Text(left), Datum::Text(right)) if type_oid == oid::BPCHAR => {
             compare_bpchar(left, right)
+        }
+        (Datum::Text(left), Datum::Text(right))
+            if matches!(type_oid, oid::TSVECTOR | oid::TSQUERY) && left != right =>
+        {
+            let key = |text| (crate::text_search::sort_key(type_oid, text), text);
+            key(&**left).cmp(&key(&**right))
         }
         _ => compare(left, right),
     }

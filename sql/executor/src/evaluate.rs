@@ -379,11 +379,7 @@ fn extreme(
         if value.is_null() {
             continue;
         }
-        let better = best.is_null() || {
-            let candidate = normalize(value.clone(), type_oid);
-            compare::compare(&candidate, &normalize(best.clone(), type_oid)) == wanted
-        };
-        if better {
+        if best.is_null() || compare::compare_as(type_oid, &value, &best) == wanted {
             best = value;
         }
     }
@@ -472,7 +468,7 @@ fn row_compare(
             unknown = true;
             continue;
         }
-        order = compare::compare(&left, &right);
+        order = compare::compare_as(type_oid, &left, &right);
         if order.is_ne() {
             break;
         }

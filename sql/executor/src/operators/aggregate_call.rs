@@ -9,6 +9,7 @@ use std::ops::Range;
 use functions::EvalContext;
 use functions::definition::Accumulator;
 use planner::expression::{Aggregate, SortKey};
+use types::text_search::sort_key;
 use types::{Datum, Row, SqlResult};
 
 use super::sort::{Keyed, Merge, append_run, sort};
@@ -122,6 +123,13 @@ impl AggregateCall {
         }
         let arguments: Row =
             if within_group && arguments.is_empty() { keys.clone() } else { arguments.into_vec() };
+        for (value, key) in keys.iter_mut().zip(&aggregate.order_by) {
+            if let Datum::Text(text) = value
+                && let Some(bytes) = sort_key(expression_type(&key.expression).oid, text)
+            {
+                *value = Datum::Bytea(bytes.into());
+            }
+        }
         grown += row_bytes(&keys) + row_bytes(&arguments);
         collected.push((keys, arguments));
         Ok(grown)

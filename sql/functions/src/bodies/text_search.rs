@@ -404,21 +404,8 @@ fn phrase(arguments: &[Datum], distance: i32) -> SqlResult<Datum> {
     })
 }
 
-/// The order of queries: by how many words and operators they have, then by size and structure.
-/// Queries order by size, then by structure. The text tells apart those that differ only in weights and prefixes.
-fn query_key(written: &str) -> SqlResult<Vec<u8>> {
-    let query = Query::parse(written)?;
-    let mut words = Vec::new();
-    query.operands(&mut words);
-    let bytes: usize = words.iter().map(|operand| operand.word.len() + 1).sum();
-    let mut key = [query.nodes(), bytes].map(|size| (size as u64).to_be_bytes()).concat();
-    push_structure(query, &mut key);
-    key.extend(written.bytes());
-    Ok(key)
-}
-
 fn compare(arguments: &[Datum]) -> SqlResult<std::cmp::Ordering> {
-    Ok(query_key(text(arguments, 0)?)?.cmp(&query_key(text(arguments, 1)?)?))
+    Ok(query(arguments, 0)?.sort_key().cmp(&query(arguments, 1)?.sort_key()))
 }
 
 query_functions! {
@@ -442,7 +429,7 @@ query_functions! {
     tsquery_ne(a) => Ok(Datum::Bool(compare(a)?.is_ne()));
     tsquery_ge(a) => Ok(Datum::Bool(compare(a)?.is_ge()));
     tsquery_gt(a) => Ok(Datum::Bool(compare(a)?.is_gt()));
-    tsquery_key(a) => Ok(Datum::Bytea(query_key(text(a, 0)?)?.into()));
+    tsquery_key(a) => Ok(Datum::Bytea(query(a, 0)?.sort_key().into()));
     tsquery_cmp(a) => Ok(Datum::Int4(compare(a)? as i32));
     tsq_mcontains(a) => Ok(Datum::Bool(contains(&query(a, 0)?, &query(a, 1)?)));
     tsq_mcontained(a) => Ok(Datum::Bool(contains(&query(a, 1)?, &query(a, 0)?)));

@@ -406,12 +406,34 @@ impl Planner<'_> {
         };
         let columns = index.columns.iter().zip(&shape.keys).skip(skip);
         columns
+            .take_while(|(_, key)| !self.holds_text_search(key.ty.oid))
             .map(|(column, key)| SortKey {
                 expression: key.expression.clone(),
                 descending: column.descending != backward,
                 nulls_first: column.nulls_first != backward,
             })
             .collect()
+    }
+
+    /// Whether values of the type contain a `tsvector` or `tsquery`. Their keys are in the order of their text, which is not
+    /// the order of their operators.
+    fn holds_text_search(&self, ty: types::Oid) -> bool {
+        limits::check();
+        let ty = functions::type_catalog::base_type(self.catalog.types(), ty);
+        if ty < oid::FIRST_USER_OID {
+            return matches!(
+                ty,
+                oid::TSVECTOR | oid::TSQUERY | oid::TSVECTOR_ARRAY | oid::TSQUERY_ARRAY
+            );
+        }
+        let element = functions::type_catalog::element_type(self.catalog.types(), ty);
+        if element != 0 {
+            return self.holds_text_search(element);
+        }
+        self.catalog.user_type_by_oid(ty).is_some_and(|user| {
+            matches!(&user.kind, catalog::UserTypeKind::Composite(fields)
+                if fields.iter().any(|field| self.holds_text_search(field.1)))
+        })
     }
 
     /// The other side of a comparison as a value of exactly the column's type.
@@ -456,9 +478,8 @@ impl Planner<'_> {
 
     fn index_use(&self, table: &Table, term: &Expr, key: &KeyShape) -> Option<Use> {
         let ty = key.ty;
-        // Their keys are in the order of their text, which is not the order of their operators.
-        if matches!(ty.oid, oid::TSVECTOR | oid::TSQUERY)
-            && matches!(term, Expr::Call(call) if !call.function.name.ends_with("_eq"))
+        if matches!(term, Expr::Call(call) if !call.function.name.ends_with("_eq"))
+            && self.holds_text_search(ty.oid)
         {
             return None;
         }

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use types::text_search::{Operand, Query};
+use types::text_search::{Operand, Query, word_checksum};
 use types::{Datum, SqlError, SqlResult, oid};
 
 use super::{query, written};
@@ -31,24 +31,11 @@ enum Node {
     },
 }
 
-/// The checksum that orders words: the polynomial of CRC-32, fed from the other end.
-fn checksum(word: &str) -> i32 {
-    let mut sum = u32::MAX;
-    for byte in word.bytes() {
-        let mut entry = (sum >> 24) ^ u32::from(byte);
-        for _ in 0..8 {
-            entry = if entry & 1 == 1 { (entry >> 1) ^ 0xEDB8_8320 } else { entry >> 1 };
-        }
-        sum = entry ^ (sum << 8);
-    }
-    (sum ^ u32::MAX) as i32
-}
-
 fn compare(left: &Node, right: &Node) -> Ordering {
     limits::check();
     match (left, right) {
-        (Node::Word(left), Node::Word(right)) => checksum(&right.word)
-            .cmp(&checksum(&left.word))
+        (Node::Word(left), Node::Word(right)) => word_checksum(&right.word)
+            .cmp(&word_checksum(&left.word))
             .then_with(|| left.word.as_bytes().cmp(right.word.as_bytes())),
         (Node::Word(_), _) => Ordering::Greater,
         (_, Node::Word(_)) => Ordering::Less,
@@ -73,36 +60,7 @@ fn compare(left: &Node, right: &Node) -> Ordering {
     }
 }
 
-/// Appends bytes that order queries of one size as [`compare`] does.
-pub(super) fn push_structure(query: Query, key: &mut Vec<u8>) {
-    if let Some(node) = Node::of(query) {
-        node.push_key(key);
-    }
-}
-
 impl Node {
-    fn push_key(&self, key: &mut Vec<u8>) {
-        limits::check();
-        match self {
-            Node::Word(operand) => {
-                key.push(u8::MAX);
-                key.extend((checksum(&operand.word) ^ i32::MAX).to_be_bytes());
-                key.extend(operand.word.bytes().chain([0]));
-            }
-            Node::Operator { operator, children, .. } => {
-                let (rank, distance) = match operator {
-                    Operator::Phrase(distance) => (0, *distance),
-                    Operator::Or => (1, 0),
-                    Operator::And => (2, 0),
-                    Operator::Not => (3, 0),
-                };
-                key.push(rank);
-                children.iter().for_each(|child| child.push_key(key));
-                key.extend((!distance).to_be_bytes());
-            }
-        }
-    }
-
     /// Sorts every list without merging any.
     fn sort(&mut self) {
         limits::check();

@@ -167,33 +167,12 @@ pub(crate) fn tsvector_unnest(
     Ok(())
 }
 
-/// The order of vectors: by how many lexemes they have, then lexeme by lexeme.
-/// PostgreSQL orders by the size of its stored form, then by lexemes, with positions in descending order.
-fn sort_key(vector: &Vector) -> Vec<u8> {
-    let bytes = vector.lexemes.iter().fold(0, |at, lexeme| match lexeme.positions.len() {
-        0 => at + lexeme.word.len(),
-        count => (at + lexeme.word.len()).next_multiple_of(2) + 2 + 2 * count,
-    });
-    let count = vector.lexemes.len();
-    let mut key = [4 * count + bytes, count].map(|size| (size as u64).to_be_bytes()).concat();
-    for lexeme in &vector.lexemes {
-        limits::check();
-        key.push(lexeme.positions.is_empty().into());
-        key.extend(lexeme.word.bytes().chain([0]));
-        key.extend((!(lexeme.positions.len() as u16)).to_be_bytes());
-        for position in &lexeme.positions {
-            key.extend((!position.at).to_be_bytes().into_iter().chain([!position.weight]));
-        }
-    }
-    key
-}
-
 pub(crate) fn tsvector_key(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::Bytea(sort_key(&vector(arguments, 0)?).into()))
+    Ok(Datum::Bytea(vector(arguments, 0)?.sort_key().into()))
 }
 
 fn compare(arguments: &[Datum]) -> SqlResult<std::cmp::Ordering> {
-    Ok(sort_key(&vector(arguments, 0)?).cmp(&sort_key(&vector(arguments, 1)?)))
+    Ok(vector(arguments, 0)?.sort_key().cmp(&vector(arguments, 1)?.sort_key()))
 }
 
 macro_rules! comparisons {
