@@ -631,6 +631,10 @@ impl TypeCatalog for Catalog {
         Some((found.range, found.element, found.multirange))
     }
 
+    fn routine_schema(&self, routine: Oid) -> Option<Oid> {
+        self.routine(routine).map(|routine| routine.schema)
+    }
+
     fn is_installed(&self, extension: &str) -> bool {
         self.extensions().any(|known| known.name == extension)
     }

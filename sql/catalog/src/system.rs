@@ -145,6 +145,14 @@ pub struct ColumnSummary {
     pub correlation: f64,
 }
 
+/// The rows of a table or the entries of an index, before compression and replication.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Measurement {
+    pub count: u64,
+    pub key_bytes: u64,
+    pub value_bytes: u64,
+}
+
 /// Answers that only the session or its node know.
 pub trait SystemContext: EvalContext {
     fn current_role(&self) -> Oid;
@@ -178,9 +186,14 @@ pub trait SystemContext: EvalContext {
     /// Bytes of a table or of one of its indexes, roughly.
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
 
-    /// The exact size of which [`SystemContext::stored_bytes`] is an estimate. Reads all rows or entries.
+    /// Reads all committed rows of a table, or entries of one of its indexes.
+    fn measure(&self, _table: TableId, _index: Option<u16>) -> SqlResult<Measurement> {
+        Ok(Measurement::default())
+    }
+
+    /// The exact size of which [`SystemContext::stored_bytes`] is an estimate.
     fn measure_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
-        Ok(self.stored_bytes(table, index))
+        self.measure(table, index).map(|found| found.key_bytes + found.value_bytes)
     }
 
     /// [`SystemContext::measure_bytes`], or its recent result for a large table.

@@ -11,11 +11,12 @@ const TRIGRAMS: &str = "pg_trgm";
 const HSTORE: &str = "hstore";
 const FUZZY: &str = "fuzzystrmatch";
 const LTREE: &str = "ltree";
+const TUPLES: &str = "pgstattuple";
 pub const UNACCENT: &str = "unaccent";
 
 /// Whether the extension's objects exist only after CREATE EXTENSION. Those of the others are always usable.
 pub fn needs_creation(extension: &str) -> bool {
-    matches!(extension, FUZZY | HSTORE | LTREE | UNACCENT)
+    matches!(extension, FUZZY | HSTORE | LTREE | TUPLES | UNACCENT)
 }
 
 /// Whether names may resolve to an object of this extension, or of none.
@@ -46,6 +47,7 @@ pub fn of_function(function: Oid) -> Option<&'static str> {
         15_100..=15_199 => Some(HSTORE),
         15_200..=15_299 => Some(LTREE),
         15_500..=15_519 => Some(FUZZY),
+        15_530..=15_539 => Some(TUPLES),
         _ => None,
     }
 }

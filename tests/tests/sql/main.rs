@@ -1,6 +1,7 @@
 //! SQL features, through a client connection.
 
 mod accepted;
+mod catalogs;
 mod citext;
 mod collations;
 mod computed_columns;

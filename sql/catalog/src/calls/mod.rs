@@ -9,6 +9,7 @@ mod sequences;
 mod sessions;
 mod sets;
 mod sizes;
+mod tuples;
 
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
@@ -86,6 +87,7 @@ pub fn call(
         sequences::call,
         sessions::call,
         sizes::call,
+        tuples::call,
     ];
     for group in groups {
         if let Some(answer) = group(&scope, name, &arguments) {

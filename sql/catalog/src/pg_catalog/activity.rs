@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use types::network::Inet;
 use types::{Datum, Oid, Row, SqlResult, oid};
 
 use crate::facts::text;
@@ -11,6 +12,11 @@ use crate::system::SessionActivity;
 
 fn time(value: Option<i64>) -> Datum {
     value.map_or(Datum::Null, Datum::TimestampTz)
+}
+
+fn address(text: Option<&str>) -> Datum {
+    let parsed = text.and_then(|text| Inet::parse(text, false).ok());
+    parsed.map_or(Datum::Null, |address| Datum::Inet(address.into()))
 }
 
 /// 0 is never.
@@ -48,7 +54,7 @@ pub fn pg_stat_activity(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
             Datum::Oid(session.user_oid),
             text(user.map_or(&session.user, |user| &user.name)),
             text(&session.application_name),
-            private(opt_text(session.client_address.as_deref())),
+            private(address(session.client_address.as_deref())),
             Datum::Null,
             private(Datum::Int4(session.client_port)),
             private(Datum::TimestampTz(session.started_at)),

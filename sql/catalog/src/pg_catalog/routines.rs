@@ -265,6 +265,7 @@ pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
     ),
     ("pg_trgm", "1.6", "text similarity measurement and index searching based on trigrams"),
     ("pgcrypto", "1.3", "cryptographic functions"),
+    ("pgstattuple", "1.5", "show tuple-level statistics"),
     ("plpgsql", "1.0", "PL/pgSQL procedural language"),
     ("unaccent", "1.1", "text search dictionary that removes accents"),
     ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
