@@ -4,6 +4,8 @@
 //! for literals whose type is not known yet) and then coerces each argument to the type it is told. Nothing here looks at
 //! values.
 
+use std::cmp::Ordering;
+
 use types::{Oid, SqlError, SqlType, oid, sqlstate};
 
 use crate::candidates::{matching, select};
@@ -208,12 +210,16 @@ pub fn resolve_function(
         .chain(call.routines)
     {
         for candidate in candidates_of(definition, call) {
-            insert_candidate(&mut found, candidate);
+            insert_candidate(types, &mut found, candidate);
         }
     }
     // Defaults take no part in the choice.
     let declared: Vec<Vec<Oid>> = found.iter().map(Candidate::in_call_order).collect();
-    if let Some(position) = declared.iter().position(|declared| declared == call.arguments) {
+    let mut exact = (0..found.len()).filter(|position| declared[*position] == call.arguments);
+    if let Some(position) = exact.next() {
+        if found[position].definition.oid >= oid::FIRST_USER_OID && exact.next().is_some() {
+            return Err(ResolveError::AmbiguousFunction { signature: signature(types, call) });
+        }
         return finish(types, call, found.swap_remove(position)).map(Resolution::Function);
     }
     if let Some(target) = coercion_target(types, call) {
@@ -311,15 +317,29 @@ fn plain_candidate(definition: &'static FunctionDef, call: &Call<'_>) -> Option<
     })
 }
 
-/// Of two candidates that look alike to this call the one that is not spread out and needs fewer defaults wins.
-fn insert_candidate(found: &mut Vec<Candidate>, candidate: Candidate) {
-    let rank = |candidate: &Candidate| (candidate.packed_from.is_some(), candidate.declared.len());
+/// Settles between candidates that look alike to this call. Both stay if neither wins, which makes the call ambiguous.
+///
+/// Of user-defined functions the one in the earlier schema wins, then the one that is not spread out. Against a built-in
+/// function, fewer defaults win too.
+fn insert_candidate(types: &dyn TypeCatalog, found: &mut Vec<Candidate>, candidate: Candidate) {
     let key = candidate.in_call_order();
-    match found.iter().position(|other| other.in_call_order() == key) {
-        Some(index) if rank(&candidate) < rank(&found[index]) => found[index] = candidate,
-        Some(index) if rank(&candidate) == rank(&found[index]) => found.push(candidate),
-        Some(_) => {}
-        None => found.push(candidate),
+    let Some(index) = found.iter().position(|other| other.in_call_order() == key) else {
+        return found.push(candidate);
+    };
+    let pair = [&candidate, &found[index]];
+    let spread = pair.map(|one| one.packed_from.is_some());
+    let order = match pair.map(|one| types.routine_schema(one.definition.oid)) {
+        [Some(new), Some(old)] if new != old => Ordering::Greater,
+        [Some(_), Some(_)] => spread[0].cmp(&spread[1]),
+        _ => (spread[0], pair[0].declared.len()).cmp(&(spread[1], pair[1].declared.len())),
+    };
+    match order {
+        Ordering::Less => {
+            found.retain(|other| other.in_call_order() != key);
+            found.insert(index, candidate);
+        }
+        Ordering::Equal => found.push(candidate),
+        Ordering::Greater => {}
     }
 }
 

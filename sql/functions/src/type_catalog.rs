@@ -53,6 +53,11 @@ pub trait TypeCatalog {
         false
     }
 
+    /// The schema of a user-defined function.
+    fn routine_schema(&self, _routine: Oid) -> Option<Oid> {
+        None
+    }
+
     /// The cast that a user made between two types.
     fn made_cast(&self, _source: Oid, _target: Oid) -> Option<&'static CastDef> {
         None

@@ -8,6 +8,11 @@ use crate::bodies::arithmetic::float_overflow;
 use crate::context::EvalContext;
 use crate::definition::Accumulator;
 
+/// A product keeps 16,383 digits after the point, so the square of a value with more than this many is rounded.
+const EXACT_SQUARE_SCALE: u16 = 8_191;
+/// The most digits that a quotient has after the point.
+const QUOTIENT_SCALE: i32 = 1_000;
+
 /// Exact: the count, the sum and the sum of squares.
 pub(super) struct NumericSpread {
     rows: i64,
@@ -15,6 +20,8 @@ pub(super) struct NumericSpread {
     origin: Option<Numeric>,
     sum: Numeric,
     squares: Numeric,
+    /// The power of ten that distances are multiplied by, once one of them is too fine to be squared exactly.
+    factor: Option<Numeric>,
     sample: bool,
     root: bool,
 }
@@ -26,6 +33,7 @@ impl NumericSpread {
             origin: None,
             sum: Numeric::zero(),
             squares: Numeric::zero(),
+            factor: None,
             sample,
             root,
         }
@@ -41,7 +49,16 @@ impl Accumulator for NumericSpread {
             }
             other => return Err(wrong_kind("numeric", other)),
         };
-        let value = value.sub(self.origin.get_or_insert_with(|| value.clone()))?;
+        let mut value = value.sub(self.origin.get_or_insert_with(|| value.clone()))?;
+        if self.factor.is_none() && value.scale() > EXACT_SQUARE_SCALE {
+            let factor = Numeric::parse(&format!("1e{}", EXACT_SQUARE_SCALE + 1))?;
+            self.sum = self.sum.mul(&factor)?.trim_scale();
+            self.squares = self.squares.mul(&factor)?.mul(&factor)?.trim_scale();
+            self.factor = Some(factor);
+        }
+        if let Some(factor) = &self.factor {
+            value = value.mul(factor)?.trim_scale();
+        }
         self.rows += 1;
         self.sum = self.sum.add(&value)?;
         self.squares = self.squares.add(&value.mul(&value)?)?;
@@ -63,7 +80,13 @@ impl Accumulator for NumericSpread {
             return Ok(Datum::Numeric(Numeric::zero()));
         }
         let divisor = if self.sample { Numeric::from(self.rows - 1) } else { rows.clone() };
-        let variance = spread.div(&rows.mul(&divisor)?)?;
+        let divisor = rows.mul(&divisor)?;
+        let variance = match &self.factor {
+            None => spread.div(&divisor)?,
+            Some(factor) => spread
+                .round(i32::from(spread.scale()).max(QUOTIENT_SCALE))?
+                .div(&divisor.mul(factor)?.mul(factor)?)?,
+        };
         let result = if self.root {
             // The root has the scale of the variance. Extra digits avoid rounding twice.
             let scale = i32::from(variance.scale());

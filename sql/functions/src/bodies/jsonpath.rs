@@ -126,16 +126,9 @@ impl Query {
     fn exists(&self, context: &dyn EvalContext, zones: bool) -> SqlResult<Datum> {
         let evaluation =
             Evaluation::new(context, &self.path, &self.document, self.variables.as_deref(), zones);
-        let mut found = false;
-        // In strict mode an error after the first item still counts.
-        let lax = self.path.lax;
-        match evaluation.run(&mut |_| {
-            found = true;
-            Ok(!lax)
-        }) {
+        match evaluation.exists() {
             Err(error) if self.silent && is_suppressed(&error) => Ok(Datum::Null),
-            Err(error) => Err(error),
-            Ok(()) => Ok(Datum::Bool(found)),
+            found => found.map(Datum::Bool),
         }
     }
 

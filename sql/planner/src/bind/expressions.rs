@@ -1,6 +1,8 @@
 //! Expressions: one function per kind of node.
 
-use functions::type_catalog::{array_type, element_type};
+use functions::CastContext;
+use functions::coercion::can_coerce;
+use functions::type_catalog::{array_type, element_type, is_polymorphic};
 use syntax::ast;
 use types::{Datum, SqlResult, SqlType, oid, sqlstate};
 
@@ -206,6 +208,14 @@ impl Binder<'_> {
         }
         let location = location_of(&cast.expr);
         let operand = self.expr(&cast.expr)?;
+        let source = type_of(&operand).oid;
+        // A cast to a polymorphic type only checks that the value is of that kind.
+        if is_polymorphic(target.oid)
+            && source != oid::UNKNOWN
+            && can_coerce(self.catalog.types(), &[source], &[target.oid], CastContext::Explicit)
+        {
+            return Ok(operand);
+        }
         // A literal that cannot be read is at fault itself; where types do not fit, the cast is.
         self.explicit_cast(operand, target, location).map_err(|mut error| {
             if error.sqlstate() == sqlstate::CANNOT_COERCE {

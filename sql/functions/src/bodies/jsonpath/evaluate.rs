@@ -110,9 +110,31 @@ impl<'a> Evaluation<'a> {
     }
 
     pub(super) fn run(&self, emit: Emit<'_, 'a>) -> SqlResult<()> {
-        let scope =
-            Scope { current: Item::Inside(self.document), last: -1, forgiving: self.path.lax };
-        self.items(&self.path.root, &scope, emit).map(drop)
+        self.items(&self.path.root, &self.root_scope(), emit).map(drop)
+    }
+
+    /// Whether the path finds any item.
+    pub(super) fn exists(&self) -> SqlResult<bool> {
+        self.has_item(&self.path.root, &self.root_scope())
+    }
+
+    fn root_scope(&self) -> Scope<'a> {
+        Scope { current: Item::Inside(self.document), last: -1, forgiving: self.path.lax }
+    }
+
+    /// In strict mode an error after the first item still counts. In lax mode a sign skips what is not a number.
+    fn has_item(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<bool> {
+        if self.lax()
+            && let Node::Plus(inner) | Node::Minus(inner) = node
+        {
+            return Ok(self.unwrapped(inner, scope)?.iter().any(|item| item.number().is_some()));
+        }
+        let mut found = false;
+        self.items(node, scope, &mut |_| {
+            found = true;
+            Ok(!self.lax())
+        })?;
+        Ok(found)
     }
 
     fn lax(&self) -> bool {
@@ -543,19 +565,10 @@ impl<'a> Evaluation<'a> {
             },
             Node::Not(inner) => Ok(self.truth(inner, scope)?.map(|value| !value)),
             Node::IsUnknown(inner) => Ok(Some(self.truth(inner, scope)?.is_none())),
-            Node::Exists(inner) => {
-                let mut found = false;
-                let lax = self.lax();
-                let result = self.items(inner, scope, &mut |_| {
-                    found = true;
-                    Ok(!lax)
-                });
-                match result {
-                    Err(error) if is_suppressed(&error) => Ok(None),
-                    Err(error) => Err(error),
-                    Ok(_) => Ok(Some(found)),
-                }
-            }
+            Node::Exists(inner) => match self.has_item(inner, scope) {
+                Err(error) if is_suppressed(&error) => Ok(None),
+                found => found.map(Some),
+            },
             Node::Compare(operator, left, right) => {
                 self.each_pair(left, Some((right, true)), scope, &|left, right| {
                     self.compare(*operator, left, right)

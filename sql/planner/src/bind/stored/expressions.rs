@@ -2,7 +2,7 @@
 
 use catalog::bound::tree::{Branch, Collation, Node, OwnRow, Subscript, Value};
 use catalog::bound::{Reference, Usage};
-use functions::type_catalog::{base_type, element_type};
+use functions::type_catalog::{base_type, element_type, is_polymorphic};
 use syntax::ast::{self, Expr, IndirectionStep};
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
@@ -295,6 +295,9 @@ impl Builder<'_> {
             }
             operand => self.expr(operand)?,
         };
+        if is_polymorphic(to.oid) && value.ty.oid != oid::UNKNOWN {
+            return Ok(value);
+        }
         self.cast(value, to)
     }
 
