@@ -6,7 +6,6 @@
 mod body;
 mod extended_query;
 mod function_call;
-mod legacy_strings;
 mod simple_query;
 
 use std::panic::AssertUnwindSafe;
@@ -296,7 +295,7 @@ impl Session {
     /// The client's SQL as the parser must get it.
     fn sql_text(&self, text: String) -> Arc<str> {
         match self.settings().backslash_escapes {
-            true => legacy_strings::to_escape_strings(&text).into(),
+            true => syntax::legacy_strings::to_escape_strings(&text).into(),
             false => text.into(),
         }
     }

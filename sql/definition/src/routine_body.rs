@@ -44,6 +44,15 @@ impl Run<'_> {
         if routine.standard_body.is_none() && !self.checks_bodies() {
             return Ok(());
         }
+        let setting = self.context.evaluation().setting("standard_conforming_strings")?;
+        if routine.standard_body.is_none() && setting.as_deref() == Some("off") {
+            let body = syntax::legacy_strings::to_escape_strings(&routine.body);
+            return self.check_text(&mut Routine { body, ..routine.clone() }, 0);
+        }
+        self.check_text(routine, start)
+    }
+
+    fn check_text(&self, routine: &mut Routine, start: u32) -> SqlResult<()> {
         if routine.language == "plpgsql" {
             return self.check_plpgsql(routine).map_err(|failure| within(failure, start));
         }

@@ -58,6 +58,20 @@ pub struct NewCursor {
     pub tables: Vec<Oid>,
 }
 
+/// An expression that reads no table and calls no user-defined function, so it needs no statement of its own.
+pub trait Expression {
+    /// The positions of the bindings that it reads.
+    fn inputs(&self) -> Vec<usize>;
+
+    fn result_type(&self) -> SqlType;
+
+    /// Whether the catalog, the transaction and the settings are those that it was prepared under.
+    fn is_current(&self) -> bool;
+
+    /// `values` has each input at its position.
+    fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum>;
+}
+
 /// The session and transaction around a function.
 pub trait Host {
     /// Runs SQL until it has returned `limit` rows. With 0 it runs to its end, and the rows are only counted.
@@ -68,6 +82,13 @@ pub trait Host {
     fn query(&self, sql: &str, variables: &[Binding], limit: usize) -> SqlResult<Rows> {
         self.execute(sql, variables, limit).map(|(_, rows)| rows)
     }
+
+    /// Prepares `SELECT expression` for variables of these types; `None` if it must run as a statement.
+    fn prepare(
+        &self,
+        sql: &str,
+        variables: &[Binding],
+    ) -> SqlResult<Option<Box<dyn Expression + '_>>>;
 
     /// The variables that a CALL passes for its procedure's output parameters.
     fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>>;

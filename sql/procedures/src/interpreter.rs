@@ -4,11 +4,14 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::call_stack::CallFrame;
 use crate::conditions::covers;
+use crate::expressions::PreparedExpressions;
 use crate::host::{Binding, Command, Host, Rows};
 use crate::tree::{Block, CASE_OPERAND, Destination, Dynamic, Kind, Source, Statement};
 use crate::variables::nameless_fields;
 
 const ALL: usize = usize::MAX;
+/// Statements and iterations between two checks for interrupts. SQL that runs for long checks by itself.
+const STEPS_PER_CHECK: u32 = 16;
 
 /// An argument as the body names it.
 #[derive(Clone, Debug)]
@@ -71,6 +74,8 @@ pub struct Interpreter<'a> {
     pub(crate) row_count: u64,
     /// Errors being handled, innermost last.
     pub(crate) handled: Vec<SqlError>,
+    pub(crate) prepared: PreparedExpressions<'a>,
+    steps: u32,
 }
 
 fn matches_label(wanted: Option<&String>, own: Option<&String>) -> bool {
@@ -113,10 +118,11 @@ impl<'a> Interpreter<'a> {
             variables,
             outputs,
             returned: Vec::new(),
-
             found: false,
             row_count: 0,
             handled: Vec::new(),
+            prepared: PreparedExpressions::default(),
+            steps: 0,
         }
     }
 
@@ -268,7 +274,15 @@ impl<'a> Interpreter<'a> {
     }
 
     fn condition(&self, text: &str) -> SqlResult<bool> {
-        Ok(matches!(self.evaluate_as(text, SqlType::new(oid::BOOL))?, Datum::Bool(true)))
+        let (value, given) = self.evaluate_in_body(text)?;
+        let value = self.host.coerce(value, given.oid, SqlType::new(oid::BOOL))?;
+        Ok(matches!(value, Datum::Bool(true)))
+    }
+
+    fn step(&mut self) -> SqlResult<()> {
+        let is_due = self.steps == 0;
+        self.steps = (self.steps + 1) % STEPS_PER_CHECK;
+        if is_due { self.host.check_interrupts() } else { Ok(()) }
     }
 
     pub(crate) fn text_of(&self, expression: &str) -> SqlResult<Option<String>> {
@@ -281,7 +295,7 @@ impl<'a> Interpreter<'a> {
 
     fn statements(&mut self, statements: &[Statement]) -> SqlResult<Flow> {
         for statement in statements {
-            self.host.check_interrupts()?;
+            self.step()?;
             match self.statement(statement)? {
                 Flow::Next => {}
                 other => return Ok(other),
@@ -300,7 +314,7 @@ impl<'a> Interpreter<'a> {
             Kind::Null => {}
             Kind::Block(block) => return self.block(block),
             Kind::Assign { target, parts, value } => {
-                let (value, ty) = self.evaluate(value)?;
+                let (value, ty) = self.evaluate_in_body(value)?;
                 self.assign_part(target, parts, value, ty)?;
             }
             Kind::If { branches, otherwise } => {
@@ -478,7 +492,7 @@ impl<'a> Interpreter<'a> {
         label: Option<&String>,
         body: &[Statement],
     ) -> SqlResult<Option<Flow>> {
-        self.host.check_interrupts()?;
+        self.step()?;
         Ok(match self.statements(body)? {
             Flow::Next => None,
             Flow::Return => Some(Flow::Return),

@@ -8,6 +8,7 @@ mod compile;
 mod conditions;
 mod cursors;
 mod elements;
+mod expressions;
 mod host;
 mod interpreter;
 mod options;
@@ -21,7 +22,7 @@ mod variables;
 
 pub use call_stack::CallFrame;
 pub use compile::{Returns, Surroundings};
-pub use host::{Binding, Command, Host, Mark, NewCursor, Rows, Shape, SliceBounds};
+pub use host::{Binding, Command, Expression, Host, Mark, NewCursor, Rows, Shape, SliceBounds};
 pub use interpreter::{Argument, Interpreter, Signature};
 pub use options::VariableConflict;
 pub use parser::{ParseError, compile, parse};

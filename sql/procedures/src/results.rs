@@ -67,7 +67,7 @@ impl Interpreter<'_> {
         let row = match value {
             None => self.output_value(),
             Some(text) => {
-                let (value, given) = self.evaluate(text)?;
+                let (value, given) = self.evaluate_in_body(text)?;
                 self.result_value(value, given)?
             }
         };

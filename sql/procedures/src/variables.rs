@@ -7,6 +7,14 @@ use crate::interpreter::{Interpreter, Variable, error};
 use crate::scanner::scan;
 use crate::tree::{Declaration, Part};
 
+/// Where a name in a statement gets its value. `named` is the variable that gives the name: `index` itself or its alias.
+#[derive(Clone, Copy)]
+pub(crate) enum Slot {
+    Found,
+    Variable { named: usize, index: usize },
+    Field { named: usize, index: usize, field: usize },
+}
+
 impl Variable {
     pub(crate) fn require_assignable(&self) -> SqlResult<()> {
         if !self.constant {
@@ -136,55 +144,59 @@ impl Interpreter<'_> {
         )
     }
 
-    /// Every variable in sight; later ones hide earlier ones of the same name.
-    pub(crate) fn bindings(&self) -> Vec<Binding> {
+    /// Every variable in scope; later ones hide earlier ones of the same name. The arguments come first, as `$1`, `$2` ….
+    pub(crate) fn slots(&self) -> Vec<Slot> {
         limits::check();
-        let mut bindings = Vec::new();
-        // `$1` is the first parameter of every statement, and so on.
-        let whole = |named: &Variable, variable: &Variable| Binding {
-            qualifiers: named.qualifier.iter().cloned().collect(),
-            bare: true,
-            name: named.name.clone(),
-            ty: variable.ty,
-            value: variable.value.clone(),
-        };
-        bindings.extend(
-            self.variables[..self.arguments].iter().map(|argument| whole(argument, argument)),
-        );
-        if bindings.iter().all(|argument| argument.name != "found") {
-            bindings.push(Binding {
-                qualifiers: vec![self.signature.name.clone()],
-                bare: true,
-                name: "found".to_owned(),
-                ty: SqlType::new(oid::BOOL),
-                value: Datum::Bool(self.found),
-            });
+        let mut slots: Vec<Slot> =
+            (0..self.arguments).map(|index| Slot::Variable { named: index, index }).collect();
+        if self.variables[..self.arguments].iter().all(|argument| argument.name != "found") {
+            slots.push(Slot::Found);
         }
-        for (position, named) in self.variables.iter().enumerate() {
-            let variable = named.alias_of.map_or(named, |original| &self.variables[original]);
+        for (named, variable) in self.variables.iter().enumerate() {
+            let index = variable.alias_of.unwrap_or(named);
+            let fields = self.variables[index].fields.as_ref().map_or(0, Vec::len);
+            slots.extend((0..fields).map(|field| Slot::Field { named, index, field }));
+            if named >= self.arguments {
+                slots.push(Slot::Variable { named, index });
+            }
+        }
+        slots
+    }
 
-            if let Some(fields) = &variable.fields {
-                for (index, (name, ty)) in fields.iter().enumerate() {
-                    let value = match &variable.value {
-                        Datum::Record(values) => {
-                            values.get(index).map_or(Datum::Null, |field| field.1.clone())
-                        }
-                        _ => Datum::Null,
-                    };
-                    bindings.push(Binding {
-                        qualifiers: vec![named.name.clone()],
-                        bare: false,
-                        name: name.clone(),
-                        ty: *ty,
-                        value,
-                    });
-                }
-            }
-            if position >= self.arguments {
-                bindings.push(whole(named, variable));
-            }
+    pub(crate) fn value_in(&self, slot: Slot) -> Datum {
+        match slot {
+            Slot::Found => Datum::Bool(self.found),
+            Slot::Variable { index, .. } => self.variables[index].value.clone(),
+            Slot::Field { index, field, .. } => match &self.variables[index].value {
+                Datum::Record(values) => values.get(field).map_or(Datum::Null, |one| one.1.clone()),
+                _ => Datum::Null,
+            },
         }
-        bindings
+    }
+
+    /// The names, types and values of [`Interpreter::slots`].
+    pub(crate) fn bindings(&self) -> Vec<Binding> {
+        let binding = |slot: Slot| {
+            let (qualifier, name, ty) = match slot {
+                Slot::Found => (Some(&self.signature.name), "found", SqlType::new(oid::BOOL)),
+                Slot::Variable { named, index } => {
+                    let named = &self.variables[named];
+                    (named.qualifier.as_ref(), named.name.as_str(), self.variables[index].ty)
+                }
+                Slot::Field { named, index, field } => {
+                    let fields = self.variables[index].fields.as_deref().unwrap_or_default();
+                    (Some(&self.variables[named].name), fields[field].0.as_str(), fields[field].1)
+                }
+            };
+            Binding {
+                qualifiers: qualifier.into_iter().cloned().collect(),
+                bare: !matches!(slot, Slot::Field { .. }),
+                name: name.to_owned(),
+                ty,
+                value: self.value_in(slot),
+            }
+        };
+        self.slots().into_iter().map(binding).collect()
     }
 
     /// The variable that a dotted name starts with, and the field names after it.
@@ -240,10 +252,12 @@ impl Interpreter<'_> {
         };
         let variable = &self.variables[index];
         variable.require_assignable()?;
+        if names.is_empty() && parts.is_empty() {
+            return self.store(index, value, given);
+        }
         let parts: Vec<Part> =
             names.iter().cloned().map(Part::Field).chain(parts.iter().cloned()).collect();
         let changed = match parts.as_slice() {
-            [] => return self.store(index, value, given),
             [Part::Field(name), rest @ ..] => {
                 let fields = variable.fields.as_ref().ok_or_else(|| variable.unassigned())?;
                 let position = fields

@@ -11,6 +11,7 @@ pub mod ast;
 mod deparse;
 mod error;
 pub mod keywords;
+pub mod legacy_strings;
 mod lexer;
 pub mod normalize;
 pub mod parameterize;

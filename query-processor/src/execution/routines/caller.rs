@@ -1,12 +1,14 @@
-//! What the statements of a function inherit from their caller: the role, the call stack and the tables in use.
+//! What the statements of a function inherit from their caller: the role, the call stack, compiled functions and the tables
+//! in use.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use catalog::{Catalog, Relation};
 use procedures::CallFrame;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::routines::compiled::CompiledRoutines;
 use crate::settings::search_path;
 
 pub struct Caller {
@@ -14,11 +16,16 @@ pub struct Caller {
     /// The session's current role when the environment was created.
     session_role: Oid,
     is_role_fixed: bool,
+    compiled: OnceLock<Arc<CompiledRoutines>>,
 }
 
 impl Caller {
     pub fn client(session_role: Oid) -> Caller {
-        Caller { frame: None, session_role, is_role_fixed: false }
+        Caller { frame: None, session_role, is_role_fixed: false, compiled: OnceLock::new() }
+    }
+
+    pub(super) fn compiled_routines(&self) -> &Arc<CompiledRoutines> {
+        self.compiled.get_or_init(Arc::default)
     }
 }
 
@@ -45,6 +52,7 @@ impl StatementEnvironment {
 
     pub(super) fn inherit_caller(&mut self, outer: &StatementEnvironment) {
         self.caller.frame.clone_from(&outer.caller.frame);
+        self.caller.compiled = Arc::clone(outer.caller.compiled_routines()).into();
         if outer.is_role_fixed() {
             self.fix_role(outer.current_role);
         }

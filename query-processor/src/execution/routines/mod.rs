@@ -5,7 +5,9 @@
 
 mod builtin_triggers;
 pub(crate) mod caller;
+mod compiled;
 mod conversions;
+mod expressions;
 pub(crate) mod session_requests;
 mod sql_functions;
 pub(crate) mod statements;
@@ -21,6 +23,7 @@ use procedures::{Argument, Interpreter, Returns, Signature, Surroundings};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::{StatementEnvironment, StatementScope};
+use crate::execution::routines::compiled::{Body, Plans};
 use crate::execution::routines::statements::{Call, fields_of, refused};
 
 /// Functions may call functions this deep.
@@ -29,7 +32,7 @@ const MAXIMUM_DEPTH: u32 = 256;
 /// Runs the body of DO. Places in errors are within the body.
 pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()> {
     let surroundings = Surroundings { returns: Returns::Nothing, variables: Vec::new() };
-    let block = procedures::compile(body, &surroundings)?;
+    let block = procedures::compile(&environment.with_escapes(body), &surroundings)?;
     let mut inner = environment.for_routine(None);
     inner.may_commit = environment.may_commit;
     let frame = inner.push_frame("inline_code_block".to_owned());
@@ -87,6 +90,9 @@ fn execute(
         && declared.procedure
         && !declared.security_definer
         && declared.settings.is_empty();
+    if declared.volatility != 'v' {
+        inner.inherit_view(environment);
+    }
     // A column definition list, or the OUT parameters of a function in FROM.
     let wants_fields = match called.columns {
         [] => false,
@@ -99,12 +105,18 @@ fn execute(
         0 | 1 => wants_fields.then(|| called.columns.to_vec()),
         _ => Some(routine.outputs().map(|output| SqlType::new(output.type_oid)).collect()),
     };
-    let mut values = if routine.language == "sql" {
-        let is_stored = routine.standard_body.is_some() && catalog::bound::is_bound(&routine.body);
-        let call = Call::for_sql(inner, routine.volatility == 'v', is_stored);
-        sql_functions::run(&call, routine, fields.as_deref(), called.arguments)?
-    } else {
-        run_plpgsql(inner, declared, routine, fields, called.arguments)?
+    let compiled = inner.compiled(declared)?;
+    let (arguments, plans) = (called.arguments, &compiled.plans);
+    let mut values = match &compiled.body {
+        Body::Sql { text, statements } => {
+            let is_stored = routine.standard_body.is_some() && catalog::bound::is_bound(text);
+            let call = Call::for_sql(inner, routine.volatility == 'v', is_stored).sharing(plans);
+            let statements = statements.iter().map(|range| &text[range.clone()]);
+            sql_functions::run(&call, routine, statements, fields.as_deref(), arguments)?
+        }
+        Body::Procedural(block) => {
+            run_plpgsql(inner, declared, routine, (block, plans), fields, arguments)?
+        }
     };
     if !routine.returns_set {
         values.resize(1, Datum::Null);
@@ -124,6 +136,7 @@ fn run_plpgsql(
     mut environment: StatementEnvironment,
     declared: &Routine,
     routine: &Routine,
+    (block, plans): (&procedures::Block, &Plans),
     fields: Option<Vec<SqlType>>,
     arguments: &[Datum],
 ) -> SqlResult<Vec<Datum>> {
@@ -158,22 +171,12 @@ fn run_plpgsql(
             output: matches!(argument.mode, 'o' | 'b' | 't'),
         })
         .collect();
-    let block = parsed(&routine.body)?;
-    let call = Call::for_block(environment, routine.volatility == 'v', &block);
+    let call = Call::for_block(environment, routine.volatility == 'v', block).sharing(plans);
     let mut interpreter = Interpreter::new(&call, &signature, arguments);
     if is_polymorphic(declared.result) {
         interpreter.declare_result();
     }
-    interpreter.run(&block)
-}
-
-/// The statements of a function's body. Places in it are none in the client's statement.
-pub fn parsed(body: &str) -> SqlResult<procedures::Block> {
-    procedures::parse(body).map_err(|failure| {
-        let mut failure = SqlError::from(failure);
-        failure.fields_mut().location = None;
-        failure
-    })
+    interpreter.run(block)
 }
 
 /// The routine with the types of this call in place of polymorphic ones.
@@ -232,7 +235,7 @@ impl Drop for Settled<'_> {
 impl StatementEnvironment {
     /// The surroundings of a function's statements: this transaction, and the role it runs as.
     pub fn for_routine(&self, role: Option<Oid>) -> StatementEnvironment {
-        let mut inner = self.again();
+        let mut inner = self.without_view();
         if let Some(role) = role {
             inner.fix_role(role);
         }
@@ -244,6 +247,13 @@ impl StatementEnvironment {
 
     /// The same for another statement, with the catalog and the transaction of now.
     pub fn again(&self) -> StatementEnvironment {
+        let mut inner = self.without_view();
+        inner.inherit_view(self);
+        inner
+    }
+
+    /// As [`StatementEnvironment::again`], but it sees the writes that a cursor hides.
+    fn without_view(&self) -> StatementEnvironment {
         let (epoch, changed) = self.session.changed();
         let changed = changed.filter(|_| epoch != self.change_epoch);
         let (transaction, catalog) = match &changed {

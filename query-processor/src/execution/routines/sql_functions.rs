@@ -4,12 +4,13 @@ use catalog::Routine;
 use procedures::{Binding, Host, Rows};
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::execution::routines::statements::{Call, parse};
+use crate::execution::routines::statements::Call;
 
 /// Runs the body, whose last statement gives the result. `fields` are those of a result that is a row of known shape.
-pub fn run(
+pub fn run<'t>(
     call: &Call,
     routine: &Routine,
+    statements: impl ExactSizeIterator<Item = &'t str>,
     fields: Option<&[SqlType]>,
     arguments: &[Datum],
 ) -> SqlResult<Vec<Datum>> {
@@ -27,15 +28,13 @@ pub fn run(
             value: value.clone(),
         })
         .collect();
-    let statements = parse(&routine.body)?;
-    let mut last = Rows::default();
-    for (number, statement) in (1..).zip(&statements) {
+    let (mut last, count) = (Rows::default(), statements.len());
+    for (number, text) in (1..).zip(statements) {
         let limit = match routine.returns_set || routine.result == oid::VOID {
-            _ if number < statements.len() => 0,
+            _ if number < count => 0,
             true => usize::MAX,
             false => 1,
         };
-        let text = &routine.body[statement.text_range.clone()];
         last = call.query(text, &bindings, limit).map_err(|failure| {
             let inner = failure
                 .fields()

@@ -9,7 +9,8 @@ use procedures::{Argument, Binding, Host, Interpreter, Signature};
 use types::{Array, Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::routines::statements::Call;
+use crate::execution::routines::compiled::Body;
+use crate::execution::routines::statements::{Call, refused};
 use crate::execution::routines::{Settled, with_stack};
 
 /// Transition tables have numbers that no relation gets.
@@ -195,9 +196,12 @@ fn run(
             given,
         ),
     ];
-    let block = crate::execution::routines::parsed(&routine.body)?;
-    let call = Call::for_block(inner, routine.volatility == 'v', &block);
-    let mut answered = Interpreter::new(&call, &signature, declared).run(&block)?;
+    let compiled = inner.compiled(routine)?;
+    let Body::Procedural(block) = &compiled.body else {
+        return Err(refused("SQL functions cannot be called as triggers"));
+    };
+    let call = Call::for_block(inner, routine.volatility == 'v', block).sharing(&compiled.plans);
+    let mut answered = Interpreter::new(&call, &signature, declared).run(block)?;
 
     Ok(match answered.pop() {
         Some(Datum::Record(_)) if firing.event == Event::Delete => firing.old.cloned(),

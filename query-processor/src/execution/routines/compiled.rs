@@ -1,0 +1,83 @@
+//! Keeps the parsed bodies and the plans of functions for the duration of a client's statement.
+//!
+//! A function in a select list or a row trigger is called once per row. Its entry is replaced when the catalog, a setting or the
+//! role has changed, so a plan is never used under other conditions than it was made and checked for.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use catalog::Routine;
+use parking_lot::Mutex;
+use planner::plan::Statement;
+use procedures::Block;
+use types::{Oid, SqlError, SqlResult};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::routines::statements::parse;
+
+/// Plans by their text and the names and types of their variables.
+pub type Plans = Arc<Mutex<HashMap<String, Arc<Statement>>>>;
+
+pub enum Body {
+    Procedural(Block),
+    Sql { text: String, statements: Vec<Range<usize>> },
+}
+
+pub struct Compiled {
+    pub body: Body,
+    pub plans: Plans,
+    /// The role, the change epoch and the settings epoch.
+    conditions: (Oid, u64, u64),
+}
+
+#[derive(Default)]
+pub struct CompiledRoutines(Mutex<HashMap<Oid, Arc<Compiled>>>);
+
+fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResult<Body> {
+    let text = match routine.standard_body {
+        Some(_) => Cow::Borrowed(routine.body.as_str()),
+        None => environment.with_escapes(&routine.body),
+    };
+    if routine.language == "sql" {
+        let statements = parse(&text)?.into_iter().map(|one| one.text_range).collect();
+        return Ok(Body::Sql { text: text.into_owned(), statements });
+    }
+    procedures::parse(&text).map(Body::Procedural).map_err(|failure| {
+        let mut failure = SqlError::from(failure);
+        failure.fields_mut().location = None;
+        failure
+    })
+}
+
+impl StatementEnvironment {
+    /// The body of a function that is about to run in this environment.
+    pub(super) fn compiled(&self, routine: &Routine) -> SqlResult<Arc<Compiled>> {
+        let conditions = (self.current_role, self.change_epoch, self.session.settings_epoch());
+        // Plans over transition tables belong to one firing of the trigger.
+        let cache = self.transitions.is_empty().then(|| &self.caller.compiled_routines().0);
+        let known = cache.and_then(|cache| cache.lock().get(&routine.oid).cloned());
+        if let Some(known) = known.filter(|known| known.conditions == conditions) {
+            return Ok(known);
+        }
+        let body = parse_body(self, routine)?;
+        let compiled = Arc::new(Compiled { body, plans: Plans::default(), conditions });
+        if let Some(cache) = cache {
+            cache.lock().insert(routine.oid, Arc::clone(&compiled));
+        }
+        Ok(compiled)
+    }
+
+    /// Text from a function as the parser must get it under `standard_conforming_strings`.
+    pub(super) fn with_escapes<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        let is_legacy = text.contains('\\')
+            && self
+                .session
+                .with_settings(|settings| !settings.is_on("standard_conforming_strings"));
+        match is_legacy {
+            true => Cow::Owned(syntax::legacy_strings::to_escape_strings(text)),
+            false => Cow::Borrowed(text),
+        }
+    }
+}

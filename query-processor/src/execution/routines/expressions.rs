@@ -1,0 +1,77 @@
+//! Evaluates simple PL/pgSQL expressions without the executor.
+
+use std::sync::Arc;
+
+use executor::evaluate::{Scope, evaluate};
+use planner::expression::Expr;
+use planner::plan::{Operator, Statement, StatementKind};
+use procedures::Expression;
+use types::{Datum, SqlResult, SqlType};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::routines::statements::without_place;
+
+pub struct SimpleExpression {
+    plan: Arc<Statement>,
+    environment: Arc<StatementEnvironment>,
+    settings_epoch: u64,
+}
+
+/// The expression of a query that has one column and no FROM.
+fn only_expression(plan: &Statement) -> Option<&Expr> {
+    let list = match &plan.root.operator {
+        Operator::Values { rows } if rows.len() == 1 => &rows[0],
+        Operator::Project { input, expressions } => match &input.operator {
+            Operator::Values { rows } if rows.len() == 1 && rows[0].is_empty() => expressions,
+            _ => return None,
+        },
+        _ => return None,
+    };
+    if let [only] = list.as_slice() { Some(only) } else { None }
+}
+
+impl SimpleExpression {
+    /// `None` if the plan needs the executor.
+    pub fn new(plan: Arc<Statement>, environment: Arc<StatementEnvironment>) -> Option<Self> {
+        let is_simple = plan.kind == StatementKind::Select
+            && plan.relations.is_empty()
+            && plan.routines.is_empty()
+            && plan.ctes.is_empty()
+            && !planner::walk::has_subplan(only_expression(&plan)?);
+        let settings_epoch = environment.session.settings_epoch();
+        is_simple.then(|| SimpleExpression { plan, environment, settings_epoch })
+    }
+
+    fn expression(&self) -> &Expr {
+        only_expression(&self.plan).expect("checked at construction")
+    }
+}
+
+impl Expression for SimpleExpression {
+    fn inputs(&self) -> Vec<usize> {
+        let mut inputs = Vec::new();
+        executor::inspect::walk(self.expression(), &mut |part| {
+            if let Expr::Parameter { number, .. } = part {
+                inputs.push(*number);
+            }
+        });
+        inputs.sort_unstable();
+        inputs.dedup();
+        inputs
+    }
+
+    fn result_type(&self) -> SqlType {
+        self.plan.root.columns[0].ty
+    }
+
+    fn is_current(&self) -> bool {
+        let session = &self.environment.session;
+        session.change_epoch() == self.environment.change_epoch
+            && session.settings_epoch() == self.settings_epoch
+    }
+
+    fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum> {
+        let scope = Scope::detached(&*self.environment, values, &[]);
+        limits::catch(|| evaluate(self.expression(), &[], &scope)).map_err(without_place)
+    }
+}
