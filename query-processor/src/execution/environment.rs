@@ -218,6 +218,13 @@ impl StatementEnvironment {
         self.view.get_or_init(|| self.transaction.open_view());
     }
 
+    /// Hides the writes that `outer` hides, if that is the query of a cursor.
+    pub(crate) fn inherit_view(&mut self, outer: &StatementEnvironment) {
+        if Arc::ptr_eq(&self.transaction, &outer.transaction) {
+            self.view.clone_from(&outer.view);
+        }
+    }
+
     fn view(&self) -> Option<&ReadView> {
         self.view.get().map(Arc::as_ref)
     }
@@ -456,6 +463,10 @@ impl TypeCatalog for StatementEnvironment {
 
     fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)> {
         self.catalog.range_row(type_oid)
+    }
+
+    fn routine_schema(&self, routine: Oid) -> Option<Oid> {
+        self.catalog.routine_schema(routine)
     }
 
     fn is_installed(&self, extension: &str) -> bool {

@@ -19,5 +19,5 @@ mod statistics_views;
 mod system_context;
 pub(crate) mod temporary;
 pub(crate) mod transaction_modes;
-mod vector_indexes;
+pub(crate) mod vector_indexes;
 mod xact_status;

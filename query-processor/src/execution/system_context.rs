@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use catalog::bound::{Owner, Tree, Usage};
-use catalog::system::Server;
+use catalog::system::{Measurement, Server};
 use catalog::{
     AdvisoryKey, AdvisoryLock, AdvisoryRequest, Catalog, CursorRow, PreparedRow, SessionActivity,
     SettingRow, SystemContext,
@@ -99,7 +99,7 @@ impl SystemContext for StatementEnvironment {
         self.services.usage.sizes().get((table, index), || self.measure_bytes(table, index))
     }
 
-    fn measure_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
+    fn measure(&self, table: TableId, index: Option<u16>) -> SqlResult<Measurement> {
         let start = prefix(table, index.unwrap_or(PRIMARY_INDEX)).to_vec();
         let end = prefix_end(&start).expect("not the last table").into();
         let request = ScanRequest {
@@ -111,16 +111,18 @@ impl SystemContext for StatementEnvironment {
             limit: None,
         };
         let mut cursor = self.services.storage.scan(request).map_err(errors::from_read)?;
-        let mut bytes = 0;
+        let mut found = Measurement::default();
         loop {
             limits::check();
             self.check_interrupts_now()?;
             let visited = cursor.visit(BATCH_ROWS, &mut |key, value| {
-                bytes += (key.len() + value.len()) as u64;
+                found.count += 1;
+                found.key_bytes += key.len() as u64;
+                found.value_bytes += value.len() as u64;
                 Ok(())
             });
             if !visited.map_err(errors::from_read)?.more {
-                return Ok(bytes);
+                return Ok(found);
             }
         }
     }

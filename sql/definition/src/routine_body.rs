@@ -47,12 +47,12 @@ impl Run<'_> {
         let setting = self.context.evaluation().setting("standard_conforming_strings")?;
         if routine.standard_body.is_none() && setting.as_deref() == Some("off") {
             let body = syntax::legacy_strings::to_escape_strings(&routine.body);
-            return self.check_text(&mut Routine { body, ..routine.clone() }, 0);
+            return self.check_in_language(&mut Routine { body, ..routine.clone() }, 0);
         }
-        self.check_text(routine, start)
+        self.check_in_language(routine, start)
     }
 
-    fn check_text(&self, routine: &mut Routine, start: u32) -> SqlResult<()> {
+    fn check_in_language(&self, routine: &mut Routine, start: u32) -> SqlResult<()> {
         if routine.language == "plpgsql" {
             return self.check_plpgsql(routine).map_err(|failure| within(failure, start));
         }

@@ -10,7 +10,8 @@ use planner::bind::Variable;
 use planner::expression::Expr;
 use planner::plan::StatementKind;
 use procedures::{
-    Binding, Command, Direction, Host, NewCursor, Rows, Shape, SliceBounds, VariableConflict,
+    Binding, Command, Direction, Expression, Host, NewCursor, Rows, Shape, SliceBounds,
+    VariableConflict,
 };
 use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
@@ -19,12 +20,14 @@ use crate::execution::current_of::with_keys;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::prepared::is_planned;
+use crate::execution::routines::compiled::Plans;
+use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::session_requests;
 use crate::transaction::nesting::Suspension;
 
 /// Bytes of the rows that one statement hands to its function.
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
-/// Plans that one call keeps.
+/// Plans that one function keeps.
 const MAXIMUM_PLANS: usize = 1_000;
 /// Rows taken from a statement at a time.
 const BATCH_ROWS: usize = 1_000;
@@ -43,7 +46,7 @@ pub struct Call {
     /// The caller's statement, from the first time that the function needs one of its own.
     suspended: Mutex<Option<Suspension>>,
     pub(super) casts: Mutex<Casts>,
-    plans: Mutex<HashMap<String, Arc<planner::plan::Statement>>>,
+    plans: Plans,
     marks: Mutex<Vec<Place>>,
 }
 
@@ -73,7 +76,7 @@ impl Call {
             is_stored: false,
             suspended: Mutex::default(),
             casts: Mutex::default(),
-            plans: Mutex::default(),
+            plans: Plans::default(),
             marks: Mutex::default(),
         }
     }
@@ -96,6 +99,11 @@ impl Call {
             })
         });
         Call::new(Arc::new(environment), volatile, conflicts.unwrap_or(VariableConflict::Error))
+    }
+
+    /// Uses and adds to the plans of the function's earlier calls.
+    pub(super) fn sharing(self, plans: &Plans) -> Call {
+        Call { plans: Arc::clone(plans), ..self }
     }
 
     /// The environment of the next statement, with the current catalog, transaction and settings.
@@ -143,7 +151,7 @@ impl Call {
         Arc::new(atomic)
     }
 
-    /// The plan of a statement for variables of these types; made once per call.
+    /// The plan of a statement for variables of these types.
     fn plan(&self, sql: &str, variables: &[Binding]) -> SqlResult<Planned> {
         let mut key = sql.to_owned();
         for variable in variables {
@@ -310,7 +318,7 @@ pub fn parse(sql: &str) -> SqlResult<Vec<syntax::ParsedStatement>> {
 }
 
 /// Places point into the function's text, not into the statement that the client sees.
-fn without_place(mut failure: SqlError) -> SqlError {
+pub(super) fn without_place(mut failure: SqlError) -> SqlError {
     failure.fields_mut().location = None;
     failure
 }
@@ -325,6 +333,7 @@ impl Host for Call {
         if self.volatile {
             self.environment().catch_up_with_locks()?;
         }
+        let sql = &*if self.is_stored { sql.into() } else { self.environment().with_escapes(sql) };
         let plan = match self.plan(sql, variables)? {
             Planned::Rows(plan) => plan,
             Planned::Utility(statement) => {
@@ -359,6 +368,17 @@ impl Host for Call {
             Err(_) => transaction.abandon_statement(),
         }
         Ok((command, answered?))
+    }
+
+    fn prepare(
+        &self,
+        sql: &str,
+        variables: &[Binding],
+    ) -> SqlResult<Option<Box<dyn Expression + '_>>> {
+        let environment = self.environment();
+        let planned = self.plan(&environment.with_escapes(sql), variables)?;
+        let Planned::Rows(plan) = planned else { return Ok(None) };
+        Ok(SimpleExpression::new(plan, environment).map(|simple| Box::new(simple) as Box<_>))
     }
 
     fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>> {
@@ -507,8 +527,9 @@ impl Host for Call {
 
 /// Runs a query that a built-in function was given as text, seeing what the statement around it sees.
 pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
-    let call =
-        Call::new(Arc::new(environment.for_routine(None)), false, VariableConflict::UseColumn);
+    let mut inner = environment.for_routine(None);
+    inner.inherit_view(environment);
+    let call = Call::new(Arc::new(inner), false, VariableConflict::UseColumn);
     let answered = call.query(sql, &[], usize::MAX)?;
     Ok((answered.columns.iter().map(|column| column.1.oid).collect(), answered.rows))
 }

@@ -629,9 +629,16 @@ impl<'a> TableWriter<'a> {
         before: Option<(Vec<IndexEntry>, Row)>,
         after: Option<(Vec<IndexEntry>, Row)>,
     ) -> SqlResult<()> {
-        let before = before.map_or_else(Vec::new, |found| found.0);
+        let (before, old_values) = before.unwrap_or_default();
         let (after, values) = after.unwrap_or_default();
         if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
+            // A background job may have moved the entry to the list of the old vector.
+            if self.codec.index(position)?.vector.is_some()
+                && before == after
+                && !types::compare::equal(&old_values[0], &values[0])
+            {
+                return self.write_entry(position, after.clone(), &values);
+            }
             return self.change_entry(position, before.clone(), after.clone(), &values);
         }
         // Several entries are sorted, and none is exclusive.

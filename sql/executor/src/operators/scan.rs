@@ -13,7 +13,7 @@ use encoding::RowView;
 use planner::expression::Expr;
 use planner::plan::{Scan, ScanColumn};
 use protocol::key::PRIMARY_INDEX;
-use protocol::storage::{Direction, RowFilter, ScanCursor, StoredRow};
+use protocol::storage::{RowFilter, ScanCursor, StoredRow};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use crate::context::{Context, internal, read_error};
