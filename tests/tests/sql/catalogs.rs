@@ -21,7 +21,7 @@ const OBJECTS: &str = "create extension hstore;
     create function touch() returns trigger language plpgsql as 'begin return new; end';
     create trigger touch before update of code on item for each row when (new.id > 0) execute function touch();
     create function plus(a int, b int = 1) returns int return a + b;
-    create operator +++ (leftarg = int, rightarg = int, function = plus);
+    create operator ### (leftarg = int, rightarg = int, function = plus);
     create aggregate total(int) (sfunc = plus, stype = int, initcond = '0');
     create function mood_of(int) returns mood return 'sad'::mood; create cast (int as mood) with function mood_of;
     create text search configuration own (copy = english);
