@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 
-import { startBrowser, startDemo, startInsecureNode, Tab } from "./harness.js";
+import { NARROW, startBrowser, startDemo, startInsecureNode, Tab, WIDE } from "./harness.js";
 
 const MARKUP = "<img src=x onerror=alert(1)><b>";
 const PAGES = ["Overview", "Topology", "Statements and sessions", "Conflicts and locks", "Backups and jobs", "Schema and SQL"];
@@ -56,6 +56,7 @@ test("the topology shows regions, leaders, round trips, clocks and query process
     await admin.row("Query processors", region, "serving");
   }
   await admin.row("Journals", /eu-west|us-east|ap-south/, "1, 2, 3");
+  await admin.photograph("topology");
 });
 
 test("the workload's statements, sessions and hot key show up", async () => {
@@ -63,10 +64,14 @@ test("the workload's statements, sessions and hot key show up", async () => {
   await admin.row("Statements", "UPDATE accounts");
   await admin.row("Sessions", "demo workload", /^3\d{6}/);
   assert.doesNotMatch(await admin.card("Statements").innerText(), /console_view/);
+  await admin.photograph("activity");
   await admin.visit("Conflicts and locks");
   await admin.row("Hot keys", "public.accounts", "(1)");
   await admin.row("Latest conflicts", "data", "public.accounts");
+  await admin.photograph("contention");
   await admin.visit("Overview");
+  await admin.page.getByLabel("Range").selectOption("1 minute");
+  await admin.photograph("overview");
   await admin.press("Stop workload");
   await admin.see("workload stopped");
 });
@@ -81,6 +86,7 @@ test("the editor runs scripts, keeps a transaction and draws plans", async () =>
   assert.match(await admin.run("ROLLBACK; SELECT count(*) FROM accounts"), /999/);
   assert.match(await admin.run("SELECT generate_series(1, 1200)"), /showing 1,000 rows; 200 more rows did not fit/);
   assert.match(await admin.run("SELECT region, count(*) FROM accounts GROUP BY 1", "Explain analyze"), /Aggregate.*Scan.*accounts.*999/s);
+  await admin.photograph("schema");
   assert.match(await admin.run("SELECT nothing"), /42703.*"nothing" does not exist/);
   await admin.submit("SELECT pg_sleep(600)");
   await admin.page.getByRole("button", { name: "Cancel" }).click({ delay: 200 });
@@ -109,6 +115,7 @@ test("backups show the restorable window, and jobs their result", async () => {
   await admin.visit("Backups and jobs");
   await admin.row("Restorable window", /\d{4}-\d\d-\d\dT.*\d{4}-\d\d-\d\dT/);
   await admin.row("Jobs", "by_owner", "succeeded", "100%");
+  await admin.photograph("backups");
 });
 
 test("an unprivileged role has only its own privileges", async () => {
@@ -151,13 +158,13 @@ test("signing out ends the session", async () => {
 });
 
 test("every page fits a narrow screen and can be reached by keyboard", async () => {
-  await admin.page.setViewportSize({ width: 375, height: 700 });
+  await admin.page.setViewportSize(NARROW);
   for (const title of PAGES) {
     await admin.page.getByRole("link", { name: title }).press("Enter");
     await admin.page.locator("h1:focus", { hasText: title }).waitFor();
     await admin.page.waitForFunction(() => document.documentElement.scrollWidth === document.documentElement.clientWidth);
   }
-  await admin.page.setViewportSize({ width: 1360, height: 900 });
+  await admin.page.setViewportSize(WIDE);
 });
 
 test("a killed node shows up, the console goes on, and the node comes back", async () => {

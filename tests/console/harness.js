@@ -11,6 +11,9 @@ import { chromium } from "playwright-core";
 /** For conditions that hold within seconds on an idle machine. */
 const TIMEOUT_MS = 90_000;
 
+export const WIDE = { width: 1360, height: 900 };
+export const NARROW = { width: 375, height: 700 };
+
 /**
  * Runs `quorate` until it has printed a line that contains `ready`.
  * @param {string[]} args
@@ -71,7 +74,7 @@ export class Tab {
    * @param {string} url
    */
   static async open(browser, url) {
-    const tab = new Tab(await browser.newPage({ viewport: { width: 1360, height: 900 } }), url);
+    const tab = new Tab(await browser.newPage({ viewport: WIDE }), url);
     await tab.page.goto(url);
     return tab;
   }
@@ -105,6 +108,22 @@ export class Tab {
   async visit(title) {
     await this.page.getByRole("link", { name: title }).click();
     await this.page.getByRole("heading", { level: 1, name: title }).waitFor();
+  }
+
+  /**
+   * Saves the page light and dark, wide and narrow, if CONSOLE_SCREENSHOTS names a folder.
+   * @param {string} name
+   */
+  async photograph(name) {
+    const folder = process.env.CONSOLE_SCREENSHOTS;
+    if (!folder) return;
+    for (const [size, viewport] of Object.entries({ narrow: NARROW, wide: WIDE })) {
+      await this.page.setViewportSize(viewport);
+      for (const colorScheme of ["dark", "light"]) {
+        await this.page.emulateMedia({ colorScheme });
+        await this.page.screenshot({ path: `${folder}/${name}-${colorScheme}-${size}.png`, fullPage: true });
+      }
+    }
   }
 
   /** @param {string} name */
