@@ -5,13 +5,19 @@ use std::time::Duration;
 use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Ring, SLOTS, Sample};
 
 /// The samples of one node.
-#[derive(Default)]
 pub struct Recorder {
     ring: Ring,
-    previous: Option<(u64, [f64; COUNTERS])>,
+    /// The last recorded slot, and the totals at its end.
+    previous: (u64, [f64; COUNTERS]),
 }
 
 impl Recorder {
+    /// A process's counters start at zero, so the first sample has all that it counted before.
+    pub fn new(now: Duration) -> Recorder {
+        let slot = now.div_duration_f64(INTERVAL) as u64;
+        Recorder { ring: Ring::default(), previous: (slot, [0.0; COUNTERS]) }
+    }
+
     /// How long after `now` the next slot ends. Times count from the Unix epoch.
     pub fn until_next_slot(now: Duration) -> Duration {
         INTERVAL - Duration::from_nanos((now.as_nanos() % INTERVAL.as_nanos()) as u64)
@@ -20,11 +26,11 @@ impl Recorder {
     /// Records the metrics, given in the Prometheus text format. If slots were missed, they share the increase.
     pub fn record(&mut self, now: Duration, metrics: &str) {
         let slot = now.div_duration_f64(INTERVAL).round() as u64;
-        if self.previous.is_some_and(|(previous, _)| slot <= previous) {
+        if slot <= self.previous.0 {
             return;
         }
         let totals = parse(metrics);
-        let Some((previous, before)) = self.previous.replace((slot, totals)) else { return };
+        let (previous, before) = std::mem::replace(&mut self.previous, (slot, totals));
         let slots = slot - previous;
         let counts =
             std::array::from_fn(|at| ((totals[at] - before[at]).max(0.0) / slots as f64) as f32);
@@ -89,17 +95,18 @@ mod tests {
     }
 
     #[test]
-    fn missed_slots_share_the_increase_and_repeated_ones_lose_nothing() {
-        let mut recorder = Recorder::default();
+    fn first_missed_and_repeated_slots_lose_nothing() {
+        let mut recorder = Recorder::new(INTERVAL * 10 - Duration::from_millis(1));
         for (slot, total) in [(10, 5), (11, 9), (11, 10), (14, 18)] {
             recorder.record(INTERVAL * slot, &writes(total));
         }
-        assert_eq!(recorded_writes(&recorder), [(11, 4.0), (12, 3.0), (13, 3.0), (14, 3.0)]);
+        let expected = [(10, 5.0), (11, 4.0), (12, 3.0), (13, 3.0), (14, 3.0)];
+        assert_eq!(recorded_writes(&recorder), expected);
     }
 
     #[test]
     fn a_recorder_keeps_one_hour_even_if_the_clock_jumps() {
-        let mut recorder = Recorder::default();
+        let mut recorder = Recorder::new(Duration::ZERO);
         for slot in [1, 2, u32::MAX] {
             recorder.record(INTERVAL * slot, &writes(0));
         }

@@ -48,12 +48,18 @@ pub fn serve(
     options: &StartOptions,
     command_token: String,
 ) {
-    let (host_names, recorder) = (host_names(options), Mutex::default());
+    let recorder = Mutex::new(Recorder::new(cluster_time(&status)));
+    let host_names = host_names(options);
     let host = Arc::new(NodeHost { status, host_names, command_token, recorder });
     rpc.register(REPORT_SERVICE, host.clone());
     tokio::spawn(host.clone().record());
     let report = Router::new().route(REPORT_PATH, post(report_to_demo)).with_state(host.clone());
     tokio::spawn(web_console::serve(listener, routes.merge(report), host));
+}
+
+/// Slots follow cluster time, so that the samples of different nodes line up.
+fn cluster_time(status: &NodeStatus) -> Duration {
+    Duration::from_nanos(status.member.clock().now().latest.0)
 }
 
 fn host_names(options: &StartOptions) -> Vec<String> {
@@ -73,9 +79,8 @@ pub fn url(status: &NodeStatus, options: &StartOptions) -> String {
 }
 
 impl NodeHost {
-    /// Slots follow cluster time, so that the samples of different nodes line up.
     async fn record(self: Arc<Self>) {
-        let now = || Duration::from_nanos(self.status.member.clock().now().latest.0);
+        let now = || cluster_time(&self.status);
         loop {
             tokio::time::sleep(Recorder::until_next_slot(now())).await;
             let metrics = self.status.prometheus.render();

@@ -322,14 +322,14 @@ fn console_of_one_node_adds_up_the_commits_of_all() {
     let [watcher, writer] =
         [&first, &second].map(|node| Browser::at(node.http_address()).sign_in("admin", ""));
     writer.value("CREATE TABLE t (a int)");
-    let writes = || {
+    (0..20).for_each(|_| drop(writer.value("INSERT INTO t VALUES (1)")));
+    let shown = || {
         let cluster = watcher.get("/console/api/cluster?seconds=300").json();
         let rates =
             cluster["points"].as_array()?.iter().filter_map(|point| point["writes"].as_f64());
-        (cluster["reports"].as_array()?.len() == 2).then(|| rates.sum::<f64>() * 2.0)
+        // A point covers two seconds.
+        Some((rates.sum::<f64>() * 2.0).round())
     };
-    let before = poll(LIMIT, writes).expect("both nodes report");
-    (0..20).for_each(|_| drop(writer.value("INSERT INTO t VALUES (1)")));
-    let counted = poll(LIMIT, || writes().filter(|now| now - before > 19.5));
-    assert!(counted.is_some_and(|now| now - before < 25.0), "{before} then {:?}", writes());
+    watcher.value("INSERT INTO t VALUES (2)");
+    assert!(poll(LIMIT, || shown().filter(|sum| *sum == 22.0)).is_some(), "{:?}", shown());
 }
