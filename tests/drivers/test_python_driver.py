@@ -22,7 +22,8 @@ INSERT = "INSERT INTO t VALUES (1)"
 
 @pytest.fixture
 def pool(node: Node) -> Iterator[quorate.Pool]:
-    with quorate.Pool(url([node]), max_size=1) as pool:
+    # A node that the machine stalls must not count as silent.
+    with quorate.Pool(url([node]), max_size=1, silence_timeout=60) as pool:
         with pool.writer() as connection:
             connection.execute("DROP TABLE IF EXISTS t; CREATE TABLE t (a int)")
         yield pool
@@ -167,7 +168,8 @@ def test_one_seed_leads_to_all_writers_and_the_standby(database: GlobalDatabase)
 
 
 def test_a_transaction_finishes_on_a_draining_node(database: GlobalDatabase) -> None:
-    with quorate.Pool(url(database.primary)) as pool, ThreadPoolExecutor() as threads:
+    patient = quorate.Pool(url(database.primary), silence_timeout=60)
+    with patient as pool, ThreadPoolExecutor() as threads:
         with pool.writer() as connection, connection.transaction():
             port = connection.info.port
             node = value("SELECT node_id FROM sys.topology WHERE is_self")(connection)

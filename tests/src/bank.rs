@@ -62,9 +62,24 @@ pub async fn write(
     next: Arc<AtomicU64>,
     answered: Arc<AtomicU64>,
 ) -> Tally {
+    write_paced(server_client, seed, stop, next, answered, None).await
+}
+
+/// As [`write()`], with a pause before each transfer.
+pub async fn write_paced(
+    server_client: Client,
+    seed: u64,
+    stop: Arc<AtomicBool>,
+    next: Arc<AtomicU64>,
+    answered: Arc<AtomicU64>,
+    pause: Option<std::time::Duration>,
+) -> Tally {
     let mut random = StdRng::seed_from_u64(seed);
     let mut tally = Tally::default();
     while !stop.load(Ordering::Relaxed) {
+        if let Some(pause) = pause {
+            tokio::time::sleep(pause).await;
+        }
         let id = i64::try_from(next.fetch_add(1, Ordering::Relaxed)).expect("few transfers");
         let source = random.random_range(0..ACCOUNTS);
         let target = (source + random.random_range(1..ACCOUNTS)) % ACCOUNTS;

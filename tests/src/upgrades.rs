@@ -21,7 +21,8 @@ use crate::server::program;
 use crate::wait::{poll, poll_async};
 
 const LIMIT: Duration = Duration::from_secs(120);
-const PAUSE: Duration = Duration::from_millis(20);
+/// Between connection attempts and between transfers. An unpaced client would take a core from the nodes that restart.
+const PAUSE: Duration = Duration::from_millis(50);
 const TRANSFERS_OF_PROGRESS: u64 = 10;
 
 pub fn old_binary() -> PathBuf {
@@ -135,7 +136,8 @@ async fn write(
         };
         tokio::spawn(connection);
         let seed = next.load(Ordering::Relaxed);
-        let tally = bank::write(client, seed, stop.clone(), next.clone(), answered.clone()).await;
+        let (stop, next, answered) = (stop.clone(), next.clone(), answered.clone());
+        let tally = bank::write_paced(client, seed, stop, next, answered, Some(PAUSE)).await;
         total.acknowledged.extend(tally.acknowledged);
         total.strange.extend(tally.strange);
     }

@@ -50,12 +50,16 @@ impl Deployment {
         report
     }
 
-    /// On a busy machine the lag guardrail refuses now and then.
-    fn switch(&self, verb: &str) -> Value {
-        let done = poll(LIMIT, || {
-            Some(self.run(&[verb]).1).filter(|report| report["outcome"] != "refused")
+    /// On a busy machine the guardrails for lag and health refuse now and then.
+    fn past_guardrails(&self, arguments: &[&str]) -> (Option<i32>, Value) {
+        let passed = poll(LIMIT, || {
+            Some(self.run(arguments)).filter(|(_, report)| report["outcome"] != "refused")
         });
-        let report = done.unwrap_or_else(|| self.run(&[verb]).1);
+        passed.unwrap_or_else(|| self.run(arguments))
+    }
+
+    fn switch(&self, verb: &str) -> Value {
+        let (_, report) = self.past_guardrails(&[verb]);
         assert_eq!(report["outcome"], "done", "{report:#}");
         report
     }
@@ -130,7 +134,8 @@ async fn a_secure_green_gets_certificates_and_a_switch_that_fails_changes_nothin
     deployment.expect(&create, 0, "has caught up");
     assert!(deployment.on_green("select n + 1 from t").stdout.contains('2'));
 
-    deployment.expect(&["switch", "--timeout", "0s", "--max-lag", "1min"], 4, "");
+    let (code, report) = deployment.past_guardrails(&["switch", "--timeout", "0s"]);
+    assert_eq!(code, Some(4), "{report:#}");
     blue.signal(Signal::STOP);
     deployment.expect(&["switch"], 1, "blue is unhealthy");
     blue.signal(Signal::CONT);

@@ -15,7 +15,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_postgres::IsolationLevel;
 
+/// A node that the machine stalls must not count as silent.
 fn config(address: SocketAddr) -> Config {
+    let mut config = default_config(address);
+    config.silence_timeout = config.timeout;
+    config
+}
+
+fn default_config(address: SocketAddr) -> Config {
     format!("postgresql://admin@{address}/postgres?sslmode=disable").parse().expect("a URL")
 }
 
@@ -178,7 +185,7 @@ async fn a_conflict_is_retried_at_the_chosen_isolation_level() {
 #[tokio::test]
 async fn a_slow_statement_finishes_and_a_silent_node_is_left() {
     let server = server_with_table().await;
-    let pool = Pool::connect(config(server.sql_address())).await.unwrap();
+    let pool = Pool::connect(default_config(server.sql_address())).await.unwrap();
     let connection = pool.writer().await.unwrap();
     let endless =
         tokio::spawn(async move { connection.batch_execute("select pg_sleep(100)").await });
