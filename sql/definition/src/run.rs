@@ -106,18 +106,18 @@ impl<'a> Run<'a> {
         }
         let number = self.allocate()?;
         match home {
-            None if self
-                .context
-                .require_version(protocol::ClusterVersion::V2, "whole-key placement")
-                .is_ok() =>
-            {
-                Ok(protocol::key::spread_table(number))
-            }
-            None => Ok(TableId(number)),
+            None => Ok(self.table_without_home(number)),
             Some(home) => homed_table(home, number).ok_or_else(|| {
                 let message = "out of table ids for tables with a home region";
                 error(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
             }),
+        }
+    }
+
+    fn table_without_home(&self, number: u32) -> TableId {
+        match self.context.require_version(protocol::ClusterVersion::V2, "whole-key placement") {
+            Ok(()) => protocol::key::spread_table(number),
+            Err(_) => TableId(number),
         }
     }
 
@@ -143,11 +143,12 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// The rows of temporary tables and of those with a home are apart from others, which are under their table's own number.
+    /// Chooses a new table's storage id. It is derived from the table's OID, unless the table is temporary or has a home.
     pub fn place_rows(&self, relation: &mut Relation) -> SqlResult<()> {
-        if relation.is_temporary() || home_region(relation).is_some() {
-            relation.table_id = self.allocate_table(relation)?;
-        }
+        relation.table_id = match relation.is_temporary() || home_region(relation).is_some() {
+            true => self.allocate_table(relation)?,
+            false => self.table_without_home(relation.oid),
+        };
         Ok(())
     }
 

@@ -58,6 +58,7 @@ pub fn file_node(relation: &Relation) -> Oid {
     match relation.kind {
         RelationKind::View | RelationKind::VirtualView => 0,
         RelationKind::Table if relation.is_partitioned() => 0,
+        _ if relation.table_id == protocol::key::spread_table(relation.oid) => relation.oid,
         RelationKind::Table | RelationKind::MaterializedView => relation.table_id.0,
         RelationKind::Sequence | RelationKind::Virtual => relation.oid,
     }

@@ -27,21 +27,26 @@ async fn tenants_spread_over_storage_shards_and_a_gateway_batches_its_unique_che
             .filter_map(|node| metric(node, "quorate_replica_reads_total"))
             .sum()
     };
-    for sql in [
-        "insert into t select g % 400, g, md5(g::text), repeat('x', 1000) from generate_series(1, 1200) g",
-        "create unique index on t (id)",
-        "alter table t alter id type bigint",
+    const WRITTEN: &str = "quorate_storage_written_bytes_total";
+    // The insert and the rewrite each store 1,200 rows of 1,000 bytes. Placed by key prefix, all would be on one shard.
+    for (sql, rows_per_shard) in [
+        (
+            "insert into t select g % 400, g, md5(g::text), repeat('x', 1000) from generate_series(1, 1200) g",
+            500.0,
+        ),
+        ("create unique index on t (id)", 0.0),
+        ("alter table t alter id type bigint", 500.0),
     ] {
         let before = reads();
+        let written = [0, 1].map(|half| metric(&others[half], WRITTEN).expect("a counter"));
         run(&client, sql).await;
         assert!(reads() - before < 240.0, "{} requests for {sql}", reads() - before);
+        for (half, written) in others.iter().zip(written) {
+            wait_for_metric(half, WRITTEN, written + rows_per_shard * 1_000.0).await;
+        }
     }
     for duplicates in ["(0, 0, 'a'), (0, -1, md5('7'))", "(0, 0, 'a'), (0, -1, 'a')"] {
         assert_eq!(failure(&client, &format!("insert into t values {duplicates}")).await, "23505");
     }
     assert_eq!(value(&client, "select count(*) from t").await, "1200");
-    // Each shard stores about half of the 1.2 MB of rows. Placed by key prefix, one would store only index entries.
-    for half in &others[..2] {
-        wait_for_metric(half, "quorate_storage_written_bytes", 500_000.0).await;
-    }
 }
