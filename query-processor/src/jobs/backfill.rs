@@ -76,8 +76,12 @@ async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResu
                 }
                 *limit = (*limit / 2).max(1);
             }
-            // Whether it happened or not: the same entries once more change nothing.
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            // Whether it happened or not: the same entries once more change nothing. A shorter step is less likely to
+            // outlast a leader or its conflict history.
+            Err(_) => {
+                *limit = (*limit / 2).max(1);
+                tokio::time::sleep(PAUSE).await;
+            }
         }
     }
 }
