@@ -126,28 +126,32 @@ def url(nodes: list[Node], database: str = "postgres") -> str:
 
 
 class GlobalDatabase:
-    """Two clusters, of three nodes and of one."""
+    """A primary of `voters` nodes, and a standby of one."""
 
-    def __init__(self, start: Callable[..., Node]) -> None:
+    def __init__(self, start: Callable[..., Node], voters: int = 3) -> None:
         def cluster(region: str, size: int, *options: str) -> list[Node]:
             places = [("--locality", f"region={region},zone=z{zone}") for zone in range(size)]
             first = start(*places[0], *options).wait_ready()
             others = [start(*place, "--join", first.node_addr) for place in places[1:]]
             return [first, *(node.wait_ready() for node in others)]
 
-        self.primary = cluster("east", 3, "--adjudicators", "1")
+        self.primary = cluster("east", voters, "--adjudicators", "1")
         self.standby = cluster("west", 1, "--standby-of", self.primary[0].node_addr)
         self.nodes = self.primary + self.standby
-        wait_for(self._has_three_voters, "three voters")
+        wait_for(lambda: self._has_voters(voters), "the voters")
 
-    def _has_three_voters(self) -> bool:
+    def _has_voters(self, count: int) -> bool:
         journals = json.loads(self.primary[0].get("/api/v1/status") or "{}").get("journals")
         return bool(journals) and all(
-            len(one["voters"]) == 3 and not one["is_changing"] for one in journals
+            len(one["voters"]) == count and not one["is_changing"] for one in journals
         )
 
     def switch_over(self) -> None:
         run("cluster", "switchover", "--data-dir", self.standby[0].data_dir)
+        self.primary, self.standby = self.standby, self.primary
+
+    def fail_over(self) -> None:
+        run("cluster", "failover", "--allow-data-loss", "--data-dir", self.standby[0].data_dir)
         self.primary, self.standby = self.standby, self.primary
 
 

@@ -15,8 +15,10 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import psycopg
+
 import relay
-from nodes import GlobalDatabase, Node, url, wait_for
+from nodes import Endpoint, GlobalDatabase, Node, url, wait_for
 
 TRANSFERS = int(os.environ.get("TRANSFERS", 300))
 ROUNDS = int(os.environ.get("ROUNDS", 1))
@@ -177,11 +179,11 @@ def create_bank(node: Node, name: str) -> None:
         connection.execute("INSERT INTO account SELECT n, 0 FROM generate_series(0, 99) n")
 
 
-def check_bank(node: Node, name: str) -> None:
+def check_bank(node: Node, name: str, transfers: int = TRANSFERS) -> None:
     with node.connect(name) as connection:
         ledger = connection.execute("SELECT * FROM ledger ORDER BY transfer").fetchall()
         balances = dict(connection.execute("SELECT id, balance FROM account").fetchall())
-    assert [row[0] for row in ledger] == list(range(TRANSFERS)), name
+    assert [row[0] for row in ledger] == list(range(transfers)), name
     expected: Counter[int] = Counter()
     for _, source, target, amount in ledger:
         expected[source] -= amount
@@ -203,3 +205,43 @@ def test_every_transfer_is_applied_exactly_once(database: GlobalDatabase) -> Non
             check_bank(database.primary[0], client.name)
     if len(database.primary) == 1:
         database.switch_over()
+
+
+def test_clients_and_the_endpoint_follow_a_failover(start: Callable[..., Node]) -> None:
+    def transfer(numbers: range, meanwhile: Callable[[], None] = lambda: None) -> None:
+        for client in clients:
+            client.submit(numbers)
+        meanwhile()
+        wait_for(lambda: all(one.count() == numbers.stop for one in clients), "the transfers")
+
+    def writer_region() -> list[tuple[str]]:
+        with psycopg.connect(endpoint.url("writer")) as connection:
+            return connection.execute("SELECT region FROM sys.topology WHERE is_self").fetchall()
+
+    database, names = GlobalDatabase(start, voters=1), CLIENTS.split(",")
+    old, new = database.nodes
+    with ExitStack() as stack, Endpoint([old]) as endpoint:
+        clients = []
+        for name in names:
+            create_bank(old, name)
+            clients.append(Client(name, commands(database)[name]))
+            stack.callback(clients[-1].kill)
+        transfer(range(BURST))
+        endpoint.wait_event(lambda event: new.sql_addr in event["readers"])
+        # A failover may lose acknowledged commits, so let them arrive first.
+        with old.connect() as connection:
+            connection.execute("CREATE TABLE last ()")
+        with new.connect() as connection:
+            exists = "SELECT FROM pg_tables WHERE tablename = 'last'"
+            wait_for(lambda: connection.execute(exists).rowcount, "the standby")
+        old.kill()
+        transfer(range(BURST, 2 * BURST), meanwhile=database.fail_over)
+        assert writer_region() == [("west",)]
+
+        old.restart()
+        transfer(range(2 * BURST, 3 * BURST))
+        endpoint.wait_event(lambda event: event["readers"] == [old.sql_addr])
+        assert writer_region() == [("west",)]
+        for client in clients:
+            assert client.finish() == list(range(3 * BURST)), client.name
+            check_bank(new, client.name, 3 * BURST)
