@@ -28,6 +28,9 @@ pub struct Command {
     pub timeout_ms: Option<u64>,
     /// A switchover is refused above this lag.
     pub max_lag_ms: Option<u64>,
+    /// A failover discards so many values of every sequence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip_sequences: Option<u32>,
     /// The standby to remove.
     pub cluster: Option<Uuid>,
     /// The new RPO limit; `None` turns it off.
@@ -36,8 +39,17 @@ pub struct Command {
 
 impl Command {
     pub fn new(operation: Operation) -> Command {
-        let (dry_run, timeout_ms, max_lag_ms, cluster, rpo_limit_ms) = Default::default();
-        Command { operation, dry_run, timeout_ms, max_lag_ms, cluster, rpo_limit_ms }
+        let (dry_run, timeout_ms, max_lag_ms, skip_sequences, cluster, rpo_limit_ms) =
+            Default::default();
+        Command {
+            operation,
+            dry_run,
+            timeout_ms,
+            max_lag_ms,
+            skip_sequences,
+            cluster,
+            rpo_limit_ms,
+        }
     }
 
     pub fn timeout(&self) -> Duration {

@@ -12,8 +12,10 @@ mod link;
 mod reports;
 mod seeding;
 mod sender;
+mod sequences;
 mod status;
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,6 +38,7 @@ pub use self::export::Describer;
 use self::link::Link;
 pub use self::link::describe;
 use self::reports::Colleagues;
+pub use self::sequences::SequenceSkipper;
 pub use self::status::{StandbyStatus, Status};
 use crate::batch::Changes;
 use crate::directory::Directory;
@@ -107,6 +110,7 @@ pub struct Replication {
     is_ready: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     describer: OnceLock<Describer>,
     canceller: OnceLock<cancel::Canceller>,
+    sequence_skipper: OnceLock<SequenceSkipper>,
     /// The clusters that have gauges.
     shown_standbys: Mutex<BTreeSet<String>>,
 }
@@ -145,6 +149,7 @@ impl Replication {
             is_ready: OnceLock::new(),
             describer: OnceLock::new(),
             canceller: OnceLock::new(),
+            sequence_skipper: OnceLock::new(),
             shown_standbys: Mutex::default(),
         });
         service.refresh()?;
@@ -327,10 +332,18 @@ impl Replication {
         changes: &Changes,
         decide: impl Fn(&Record, &archive::stream::StreamPosition) -> Result<Option<Record>>,
     ) -> Result<Record> {
+        self.update_with(|_| Ok(changes), decide).await
+    }
+
+    async fn update_with<C: Borrow<Changes>>(
+        &self,
+        changes_at: impl Fn(Timestamp) -> Result<C>,
+        decide: impl Fn(&Record, &archive::stream::StreamPosition) -> Result<Option<Record>>,
+    ) -> Result<Record> {
         let decide = |record: Option<&Record>, position: &_| {
             record.map_or(Ok(None), |record| decide(record, position))
         };
-        let updated = self.store.update(changes, decide).await;
+        let updated = self.store.update_with(changes_at, decide).await;
         self.refresh()?;
         updated?
             .record

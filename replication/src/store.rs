@@ -9,6 +9,7 @@
 //!
 //! None of them is replicated or backed up.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -166,6 +167,15 @@ impl Store {
         changes: &Changes,
         decide: impl Fn(Option<&Record>, &StreamPosition) -> Result<Option<Record>>,
     ) -> Result<Updated> {
+        self.update_with(|_| Ok(changes), decide).await
+    }
+
+    /// As [`Store::update`], with changes that depend on the rows at the transaction's snapshot.
+    pub async fn update_with<C: Borrow<Changes>>(
+        &self,
+        changes_at: impl Fn(Timestamp) -> Result<C>,
+        decide: impl Fn(Option<&Record>, &StreamPosition) -> Result<Option<Record>>,
+    ) -> Result<Updated> {
         let mut failure = String::new();
         for _ in 0..MAX_ATTEMPTS {
             let position = self.present().await?;
@@ -173,7 +183,8 @@ impl Store {
             let Some(after) = decide(before.as_ref(), &position)? else {
                 return Ok(Updated { record: before, commit: None });
             };
-            let request = self.request(position.watermark, changes, before.as_ref(), &after);
+            let tau = position.watermark;
+            let request = self.request(tau, changes_at(tau)?.borrow(), before.as_ref(), &after);
             let id = request.id;
             failure = match self.commits.commit(request).await {
                 Outcome::Committed { tau_commit } => {

@@ -186,3 +186,19 @@ impl Inbox {
         self.next().now_or_never()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_needs_version_2_and_a_binary_that_supports_the_primarys_version() {
+        let refusal = |active, supported| {
+            let checked = check_versions(ClusterVersion(active), ClusterVersion(supported));
+            checked.err().map(|error| error.to_string())
+        };
+        assert_eq!([refusal(2, 2), refusal(2, 3)], [None, None]);
+        assert!(refusal(1, 2).is_some_and(|text| text.contains("quorate cluster finalize")));
+        assert!(refusal(3, 2).is_some_and(|text| text.contains("incompatible version")));
+    }
+}

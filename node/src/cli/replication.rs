@@ -72,6 +72,9 @@ pub enum ReplicationCommand {
         /// Confirm that commits may be lost.
         #[arg(long, required_unless_present = "dry_run")]
         allow_data_loss: bool,
+        /// Advance every sequence by N values, past those that lost transactions have used.
+        #[arg(long, value_name = "N")]
+        skip_sequences: Option<u32>,
         #[command(flatten)]
         common: CommonOptions,
     },
@@ -104,8 +107,8 @@ impl ReplicationCommand {
                 Command { max_lag_ms: max_lag.map(millis), ..Command::new(Operation::Switchover) },
                 common,
             ),
-            ReplicationCommand::Failover { common, .. } => {
-                (Command::new(Operation::Failover), common)
+            ReplicationCommand::Failover { skip_sequences, common, .. } => {
+                (Command { skip_sequences, ..Command::new(Operation::Failover) }, common)
             }
             ReplicationCommand::RemoveStandby { cluster, common } => (
                 Command { cluster: Some(cluster), ..Command::new(Operation::RemoveStandby) },

@@ -28,6 +28,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
         password = bootstrap::ensure(&services, directory).await?;
     }
     status.replication.set_describer(standby::describer(&services));
+    status.replication.set_sequence_skipper(standby::sequence_skipper(services.clone()));
     server.checks.enable_sql(&services);
     server.sql_services.get_or_init(|| services.clone());
     restart::reap_inherited_children();

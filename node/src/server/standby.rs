@@ -12,7 +12,8 @@ use protocol::ClusterVersion;
 use protocol::transaction::DecidedTransaction;
 use query_processor::Services;
 use query_processor::jobs::commit_description::{CommitDescriber, CommitDescription};
-use replication::service::{Config, Describer, describe};
+use query_processor::jobs::restored::sequence_skips;
+use replication::service::{Config, Describer, SequenceSkipper, describe};
 use replication::{Description, Replication};
 use transport::{Security, TransportConfig};
 use types::{SqlError, sqlstate};
@@ -201,6 +202,12 @@ pub(super) async fn until_reseeded(server: &Server, run: u64) -> Exit {
     }
     server.status.replication.until_reseeded(run).await;
     Exit::new(Code::Restart, "the cluster is copying the primary's rows again")
+}
+
+pub fn sequence_skipper(services: Arc<Services>) -> SequenceSkipper {
+    Box::new(move |tau, count| {
+        sequence_skips(&services, tau, count).map_err(|error| error.to_string())
+    })
 }
 
 pub fn describer(services: &Arc<Services>) -> Describer {

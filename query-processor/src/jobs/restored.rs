@@ -2,13 +2,15 @@
 //!
 //! Those steps run before any session exists, and repeating one is harmless.
 
+use std::sync::Arc;
+
 use catalog::databases::rows_of;
-use catalog::{BOOTSTRAP_DATABASE, BOOTSTRAP_ROLE, Catalog, Descriptor, Role};
+use catalog::{BOOTSTRAP_DATABASE, BOOTSTRAP_ROLE, Catalog, Descriptor, Role, Sequence};
 use protocol::key::JOB_TABLE;
 use protocol::storage::StoredRow;
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{TableId, Timestamp};
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::job_record::{Job, State};
 use crate::services::sequences::reserve;
@@ -32,7 +34,7 @@ impl LiveTables {
             return None;
         }
         let unreadable = || SqlError::new(sqlstate::IO_ERROR, "could not read the catalog");
-        let load = |database: types::Oid| {
+        let load = |database: Oid| {
             let loaded = Catalog::load(Timestamp::ZERO, database, |prefix| {
                 scan(prefix).ok_or_else(unreadable)
             });
@@ -81,25 +83,34 @@ pub async fn skip_sequences(services: &Services, count: u32) -> SqlResult<()> {
         return Ok(());
     }
     let catalogs = services.all_catalogs(services.storage.watermark())?;
-    let sequences: Vec<_> = catalogs
-        .iter()
-        .flat_map(|catalog| catalog.relations())
-        .filter_map(|relation| Some((relation.oid, relation.sequence.as_ref()?)))
-        .collect();
-    for batch in sequences.chunks(BATCH) {
-        let make = |tau| {
-            let mut writes = Vec::new();
-            for &(oid, definition) in batch {
-                let stored = Stored::read(services, oid, tau)?;
-                if let Some((.., after)) =
-                    reserve(stored.counter(definition)?, definition, count.into())
-                {
-                    writes.extend(stored.advanced_to(after).update(oid));
-                }
-            }
-            Ok((writes, ()))
-        };
-        services.run_small(make).await?;
+    for batch in sequences_of(&catalogs).chunks(BATCH) {
+        services.run_small(|tau| Ok((skip(services, batch, tau, count)?, ()))).await?;
     }
     Ok(())
+}
+
+/// The writes of [`skip_sequences`] as of `tau`, for a failover to commit.
+pub fn sequence_skips(services: &Services, tau: Timestamp, count: u32) -> SqlResult<Vec<Write>> {
+    skip(services, &sequences_of(&services.all_catalogs(tau)?), tau, count)
+}
+
+fn sequences_of(catalogs: &[Arc<Catalog>]) -> Vec<(Oid, &Sequence)> {
+    let relations = catalogs.iter().flat_map(|catalog| catalog.relations());
+    relations.filter_map(|relation| Some((relation.oid, relation.sequence.as_ref()?))).collect()
+}
+
+fn skip(
+    services: &Services,
+    sequences: &[(Oid, &Sequence)],
+    tau: Timestamp,
+    count: u32,
+) -> SqlResult<Vec<Write>> {
+    let mut writes = Vec::new();
+    for &(oid, definition) in sequences {
+        let stored = Stored::read(services, oid, tau)?;
+        if let Some((.., after)) = reserve(stored.counter(definition)?, definition, count.into()) {
+            writes.extend(stored.advanced_to(after).update(oid));
+        }
+    }
+    Ok(writes)
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use catalog::Catalog;
 use protocol::Timestamp;
-use types::SqlResult;
+use protocol::key::{PRIMARY_INDEX, REPLICATION_TABLE, prefix};
+use protocol::storage::ReadError;
+use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::services::interruptible::POLL_INTERVAL;
@@ -29,6 +31,28 @@ pub enum Age {
 impl Services {
     /// A snapshot of the age that was asked for, and not less than what the session has committed.
     pub async fn snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
+        let snapshot = self.choose_snapshot(age, last_commit).await?;
+        // A lone primary knows its role. One of several nodes may have been cut off while the role changed.
+        if age != Age::Now || self.node.others_commit() || self.node.is_standby() {
+            self.check_not_seeding(snapshot)?;
+        }
+        Ok(snapshot)
+    }
+
+    /// While a standby copies its primary's rows they are inconsistent, and the replication table has a row with no name.
+    fn check_not_seeding(&self, snapshot: Timestamp) -> SqlResult<()> {
+        match self.storage.get(&prefix(REPLICATION_TABLE, PRIMARY_INDEX), snapshot) {
+            // The caller has a better message for a snapshot that is too old.
+            Ok(None) | Err(ReadError::TooOld { .. }) => Ok(()),
+            Ok(Some(_)) => Err(SqlError::new(
+                sqlstate::CANNOT_CONNECT_NOW,
+                "could not obtain a snapshot: the standby was copying the primary's rows at that time",
+            )),
+            Err(error) => Err(errors::from_read(error)),
+        }
+    }
+
+    async fn choose_snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
         match age {
             Age::Now => self.fresh_snapshot(last_commit).await,
             Age::At(at) => {
@@ -61,7 +85,7 @@ impl Services {
     /// Fails if versions that a read as of `at` needs are gone. The caller holds them from now on.
     pub fn still_kept(&self, at: Timestamp) -> SqlResult<()> {
         match self.storage.get(&[], at) {
-            Err(protocol::storage::ReadError::TooOld { oldest }) => {
+            Err(ReadError::TooOld { oldest }) => {
                 Err(errors::snapshot_too_old(micros_of(at), micros_of(oldest)))
             }
             Err(error) => Err(errors::from_read(error)),

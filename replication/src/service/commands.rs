@@ -277,7 +277,8 @@ impl Run<'_> {
                 };
                 Ok(record.state.fail_over(start).map(|state| record.with_state(state)))
             };
-            let after = self.retry(|| service.update(Changes::NONE, promote)).await?;
+            let skips = |tau| service.sequence_skips(tau, self.command.skip_sequences.unwrap_or(0));
+            let after = self.retry(|| service.update_with(skips, promote)).await?;
             let timeline = after.state.history().last().filter(|_| after.state.is_writable());
             let timeline = timeline.ok_or_else(|| not_a_standby(after.state.role()))?;
             complete = complete.max(timeline.fork.as_ref().map(|fork| fork.position.watermark));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use tests::connect::{connect, failure, rows};
 use tests::global::{self, converge};
+use tests::wait::poll;
 use tests::{Server, command};
 
 use super::{catch_up, run, small};
@@ -42,11 +43,11 @@ async fn the_new_primary_has_a_prefix_and_the_export_exactly_the_rest() {
     new.restart();
 
     assert_eq!(command::run(&new.data_directory(), &["cluster", "failover"]).code, Some(2));
-    let (_, planned) = global::run(&new, &["failover", "--dry-run"]);
-    assert!(
-        planned["outcome"] == "dry_run" && planned["message"].to_string().contains("has more"),
-        "{planned}"
-    );
+    // The command does not wait long for the other standby's answer.
+    let plan = || global::run(&new, &["failover", "--dry-run"]).1;
+    let names_other = |planned: &Value| planned["message"].to_string().contains("has more");
+    let planned = poll(global::LIMIT, || Some(plan()).filter(names_other));
+    assert_eq!(planned.unwrap_or_else(|| panic!("{}", plan()))["outcome"], "dry_run");
     let report = global::failover(&new);
     assert!(
         report["epoch"] == 2 && report["loss_window"]["seconds"].as_f64() > Some(0.0),
@@ -130,6 +131,28 @@ async fn a_live_primary_is_fenced_and_every_acknowledged_write_is_kept_or_export
     assert_eq!(found, (0..acknowledged).map(|n| n.to_string()).collect());
     catch_up(&new, &old).await;
     converge(&new, &old, "select count(*) from log").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sequences_skip_the_values_of_lost_transactions_on_request() {
+    let mut old = Server::start(small());
+    run(&old, "create sequence up; create sequence down increment -2; select nextval('up')").await;
+    let (mut new, mut other) = (global::standby(&old, small()), global::standby(&old, small()));
+    [&mut new, &mut other].into_iter().for_each(Server::kill);
+    let next = "select max(nextval('up')), min(nextval('down')) from generate_series(1, 500)";
+    assert_eq!(rows(&connect(&old).await, next).await, ["501|-999"]);
+    old.kill();
+    [&mut new, &mut other].into_iter().for_each(Server::restart);
+
+    let failover = ["failover", "--allow-data-loss", "--skip-sequences", "1000"];
+    for outcome in ["done", "unchanged"] {
+        assert_eq!(global::run(&new, &failover).1["outcome"], outcome);
+    }
+    // The first block of `up` had 32 values.
+    let last = "select up.last_value, down.last_value from up, down";
+    assert_eq!(converge(&new, &other, last).await, ["1032|-1999"]);
+    let next = "select nextval('up'), nextval('down')";
+    assert_eq!(rows(&connect(&new).await, next).await, ["1033|-2001"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

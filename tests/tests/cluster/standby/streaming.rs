@@ -255,6 +255,51 @@ async fn a_wrong_cluster_and_a_diverged_primary_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_snapshot_shows_a_standby_while_it_copies_the_rows() {
+    let primary = Server::start(small());
+    run(&primary, "create table t as select 1 as n").await;
+    let standby = global::standby(&primary, small().with(&["--qp-isolation", "process"]));
+    let now = async || {
+        let micros = "select (extract(epoch from clock_timestamp()) * 1000000)::bigint";
+        rows(&connect(&standby).await, micros).await[0].parse::<i64>().expect("a number")
+    };
+    let begun = now().await;
+    global::run(&standby, &["rejoin", "--allow-data-loss"]);
+    let has_restarted = || standby.log().contains("rows again").then_some(());
+    tests::wait::poll(global::LIMIT, has_restarted).expect("it seeds");
+    catch_up(&primary, &standby).await;
+
+    // Seeding takes two commits and a round trip, which is more than a step.
+    let (client, ended) = (connect(&standby).await, now().await);
+    let read = async |micros| {
+        client.batch_execute(&format!("select * from t as of system time {micros}000")).await
+    };
+    read(ended).await.expect("seeding is over");
+    for micros in (begun..ended).step_by(500) {
+        if let Err(error) = read(micros).await {
+            return assert!(format!("{error:?}").contains("copying the primary's"), "{error:?}");
+        }
+    }
+    panic!("every snapshot from {begun} to {ended} was served");
+}
+
+#[test]
+fn a_primary_at_cluster_version_1_is_refused() {
+    let mut primary = Server::start(small());
+    primary.kill();
+    let path = primary.data_directory().join("quorate.json");
+    let mut marker: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&path).expect("there")).expect("JSON");
+    (marker["format"], marker["cluster_version"]) = (3.into(), 1.into());
+    marker["hold_version"] = true.into();
+    std::fs::write(&path, marker.to_string()).expect("writable");
+    primary.restart();
+    let refused = refusal(Server::prepare(global::standby_of(&primary, small())));
+    assert!(refused.contains("standbys need cluster version 2"), "{refused}");
+    assert_eq!(global::topology(&primary)["clusters"].as_array().map(Vec::len), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn clusters_trust_each_other_through_one_ca() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let certified = |ca: &str, node: &str| {

@@ -30,7 +30,10 @@ async fn open_sessions_drivers_and_transaction_outcomes_follow_a_switchover() {
     catch_up(&first, &second).await;
     assert_eq!(rows(&new, &statuses).await, ["committed|in progress|committed"]);
 
-    assert_eq!(global::run(&second, &["switchover", "--dry-run"]).1["outcome"], "dry_run");
+    let (code, report) = global::run(&second, &["switchover", "--max-lag", "0s"]);
+    assert!(code == 1 && report["message"].to_string().contains("exceeds --max-lag"), "{report}");
+    let dry_run = ["switchover", "--dry-run", "--max-lag", "10min"];
+    assert_eq!(global::run(&second, &dry_run).1["outcome"], "dry_run");
     assert_eq!(global::status(&second)["role"], "standby");
     assert_eq!(global::switchover(&second)["epoch"], 2);
     assert_eq!(global::run(&second, &["switchover"]).1["outcome"], "unchanged");

@@ -1,0 +1,32 @@
+//! Advances sequences in the commit of a failover, past the values that lost transactions may have used.
+
+use protocol::Timestamp;
+use protocol::transaction::Write;
+
+use super::Replication;
+use crate::batch::{Change, Changes};
+use crate::error::{Error, Result};
+
+/// The writes that discard so many values of every sequence, as of a timestamp.
+pub type SequenceSkipper =
+    Box<dyn Fn(Timestamp, u32) -> std::result::Result<Vec<Write>, String> + Send + Sync>;
+
+impl Replication {
+    /// Enables `--skip-sequences`, which needs the catalog.
+    pub fn set_sequence_skipper(&self, skipper: SequenceSkipper) {
+        self.sequence_skipper.get_or_init(|| skipper);
+    }
+
+    pub(super) fn sequence_skips(&self, tau: Timestamp, count: u32) -> Result<Changes> {
+        let mut changes = Changes::default();
+        if count == 0 {
+            return Ok(changes);
+        }
+        let skipper = self.sequence_skipper.get();
+        let skipper = skipper.ok_or_else(|| Error::unavailable("the node is starting"))?;
+        for Write { key, value, .. } in skipper(tau, count).map_err(Error::Unavailable)? {
+            changes.push(key, value.map_or(Change::Delete, Change::Put))?;
+        }
+        Ok(changes)
+    }
+}
