@@ -52,6 +52,7 @@ struct Server {
     files: FileBudget,
     transport: TransportConfig,
     rpc: transport::Services,
+    locks: Arc<dyn locks::Router>,
     member: Arc<Member>,
     status: Arc<NodeStatus>,
     checks: Arc<CheckService>,
@@ -175,6 +176,7 @@ impl Server {
         let token = admin::new_token();
         let checks = CheckService::new(status.clone(), role, token.clone());
         let server = Server {
+            locks: crate::sql::lock_network::start(&member, &rpc),
             options,
             description,
             directory,

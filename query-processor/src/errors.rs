@@ -33,7 +33,29 @@ pub fn conflict() -> SqlError {
         sqlstate::SERIALIZATION_FAILURE,
         "change conflicts with another transaction (OC000)",
     )
-    .hint("The transaction was rolled back. Retry it from the beginning.")
+    .hint(RETRY_HINT)
+}
+
+const RETRY_HINT: &str = "The transaction was rolled back. Retry it from the beginning. \
+    With quorate.concurrency = locking, READ COMMITTED transactions wait for each other instead.";
+
+pub fn lock_timeout() -> SqlError {
+    SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
+}
+
+pub fn relation_is_locked(name: &str) -> SqlError {
+    let message = format!("could not obtain lock on relation \"{name}\"");
+    SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message)
+}
+
+pub fn too_many_locks() -> SqlError {
+    SqlError::new(sqlstate::OUT_OF_MEMORY, "too many row locks for NOWAIT or SKIP LOCKED")
+        .hint("Lock fewer rows in one transaction.")
+}
+
+pub fn no_lock_service() -> SqlError {
+    SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "could not obtain a lock: no quorum")
+        .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
 }
 
 /// The failure of an internal commit, for a client whose own transaction has certainly not committed.
@@ -69,7 +91,7 @@ pub fn from_refusal(
                 sqlstate::SERIALIZATION_FAILURE,
                 "schema has been updated by another transaction (OC001)",
             )
-            .hint("The transaction was rolled back. Retry it from the beginning.");
+            .hint(RETRY_HINT);
             match describe(table, &[]) {
                 Some(detail) => error.detail(detail),
                 None => error,

@@ -64,6 +64,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         backup: status.backup.clone(),
         replication: status.replication.clone(),
         access: status.access.clone(),
+        locks: server.locks.clone(),
         start: uuid::Uuid::new_v4().as_u64_pair().0,
     };
     let slow_millis =
@@ -73,7 +74,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let (transactions, bytes) =
         (&options.transactions, |size| usize::try_from(size).unwrap_or(usize::MAX));
     let config = ProcessorConfig {
-        settings: slow_query.into_iter().collect(),
+        settings: slow_query.into_iter().chain([transactions.concurrency.setting()]).collect(),
         limits: TransactionLimits {
             written_bytes: bytes(transactions.max_transaction_size),
             memory_bytes: bytes(transactions.transaction_memory),

@@ -35,6 +35,7 @@ pub struct View {
     pub backup: Arc<BackupService>,
     pub replication: Arc<Replication>,
     pub access: Arc<Access>,
+    pub locks: Arc<dyn locks::Router>,
     /// Drawn when the process started.
     pub start: u64,
 }
@@ -152,6 +153,10 @@ fn numbers(all: impl Iterator<Item = u64>) -> Datum {
 }
 
 impl NodeView for View {
+    fn lock_router(&self) -> Arc<dyn locks::Router> {
+        self.locks.clone()
+    }
+
     fn start(&self) -> Start {
         Start { node: self.membership.node_id(), number: self.start }
     }

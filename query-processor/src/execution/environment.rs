@@ -11,6 +11,7 @@ use catalog::row_security::{self, Policy};
 use catalog::{Catalog, Relation, TEMPORARY_SCHEMA, UserType};
 use executor::RowCodec;
 use executor::environment::{DeferredCheck, Environment, ReadRequest};
+use executor::locking::{Locks, Mode};
 use executor::vector_lists::Lists;
 use functions::context::Formats;
 use functions::definition::CastDef;
@@ -30,6 +31,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 use crate::errors;
 use crate::execution::identity;
 use crate::execution::lock_visibility::CatalogPin;
+use crate::execution::locking::attempt::Attempt;
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Deadlines;
 use crate::services::commit::CommitFailure;
@@ -38,7 +40,7 @@ use crate::services::{Services, interruptible};
 use crate::settings::{self, Settings, search_path};
 use crate::statistics::database::Counter;
 use crate::statistics::usage::RelationUse;
-use crate::transaction::read_view::ReadView;
+use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::{self, BULK_BYTES, Transaction};
 use crate::wire::values::ValueCodec;
 
@@ -82,6 +84,7 @@ pub struct StatementEnvironment {
     /// How often functions had changed the catalog when this was made.
     pub change_epoch: u64,
     pub(crate) catalog_pin: CatalogPin,
+    pub(crate) attempt: Attempt,
     /// Set for the query of a cursor, which outlives its statement.
     view: OnceLock<Arc<ReadView>>,
     interrupt_checks: AtomicU64,
@@ -135,6 +138,7 @@ impl StatementEnvironment {
         StatementEnvironment {
             statement_time: scope.statement_time,
             change_epoch: session.change_epoch(),
+            attempt: Attempt::new(&scope.transaction),
             services,
             transaction: scope.transaction,
             catalog: scope.catalog,
@@ -227,6 +231,10 @@ impl StatementEnvironment {
 
     fn view(&self) -> Option<&ReadView> {
         self.view.get().map(Arc::as_ref)
+    }
+
+    fn visible(&self) -> View<'_> {
+        View { cursor: self.view(), snapshot: self.snapshot() }
     }
 
     pub fn codec(&self, charset: Charset) -> ValueCodec<'_> {
@@ -343,7 +351,7 @@ impl EvalContext for StatementEnvironment {
         }
         if name == "pg_export_snapshot" {
             self.transaction.fix_snapshot();
-            return Ok(Datum::text(snapshot_name(self.transaction.tau_start())));
+            return Ok(Datum::text(snapshot_name(self.snapshot())));
         }
         catalog::call_function(&self.catalog, self, name, arguments)
     }
@@ -616,15 +624,15 @@ impl Environment for StatementEnvironment {
     }
 
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.transaction.get_in(self.view(), key)
+        self.transaction.get_in(self.visible(), key)
     }
 
     fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
-        self.transaction.multi_get(self.view(), keys)
+        self.transaction.multi_get(self.visible(), keys)
     }
 
     fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
-        self.transaction.scan_in(self.view(), request, false)
+        self.transaction.scan_in(self.visible(), request, false)
     }
 
     fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
@@ -679,6 +687,10 @@ impl Environment for StatementEnvironment {
         self.transaction.spill_if_large(self.spill_directory())
     }
 
+    fn locks(&self) -> Option<&dyn Locks> {
+        Some(self)
+    }
+
     fn guard(&self, start: Bytes, end: Bytes) -> SqlResult<()> {
         // Nobody else writes there.
         if !is_temporary(&start) {
@@ -712,9 +724,9 @@ impl Environment for StatementEnvironment {
         if relation.is_temporary() {
             return Ok(());
         }
-        let mut touched = self.touched.lock();
-        if !touched.contains(&relation.oid) {
-            touched.push(relation.oid);
+        if !self.touched.lock().contains(&relation.oid) {
+            self.lock_table_in_place(relation, Mode::RowExclusive)?;
+            self.touched.lock().push(relation.oid);
             self.transaction.schema_use(SchemaUse::Rows(TableId(relation.oid)));
         }
         Ok(())

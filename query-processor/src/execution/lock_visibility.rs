@@ -9,7 +9,8 @@
 //! | something changed, or there were too many reads to tell | the snapshot stays; a later read that differs at the horizon gets 40001 |
 //! | the schema changed | snapshot and catalog move if nothing depends on the old catalog; otherwise 40001 |
 //!
-//! In each case the transaction sees one consistent snapshot, so its isolation level holds.
+//! In each case the transaction sees one consistent snapshot, so its isolation level holds. Under READ COMMITTED with
+//! locking, the next statement has a new snapshot anyway.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -125,8 +126,27 @@ pub fn may_cross_ddl(services: &Services, transaction: &Transaction) -> bool {
 }
 
 impl StatementEnvironment {
+    /// Under READ COMMITTED, has the session load a newer catalog. Unless `is_needed`, it does so only if no running statement
+    /// uses relations, because that statement could not be restarted afterwards. Returns whether it did.
+    pub fn follow_catalog_in_function(&self, is_needed: bool) -> SqlResult<bool> {
+        let transaction = &self.transaction;
+        let latest = transaction.tau_start().max(transaction.lock_horizon.wanted());
+        let follows = latest.min(self.services.storage.catalog_changed_at())
+            > self.attempt.catalog_at()
+            && (is_needed || self.catalog_pin.is_free())
+            && transaction.timestamps().is_some_and(|all| !all.has_own_ddl());
+        if follows {
+            self.refresh_in_function()?;
+            session_requests::ask(self, session_requests::Operation::CatchUp)?;
+        }
+        Ok(follows)
+    }
+
     /// Catches up with advisory locks before a statement of a volatile function.
     pub fn catch_up_with_locks(&self) -> SqlResult<()> {
+        if self.transaction.is_read_committed() {
+            return self.follow_catalog_in_function(false).map(drop);
+        }
         if !self.transaction.lock_horizon.is_pending() {
             return Ok(());
         }

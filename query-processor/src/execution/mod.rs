@@ -9,6 +9,7 @@ pub(crate) mod expression_statistics;
 pub(crate) mod expressions;
 pub(crate) mod identity;
 pub(crate) mod lock_visibility;
+pub(crate) mod locking;
 mod peers;
 pub(crate) mod prepared;
 mod privileges;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use catalog::{Catalog, CursorRow, PreparedRow};
 use executor::spill::SpillQuota;
@@ -110,6 +110,7 @@ pub struct SessionCell {
     xid: Mutex<Option<Xid>>,
     /// `set_config` has made the transaction read-only.
     read_only_requested: AtomicBool,
+    locks: OnceLock<Arc<locks::Handle>>,
 }
 
 impl SessionCell {
@@ -146,6 +147,7 @@ impl SessionCell {
             may_retry: AtomicBool::new(false),
             xid: Mutex::new(None),
             read_only_requested: AtomicBool::new(false),
+            locks: OnceLock::new(),
         }
     }
 
@@ -167,6 +169,18 @@ impl SessionCell {
 
     pub fn database_oid(&self) -> Oid {
         self.mailbox.database()
+    }
+
+    pub fn lock_handle(&self, client: &Arc<locks::Client>) -> &Arc<locks::Handle> {
+        self.locks.get_or_init(|| {
+            let (process_id, database) = (self.mailbox.process_id(), self.database_oid());
+            client.handle(locks::Owner { process_id, nonce: rand::random(), database })
+        })
+    }
+
+    /// The lock handle, if some of its requests are still on their way.
+    pub fn unsettled_locks(&self) -> Option<&Arc<locks::Handle>> {
+        self.locks.get().filter(|handle| !handle.is_settled())
     }
 
     pub fn mailbox(&self) -> &Arc<Mailbox> {
@@ -366,6 +380,14 @@ impl SessionCell {
         if inner.notices.len() < MAXIMUM_NOTICES && inner.settings.shows(notice.fields().severity) {
             inner.notices.push(notice);
         }
+    }
+
+    pub fn notice_count(&self) -> usize {
+        self.inner.lock().notices.len()
+    }
+
+    pub fn truncate_notices(&self, count: usize) {
+        self.inner.lock().notices.truncate(count);
     }
 
     pub fn take_notices(&self) -> Vec<SqlError> {

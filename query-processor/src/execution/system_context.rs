@@ -207,7 +207,7 @@ impl SystemContext for StatementEnvironment {
         let locks = &self.services.shared.locks;
         if request.waits {
             // The holder of the lock may need these keys.
-            self.transaction.leave_hot_key_queues();
+            self.transaction.locks.release_permits();
         }
         let (taken, held) = self.with_waiter(|waiter| {
             let waiter = request.waits.then_some(waiter);
@@ -235,11 +235,12 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn advisory_locks(&self) -> Vec<AdvisoryLock> {
-        self.services.shared.locks.shown()
+        [self.services.shared.locks.shown(), self.shown_locks()].concat()
     }
 
     fn blocking_sessions(&self, process_id: i32) -> Vec<i32> {
-        self.services.shared.locks.blockers_of(process_id)
+        [self.services.shared.locks.blockers_of(process_id), self.lock_blockers(process_id)]
+            .concat()
     }
 
     fn notify(&self, channel: &str, payload: &str) -> SqlResult<()> {

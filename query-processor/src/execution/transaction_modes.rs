@@ -40,9 +40,7 @@ pub fn read_write_set_too_late() -> SqlError {
 impl StatementEnvironment {
     /// Applies `set_config` to the transaction, or refuses it; whether the setting is one of [`MODES`].
     pub fn change_transaction_mode(&self, name: &str, value: &str) -> SqlResult<bool> {
-        if name == "transaction_isolation"
-            && (value == "serializable") != self.transaction.serializable
-        {
+        if name == "transaction_isolation" && self.transaction.differs_from_level(value) {
             return Err(isolation_set_too_late());
         }
         if name == "transaction_read_only" && value == "on" {

@@ -6,12 +6,11 @@ use bytes::Bytes;
 use executor::environment::ReadRequest;
 use executor::rows::split_entry;
 use executor::{Environment, RowCodec};
+use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::Direction;
 use protocol::transaction::{Check, ConflictClass, Refusal, SchemaUse};
-use protocol::{TableId, TransactionId};
 use types::SqlResult;
-use uuid::Uuid;
 
 use crate::errors;
 use crate::execution::ddl::job_record::Job;
@@ -20,7 +19,6 @@ use crate::execution::environment::StatementEnvironment;
 use crate::jobs::schema_change::{Found, PAUSE, index_of};
 use crate::jobs::system_session::SystemSession;
 use crate::services::commit::CommitFailure;
-use crate::services::hot_keys::HotKeyPermit;
 
 /// Rows of one transaction: at first, and at most. Twice as many after each that met no conflict, half as many after one.
 const STEP_ROWS: (u64, u64) = (500, 4_000);
@@ -41,16 +39,9 @@ pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<Found<()>>
 async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResult<Found<bool>> {
     let mut contended: Vec<Bytes> = Vec::new();
     loop {
-        let id = TransactionId(Uuid::now_v7());
-        let mut permits = Vec::new();
-        for key in &contended {
-            // Before the snapshot: whoever writes the row on this node waits until this is committed.
-            let held: Vec<Bytes> =
-                permits.iter().map(|permit: &HotKeyPermit| permit.key().clone()).collect();
-            permits.extend(system.services.hot_keys.take(key, id, &held).await);
-        }
         let environment = system.begin().await?;
-        permits.into_iter().for_each(|permit| environment.transaction.add_permit(permit));
+        // Whoever writes these rows waits until this step is committed.
+        environment.refresh_with_permits(&contended).await?;
         let (before, context, rows) = (job.clone(), Arc::clone(&environment), *limit);
         let written = system.run(move || write_entries(&context, before, rows)).await;
         let Found::Yes((after, more)) =
@@ -69,7 +60,7 @@ async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResu
             Err(CommitFailure::Refused(
                 Refusal::Data { key, .. } | Refusal::Fenced { key, .. },
             )) => {
-                system.services.hot_keys.lost(&key);
+                system.services.hot_keys.note_contention(&key);
                 if !contended.contains(&key) {
                     contended.push(key);
                     contended.sort();

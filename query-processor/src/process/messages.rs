@@ -26,7 +26,7 @@ use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of everything in this file.
-const NUMBER: u32 = 8;
+const NUMBER: u32 = 9;
 /// The longest message: a commit of the largest row fits, and a read of a few.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
@@ -315,6 +315,8 @@ pub enum AsyncRequest {
     Used { counted: Counted },
     /// [`crate::services::peers::Replies`]
     AskCluster { request: crate::services::peers::Request },
+    /// [`locks::Routed`]
+    Locks { target: locks::Target, request: locks::Request },
 }
 
 impl AsyncRequest {

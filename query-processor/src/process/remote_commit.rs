@@ -10,6 +10,7 @@ use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use types::Datum;
 
 use crate::process::messages::{AsyncRequest, Request};
+use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
 use crate::services::node::NodeView;
 
@@ -57,6 +58,10 @@ pub struct RemoteNodeView {
 }
 
 impl NodeView for RemoteNodeView {
+    fn lock_router(&self) -> Arc<dyn locks::Router> {
+        Arc::new(RemoteRouter(Arc::clone(&self.rpc)))
+    }
+
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
         self.rpc.call(&Request::StoredBytes { table, index }).unwrap_or_default()
     }

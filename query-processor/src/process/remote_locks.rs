@@ -1,21 +1,38 @@
-//! Advisory locks by RPC.
+//! Advisory, row and table locks by RPC.
 
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::AdvisoryLock;
+use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Refusal};
 use types::{SqlError, SqlResult};
 
 use crate::process::interrupts::InterruptibleRequests;
-use crate::process::messages::{Request, ShownLock, WireError, WireLock};
+use crate::process::messages::{AsyncRequest, Request, ShownLock, WireError, WireLock};
 use crate::process::rpc::{NodeUnreachable, RpcClient};
 use crate::services::Services;
 use crate::services::advisory::{LockRequest, LockService, Mode, Waiter};
 
 /// How often a waiter looks whether it was cancelled.
 const WAITING_TICK: Duration = Duration::from_millis(50);
+
+/// The node routes this process's requests for row and table locks.
+pub struct RemoteRouter(pub Arc<RpcClient>);
+
+impl locks::Router for RemoteRouter {
+    fn call(
+        self: Arc<Self>,
+        target: locks::Target,
+        request: locks::Request,
+    ) -> BoxFuture<locks::Routed> {
+        Box::pin(async move {
+            let routed = self.0.call_async(&AsyncRequest::Locks { target, request }).await;
+            routed.unwrap_or(locks::Routed { nodes: Vec::new(), response: locks::Response::Done })
+        })
+    }
+}
 
 pub struct RemoteLocks {
     rpc: Arc<RpcClient>,
@@ -148,13 +165,7 @@ fn shown(rpc: &RpcClient) -> Vec<AdvisoryLock> {
 }
 
 /// The modes that locks are shown with.
-const WORDS: [&str; 5] = [
-    "ExclusiveLock",
-    "ShareLock",
-    "ShareRowExclusiveLock",
-    "AccessExclusiveLock",
-    "ShareUpdateExclusiveLock",
-];
+const WORDS: [&str; 2] = ["ExclusiveLock", "ShareLock"];
 
 /// The word as this program has it.
 pub fn word(given: &str) -> &'static str {

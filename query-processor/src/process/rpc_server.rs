@@ -272,6 +272,9 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
         AsyncRequest::AskCluster { request } => {
             respond(services, &services.ask_cluster(request).await.map_err(io::Error::other)?)
         }
+        AsyncRequest::Locks { target, request } => {
+            respond(services, &services.node.lock_router().call(target, request).await)
+        }
         AsyncRequest::Count { entries } => respond(services, &metrics_buffer::add(entries)),
         AsyncRequest::Used { counted } => respond(services, &services.usage.add_counted(counted)),
         AsyncRequest::Reach { tau } => {

@@ -138,6 +138,7 @@ impl Session {
             wire::TransactionStatus::Error => "idle in transaction (aborted)",
         };
         self.live.became(state, self.services.now());
+        self.settle_locks().await;
         if self.connection.flush().await.is_err() {
             return Next::End;
         }
@@ -259,6 +260,8 @@ impl Session {
             }
             b'C' => self.close_message(body).map(|()| Next::Continue),
             b'H' => {
+                // The client may take long to send the next message, which then needs a snapshot of its own.
+                self.extended_query.keep_environment(None);
                 if self.connection.flush().await.is_err() {
                     self.lifecycle.disconnect();
                 }

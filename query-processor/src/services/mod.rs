@@ -39,7 +39,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::errors;
 use crate::services::advisory::{AdvisoryLocks, LockService};
 use crate::services::catalogs::{CatalogCache, CentroidCache};
-use crate::services::hot_keys::HotKeyQueues;
+use crate::services::hot_keys::HotKeys;
 use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, RowIds};
 use crate::services::monitor::{LocalMonitor, Monitor};
 use crate::services::node::{NodeView, ProcessorConfig};
@@ -73,7 +73,9 @@ pub struct Services {
     pub(crate) activity: SessionList,
     pub(crate) statistics: StatisticsCache,
     pub(crate) vector_lists: CentroidCache,
-    pub(crate) hot_keys: Arc<HotKeyQueues>,
+    pub(crate) hot_keys: Arc<HotKeys>,
+    /// Row and table locks.
+    pub(crate) locks: Arc<locks::Client>,
     pub(crate) jobs: Arc<JobSignals>,
     pub(crate) usage: Arc<Usage>,
     identifiers: ObjectIdentifiers,
@@ -138,6 +140,7 @@ impl Services {
         shared: impl FnOnce(&Weak<Services>) -> SharedServices,
     ) -> Arc<Services> {
         Arc::new_cyclic(|services| Services {
+            locks: locks::Client::start(node.lock_router()),
             storage,
             commit,
             clock,

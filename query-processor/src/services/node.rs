@@ -1,6 +1,7 @@
 //! The configuration and the node interface that the query processor is given.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::journal::BoxFuture;
@@ -52,6 +53,9 @@ pub trait NodeView: Send + Sync {
     fn start(&self) -> Start {
         Start { node: self.number(), number: 0 }
     }
+
+    /// The way to the cluster's row and table locks.
+    fn lock_router(&self) -> Arc<dyn locks::Router>;
 
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
 

@@ -173,6 +173,11 @@ impl Session {
         if has_temporary {
             Box::pin(self.end_temporary_rows(&transaction)).await?;
         }
+        if transaction.is_read_committed()
+            && let Err(refusal) = Box::pin(self.validate_statements(&transaction)).await?
+        {
+            return Err(self.refused(&transaction, refusal)?);
+        }
         let staged = match transaction.is_large(&self.services) {
             true => Some(Box::pin(self.stage(&transaction)).await?),
             false => None,
@@ -209,6 +214,7 @@ impl Session {
             false => acknowledgement.await,
         };
         metrics::histogram!("quorate_txn_commit_seconds").record(started.elapsed().as_secs_f64());
+        self.note_commit(&transaction, &result);
         match result {
             Ok(tau) => {
                 self.state.last_commit = self.state.last_commit.max(tau);
@@ -246,7 +252,7 @@ impl Session {
         metrics::counter!("quorate_txn_conflicts_total", "kind" => kind).increment(1);
         metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "refused").increment(1);
         if let Refusal::Data { key, .. } | Refusal::Fenced { key, .. } = &refusal {
-            self.services.hot_keys.lost(key);
+            self.services.hot_keys.note_contention(key);
             self.retry.note_conflict(key.clone());
         }
         let catalog = self.current_catalog()?;

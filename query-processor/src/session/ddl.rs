@@ -32,6 +32,7 @@ pub async fn apply(
     let class_of = |object| conflicts::descriptor_class(&made, object);
     write_descriptors_as(&environment, &made.changes, class_of)?;
     conflicts::record(&environment, &made);
+    conflicts::record_timestamps(&environment, &made);
     let catalog = Arc::new(environment.catalog.with_changes(&made.changes));
     environment.check_tables_in_use(&catalog, &made.tag)?;
     let is_own = |table: TableId| {

@@ -8,6 +8,7 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{guarded, panicked};
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
 use crate::execution::transaction_modes::check_read_only;
 use crate::session::portal::{Running, Source, Step};
@@ -17,11 +18,51 @@ use crate::wire;
 /// A planned statement with all that running it needs.
 #[derive(Clone)]
 pub struct Ready {
-    plan: Arc<planner::plan::Statement>,
+    pub plan: Arc<planner::plan::Statement>,
     parameters: Vec<Datum>,
     columns: Arc<[planner::plan::OutputColumn]>,
     formats: Vec<wire::Format>,
     pub environment: Arc<StatementEnvironment>,
+}
+
+impl Ready {
+    /// The same statement under a newer catalog. Its parameters are decoded already, so their types must stay.
+    pub fn planned_again(
+        self,
+        prepared: &Prepared,
+        environment: Arc<StatementEnvironment>,
+    ) -> SqlResult<Ready> {
+        let plan = guarded(|| prepared.plan(&environment))?;
+        if plan.parameters != self.plan.parameters {
+            return Err(stale_schema());
+        }
+        let columns = result_columns(prepared, &plan, &environment)?;
+        let mut formats = self.formats;
+        formats.resize(columns.len(), formats.first().copied().unwrap_or(wire::Format::Text));
+        environment.transaction.tables.note_plan(&plan);
+        Ok(Ready { plan, columns, formats, environment, parameters: self.parameters })
+    }
+}
+
+/// Fails if the client was told of other columns.
+fn result_columns(
+    prepared: &Prepared,
+    plan: &planner::plan::Statement,
+    environment: &StatementEnvironment,
+) -> SqlResult<Arc<[planner::plan::OutputColumn]>> {
+    let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
+    let is_same = |told: &Arc<[planner::plan::OutputColumn]>| {
+        told.len() == columns.len()
+            && told.iter().zip(&*columns).all(|(a, b)| {
+                (a.ty.oid, a.ty.modifier, &a.name) == (b.ty.oid, b.ty.modifier, &b.name)
+            })
+    };
+    if !prepared.columns.as_ref().is_none_or(is_same) {
+        let message = "cached plan must not change result type";
+        let error = SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message);
+        return Err(error.routine("RevalidateCachedQuery"));
+    }
+    Ok(columns)
 }
 
 impl Session {
@@ -114,21 +155,8 @@ impl Session {
         parameters: Vec<Datum>,
         formats: &[i16],
     ) -> SqlResult<Box<Running>> {
-        let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
+        let columns = result_columns(prepared, &plan, &environment)?;
         let formats = wire::expand_formats(formats, columns.len(), "result")?;
-        if let Some(told) = &prepared.columns {
-            let same = told.len() == columns.len()
-                && told.iter().zip(&*columns).all(|(a, b)| {
-                    (a.ty.oid, a.ty.modifier, &a.name) == (b.ty.oid, b.ty.modifier, &b.name)
-                });
-            if !same {
-                return Err(SqlError::new(
-                    sqlstate::FEATURE_NOT_SUPPORTED,
-                    "cached plan must not change result type",
-                )
-                .routine("RevalidateCachedQuery"));
-            }
-        }
         if environment.read_only {
             check_read_only(&plan)?;
         }
@@ -148,6 +176,9 @@ impl Session {
             self.unpin_catalog(&environment);
         }
         let ready = Ready { plan, parameters, columns, formats, environment };
+        if ready.environment.transaction.is_locking() {
+            return Box::pin(self.run_locking(prepared, ready)).await;
+        }
         if ready.plan.kind != planner::plan::StatementKind::Select && self.services.hot_keys.any() {
             return Box::pin(self.run_queued(ready)).await;
         }
@@ -169,7 +200,7 @@ impl Session {
             return Ok(Box::new(Running { columns, formats, environment, source }));
         }
         let execution = guarded(move || executor::Execution::start(plan, parameters, context))?;
-        let mut running = Box::new(Running {
+        let running = Box::new(Running {
             columns,
             formats,
             environment,
@@ -178,10 +209,16 @@ impl Session {
         if kind == planner::plan::StatementKind::Select {
             return Ok(running);
         }
+        self.run_to_end(running).await
+    }
+
+    /// Keeps all rows of a statement.
+    pub async fn run_to_end(&mut self, mut running: Box<Running>) -> SqlResult<Box<Running>> {
+        let Source::Plan { kind, .. } = running.source else { return Ok(running) };
         let mut rows = std::collections::VecDeque::new();
         loop {
             let step;
-            (running, step) = self.step(running, crate::execution::prepared::BATCH_ROWS, 0).await?;
+            (running, step) = self.step(running, prepared::BATCH_ROWS, rows.len() as u64).await?;
             // A procedure without output arguments answers nothing.
             if !running.columns.is_empty() || kind != planner::plan::StatementKind::Call {
                 rows.extend(step.rows);

@@ -1,23 +1,18 @@
-//! Runs a DML statement that has to queue for hot keys.
-//!
-//! The reasons are in `docs/decisions/2026-11-22-permits-on-contended-keys.md`.
+//! Runs a DML statement of an optimistic transaction that has to queue for hot keys.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use types::{SqlError, SqlResult};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::session::Session;
 use crate::session::execute::Ready;
 use crate::session::portal::{PortalState, Running};
-use crate::session::{READ_AHEAD_BYTES, Session};
 use crate::transaction::read_set::Comparison;
 
 /// Permits that one statement waits for; after that it runs on optimistically.
 const MAXIMUM_PERMITS: usize = 16;
-/// How often a statement that waits for its permit looks at its deadline.
-const WAITING_TICK: Duration = Duration::from_millis(100);
 
 impl Session {
     /// Runs a statement that changes rows while keys are contended: each time it is about to write one, it is undone,
@@ -33,7 +28,7 @@ impl Session {
             transaction.do_not_wait();
             let Some(key) = transaction.take_contended() else { return result };
             transaction.abandon_statement();
-            if !self.take_permit(&ready.environment, &key).await? {
+            if !self.wait_for_lock(ready.environment.take_permit(&key)).await? {
                 break;
             }
             let (moved, stale) = {
@@ -53,48 +48,13 @@ impl Session {
             if let Comparison::Changed(read) = &moved
                 && transaction.has_written(read)
             {
-                self.services.hot_keys.lost(read);
+                self.services.hot_keys.note_contention(read);
             }
             if stale {
                 return Err(self.conflict_on(&ready.environment, key));
             }
         }
         self.run_ready(ready).await
-    }
-
-    /// Waits for the permit for a contended key, unless that is in vain; whether the transaction has it now.
-    async fn take_permit(
-        &mut self,
-        environment: &StatementEnvironment,
-        key: &bytes::Bytes,
-    ) -> SqlResult<bool> {
-        let transaction = Arc::clone(&environment.transaction);
-        let hot_keys = Arc::clone(&self.services.hot_keys);
-        let held = transaction.permit_keys();
-        let handle = self.handle.clone();
-        let taking = hot_keys.take(key, transaction.id(self.services.clock.now().latest), &held);
-        tokio::pin!(taking);
-        loop {
-            environment.check_interrupts_now()?;
-            let may_read = !self.lifecycle.is_disconnected()
-                && self.connection.buffered_bytes() < READ_AHEAD_BYTES;
-            tokio::select! {
-                biased;
-                permit = &mut taking => {
-                    let taken = permit.is_some();
-                    permit.into_iter().for_each(|permit| transaction.add_permit(permit));
-                    return Ok(taken);
-                }
-                () = handle.signalled() => {}
-                () = tokio::time::sleep(WAITING_TICK) => {}
-                read = self.connection.read_more(), if may_read => {
-                    if !matches!(read, Ok(true)) {
-                        self.lifecycle.disconnect();
-                        self.handle.cancel_statement();
-                    }
-                }
-            }
-        }
     }
 
     /// The error of a transaction that would lose a conflict on `key` at commit.

@@ -82,6 +82,7 @@ impl Session {
             tables.retain(|table| table.0 >= FIRST_USER_TABLE);
         }
         Ok(Some(Scope {
+            is_locking: transaction.is_locking(),
             private: transaction.private_prefixes(),
             tables: tables.into_iter().collect(),
         }))

@@ -10,6 +10,7 @@ mod execute;
 pub(crate) mod handover;
 mod hot_keys;
 mod large_commit;
+mod locking;
 mod output;
 mod plan_cache;
 pub(crate) mod portal;
@@ -72,6 +73,8 @@ pub struct Session {
     /// As of the start of the current message or statement.
     settings: ConnectionSettings,
     is_message_logged: bool,
+    /// A READ COMMITTED snapshot was taken for the current message or statement.
+    is_snapshot_current: bool,
     lock_retry: LockRetry,
     /// Set in a query processor process, whose node keeps a copy of the session state.
     reporter: Option<StateReporter>,
@@ -114,6 +117,7 @@ impl Session {
         Session {
             settings: cell.with_settings(|settings| settings.connection()),
             is_message_logged: false,
+            is_snapshot_current: false,
             services,
             state,
             cell,
@@ -187,9 +191,10 @@ impl Session {
                     transaction.abandon_statement();
                 }
                 block.failed = true;
-                if let (true, Some(transaction)) = (block.savepoints.is_empty(), &block.transaction)
-                {
-                    transaction.release_locks();
+                match (&block.transaction, block.savepoints.last().and_then(|last| last.mark)) {
+                    (Some(transaction), Some(mark)) => transaction.release_locks_since(mark),
+                    (Some(transaction), None) => transaction.release_locks(),
+                    (None, _) => {}
                 }
                 block.kind == BlockKind::Implicit
             }
@@ -206,7 +211,7 @@ impl Session {
         let (timeout, settings) = self
             .cell
             .with_settings(|settings| (settings.statement_timeout_millis(), settings.connection()));
-        self.settings = settings;
+        (self.settings, self.is_snapshot_current) = (settings, false);
         self.governor.restart(timeout);
     }
 

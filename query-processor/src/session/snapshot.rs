@@ -17,22 +17,25 @@ use crate::session::Session;
 use crate::session::block::BlockKind;
 use crate::session::portal::PortalState;
 use crate::session::table_locks::Wait;
+use crate::settings::Concurrency;
 use crate::transaction::Transaction;
-
-/// How long a repeated transaction waits for its permit before it begins.
-const RETRY_QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Session {
     /// Takes the snapshot if the transaction has none yet, and makes the statement's environment.
     pub async fn environment(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
         let open = self.block.as_ref().and_then(|block| block.transaction.as_ref());
-        if open.is_some_and(|open| open.lock_horizon.is_pending()) && !self.functions.is_active() {
+        let is_behind = |open: &&Arc<Transaction>| match open.is_read_committed() {
+            true => !self.is_snapshot_current,
+            false => open.lock_horizon.is_pending(),
+        };
+        if open.filter(is_behind).is_some() && !self.functions.is_active() {
             Box::pin(self.catch_up_with_locks()).await?;
         }
+        self.is_snapshot_current = true;
         let (services, cell) = (Arc::clone(&self.services), Arc::clone(&self.cell));
         let last_commit = self.state.last_commit;
         let age = services.config.transaction_age;
-        let lost = self.retry.take_conflict_key();
+        let mut lost = self.retry.take_conflict_key();
         let reads_on =
             self.portals.iter().any(|(_, portal)| matches!(portal.state, PortalState::Running(_)));
         let begins = self.block.is_none();
@@ -41,38 +44,38 @@ impl Session {
         if block.begun.elapsed() >= age {
             return Err(errors::transaction_too_old(age));
         }
+        lost.take_if(|_| block.transaction.is_some());
         if block.transaction.is_none() {
-            let mut id = None;
-            let permit = match lost {
-                Some(key) => {
-                    let id = *id.insert(crate::services::commit::submit::new_commit_id(
-                        services.clock.now().latest,
-                    ));
-                    let taking = Box::pin(services.hot_keys.take(&key, id, &[]));
-                    tokio::time::timeout(RETRY_QUEUE_TIMEOUT, taking).await.ok().flatten()
-                }
-                _ => None,
-            };
             if block.read_only && block.age == Age::Now {
                 let staleness = cell.with_settings(|settings| settings.max_staleness_millis());
                 if staleness > 0 {
                     block.age = Age::AtMost(Duration::from_millis(staleness));
                 }
             }
+            let concurrency = match cell.with_settings(|settings| settings.concurrency()) {
+                Concurrency::ReadCommitted if block.age != Age::Now => Concurrency::Locking,
+                concurrency => concurrency,
+            };
+            if concurrency != Concurrency::Optimistic {
+                services.require_version(ClusterVersion::V2, "quorate.concurrency = locking")?;
+            }
             let snapshot = std::pin::pin!(services.snapshot(block.age, last_commit));
             let tau_start =
                 interruptible::check_on_wake(snapshot, || self.governor.check()).await?;
-            let transaction = Arc::new(Transaction::new(
-                id,
-                tau_start,
-                block.serializable,
-                block.kind == BlockKind::Explicit,
-                Arc::clone(&services.storage),
-                TransactionLimits {
-                    may_spill: services.allows(ClusterVersion::V2),
-                    ..services.config.limits
-                },
-            ));
+            let transaction = Arc::new(
+                Transaction::new(
+                    None,
+                    tau_start,
+                    block.serializable,
+                    block.kind == BlockKind::Explicit,
+                    Arc::clone(&services.storage),
+                    TransactionLimits {
+                        may_spill: services.allows(ClusterVersion::V2),
+                        ..services.config.limits
+                    },
+                )
+                .with_concurrency(concurrency),
+            );
             if matches!(block.age, Age::At(_)) {
                 transaction.pin_past();
             }
@@ -82,7 +85,6 @@ impl Session {
             }
             block.catalog =
                 Some(cell.temporary.over(services.catalog_of(cell.database_oid(), tau_start)?));
-            permit.into_iter().for_each(|permit| transaction.add_permit(permit));
             block.transaction = Some(transaction);
         }
         let locked = block.transaction.as_ref().filter(|transaction| transaction.take_refreshes());
@@ -118,6 +120,13 @@ impl Session {
             environment.current_role_name = Arc::clone(name);
         }
         let environment = Arc::new(environment);
+        if environment.transaction.is_locking() {
+            return Ok(environment);
+        }
+        // A transaction that begins just after a conflict is probably the retry.
+        if let Some(key) = lost.filter(|_| !environment.read_only) {
+            Box::pin(self.wait_for_lock(environment.refresh_with_permits(&[key]))).await?;
+        }
         if let Some(ids) = self.lock_retry.take_ids().filter(|_| !environment.read_only) {
             Box::pin(self.lease_ids(&environment, ids, Wait::UntilFree)).await?;
             return Box::pin(self.environment()).await;
@@ -171,13 +180,19 @@ impl Session {
         environment.catalog_pin.set_free(!self.functions.is_active());
     }
 
-    /// Catches up with advisory locks while no statement that uses relations is running.
+    /// Catches up with advisory locks while no statement that uses relations is running, or under READ COMMITTED with all commits.
     pub async fn catch_up_with_locks(&mut self) -> SqlResult<()> {
         let Some(block) = &self.block else { return Ok(()) };
         let Some((transaction, catalog)) = block.transaction.clone().zip(block.catalog.clone())
         else {
             return Ok(());
         };
+        if transaction.is_read_committed() {
+            if !self.functions.is_active() {
+                self.refresh_snapshot(&transaction).await?;
+            }
+            return self.follow_catalog(&transaction);
+        }
         let may_reload = !block.defines_temporary && !self.has_running_portal();
         let services = Arc::clone(&self.services);
         let work = move || {

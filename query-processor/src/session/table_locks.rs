@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::tables::Changes;
 use crate::services::Services;
 use crate::services::commit::CommitFailure;
 use crate::session::Session;
@@ -81,8 +82,7 @@ impl Poller<'_> {
         self.environment.check_interrupts_now()?;
         let timeout = self.environment.with_waiter(|waiter| Ok(waiter.timeout))?;
         if timeout.is_some_and(|timeout| self.began.elapsed() >= timeout) {
-            let message = "canceling statement due to lock timeout";
-            return Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message));
+            return Err(errors::lock_timeout());
         }
         if let Some(lease) = self.environment.transaction.tables.lease() {
             lease.note_wait();
@@ -104,6 +104,10 @@ impl Session {
         let ids = environment.transaction.tables.unleased(locks);
         // A read-only transaction may be reading the past, and keeps its snapshot.
         if ids.is_empty() || environment.read_only || environment.transaction.is_snapshot_fixed() {
+            return Ok(Locked::SameCatalog);
+        }
+        // A transaction that is validated from an old snapshot would conflict with its own barrier.
+        if environment.transaction.timestamps().is_some_and(|all| all.has_overflowed()) {
             return Ok(Locked::SameCatalog);
         }
         self.lease_ids(environment, ids, wait).await
@@ -135,7 +139,7 @@ impl Session {
             poller.sleep().await?;
         }
         let restarts = self.can_restart(transaction);
-        let tau = match restarts {
+        let tau = match restarts || transaction.is_read_committed() {
             true => barrier(services, &ids).await?,
             false => validating_barrier(environment, &ids).await?,
         };
@@ -143,6 +147,13 @@ impl Session {
         let Some(tau) = tau else { return Ok(Locked::SameCatalog) };
         services.reached(tau).await?;
         services.until_certain(tau).await;
+        transaction.locks.raise_horizon(tau);
+        if transaction.is_read_committed() {
+            transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
+            transaction.read_up_to(tau);
+            let replaced = self.catch_up_statement(environment, Changes::Rows).await?;
+            return Ok(replaced.map_or(Locked::SameCatalog, |_| Locked::NewCatalog));
+        }
         let newer = restarts.then(|| services.catalog_of(database, tau)).transpose()?;
         transaction.advance_snapshot(tau);
         let Some(newer) = newer.filter(|newer| newer.version != environment.catalog.version) else {
@@ -166,6 +177,12 @@ impl Session {
             && !portals.any(|(_, portal)| matches!(portal.state, PortalState::Running(_)))
     }
 
+    /// Whether DDL of a locking transaction is likely to be aborted by optimistic writers unless it leases its tables.
+    pub fn locking_ddl_needs_lease(&mut self, transaction: &Transaction) -> bool {
+        transaction.is_locking()
+            && (self.lock_retry.take_ids().is_some() || !transaction.is_read_committed())
+    }
+
     /// Adds the table-level checks to a commit, and waits until no other transaction has leased its tables.
     pub async fn order_against_ddl(
         &mut self,
@@ -180,7 +197,7 @@ impl Session {
         }
         metrics::counter!("quorate_table_lock_waits_total").increment(1);
         // The holder of the lease may need these keys.
-        transaction.leave_hot_key_queues();
+        transaction.locks.release_permits();
         let environment = Box::pin(self.environment()).await?;
         let mut poller = Poller::new(&environment);
         while must_wait(&environment.services, &catalog, transaction, request)? {

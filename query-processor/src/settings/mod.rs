@@ -155,6 +155,17 @@ pub struct IdleLimits {
 pub struct Modes {
     pub serializable: bool,
     pub read_only: bool,
+    is_locking: bool,
+}
+
+/// `quorate.concurrency` together with the isolation level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Concurrency {
+    Optimistic,
+    /// Locking, with one snapshot.
+    Locking,
+    /// Locking, with a snapshot for each statement.
+    ReadCommitted,
 }
 
 /// The values in force, over the defaults. What every statement asks for is kept in a form that needs no looking up.
@@ -245,6 +256,18 @@ impl Settings {
         self.epoch
     }
 
+    pub fn concurrency(&self) -> Concurrency {
+        match self.modes.is_locking.then(|| self.get("transaction_isolation")) {
+            None => Concurrency::Optimistic,
+            Some(Some("read committed" | "read uncommitted")) => Concurrency::ReadCommitted,
+            Some(_) => Concurrency::Locking,
+        }
+    }
+
+    fn is_locking(&self) -> bool {
+        self.get("quorate.concurrency") == Some("locking")
+    }
+
     /// The value in force as text; `None` if there is no such setting.
     pub fn get(&self, name: &str) -> Option<&str> {
         match find(name) {
@@ -255,6 +278,9 @@ impl Settings {
                     (None, "in_hot_standby") if self.is_standby => "on",
                     // What a transaction begins with.
                     (None, "transaction_read_only") if self.modes.read_only => "on",
+                    (None, "default_transaction_isolation") if self.is_locking() => {
+                        "read committed"
+                    }
                     (None, "transaction_isolation") => self.get("default_transaction_isolation")?,
                     (None, "transaction_deferrable") => {
                         self.get("default_transaction_deferrable")?
@@ -441,6 +467,7 @@ impl Settings {
         self.modes = Modes {
             serializable: self.get("default_transaction_isolation") == Some("serializable"),
             read_only: self.is_on("default_transaction_read_only") || self.reads_only(),
+            is_locking: self.is_locking(),
         };
         self.statement_timeout_millis = statement;
         self.transaction_timeout_millis = transaction;

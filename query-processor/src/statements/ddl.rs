@@ -78,9 +78,16 @@ impl Session {
             let environment = self.environment().await?;
             let (shared, context) = (Arc::clone(statement), Arc::clone(&environment));
             let made = self.run_blocking(move || definition::execute(&shared, &*context)).await?;
+            if environment.transaction.is_locking()
+                && !self.lock_for_ddl(&environment, &made).await?
+            {
+                continue;
+            }
             let jobs = self.jobs_for(statement, &environment, &made)?;
             // A short autocommit statement tries without a lease. Its retry takes one.
-            if jobs.is_empty() && (!self.is_alone() || scans_many_rows(&environment, &made)?) {
+            let must_lease =
+                !self.is_alone() || self.locking_ddl_needs_lease(&environment.transaction);
+            if jobs.is_empty() && (must_lease || scans_many_rows(&environment, &made)?) {
                 let locks = table_locks(&environment.catalog, &made);
                 let locked = self.lease_tables(&environment, &locks, Wait::UntilFree).await?;
                 if locked == Locked::NewCatalog {

@@ -84,6 +84,7 @@ impl Session {
         let drops = self.block.as_ref().map_or(0, |block| block.drops.len());
         self.cell.set_changed(Changed {
             catalog: Arc::clone(&environment.catalog),
+            catalog_at: environment.attempt.catalog_at(),
             transaction: Arc::clone(&environment.transaction),
             drops,
         });

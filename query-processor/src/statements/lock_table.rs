@@ -1,45 +1,34 @@
 //! LOCK TABLE.
 //!
-//! The mode is enforced at COMMIT: of two overlapping transactions that conflict under it, the second fails with 40001. To avoid
-//! that, a single node also queues conflicting LOCK TABLE statements, and a transaction that has waited refreshes its snapshot.
-//! From SHARE upwards the tables are also leased, so writers on all nodes wait: [`crate::transaction::table_locks`].
+//! It takes the cluster's table lock, and a transaction that has waited refreshes its snapshot. An optimistic transaction takes
+//! none below SHARE UPDATE EXCLUSIVE. Optimistic writers take no table locks, so from SHARE upwards the tables are also leased:
+//! [`crate::transaction::table_locks`]. The mode is enforced at COMMIT, where the second of two conflicting transactions fails.
 //!
-//! | mode | at COMMIT | queue |
-//! | --- | --- | --- |
-//! | ACCESS SHARE, ROW SHARE | as a reader: no ACCESS EXCLUSIVE, if the transaction writes | none |
-//! | ROW EXCLUSIVE | as a writer: no other definition of the table | none |
-//! | SHARE UPDATE EXCLUSIVE | no other definition of the table | exclusive |
-//! | SHARE | no writer, no other definition | shared |
-//! | SHARE ROW EXCLUSIVE, EXCLUSIVE, ACCESS EXCLUSIVE | no writer, no other definition | exclusive |
+//! | mode | at COMMIT |
+//! | --- | --- |
+//! | ACCESS SHARE, ROW SHARE | as a reader: no ACCESS EXCLUSIVE, if the transaction writes |
+//! | ROW EXCLUSIVE | as a writer: no other definition of the table |
+//! | SHARE UPDATE EXCLUSIVE | no other definition of the table |
+//! | SHARE and above | no writer, no other definition |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use catalog::system::TABLE_PART;
-use catalog::{AdvisoryKey, Catalog, Relation, RelationKind};
+use catalog::{Catalog, Relation, RelationKind};
+use executor::locking::Locks;
+use locks::Mode;
 use protocol::TableId;
-use protocol::transaction::SchemaUse;
+use protocol::transaction::{Check, ConflictClass, SchemaUse};
 use syntax::ast::{LockMode, LockTable};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use crate::errors;
 use crate::execution::environment::StatementEnvironment;
-use crate::services::advisory::{HeldLock, LockRequest, Mode};
+use crate::execution::locking::tables::table_mode;
 use crate::session::Session;
 use crate::session::table_locks::{Locked, Wait};
 use crate::statements::{Answer, tag};
 use crate::transaction::table_locks::TableLock;
-
-/// How transactions take turns on a table.
-fn turn(mode: LockMode) -> Option<(Mode, &'static str)> {
-    Some(match mode {
-        LockMode::AccessShare | LockMode::RowShare | LockMode::RowExclusive => return None,
-        LockMode::ShareUpdateExclusive => (Mode::Exclusive, "ShareUpdateExclusiveLock"),
-        LockMode::Share => (Mode::Shared, "ShareLock"),
-        LockMode::ShareRowExclusive => (Mode::Exclusive, "ShareRowExclusiveLock"),
-        LockMode::Exclusive => (Mode::Exclusive, "ExclusiveLock"),
-        LockMode::AccessExclusive => (Mode::Exclusive, "AccessExclusiveLock"),
-    })
-}
 
 /// What the adjudicators are told.
 fn schema_use(mode: LockMode, table: TableId) -> Option<SchemaUse> {
@@ -95,35 +84,6 @@ fn check(catalog: &Catalog, role: Oid, relation: &Relation, mode: LockMode) -> S
     }
 }
 
-/// Takes the turn, on a thread that may block.
-fn take_turn(
-    environment: &StatementEnvironment,
-    relation: &Relation,
-    lock: (Mode, &'static str),
-    waits: bool,
-) -> SqlResult<()> {
-    let (mode, word) = lock;
-    let key = AdvisoryKey { class: relation.oid, object: 0, part: TABLE_PART };
-    let wanted = LockRequest { mode, word, ..environment.wanted(key, mode) };
-    let held = environment.with_waiter(|waiter| {
-        HeldLock::acquire(
-            Arc::clone(&environment.services.shared.locks),
-            &wanted,
-            waits.then_some(waiter),
-        )
-    })?;
-    match held {
-        Some(held) => environment.transaction.locked(Some(held)),
-        None => return Err(not_available(relation)),
-    }
-    Ok(())
-}
-
-fn not_available(relation: &Relation) -> SqlError {
-    let message = format!("could not obtain lock on relation \"{}\"", relation.name);
-    SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message)
-}
-
 /// The relations that the statement names, with the partitions of tables and the relations under views.
 fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Vec<Arc<Relation>>> {
     let (catalog, user) = (&environment.catalog, environment.current_role);
@@ -163,19 +123,30 @@ impl Session {
         if self.functions.role().is_none() {
             self.require_block("LOCK TABLE")?;
         }
-        // The lock queue knows the sessions of one node only.
-        if let Some(turn) = turn(lock.mode)
-            && !self.services.node.others_commit()
-        {
-            let (environment, waits) = (self.environment().await?, !lock.no_wait);
-            let relations = resolve(&environment, lock)?;
-            let take =
-                move |relation: &Arc<Relation>| take_turn(&environment, relation, turn, waits);
-            self.run_blocking(move || relations.iter().try_for_each(take)).await?;
-        }
+        let mode = table_mode(lock.mode);
         loop {
-            let environment = self.environment().await?;
-            let relations = resolve(&environment, lock)?;
+            let mut environment = self.environment().await?;
+            let (transaction, relations) =
+                (Arc::clone(&environment.transaction), resolve(&environment, lock)?);
+            if transaction.is_locking() || !mode.is_weak() {
+                let wanted: Vec<(Oid, Mode)> =
+                    relations.iter().map(|one| (one.oid, mode)).collect();
+                let wait = if lock.no_wait { locks::Wait::No } else { locks::Wait::Queue };
+                if !self.lock_relations(&environment, &wanted, wait).await? {
+                    continue;
+                }
+            }
+            if transaction.is_read_committed()
+                && matches!(mode, Mode::TableShare | Mode::ShareUpdateExclusive)
+            {
+                self.run_blocking(move || claim_without_excluding(&environment, &relations, mode))
+                    .await?;
+                return tag("LOCK TABLE");
+            }
+            if !transaction.is_read_committed() && !mode.is_weak() {
+                transaction.request_refresh();
+                environment = self.environment().await?;
+            }
             let locks = relations.iter().filter_map(|one| TableLock::new(one, lock.mode));
             let locks: Vec<TableLock> = locks.collect();
             // Leases are exclusive. A second holder of SHARE goes without one.
@@ -183,15 +154,19 @@ impl Session {
             let wait = if lock.no_wait || is_shared { Wait::No } else { Wait::UntilFree };
             match self.lease_tables(&environment, &locks, wait).await? {
                 Locked::NewCatalog => continue,
-                Locked::Busy if !is_shared => return Err(not_available(&relations[0])),
+                Locked::Busy if !is_shared => {
+                    return Err(errors::relation_is_locked(&relations[0].name));
+                }
                 Locked::Busy | Locked::SameCatalog => {}
             }
-            let transaction = &environment.transaction;
             transaction.tables.lock(locks);
             for relation in relations.iter().filter(|relation| !relation.is_temporary()) {
                 match schema_use(lock.mode, TableId(relation.oid)) {
                     Some(used) => transaction.schema_use(used),
                     None => transaction.tables.note_relation(relation),
+                }
+                if let Some(mut timestamps) = transaction.timestamps().filter(|_| !mode.is_weak()) {
+                    timestamps.note_rows(relation.table_id, transaction.tau_start());
                 }
             }
             return tag("LOCK TABLE");
@@ -199,23 +174,23 @@ impl Session {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_excludes_writers_excludes_other_locks() {
-        use LockMode::*;
-        let table = TableId(1_000);
-        for mode in [AccessShare, RowShare, RowExclusive] {
-            assert!(turn(mode).is_none(), "{mode:?} waits for nobody");
+/// A claim of the definition would abort other holders of SHARE, and the writers that SHARE UPDATE EXCLUSIVE allows.
+fn claim_without_excluding(
+    environment: &StatementEnvironment,
+    relations: &[Arc<Relation>],
+    mode: Mode,
+) -> SqlResult<()> {
+    let transaction = &environment.transaction;
+    for relation in relations.iter().filter(|relation| !relation.is_temporary()) {
+        transaction.tables.note_relation(relation);
+        if mode == Mode::TableShare {
+            transaction.guard_table(relation.table_id);
+        } else if !environment.read_only {
+            // No index has the number zero, so the key stands for the table.
+            let key = bytes::Bytes::copy_from_slice(&protocol::key::prefix(relation.table_id, 0));
+            environment.lock_keys(std::slice::from_ref(&key), Mode::Update)?;
+            transaction.check(Check { key, class: ConflictClass::Exclusive });
         }
-        for mode in [Share, ShareRowExclusive, Exclusive, AccessExclusive] {
-            assert_eq!(schema_use(mode, table), Some(SchemaUse::DefinitionAndRows(table)));
-            assert!(turn(mode).is_some(), "{mode:?}");
-        }
-        assert_eq!(turn(Share), Some((Mode::Shared, "ShareLock")));
-        assert_eq!(schema_use(AccessShare, table), None);
-        assert_eq!(schema_use(RowExclusive, table), Some(SchemaUse::Rows(table)));
     }
+    Ok(())
 }

@@ -73,7 +73,10 @@ impl Session {
         environment: &StatementEnvironment,
         made: &Definition,
     ) -> SqlResult<Vec<Job>> {
-        if !self.is_alone() {
+        // A job's steps would abort the writers that a locking transaction makes wait.
+        let holds_locks =
+            environment.transaction.is_locking() && build(statement) == IndexBuild::Blocking;
+        if !self.is_alone() || holds_locks {
             return Ok(Vec::new());
         }
         let now = self.services.now();

@@ -150,7 +150,11 @@ impl Session {
             match mode {
                 TransactionMode::Isolation(level) => {
                     let serializable = *level == IsolationLevel::Serializable;
-                    if block.transaction.is_some() && serializable != block.serializable {
+                    if block
+                        .transaction
+                        .as_ref()
+                        .is_some_and(|open| open.differs_from_level(isolation_name(*level)))
+                    {
                         return Err(isolation_set_too_late());
                     }
                     if !block.savepoints.is_empty() && serializable != block.serializable {

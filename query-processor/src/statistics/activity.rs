@@ -29,6 +29,7 @@ struct Changing {
     /// The session's time up to here is in its database's counters.
     counted_until: i64,
     transaction_number: Option<i64>,
+    awaited_lock: Option<&'static str>,
 }
 
 impl Changing {
@@ -49,6 +50,7 @@ impl LiveSession {
                 state_changed_at: fixed.started_at,
                 counted_until: now,
                 transaction_number: None,
+                awaited_lock: None,
             }),
             fixed,
             counters,
@@ -115,6 +117,11 @@ impl LiveSession {
         self.changing.lock().transaction_number = number;
     }
 
+    /// `kind` is the `wait_event` of `pg_stat_activity`.
+    pub fn set_awaited_lock(&self, kind: Option<&'static str>) {
+        self.changing.lock().awaited_lock = kind;
+    }
+
     /// For the next query processor. The session is idle, or about to be.
     pub fn last_statement(&self, now: i64) -> Option<LastStatement> {
         let changing = self.changing.lock();
@@ -139,6 +146,7 @@ impl LiveSession {
             state: changing.state.to_owned(),
             query: changing.shown_query(),
             transaction_number: changing.transaction_number,
+            awaited_lock: changing.awaited_lock.map(str::to_owned),
             application_name: changing.application_name.clone(),
             transaction_started_at: changing.transaction_started_at,
             query_started_at: changing.query_started_at,

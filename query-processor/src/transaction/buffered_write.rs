@@ -25,7 +25,8 @@ impl BufferedWrite {
             return BufferedWrite { deltas, ..self };
         }
         let class = stronger(before.class, self.class).map(|class| match class {
-            ConflictClass::Delta => ConflictClass::NonKeyUpdate,
+            // Without a value, the class is that of FOR SHARE.
+            ConflictClass::Delta if self.value.is_some() => ConflictClass::NonKeyUpdate,
             other => other,
         });
         BufferedWrite::whole(self.value, class)
@@ -64,7 +65,7 @@ mod tests {
 
     fn added(column: u16, amount: i64) -> BufferedWrite {
         let deltas = vec![Delta { column, amount }];
-        BufferedWrite { value: None, class: Some(ConflictClass::Delta), deltas }
+        BufferedWrite { value: Some(Bytes::new()), class: Some(ConflictClass::Delta), deltas }
     }
 
     #[test]

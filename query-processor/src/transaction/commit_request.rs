@@ -42,6 +42,10 @@ impl Transaction {
             kept.map(|prefix| Check { key: reclaim_key(prefix), class: ConflictClass::Exclusive }),
         );
         if self.serializable && has_written {
+            // A share lock includes the read, and must not conflict with other share locks.
+            for shared in request.checks.iter().filter(|lock| lock.class == ConflictClass::Delta) {
+                inner.read_keys.remove(&shared.key);
+            }
             request.checks.extend(std::mem::take(&mut inner.read_keys).into_iter().map(read));
             request.ranges = std::mem::take(&mut inner.ranges);
         }

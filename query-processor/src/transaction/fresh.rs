@@ -33,6 +33,7 @@ impl Transaction {
         inner.bulk_bytes = 0;
         let taken =
             inner.writes.take_new(inner.step, |key| fresh_prefix(&inner.fresh, key).is_some())?;
+        inner.bulk_commits += usize::from(!taken.is_empty());
         for prefix in taken.iter().filter_map(|(key, _)| fresh_prefix(&inner.fresh, key)) {
             if !inner.flushed.iter().rev().any(|known| known == prefix) {
                 inner.flushed.push(prefix.to_vec());

@@ -13,12 +13,15 @@
 mod buffered_write;
 mod checked_reads;
 mod commit_request;
+pub(crate) mod concurrency;
 mod fresh;
+pub(crate) mod held_locks;
 mod lock_horizon;
 pub(crate) mod nesting;
 pub(crate) mod notify;
 mod prefetch;
 pub(crate) mod read_set;
+mod read_timestamps;
 pub(crate) mod read_view;
 mod snapshot;
 pub(crate) mod staging;
@@ -42,14 +45,17 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::errors;
 use crate::services::advisory::HeldLock;
 use crate::services::commit::submit::new_commit_id;
-use crate::services::hot_keys::{HotKeyPermit, HotKeyQueues};
+use crate::services::hot_keys::HotKeys;
 use crate::services::node::TransactionLimits;
 use crate::services::overlay::{Empty, Overlay, underlying};
 use crate::transaction::buffered_write::BufferedWrite;
+use crate::transaction::concurrency::ConcurrencyMark;
 use crate::transaction::fresh::is_fresh;
+use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
 use crate::transaction::read_set::ReadSet;
-use crate::transaction::read_view::ReadView;
+use crate::transaction::read_timestamps::ReadTimestamps;
+use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::table_locks::TableAccess;
 use crate::transaction::write_set::{Step, Version, WriteSet, is_system_key};
 
@@ -90,20 +96,19 @@ struct Inner {
     bytes: usize,
     statement_bytes: usize,
     bulk_bytes: usize,
+    bulk_commits: usize,
     largest_write: usize,
     /// Prefixes that hold rows committed ahead: garbage if the transaction does not commit.
     flushed: Vec<Vec<u8>>,
     reads: ReadSet,
     /// Prefetched keys that storage does not have at these timestamps.
     absent: HashMap<Bytes, Timestamp>,
-    /// Permits on contended keys that the transaction has.
-    permits: Vec<HotKeyPermit>,
     /// Advisory locks until its end.
     locks: Vec<HeldLock>,
     /// The snapshot is to move behind the transactions that were waited for.
     refreshes: bool,
     /// Set while a statement may stop before a contended key to wait for its permit.
-    queues: Option<Arc<HotKeyQueues>>,
+    queues: Option<Arc<HotKeys>>,
     /// The key that the statement stopped before.
     contended: Option<Bytes>,
 }
@@ -164,6 +169,8 @@ pub struct Mark {
     bytes: usize,
     locks: usize,
     table_locks: usize,
+    bulk_commits: usize,
+    concurrency: ConcurrencyMark,
 }
 
 /// An open transaction.
@@ -174,6 +181,10 @@ pub struct Transaction {
     pub serializable: bool,
     pub(crate) lock_horizon: LockHorizon,
     pub(crate) tables: TableAccess,
+    pub(crate) locks: HeldLocks,
+    is_locking: bool,
+    /// Set under READ COMMITTED.
+    timestamps: Option<Box<Mutex<ReadTimestamps>>>,
     storage: Arc<dyn ReadStorage>,
     limits: TransactionLimits,
     inner: Mutex<Inner>,
@@ -198,6 +209,9 @@ impl Transaction {
             serializable,
             lock_horizon: LockHorizon::default(),
             tables: TableAccess::default(),
+            locks: HeldLocks::default(),
+            is_locking: false,
+            timestamps: None,
             storage,
             limits,
             inner: Mutex::new(Inner {
@@ -218,11 +232,11 @@ impl Transaction {
                 bytes: 0,
                 statement_bytes: 0,
                 bulk_bytes: 0,
+                bulk_commits: 0,
                 largest_write: 0,
                 flushed: Vec::new(),
                 reads: ReadSet::new(long),
                 absent: HashMap::new(),
-                permits: Vec::new(),
                 locks: Vec::new(),
                 refreshes: false,
                 queues: None,
@@ -242,7 +256,7 @@ impl Transaction {
         self.limits.may_spill
     }
 
-    /// The snapshot. It moves between statements only, see [`Transaction::refresh`].
+    /// The snapshot; under READ COMMITTED the latest one. See also [`Transaction::refresh`].
     pub fn tau_start(&self) -> Timestamp {
         Timestamp(self.tau_start.load(Ordering::Relaxed))
     }
@@ -271,7 +285,7 @@ impl Transaction {
 
     /// From now on a statement that is about to write a contended key stops before it, without effect, to be run again in
     /// its permit.
-    pub fn queue_on_hot_keys(&self, queues: &Arc<HotKeyQueues>) {
+    pub fn queue_on_hot_keys(&self, queues: &Arc<HotKeys>) {
         self.inner.lock().queues = Some(Arc::clone(queues));
     }
 
@@ -285,50 +299,35 @@ impl Transaction {
         self.inner.lock().contended.take()
     }
 
-    pub fn add_permit(&self, permit: HotKeyPermit) {
-        self.inner.lock().permits.push(permit);
-    }
-
-    /// Keys whose permit the transaction has.
-    pub fn permit_keys(&self) -> Vec<Bytes> {
-        self.inner.lock().permits.iter().map(|permit| permit.key().clone()).collect()
-    }
-
-    pub(crate) fn leave_hot_key_queues(&self) {
-        let permits = std::mem::take(&mut self.inner.lock().permits);
-        drop(permits);
-    }
-
     /// The transaction has ended: whoever waits for it may go on.
     pub fn release_locks(&self) {
         self.tables.release();
-        let mut inner = self.inner.lock();
-        let ended = (std::mem::take(&mut inner.permits), std::mem::take(&mut inner.locks));
-        drop(inner);
-        drop(ended);
+        let advisory = std::mem::take(&mut self.inner.lock().locks);
+        drop(advisory);
+        self.locks.roll_back_to(LockMark::default());
     }
 
-    /// The timestamp that `key` is read at: later than `tau_start` only where this transaction alone has written.
-    fn read_at(&self, inner: &Inner, key: &[u8]) -> Timestamp {
+    /// The timestamp that `key` is read at: later than `snapshot` only where this transaction alone has written.
+    fn read_at(&self, inner: &Inner, key: &[u8], snapshot: Timestamp) -> Timestamp {
         if inner.fresh.is_empty() {
-            return self.tau_start();
+            return snapshot;
         }
         let by_table = key.get(..4).and_then(|prefix| inner.fresh.get(prefix));
         let found = by_table.or_else(|| key.get(..PREFIX_BYTES).and_then(|p| inner.fresh.get(p)));
-        found.copied().unwrap_or_default().max(self.tau_start())
+        found.copied().unwrap_or_default().max(snapshot)
     }
 
     pub fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.get_in(None, key)
+        self.get_in(self.current_view(), key)
     }
 
     /// As [`Transaction::get`], without the writes that are newer than `view`.
-    pub fn get_in(&self, view: Option<&ReadView>, key: &[u8]) -> SqlResult<Option<Bytes>> {
+    pub fn get_in(&self, view: View<'_>, key: &[u8]) -> SqlResult<Option<Bytes>> {
         self.read(view, key, false)
     }
 
     /// `latest` includes what was written since the running statement began.
-    fn read(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
+    fn read(&self, view: View<'_>, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
         let mut inner = self.inner.lock();
         match self.begin_read(&mut inner, view, key, latest)? {
             Source::Written(value) => Ok(value),
@@ -344,12 +343,12 @@ impl Transaction {
     fn begin_read(
         &self,
         inner: &mut Inner,
-        view: Option<&ReadView>,
+        view: View<'_>,
         key: &[u8],
         latest: bool,
     ) -> SqlResult<Source> {
-        let tau = self.read_at(inner, key);
-        let written = inner.writes.get(key, inner.visible_below(view, key, latest))?;
+        let tau = self.read_at(inner, key, view.snapshot);
+        let written = inner.writes.get(key, inner.visible_below(view.cursor, key, latest))?;
         if let Some(horizon) = self.lock_horizon.beyond(tau) {
             checked_reads::check_key(&*self.storage, key, tau, horizon)?;
         }
@@ -365,11 +364,7 @@ impl Transaction {
     }
 
     /// Reads all that the transaction has not written with one request to storage.
-    pub fn multi_get(
-        &self,
-        view: Option<&ReadView>,
-        keys: &[Bytes],
-    ) -> SqlResult<Vec<Option<Bytes>>> {
+    pub fn multi_get(&self, view: View<'_>, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
         let mut inner = self.inner.lock();
         if inner.writes.is_empty()
             && inner.fresh.is_empty()
@@ -380,7 +375,7 @@ impl Transaction {
             keys.chunk_by(|a, b| a.get(..4) == b.get(..4))
                 .for_each(|same| self.tables.note_key(&same[0]));
             drop(inner);
-            return self.storage.multi_get(keys, self.tau_start()).map_err(errors::from_read);
+            return self.storage.multi_get(keys, view.snapshot).map_err(errors::from_read);
         }
         let (mut values, mut stored) = (vec![None; keys.len()], Vec::new());
         for (position, key) in keys.iter().enumerate() {
@@ -401,7 +396,7 @@ impl Transaction {
     }
 
     pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.read(None, key, true)
+        self.read(self.current_view(), key, true)
     }
 
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
@@ -412,13 +407,13 @@ impl Transaction {
 
     /// Reads a range; `latest` includes the running statement's writes.
     pub fn scan(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>> {
-        self.scan_in(None, request, latest)
+        self.scan_in(self.current_view(), request, latest)
     }
 
     /// As [`Transaction::scan`], without the writes that are newer than `view`.
     pub fn scan_in(
         &self,
-        view: Option<&ReadView>,
+        view: View<'_>,
         request: ReadRequest,
         latest: bool,
     ) -> SqlResult<Box<dyn ScanCursor>> {
@@ -438,9 +433,9 @@ impl Transaction {
         let own = inner.writes.changes(
             (&start, &end),
             direction,
-            inner.visible_below(view, &start, latest),
+            inner.visible_below(view.cursor, &start, latest),
         );
-        let tau = self.read_at(&inner, &start);
+        let tau = self.read_at(&inner, &start, view.snapshot);
         drop(inner);
         let request = ScanRequest { start, end, tau, direction, filter, limit };
         let scan = |request| {
@@ -519,8 +514,8 @@ impl Transaction {
         }
         if let Some(queues) = &inner.queues
             && matches!(write.class, Some(ConflictClass::Exclusive | ConflictClass::NonKeyUpdate))
-            && queues.is_contended(&write.key)
-            && !inner.permits.iter().any(|permit| permit.key() == &write.key)
+            && queues.is_hot(&write.key)
+            && !self.locks.has_permit(&write.key)
         {
             inner.contended = Some(write.key);
             return Err(errors::conflict());
@@ -565,6 +560,7 @@ impl Transaction {
         if !limits.may_spill && inner.writes.keys_in_memory() >= ENTRY_KEYS {
             return Err(errors::too_many_keys(ENTRY_KEYS));
         }
+        self.note_claim(inner, &key, write.class);
         let version = inner.version(write);
         inner.writes.insert(key, version);
         Ok(())
@@ -586,6 +582,7 @@ impl Transaction {
         let mut inner = self.inner.lock();
         // An earlier lock outlives every rollback that this one would.
         if inner.checks.newest_in_memory(&key).is_none_or(|held| held.write.class > Some(class)) {
+            self.note_claim(&inner, &key, Some(class));
             let version = inner.version(BufferedWrite::whole(None, Some(class)));
             inner.checks.insert(key, version);
         }
@@ -596,7 +593,11 @@ impl Transaction {
     pub fn guard(&self, start: Bytes, end: Bytes) {
         let mut inner = self.inner.lock();
         let guard = RangeCheck { start, end };
-        if is_fresh(&inner, &guard.start) || inner.guards.contains(&guard) {
+        if is_fresh(&inner, &guard.start) {
+            return;
+        }
+        self.timestamps().into_iter().for_each(|mut all| all.note_range(&guard, self.tau_start()));
+        if inner.guards.contains(&guard) {
             return;
         }
         if inner.guards.len() >= self.limits.ranges {
@@ -618,6 +619,9 @@ impl Transaction {
     pub fn schema_use(&self, schema: SchemaUse) {
         let mut inner = self.inner.lock();
         if !inner.schema.contains(&schema) {
+            self.timestamps()
+                .into_iter()
+                .for_each(|mut all| all.note_definition(schema.table(), None));
             inner.schema.push(schema);
             inner.undo.push(Undo::Schema);
         }
@@ -657,6 +661,8 @@ impl Transaction {
         inner.flush_statement();
         let step = inner.step;
         inner.frames.end_statement(step);
+        drop(inner);
+        self.locks.finish_statement();
     }
 
     /// The running statement failed: it leaves no trace.
@@ -673,6 +679,7 @@ impl Transaction {
     }
 
     pub fn mark(&self) -> Mark {
+        let concurrency = self.concurrency_mark();
         let inner = self.inner.lock();
         Mark {
             step: inner.step,
@@ -680,11 +687,25 @@ impl Transaction {
             bytes: inner.bytes,
             locks: inner.locks.len(),
             table_locks: self.tables.mark(),
+            bulk_commits: inner.bulk_commits,
+            concurrency,
         }
     }
 
     /// Goes back to a mark: everything after it never happened.
     pub fn roll_back_to(&self, mark: Mark) {
+        self.undo_writes(mark);
+        self.tables.roll_back_to(mark.table_locks);
+        self.release_locks_since(mark);
+    }
+
+    /// Releases the locks taken since a mark that the transaction must roll back to.
+    pub fn release_locks_since(&self, mark: Mark) {
+        self.inner.lock().locks.truncate(mark.locks);
+        self.unlock_since(mark.concurrency);
+    }
+
+    fn undo_writes(&self, mark: Mark) {
         self.abandon_statement();
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
@@ -712,8 +733,6 @@ impl Transaction {
             }
         }
         inner.bytes = mark.bytes;
-        inner.locks.truncate(mark.locks);
-        self.tables.roll_back_to(mark.table_locks);
     }
 
     /// Whether there is anything to commit; read-only transactions ask nobody.

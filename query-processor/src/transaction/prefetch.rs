@@ -14,7 +14,7 @@ impl Transaction {
         }
         let timestamps: Vec<_> = {
             let inner = self.inner.lock();
-            keys.iter().map(|key| self.read_at(&inner, key)).collect()
+            keys.iter().map(|key| self.read_at(&inner, key, self.tau_start())).collect()
         };
         let (mut absent, mut rest) = (std::collections::HashMap::new(), &keys[..]);
         for same in timestamps.chunk_by(|left, right| left == right) {

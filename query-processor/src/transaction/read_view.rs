@@ -4,10 +4,19 @@
 
 use std::sync::Arc;
 
+use protocol::Timestamp;
+
 use crate::transaction::Transaction;
 use crate::transaction::write_set::Step;
 
 pub struct ReadView(Step);
+
+/// What a read sees: storage at a snapshot, under the writes that its cursor does not hide.
+#[derive(Clone, Copy)]
+pub struct View<'a> {
+    pub cursor: Option<&'a ReadView>,
+    pub snapshot: Timestamp,
+}
 
 impl ReadView {
     /// The first step that the view does not see.
@@ -17,6 +26,10 @@ impl ReadView {
 }
 
 impl Transaction {
+    pub(super) fn current_view(&self) -> View<'static> {
+        View { cursor: None, snapshot: self.tau_start() }
+    }
+
     /// A view of the writes of all statements that have finished.
     pub fn open_view(&self) -> Arc<ReadView> {
         Arc::new(ReadView(self.inner.lock().step))

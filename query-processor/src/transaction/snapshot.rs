@@ -97,14 +97,12 @@ impl Transaction {
         self.lock_horizon.raise(self.storage.watermark());
     }
 
-    /// LOCK TABLE has had its turn: the snapshot moves behind earlier holders if it can.
-    pub fn locked(&self, held: Option<HeldLock>) {
-        let mut inner = self.inner.lock();
-        inner.locks.extend(held);
-        inner.refreshes = true;
+    /// LOCK TABLE has its lock: the snapshot moves behind earlier holders if it can.
+    pub fn request_refresh(&self) {
+        self.inner.lock().refreshes = true;
     }
 
-    /// Whether LOCK TABLE has had a turn since this was asked last.
+    /// Whether a refresh was requested since this was asked last.
     pub fn take_refreshes(&self) -> bool {
         std::mem::take(&mut self.inner.lock().refreshes)
     }

@@ -28,6 +28,8 @@ pub struct SessionActivity {
     pub user_oid: Oid,
     /// `pg_current_xact_id()` of the open transaction, once it has one.
     pub transaction_number: Option<i64>,
+    /// The kind of row or table lock that the session waits for.
+    pub awaited_lock: Option<String>,
 }
 
 /// A setting as `pg_settings` shows it.
@@ -96,6 +98,8 @@ pub struct AdvisoryKey {
 
 /// A table's lock is among those of programs.
 pub const TABLE_PART: i16 = 0;
+/// So is the lock on one of its rows.
+pub const ROW_PART: i16 = -1;
 
 /// What a function of advisory locks asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

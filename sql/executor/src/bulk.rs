@@ -35,7 +35,9 @@ impl InsertPipeline {
 
     /// Prepares the uniqueness checks of rows that are about to be inserted.
     pub fn prefetch<'a>(&self, rows: impl Iterator<Item = &'a Row> + Clone) -> SqlResult<()> {
-        prefetch::unique_keys(&*self.env, &*RowCodec::cached(&self.target.relation)?, rows)
+        let codec = RowCodec::cached(&self.target.relation)?;
+        prefetch::unique_keys(&*self.env, &codec, rows.clone())?;
+        prefetch::lock_new_keys(&*self.env, &codec, rows)
     }
 
     /// Inserts rows in `relation.columns` order, defaults filled in, dropped columns NULL.

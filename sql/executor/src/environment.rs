@@ -13,6 +13,7 @@ use protocol::transaction::{Addition, Check, Write};
 use types::{Datum, Row, SqlResult};
 
 use crate::context::internal;
+use crate::locking::Locks;
 use crate::modify::triggers::{Event, Firing};
 use crate::rows::RowCodec;
 use crate::vector_lists::Lists;
@@ -82,6 +83,11 @@ pub trait Environment: EvalContext {
 
     /// A key that must hold until commit, without being written (`FOR UPDATE`, a foreign key's parent).
     fn check(&self, check: Check) -> SqlResult<()>;
+
+    /// The transaction's locks; `None` if there are no other transactions.
+    fn locks(&self) -> Option<&dyn Locks> {
+        None
+    }
 
     /// Nobody may have written a key of this range when the transaction commits, but itself.
     fn guard(&self, start: Bytes, end: Bytes) -> SqlResult<()>;

@@ -23,6 +23,7 @@ pub mod evaluate;
 pub mod execution;
 pub mod inspect;
 pub mod keys;
+pub mod locking;
 pub mod memory;
 pub mod modify;
 pub mod node;

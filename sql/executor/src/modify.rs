@@ -11,6 +11,7 @@ mod inheritance;
 mod instead;
 pub mod partitions;
 pub(crate) mod prefetch;
+mod target_rows;
 pub mod triggers;
 pub mod writer;
 
@@ -18,17 +19,19 @@ use bytes::Bytes;
 use catalog::RelationKind;
 use planner::expression::Expr;
 use planner::plan::{
-    Check, CheckedRow, ConflictAction, Delete, Insert, Merge, MergeKind, MergeMatch, OnConflict,
-    Operator, PolicyCheck, Target, Update,
+    Check, CheckedRow, ConflictAction, Delete, Insert, LockWait, Merge, MergeKind, MergeMatch,
+    OnConflict, Operator, PolicyCheck, Target, Update,
 };
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use crate::context::{Context, internal};
 use crate::evaluate::{evaluate, holds};
+use crate::locking::{self, Locked, Mode};
 use crate::node::{BATCH_ROWS, Batch, Input};
 use crate::row_versions::system_values;
 use crate::spill::{BufferCursor, RowBuffer};
 use partitions::{Place, Writers};
+use target_rows::TargetRows;
 use triggers::Event;
 
 /// A modification: not yet run, or what it returned.
@@ -225,7 +228,10 @@ impl<'a> Run<'a> {
         while let Some(row) = input.next_row(&insert.input, self.context)? {
             if std::mem::replace(&mut begins_batch, input.buffered().is_empty()) {
                 let batch = std::iter::once(&row).chain(input.buffered());
-                prefetch::unique_keys(self.context.env(), writer.codec(), batch)?;
+                prefetch::unique_keys(self.context.env(), writer.codec(), batch.clone())?;
+                if insert.on_conflict.is_none() {
+                    prefetch::lock_new_keys(self.context.env(), writer.codec(), batch)?;
+                }
             }
             let place = writers.for_row(&row)?;
             let writer = place.writer();
@@ -238,7 +244,14 @@ impl<'a> Run<'a> {
                 None => None,
                 Some(on_conflict) => {
                     let arbiters = place.indexes(&on_conflict.arbiters);
-                    writer.find_conflict(&row, &arbiters)?.map(|key| (key, on_conflict))
+                    let updates = matches!(on_conflict.action, ConflictAction::Update { .. });
+                    let mut found = writer.find_conflict(&row, &arbiters)?;
+                    while let Some(key) = found.as_ref().filter(|_| updates)
+                        && locking::lock_key(self.context.env(), key, Mode::NoKeyUpdate)?
+                    {
+                        found = writer.find_conflict(&row, &arbiters)?;
+                    }
+                    found.map(|key| (key, on_conflict))
                 }
             };
             let is_update = conflicting.is_some();
@@ -344,11 +357,8 @@ impl<'a> Run<'a> {
         let own = self.begun() - first;
         let width = update.target.relation.columns.len();
         self.check_constants(update.assignments.iter().map(|assignment| &assignment.1))?;
-        let mut input = Input::new(&update.input);
-        while let Some(row) = input.next_row(&update.input, self.context)? {
-            let Some(key) = key_at(&row, width)? else {
-                continue;
-            };
+        let mut input = TargetRows::new(&update.input, width, Mode::NoKeyUpdate);
+        while let Some((row, key)) = input.next(self.context)? {
             // A join may yield a row more than once: the first time counts.
             if self.context.env().written_by_statement(&key) {
                 continue;
@@ -386,11 +396,8 @@ impl<'a> Run<'a> {
         writers.table.begins(Event::Delete, &[])?;
         let own = self.begun() - first;
         let width = delete.target.relation.columns.len();
-        let mut input = Input::new(&delete.input);
-        while let Some(row) = input.next_row(&delete.input, self.context)? {
-            let Some(key) = key_at(&row, width)? else {
-                continue;
-            };
+        let mut input = TargetRows::new(&delete.input, width, Mode::KeyWrite);
+        while let Some((row, key)) = input.next(self.context)? {
             if self.context.env().written_by_statement(&key) {
                 continue;
             }
@@ -430,7 +437,7 @@ impl<'a> Run<'a> {
                 MergeKind::Delete | MergeKind::Nothing => {}
             }
         }
-        let mut input = Input::new(&merge.input);
+        let (mut input, mut is_outdated) = (Input::new(&merge.input), false);
         while let Some(row) = input.next_row(&merge.input, self.context)? {
             let key = key_at(&row, width)?;
             let matched =
@@ -438,6 +445,10 @@ impl<'a> Run<'a> {
             for action in merge.actions.iter().filter(|action| action.matched == matched) {
                 if !holds(action.condition.as_ref(), &row, &scope)? {
                     continue;
+                }
+                is_outdated |= self.lock_matched(&action.action, key.as_ref())? == Locked::Outdated;
+                if is_outdated {
+                    break;
                 }
                 let done = self.merge_row(&writers, merge, &action.action, key.as_ref(), &row)?;
                 if let Some((mut stored, key, word)) = done {
@@ -452,8 +463,23 @@ impl<'a> Run<'a> {
                 break;
             }
         }
+        if is_outdated {
+            return Err(locking::outdated());
+        }
         self.ended(first, own);
         Ok(())
+    }
+
+    fn lock_matched(&self, action: &MergeKind, key: Option<&Bytes>) -> SqlResult<Locked> {
+        let mode = match action {
+            MergeKind::Update(_) => Mode::NoKeyUpdate,
+            MergeKind::Delete => Mode::KeyWrite,
+            MergeKind::Insert(_) | MergeKind::Nothing => return Ok(Locked::Current),
+        };
+        match locking::for_writes(self.context.env()).zip(key) {
+            Some((locks, key)) => locks.lock_rows(std::slice::from_ref(key), mode, LockWait::Block),
+            None => Ok(Locked::Current),
+        }
     }
 
     fn merge_row(

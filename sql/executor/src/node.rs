@@ -17,6 +17,7 @@ use crate::operators::hash_join::HashJoinState;
 use crate::operators::index_join::IndexJoinState;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::limit::LimitState;
+use crate::operators::lock_rows::LockRowsState;
 use crate::operators::merge_join::MergeJoinState;
 use crate::operators::nested_loop::NestedLoopState;
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
@@ -64,7 +65,7 @@ pub(crate) enum State {
     Recursive(Box<RecursiveState>),
     BufferScan(BufferScanState),
     Materialize(Box<MaterializeState>),
-    LockRows(Box<Input>),
+    LockRows(Box<LockRowsState>),
     Modify(Box<crate::modify::ModifyState>),
 }
 
@@ -113,7 +114,9 @@ impl Node {
             Operator::Materialize { input } => {
                 State::Materialize(Box::new(MaterializeState::new(input)))
             }
-            Operator::LockRows { input, .. } => State::LockRows(Box::new(Input::new(input))),
+            Operator::LockRows { input, .. } => {
+                State::LockRows(Box::new(LockRowsState::new(input)))
+            }
             Operator::Insert(_)
             | Operator::Update(_)
             | Operator::Delete(_)
@@ -206,8 +209,8 @@ impl Node {
             (State::Materialize(state), Operator::Materialize { input }) => {
                 state.next(input, context)
             }
-            (State::LockRows(node), Operator::LockRows { input, tables }) => {
-                simple::lock_rows(node, input, tables, context)
+            (State::LockRows(state), Operator::LockRows { input, tables, is_limited }) => {
+                state.next(input, tables, *is_limited, context)
             }
             (State::Modify(state), operator) => state.next(operator, context),
             _ => Err(internal("plan node does not match its operator")),

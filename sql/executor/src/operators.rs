@@ -9,6 +9,7 @@ pub mod hash_join;
 pub mod index_join;
 pub mod key_filter;
 pub mod limit;
+pub mod lock_rows;
 pub mod merge_join;
 pub mod nested_loop;
 pub mod paged;

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use catalog::{AttributeNumber, Relation};
-use protocol::transaction::ConflictClass;
+use syntax::ast::{LockStrength, LockWait};
 use types::{Oid, SqlType};
 
 use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
@@ -254,7 +254,7 @@ pub enum Logical {
     Recursive(Box<Recursive>),
     Lock {
         input: Box<Logical>,
-        tables: Vec<(Arc<Relation>, ColumnId, ConflictClass)>,
+        tables: Vec<(Arc<Relation>, ColumnId, LockStrength, LockWait)>,
     },
 }
 

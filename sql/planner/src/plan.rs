@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use catalog::partitions::Members;
 use catalog::{AttributeNumber, Constraint, Index, Relation};
+pub use syntax::ast::{LockStrength, LockWait};
 use types::{Oid, Row, SqlError, SqlType, sqlstate};
 
 use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
@@ -149,6 +150,8 @@ pub enum Operator {
     LockRows {
         input: Box<Plan>,
         tables: Vec<LockTarget>,
+        /// Only the first rows are wanted.
+        is_limited: bool,
     },
     Insert(Box<Insert>),
     Update(Box<Update>),
@@ -451,7 +454,8 @@ pub struct LockTarget {
     pub relation: Arc<Relation>,
     /// The input column that holds the row's key; NULL (outer join) locks nothing.
     pub key_column: usize,
-    pub class: protocol::transaction::ConflictClass,
+    pub strength: LockStrength,
+    pub wait: LockWait,
 }
 
 /// A table that rows are written to, with all that a write must check. Expressions are over the table's full row (`relation.columns` order, dropped ones NULL).

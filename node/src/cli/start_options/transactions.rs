@@ -1,15 +1,44 @@
-//! The options of `quorate start` that limit transactions.
+//! The options of `quorate start` for transactions.
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use units::{parse_duration, parse_size};
 
 const SHORTEST: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(30 * 24 * 3_600);
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Concurrency {
+    /// Snapshot isolation; conflicts fail at COMMIT with 40001.
+    Optimistic,
+    /// As PostgreSQL: READ COMMITTED, and writers wait for locks.
+    Locking,
+}
+
+impl Concurrency {
+    /// The name and value of the setting.
+    pub fn setting(self) -> (String, String) {
+        let value = match self {
+            Concurrency::Optimistic => "optimistic",
+            Concurrency::Locking => "locking",
+        };
+        ("quorate.concurrency".to_owned(), value.to_owned())
+    }
+}
+
 #[derive(Clone, Debug, Args)]
 pub struct TransactionOptions {
+    /// The default of quorate.concurrency for this node's sessions. Use locking for applications without retry loops.
+    #[arg(
+        long,
+        env = "QUORATE_CONCURRENCY",
+        default_value = "optimistic",
+        ignore_case = true,
+        value_name = "MODE",
+        help_heading = "Transactions"
+    )]
+    pub concurrency: Concurrency,
     /// Age at which a transaction fails (54000). While it is open, no node collects row versions that it may read.
     #[arg(long, env = "QUORATE_MAX_TRANSACTION_AGE", default_value = "24h", value_parser = parse_time, value_name = "TIME", help_heading = "Transactions")]
     pub max_transaction_age: Duration,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use catalog::{Catalog, Descriptor, DescriptorChange};
 use definition::Definition;
-use protocol::transaction::{Check, ConflictClass};
+use protocol::transaction::{Check, ConflictClass, SchemaUse};
 use syntax::ast::LockMode;
 use types::Oid;
 
@@ -51,6 +51,21 @@ pub fn record(environment: &StatementEnvironment, made: &Definition) {
             for key in row_type.keys_in(catalog.database).1 {
                 transaction.check(Check { key, class: ConflictClass::Exclusive });
             }
+        }
+    }
+}
+
+/// Under READ COMMITTED, the rows of the statement's tables must stay as its snapshot has them.
+pub fn record_timestamps(environment: &StatementEnvironment, made: &Definition) {
+    let Some(mut timestamps) = environment.transaction.timestamps() else { return };
+    timestamps.note_own_ddl();
+    let locked =
+        made.locks.modes.iter().filter(|(_, mode)| definition::locks::excludes_writers(**mode));
+    let claimed = made.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
+    let tables = locked.map(|(oid, _)| *oid).chain(claimed.map(|used| used.table().0));
+    for table in tables.filter_map(|oid| environment.catalog.relation(oid)) {
+        if catalog::is_stored(table.kind) && !table.is_temporary() {
+            timestamps.note_rows(table.table_id, environment.snapshot());
         }
     }
 }

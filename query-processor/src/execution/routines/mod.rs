@@ -8,6 +8,7 @@ pub(crate) mod caller;
 mod compiled;
 mod conversions;
 mod expressions;
+mod locking;
 pub(crate) mod session_requests;
 mod sql_functions;
 pub(crate) mod statements;
@@ -278,6 +279,12 @@ impl StatementEnvironment {
             scope,
         );
         inner.change_epoch = epoch;
+        inner
+            .attempt
+            .set_catalog_at(changed.map_or(self.attempt.catalog_at(), |new| new.catalog_at));
+        if Arc::ptr_eq(&inner.transaction, &self.transaction) {
+            inner.set_snapshot(self.snapshot());
+        }
         inner.catalog_pin = self.catalog_pin.inherited();
         inner.deadline = self.deadline;
         inner.transaction_timeout = self.transaction_timeout;

@@ -23,6 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct Changed {
     pub catalog: Arc<Catalog>,
+    /// Under READ COMMITTED, the catalog is known to be current as of this.
+    pub catalog_at: protocol::Timestamp,
     pub transaction: Arc<Transaction>,
     /// How much of what the transaction drops was known then.
     pub drops: usize,
@@ -44,7 +46,7 @@ pub enum Operation {
     Close {
         cursor: String,
     },
-    /// An advisory lock was taken after DDL of another transaction.
+    /// A lock was taken after DDL of another transaction.
     CatchUp,
     /// An exception handler takes back definitions.
     Restore {

@@ -19,6 +19,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 use crate::execution::current_of::with_keys;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
+use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::is_planned;
 use crate::execution::routines::compiled::Plans;
 use crate::execution::routines::expressions::SimpleExpression;
@@ -247,7 +248,7 @@ impl Call {
         Ok(Rows { columns: vec![(column.name, column.ty)], count: rows.len() as u64, rows })
     }
 
-    fn run(
+    pub(super) fn run(
         &self,
         plan: Arc<planner::plan::Statement>,
         parameters: Vec<Datum>,
@@ -357,6 +358,16 @@ impl Host for Call {
         let is_plain = plan.kind == StatementKind::Select
             && plan.relations.is_empty()
             && plan.routines.is_empty();
+        if !is_plain && self.environment().transaction.is_locking() {
+            let replan = || match self.plan(sql, variables)? {
+                Planned::Rows(plan) => Ok(plan),
+                Planned::Utility(_) | Planned::Explain(_) | Planned::Script(_) => {
+                    Err(stale_schema())
+                }
+            };
+            let rows = self.run_locking(plan, replan, parameters, limit);
+            return Ok((command, rows.map_err(without_place)?));
+        }
         if is_plain || !self.volatile {
             return Ok((command, self.run(plan, parameters, limit).map_err(without_place)?));
         }
@@ -449,6 +460,9 @@ impl Host for Call {
     }
 
     fn open_cursor(&self, cursor: NewCursor) -> SqlResult<String> {
+        if self.volatile {
+            self.environment().refresh_in_function()?;
+        }
         let opened =
             session_requests::ask(&self.environment(), session_requests::Operation::Open(cursor))?;
         Ok(opened.columns.into_iter().next().map(|(name, _)| name).unwrap_or_default())

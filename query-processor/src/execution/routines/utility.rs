@@ -24,6 +24,7 @@ impl Call {
         if !self.is_volatile() {
             return Err(refused("utility statements are not allowed in a non-volatile function"));
         }
+        self.environment().refresh_in_function()?;
         let environment = self.begin_statement();
         let restricted = |action: &str| {
             let message = format!("cannot {action} within security-definer function");

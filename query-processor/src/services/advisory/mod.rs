@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use catalog::system::TABLE_PART;
 use catalog::{AdvisoryKey, AdvisoryLock};
 use parking_lot::{Condvar, Mutex};
 use protocol::transaction::{CommitRequest, Refusal};
@@ -257,8 +256,7 @@ impl AdvisoryLocks {
     /// Tells the cluster of locks that were taken before there were other nodes; whether there is nothing left to tell.
     fn tell(&self) -> bool {
         let mut table = self.table.lock();
-        let is_program = |name: &Name| name.1.part != TABLE_PART;
-        if !table.held.keys().any(is_program) {
+        if table.held.is_empty() {
             self.is_watched.store(false, Ordering::Release);
             return true;
         }
@@ -267,7 +265,7 @@ impl AdvisoryLocks {
         else {
             return false;
         };
-        let names: Vec<Name> = table.held.keys().copied().filter(is_program).collect();
+        let names: Vec<Name> = table.held.keys().copied().collect();
         for name in names {
             let Some(held) = table.held.remove(&name) else { continue };
             if let Err(error) = cluster.adopt(&name, &held) {

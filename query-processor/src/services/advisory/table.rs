@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use catalog::AdvisoryKey;
-use catalog::system::TABLE_PART;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -137,10 +136,7 @@ impl Table {
             .filter_map(|(place, party)| {
                 let waiting = self.waiting.iter().find(|one| one.party == *party)?;
                 let (database, AdvisoryKey { class, object, part }) = waiting.name;
-                let what = match part {
-                    TABLE_PART => format!("relation {class} of database {database}"),
-                    _ => format!("advisory lock [{database},{class},{object},{part}]"),
-                };
+                let what = format!("advisory lock [{database},{class},{object},{part}]");
                 Some(format!(
                     "Process {} waits for {} on {what}; blocked by process {}.",
                     party.process_id,

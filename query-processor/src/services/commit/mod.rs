@@ -65,8 +65,7 @@ impl Services {
 
     /// As [`Services::commit_visibly`], for rows that are committed ahead. They have no conflicts, so their snapshot may move.
     pub(crate) fn commit_ahead(&self, request: CommitRequest) -> Acknowledgement {
-        let scope = Scope { private: Vec::new(), tables: Vec::new() };
-        self.commit_with(submit::TRIES, None, request, Some(scope))
+        self.commit_with(submit::TRIES, None, request, Some(Scope::default()))
     }
 
     /// As [`Services::commit_visibly`], for a query processor that asks again by itself where that helps.

@@ -64,6 +64,16 @@ pub async fn catch_up(storage: &dyn ReadStorage, tau: Timestamp) -> Result<(), R
     reached.unwrap_or_else(|_| Err(ReadError::NotYet { watermark: storage.watermark() }))
 }
 
+/// The large transaction that the commit at `tau` published, if `lock` is on its decision.
+pub fn published_by(
+    storage: &Arc<dyn ReadStorage>,
+    lock: &Claim,
+    tau: Timestamp,
+) -> Result<Option<State>, ReadError> {
+    let Some(large) = decided_by(&lock.key) else { return Ok(None) };
+    Ok(State::read(&**storage, large, tau)?.filter(|state| state.phase == Phase::Published))
+}
+
 /// Checks claims against what was committed in one interval. [`Validator::check_locks`] comes first.
 pub struct Validator<'a> {
     storage: &'a Arc<dyn ReadStorage>,
@@ -98,6 +108,18 @@ impl<'a> Validator<'a> {
         self.others.push(BlockReader::new(self.storage, state, self.interval.1));
     }
 
+    /// Adds a large transaction that was published at `tau`.
+    pub fn add_published(&mut self, state: &State, tau: Timestamp) {
+        self.others.push(BlockReader::new(self.storage, state, tau));
+    }
+
+    /// Locks and definitions are logged only on the primary, so this cluster must have been that throughout.
+    pub fn check_stayed_primary(&self) -> Result<(), Invalid> {
+        let role = prefix(REPLICATION_TABLE, PRIMARY_INDEX).to_vec();
+        let end = prefix_end(&role).expect("not the last key").into();
+        self.check_range(&RangeCheck { start: role.into(), end })
+    }
+
     /// Reads the lock log. `conflicts` tells whether the transaction conflicts with a lock of another commit.
     pub fn check_locks(
         &mut self,
@@ -110,10 +132,7 @@ impl<'a> Validator<'a> {
                     return Err(Invalid::Refused(Refusal::Schema { table }));
                 }
                 (false, Lock::Key(claim)) => {
-                    if let Some(large) = decided_by(&claim.key)
-                        && let Some(state) = State::read(&**self.storage, large, tau)?
-                        && state.phase == Phase::Published
-                    {
+                    if let Some(state) = published_by(self.storage, &claim, tau)? {
                         self.others.push(BlockReader::new(self.storage, &state, tau));
                     }
                 }
@@ -144,7 +163,7 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    fn check_range(&self, RangeCheck { start, end }: &RangeCheck) -> Result<(), Invalid> {
+    pub fn check_range(&self, RangeCheck { start, end }: &RangeCheck) -> Result<(), Invalid> {
         if start >= end || !self.is_shared(start) {
             return Ok(());
         }
@@ -196,8 +215,10 @@ fn rows_of(mut cursor: Box<dyn ScanCursor>) -> impl Iterator<Item = Result<Store
 }
 
 /// What revalidation needs to know of a session's transaction, beyond its request.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Scope {
+    /// It has locked its keys, so a fence on one is left over from the previous holder.
+    pub is_locking: bool,
     /// Ascending prefixes of the tables and indexes that it has created.
     pub private: Vec<Vec<u8>>,
     /// The tables whose rows its [`SchemaUse::DefinitionAndRows`] claims may depend on.
@@ -214,11 +235,11 @@ pub struct Revalidation {
 
 impl Revalidation {
     /// Whether the refusal may be due to the snapshot's age alone. A held fence does not say which table it is for.
-    pub fn may_cure(refusal: &Refusal) -> bool {
+    pub fn may_cure(&self, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::TooOld { .. } => true,
             Refusal::Schema { table } => is_fence(*table),
-            Refusal::Fenced { key, .. } => key.is_empty(),
+            Refusal::Fenced { key, .. } => key.is_empty() || self.scope.is_locking,
             _ => false,
         }
     }
@@ -283,10 +304,7 @@ impl Revalidation {
             })
         })?;
         validator.check_claims(&claims)?;
-        // Locks and definitions are logged only on the primary, so this cluster must have been that throughout.
-        let role = prefix(REPLICATION_TABLE, PRIMARY_INDEX).to_vec();
-        let end = prefix_end(&role).expect("not the last key").into();
-        validator.check_range(&RangeCheck { start: role.into(), end })?;
+        validator.check_stayed_primary()?;
         request.ranges.iter().try_for_each(|range| validator.check_range(range))?;
         if probe.is_none() && request.schema.iter().any(depends_on_rows) {
             for table in &self.scope.tables {

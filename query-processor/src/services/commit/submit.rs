@@ -84,7 +84,7 @@ pub async fn decide(
             }
             Outcome::Refused(refusal) => refusal,
         };
-        let revalidation = revalidation.filter(|_| Revalidation::may_cure(&refusal));
+        let revalidation = revalidation.filter(|known| known.may_cure(&refusal));
         let pause = match revalidation {
             Some(_) => Some(PAUSE * tries_made),
             None => pause(&refusal, begun.elapsed(), tries_made),

@@ -24,6 +24,7 @@ use crate::services::interruptible;
 use crate::session::Session;
 use crate::statements::copy::importer::Importer;
 use crate::statements::copy::options::{CopyFormat, CopyOptions};
+use crate::statements::find_relation;
 use crate::{governor, wire};
 
 /// Bytes of input gathered before they are handed to the thread that inserts.
@@ -62,7 +63,14 @@ async fn copy_in(session: &mut Session, copy: &ast::Copy) -> SqlResult<()> {
     let CopySource::Table { name, columns } = &copy.source else {
         return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "COPY FROM needs a table"));
     };
-    let environment = session.environment().await?;
+    let mut environment = session.environment().await?;
+    while environment.transaction.is_locking() {
+        let target = [(find_relation(&environment, name)?.oid, locks::Mode::RowExclusive)];
+        if session.lock_relations(&environment, &target, locks::Wait::Queue).await? {
+            break;
+        }
+        environment = session.environment().await?;
+    }
     let (name, wanted, filter) = (name.clone(), columns.clone(), copy.filter.clone());
     let mut importer = session
         .run_blocking(move || Importer::new(environment, &name, &wanted, options, filter.as_ref()))

@@ -44,6 +44,7 @@ pub fn pg_stat_activity(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         let database = scope.catalog.database_by_name(&session.database);
         let user = scope.catalog.role(session.user_oid);
         let waits = session.state != "active";
+        let lock = session.awaited_lock.as_deref();
         let is_visible = may_inspect(scope, &session);
         let private = |value: Datum| if is_visible { value } else { Datum::Null };
         vec![
@@ -61,8 +62,8 @@ pub fn pg_stat_activity(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
             private(time(session.transaction_started_at)),
             private(time(session.query_started_at)),
             private(Datum::TimestampTz(session.state_changed_at)),
-            private(opt_text(waits.then_some("Client"))),
-            private(opt_text(waits.then_some("ClientRead"))),
+            private(opt_text(waits.then_some("Client").or(lock.and(Some("Lock"))))),
+            private(opt_text(waits.then_some("ClientRead").or(lock))),
             private(text(&session.state)),
             Datum::Null,
             Datum::Null,
@@ -74,14 +75,19 @@ pub fn pg_stat_activity(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     Ok(sessions(scope)?.into_iter().map(row).collect())
 }
 
-/// Advisory locks, and those of LOCK TABLE; nothing else is locked here.
+/// Advisory and table locks, and the row locks that are waited for.
 pub fn pg_locks(scope: &Scope<'_>) -> Vec<Row> {
     let locks = scope.context.advisory_locks();
     let row = |lock: crate::system::AdvisoryLock| {
-        let is_table = lock.key.part == crate::system::TABLE_PART;
+        let kind = match lock.key.part {
+            crate::system::TABLE_PART => "relation",
+            crate::system::ROW_PART => "tuple",
+            _ => "advisory",
+        };
+        let is_table = kind != "advisory";
         let only = |wanted: bool, value: Datum| if wanted { value } else { Datum::Null };
         vec![
-            text(if is_table { "relation" } else { "advisory" }),
+            text(kind),
             Datum::Oid(lock.database),
             only(is_table, Datum::Oid(lock.key.class)),
             Datum::Null,

@@ -3,7 +3,7 @@
 //! Their rows have entries in an index that begins with what must be equal. A new row is compared with those whose entries lie
 //! where a conflicting one would. So that two transactions cannot each miss what the other inserts, the part of the
 //! index that was looked at is checked again at COMMIT, whatever the isolation level: an entry that another transaction
-//! has written there since is a conflict (40001).
+//! has written there since is a conflict (40001). Locking transactions avoid that by locking the beginning of that part.
 //!
 //! Mostly one entry is enough. With `=` and one `&&` of ranges, the ranges of rows that are equal otherwise never
 //! overlap, so the last that begins before the new one ends is the only one that can:
@@ -27,6 +27,7 @@ use super::writer::index_values;
 use crate::context::{internal, read_error};
 use crate::environment::{Environment, ReadRequest};
 use crate::evaluate::{Scope, holds};
+use crate::locking::{self, Mode};
 use crate::rows::{RowCodec, split_entry};
 
 /// Entries looked at in one go.
@@ -91,6 +92,7 @@ pub fn conflicting(
         return Ok(None);
     }
     let Some(place) = place(codec, exclusion, values)? else { return Ok(None) };
+    locking::lock_key(env, &place.start, Mode::KeyWrite)?;
     let mut cursor = env.scan_latest(ReadRequest {
         start: place.start.clone(),
         end: place.end.clone(),

@@ -29,6 +29,7 @@ use crate::context::{internal, read_error};
 use crate::environment::{DeferredCheck, Environment, ReadRequest};
 use crate::evaluate::{Scope, evaluate};
 use crate::keys::{FastMap, HashKey};
+use crate::locking::{self, Mode};
 use crate::ranges::{KeyRange, whole};
 use crate::rows::{RowCodec, split_entry};
 
@@ -221,7 +222,9 @@ fn run_action(
         queue.borrow_mut().last.push(change);
         return Ok(());
     }
-    let children = find_children(env, &change, None)?;
+    let deletes = action == ReferentialAction::Cascade && change.new.is_none();
+    let mode = if deletes { Mode::KeyWrite } else { Mode::NoKeyUpdate };
+    let children = lock_children(env, &change, None, mode)?;
     // The action is a statement on the table that declares the key, whichever partition has the rows.
     let table = named_child(env, &change.key)?;
     if children.is_empty() && table.triggers.is_empty() {
@@ -229,7 +232,6 @@ fn run_action(
     }
     let target = env.target(table.oid)?;
     let writers = Writers::new(env, move || Scope::detached(env, &[], &[]), &target, queue)?;
-    let deletes = action == ReferentialAction::Cascade && change.new.is_none();
     let assigned = assigned_columns(&change, &table)?;
     let numbers: Vec<i16> = assigned.iter().map(|(_, column)| column.number).collect();
     writers.table.begins(if deletes { Event::Delete } else { Event::Update }, &numbers)?;
@@ -289,7 +291,7 @@ fn assigned_columns<'t>(
 }
 
 fn require_no_children(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> {
-    match find_children(env, change, Some(1))?.is_empty() {
+    match lock_children(env, change, Some(1), Mode::Probe)?.is_empty() {
         true => Ok(()),
         false => Err(still_referenced(env, change)?),
     }
@@ -421,18 +423,23 @@ fn mark_in(
     let codec = RowCodec::cached(parent)?;
     let index = codec.index(parent_index)?;
     let entry_key = codec.unique_key(parent_index, values)?;
-    let Some(value) = env.get_latest(&entry_key)? else {
-        return Ok(false);
-    };
-    let class = ConflictClass::KeyShare;
-    if index.primary {
-        env.check(Check { key: entry_key, class })?;
+    locking::lock_relation(env, parent, Mode::RowShare)?;
+    while let Some(value) = env.get_latest(&entry_key)? {
+        let row_key = match index.primary {
+            true => entry_key.clone(),
+            false => codec.row_key_from_suffix(split_entry(&value)?.0),
+        };
+        if locking::lock_key(env, &row_key, Mode::KeyShare)? {
+            continue;
+        }
+        let class = ConflictClass::KeyShare;
+        env.check(Check { key: row_key, class })?;
+        if !index.primary {
+            env.check(Check { key: entry_key, class })?;
+        }
         return Ok(true);
     }
-    let row_key = codec.row_key_from_suffix(split_entry(&value)?.0);
-    env.check(Check { key: row_key, class })?;
-    env.check(Check { key: entry_key, class })?;
-    Ok(true)
+    Ok(false)
 }
 
 /// Whether the child row is still there with these values.
@@ -450,6 +457,24 @@ fn child_is_live(
     Ok(columns.iter().zip(values).all(|(&column, value)| {
         row.get(column).is_some_and(|actual| !actual.is_null() && compare::equal(actual, value))
     }))
+}
+
+/// As [`find_children`], and locks them if writes take locks.
+fn lock_children(
+    env: &dyn Environment,
+    change: &ParentChange,
+    limit: Option<usize>,
+    mode: Mode,
+) -> SqlResult<Vec<(Bytes, Row)>> {
+    let Some(locks) = locking::for_writes(env) else { return find_children(env, change, limit) };
+    locks.lock_relation(&change.key.child, Mode::RowShare)?;
+    loop {
+        let children = find_children(env, change, limit)?;
+        let keys: Vec<Bytes> = children.iter().map(|(key, _)| key.clone()).collect();
+        if !locks.lock_keys(&keys, mode)? {
+            return Ok(children);
+        }
+    }
 }
 
 /// Rows of the child table that have the parent's old values, as the statement has left them.

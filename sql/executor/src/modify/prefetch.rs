@@ -1,8 +1,10 @@
-//! Asks for the keys that a batch of new rows must not duplicate with one request, where storage is remote.
+//! Reads or locks the unique keys of a batch of new rows with one request.
 
+use bytes::Bytes;
 use types::{Row, SqlResult};
 
 use crate::environment::Environment;
+use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
 
 /// Only a hint: triggers and generated columns may change the keys, and invalid rows fail when they are inserted.
@@ -14,11 +16,45 @@ pub fn unique_keys<'a>(
     if !env.reads_remotely() || codec.relation().is_partitioned() {
         return Ok(());
     }
+    env.prefetch(keys_of(codec, rows))
+}
+
+/// Locks the keys up to the first that exists, if they are final. The insertion of each row checks them again.
+pub fn lock_new_keys<'a>(
+    env: &dyn Environment,
+    codec: &RowCodec,
+    rows: impl Iterator<Item = &'a Row> + Clone,
+) -> SqlResult<()> {
+    let Some(locks) = locking::for_writes(env).filter(|locks| locks.reads_latest()) else {
+        return Ok(());
+    };
+    let relation = codec.relation();
+    if rows.clone().nth(1).is_none()
+        || relation.is_partitioned()
+        || !relation.triggers.is_empty()
+        || relation.live_columns().any(|column| column.is_generated())
+    {
+        return Ok(());
+    }
+    let mut absent = Vec::new();
+    for key in keys_of(codec, rows) {
+        if env.get_latest(&key)?.is_some() {
+            break;
+        }
+        absent.push(key);
+    }
+    locks.lock_keys(&absent, Mode::KeyWrite).map(drop)
+}
+
+fn keys_of<'a>(codec: &RowCodec, rows: impl Iterator<Item = &'a Row> + Clone) -> Vec<Bytes> {
     let mut keys = Vec::new();
-    for (position, index) in codec.indexes().iter().enumerate().filter(|(_, index)| index.unique) {
+    for (position, index) in codec.indexes().iter().enumerate() {
+        if !index.unique || codec.relation().indexes[position].predicate.is_some() {
+            continue;
+        }
         let values = rows.clone().filter_map(|row| codec.index_values(position, row).ok());
         let exclusive = values.filter(|values| index.is_exclusive(values));
         keys.extend(exclusive.filter_map(|values| codec.unique_key(position, &values).ok()));
     }
-    env.prefetch(keys)
+    keys
 }

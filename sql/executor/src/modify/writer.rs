@@ -23,6 +23,7 @@ use super::{errors, exclusion, partitions};
 use crate::context::internal;
 use crate::environment::{DeferredCheck, Environment};
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
+use crate::locking::{self, Mode, OnDuplicate, find_unique};
 use crate::rows::{IndexEntry, RowCodec, split_entry};
 
 /// The largest amount of one addition. 2^31 of them, committed while one transaction lives, move a counter by 2^62.
@@ -343,8 +344,12 @@ impl<'a> TableWriter<'a> {
                 changed.iter().zip(&self.is_key).any(|(changed, is_key)| *changed && *is_key);
             let class =
                 if touches_key { ConflictClass::Exclusive } else { ConflictClass::NonKeyUpdate };
+            if touches_key {
+                locking::lock_key(self.env, key, Mode::KeyWrite)?;
+            }
             self.write(key.clone(), Some(value), Some(class))?;
         } else {
+            locking::lock_key(self.env, key, Mode::KeyWrite)?;
             self.refuse_duplicate_row(&new_key, new)?;
             self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
             self.write(new_key.clone(), Some(value), Some(ConflictClass::Exclusive))?;
@@ -430,6 +435,7 @@ impl<'a> TableWriter<'a> {
     fn remove(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
         self.check_unmodified(key, old, "deleted")?;
         self.count(Event::Delete);
+        locking::lock_key(self.env, key, Mode::KeyWrite)?;
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
         for &position in &self.secondary {
             for entry in self.entries(position, old, key)?.into_iter().flat_map(|found| found.0) {
@@ -523,13 +529,14 @@ impl<'a> TableWriter<'a> {
         let index = self.codec.index(position)?;
         if index.primary {
             let key = self.codec.row_key(row, || [0; 16])?;
-            return Ok(self.env.get_latest(&key)?.map(|_| key));
+            return Ok(find_unique(self.env, &key, OnDuplicate::ReadRow)?.map(|_| key));
         }
         let values = self.index_values(position, row)?;
         let Some(values) = values.filter(|values| index.is_exclusive(values)) else {
             return Ok(None);
         };
-        let Some(entry) = self.env.get_latest(&self.codec.unique_key(position, &values)?)? else {
+        let key = self.codec.unique_key(position, &values)?;
+        let Some(entry) = find_unique(self.env, &key, OnDuplicate::ReadRow)? else {
             return Ok(None);
         };
         Ok(Some(self.codec.row_key_from_suffix(split_entry(&entry)?.0)))
@@ -547,8 +554,22 @@ impl<'a> TableWriter<'a> {
         self.env.write(Write { key, value, class })
     }
 
-    fn refuse_duplicate_row(&self, key: &[u8], row: &[Datum]) -> SqlResult<()> {
-        if self.env.get_latest(key)?.is_none() {
+    /// Changes or removes an index entry of a locked row.
+    fn overwrite_entry(
+        &self,
+        key: Bytes,
+        value: Option<Bytes>,
+        class: Option<ConflictClass>,
+    ) -> SqlResult<()> {
+        if let Some((locks, class)) = locking::for_writes(self.env).zip(class) {
+            let is_key_write = class == ConflictClass::Exclusive;
+            locks.lock_entry(&key, if is_key_write { Mode::KeyWrite } else { Mode::NoKeyUpdate });
+        }
+        self.write(key, value, class)
+    }
+
+    fn refuse_duplicate_row(&self, key: &Bytes, row: &[Datum]) -> SqlResult<()> {
+        if find_unique(self.env, key, OnDuplicate::Fail)?.is_none() {
             return Ok(());
         }
         let position = self
@@ -592,7 +613,7 @@ impl<'a> TableWriter<'a> {
 
     /// Writes an entry that was not there.
     fn write_entry(&self, position: usize, entry: IndexEntry, values: &Row) -> SqlResult<()> {
-        if entry.exclusive && self.env.get_latest(&entry.key)?.is_some() {
+        if entry.exclusive && find_unique(self.env, &entry.key, OnDuplicate::Fail)?.is_some() {
             let relation = &self.target.relation;
             return Err(errors::duplicate(
                 self.env,
@@ -610,7 +631,7 @@ impl<'a> TableWriter<'a> {
             return Ok(());
         }
         let class = self.class_of(position, &entry);
-        self.write(entry.key, None, class)
+        self.overwrite_entry(entry.key, None, class)
     }
 
     /// During the backfill of a unique index two rows may still have the same key, and the stored entry may be the other's.
@@ -650,7 +671,7 @@ impl<'a> TableWriter<'a> {
                 continue;
             }
             let class = entry.exclusive.then_some(ConflictClass::Exclusive);
-            self.write(entry.key.clone(), None, class)?;
+            self.overwrite_entry(entry.key.clone(), None, class)?;
         }
         for entry in after {
             if !find(&before, &entry.key) {
@@ -680,11 +701,11 @@ impl<'a> TableWriter<'a> {
                         ConflictClass::Exclusive
                     },
                 );
-                self.write(after.key, Some(after.value), class)
+                self.overwrite_entry(after.key, Some(after.value), class)
             }
             (before, after) => {
                 let class = self.class_of(position, &before);
-                self.write(before.key, None, class)?;
+                self.overwrite_entry(before.key, None, class)?;
                 self.write_entry(position, after, values)
             }
         }

@@ -1,12 +1,11 @@
-//! Operators that look at one row at a time: Values, Filter, Project, Append and LockRows.
+//! Operators that look at one row at a time: Values, Filter, Project and Append.
 
 use planner::expression::Expr;
 use planner::partitions::Pruning;
-use planner::plan::{LockTarget, Plan};
-use protocol::transaction::Check;
+use planner::plan::Plan;
 use types::SqlResult;
 
-use crate::context::{Context, internal};
+use crate::context::Context;
 use crate::evaluate::{evaluate, is_true};
 use crate::node::{BATCH_ROWS, Batch, Input, Node};
 
@@ -143,24 +142,4 @@ impl AppendState {
         }
         Ok(None)
     }
-}
-
-/// Locks the rows that pass through. They pass one at a time, so that rows beyond a LIMIT stay unlocked.
-pub(crate) fn lock_rows(
-    rows: &mut Input,
-    input: &Plan,
-    tables: &[LockTarget],
-    context: &Context,
-) -> SqlResult<Option<Batch>> {
-    let Some(row) = rows.next_row(input, context)? else { return Ok(None) };
-    for table in tables {
-        let value = row
-            .get(table.key_column)
-            .ok_or_else(|| internal("a locked table has no key column"))?;
-        // A row whose key is NULL comes from no table.
-        if let Some(key) = Context::row_key(value)? {
-            context.env().check(Check { key, class: table.class })?;
-        }
-    }
-    Ok(Some(vec![row]))
 }

@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use catalog::row_security::PolicyCommand;
 use catalog::{Relation, RelationKind};
-use protocol::transaction::ConflictClass;
-use syntax::ast::{self, LockStrength};
+use syntax::ast::{self, LockStrength, LockWait};
 use types::{SqlResult, sqlstate};
 
 use super::{Binder, error, unsupported};
@@ -20,6 +19,7 @@ use crate::plan::Access;
 #[derive(Clone, Copy)]
 pub struct RowLock {
     strength: LockStrength,
+    wait: LockWait,
     /// The lock has passed through a view on its way here.
     in_view: bool,
 }
@@ -35,7 +35,7 @@ pub struct RowLocks {
     /// Names of the lockable FROM items bound so far.
     names: Vec<String>,
     /// Tables that still need a lock node, each with the column of its row key.
-    tables: Vec<(Arc<Relation>, ColumnId, ConflictClass)>,
+    tables: Vec<(Arc<Relation>, ColumnId, LockStrength, LockWait)>,
 }
 
 impl RowLocks {
@@ -134,9 +134,8 @@ impl Binder<'_> {
             clause.of.is_empty() || clause.of.iter().any(|name| Some(name.name()) == item)
         };
         let own = locks.clauses.iter().filter(applies);
-        let own = own.map(|clause| RowLock { strength: clause.strength, in_view: false });
-        let strongest = own.chain(locks.inherited).min_by_key(|lock| conflict_class(lock.strength));
-        let Some(lock) = strongest else { return Ok(None) };
+        let own = own.map(|one| RowLock { strength: one.strength, wait: one.wait, in_view: false });
+        let Some(lock) = own.chain(locks.inherited).reduce(combine) else { return Ok(None) };
         if self.nullable_joins > locks.nullable_joins {
             let keywords = keywords(lock.strength);
             let message =
@@ -178,19 +177,16 @@ impl Binder<'_> {
         lock: RowLock,
     ) -> SqlResult<()> {
         let key = first + relation.columns.len();
-        self.row_locks.tables.push((Arc::clone(relation), key, conflict_class(lock.strength)));
+        self.row_locks.tables.push((Arc::clone(relation), key, lock.strength, lock.wait));
         self.touchable(input, (relation, first), false, Some(PolicyCommand::Update))
     }
 }
 
-/// Classes sort from the strongest to the weakest.
-fn conflict_class(strength: LockStrength) -> ConflictClass {
-    match strength {
-        LockStrength::Update => ConflictClass::Exclusive,
-        // A share lock must keep non-key updates out too.
-        LockStrength::NoKeyUpdate | LockStrength::Share => ConflictClass::NonKeyUpdate,
-        LockStrength::KeyShare => ConflictClass::KeyShare,
-    }
+/// The stronger lock. NOWAIT takes precedence over SKIP LOCKED, and that over waiting.
+fn combine(one: RowLock, other: RowLock) -> RowLock {
+    let stronger = if other.strength as u8 > one.strength as u8 { other } else { one };
+    let wait = if other.wait as u8 > one.wait as u8 { other.wait } else { one.wait };
+    RowLock { wait, ..stronger }
 }
 
 fn keywords(strength: LockStrength) -> &'static str {

@@ -279,9 +279,9 @@ impl<'a> Planner<'a> {
                 let input = self.plan(*input, &inner)?;
                 let targets = tables
                     .into_iter()
-                    .map(|(relation, key, class)| {
+                    .map(|(relation, key, strength, wait)| {
                         let key_column = input.layout.iter().position(|id| *id == key)?;
-                        Some(LockTarget { relation, key_column, class })
+                        Some(LockTarget { relation, key_column, strength, wait })
                     })
                     .collect::<Option<_>>()
                     .ok_or_else(|| {
@@ -291,7 +291,8 @@ impl<'a> Planner<'a> {
                 let mut estimate = input.plan.estimate;
                 estimate.total_cost += estimate.rows * self.settings.cpu_row;
                 let (layout, order) = (input.layout, input.order);
-                let operator = Operator::LockRows { input: Box::new(input.plan), tables: targets };
+                let (input, is_limited) = (Box::new(input.plan), need.limit.is_some());
+                let operator = Operator::LockRows { input, tables: targets, is_limited };
                 Ok(self.physical(operator, layout, estimate, order))
             }
         }

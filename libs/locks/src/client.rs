@@ -1,0 +1,191 @@
+//! The sessions' side of locking: where each one has locks, and the renewal of their leases.
+//!
+//! Leases are renewed by the process that runs the session, so they end when that process dies or hangs.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use futures::FutureExt;
+use futures::future::join_all;
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use tokio::task::JoinHandle;
+
+use crate::message::{Acquire, Entry, Grant, Owner, Request, Response};
+use crate::router::{Router, Target};
+use crate::server::TICK;
+
+/// One for each process that runs sessions.
+pub struct Client {
+    router: Arc<dyn Router>,
+    handles: Mutex<Vec<Weak<Handle>>>,
+    runtime: tokio::runtime::Handle,
+}
+
+impl Client {
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start(router: Arc<dyn Router>) -> Arc<Client> {
+        let runtime = tokio::runtime::Handle::current();
+        let client = Arc::new(Client { router, handles: Mutex::default(), runtime });
+        let weak = Arc::downgrade(&client);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(TICK).await;
+                let Some(client) = weak.upgrade() else { return };
+                client.renew();
+            }
+        });
+        client
+    }
+
+    fn renew(&self) {
+        let mut owners: BTreeMap<Target, Vec<Owner>> = BTreeMap::new();
+        self.handles.lock().retain(|handle| {
+            let Some(handle) = handle.upgrade() else { return false };
+            for (target, _) in handle.targets.lock().iter() {
+                owners.entry(*target).or_default().push(handle.owner);
+            }
+            true
+        });
+        // A silent node must not delay the renewals at the others.
+        for (target, owners) in owners {
+            self.runtime.spawn(Arc::clone(&self.router).call(target, Request::Renew(owners)));
+        }
+    }
+
+    pub fn handle(self: &Arc<Self>, owner: Owner) -> Arc<Handle> {
+        let handle = Arc::new(Handle {
+            client: Arc::clone(self),
+            owner,
+            sequence: AtomicU64::new(0),
+            targets: Mutex::default(),
+            background: Mutex::default(),
+        });
+        self.handles.lock().push(Arc::downgrade(&handle));
+        handle
+    }
+
+    /// The waits on all nodes that answer and, if asked, the granted table locks.
+    pub async fn list(&self, with_tables: bool) -> Vec<Entry> {
+        let request = Request::List { with_tables };
+        match Arc::clone(&self.router).call(Target::Cluster, request).await.response {
+            Response::Entries(entries) => entries,
+            Response::Grant(_) | Response::Done => Vec::new(),
+        }
+    }
+}
+
+/// One session's access to the lock tables.
+pub struct Handle {
+    client: Arc<Client>,
+    owner: Owner,
+    sequence: AtomicU64,
+    /// Where the owner may have locks, each with the last sequence number that was sent there.
+    targets: Mutex<Vec<(Target, u64)>>,
+    /// The last of the requests that run in the background. Each waits for the one before.
+    background: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// A request that is abandoned before its answer may have reached any node.
+struct InFlight<'a>(Option<(&'a Handle, u64)>);
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        if let Some((handle, sequence)) = self.0 {
+            handle.note_target(Target::Cluster, sequence);
+        }
+    }
+}
+
+impl Handle {
+    pub fn owner(&self) -> Owner {
+        self.owner
+    }
+
+    pub fn new_sequence(&self) -> u64 {
+        self.sequence.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// What [`Handle::new_sequence`] will return next.
+    pub fn next_sequence(&self) -> u64 {
+        self.sequence.load(Ordering::Relaxed)
+    }
+
+    fn note_target(&self, target: Target, sequence: u64) {
+        let mut targets = self.targets.lock();
+        match targets.iter_mut().find(|(known, _)| *known == target) {
+            Some((_, last)) => *last = sequence.max(*last),
+            None => targets.push((target, sequence)),
+        }
+    }
+
+    /// One round of a request. It may be granted only the first of its keys.
+    pub async fn acquire(&self, request: Acquire) -> Grant {
+        let sequence = request.sequence;
+        let mut in_flight = InFlight(Some((self, sequence)));
+        let routed =
+            Arc::clone(&self.client.router).call(Target::Cluster, Request::Acquire(request)).await;
+        in_flight.0 = None;
+        routed.nodes.iter().for_each(|node| self.note_target(Target::Node(*node), sequence));
+        match routed.response {
+            Response::Grant(grant) => grant,
+            Response::Done | Response::Entries(_) => Grant::UNAVAILABLE,
+        }
+    }
+
+    /// Sends a request whose answer does not matter.
+    pub fn acquire_in_background(self: &Arc<Self>, request: Acquire) {
+        let handle = Arc::clone(self);
+        self.run_in_background(async move {
+            handle.acquire(request).await;
+        });
+    }
+
+    /// Releases locks in the background. A range that starts at zero ends a transaction.
+    pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp) {
+        let handle = Arc::clone(self);
+        self.run_in_background(async move {
+            let mut calls = Vec::new();
+            handle.targets.lock().retain(|(target, last)| {
+                if *last >= sequences.start {
+                    let (owner, sequences) = (handle.owner, sequences.clone());
+                    let request = Request::Release { owner, sequences, horizon };
+                    calls.push(Arc::clone(&handle.client.router).call(*target, request));
+                }
+                sequences.start > 0 || *last >= sequences.end
+            });
+            join_all(calls).await;
+        });
+    }
+
+    /// Work that involves only this process is finished on return.
+    fn run_in_background(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let mut background = self.background.lock();
+        let previous = background.take();
+        let mut work = Box::pin(async move {
+            if let Some(previous) = previous {
+                // It fails only while the runtime shuts down.
+                let _ = previous.await;
+            }
+            work.await;
+        });
+        let _context = self.client.runtime.enter();
+        if work.as_mut().now_or_never().is_none() {
+            *background = Some(self.client.runtime.spawn(work));
+        }
+    }
+
+    pub fn is_settled(&self) -> bool {
+        self.background.lock().as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Resolves when the background requests so far have been answered or have timed out.
+    pub fn settled(&self) -> impl Future<Output = ()> + use<> {
+        let (done, settled) = tokio::sync::oneshot::channel::<()>();
+        self.run_in_background(async move { drop(done) });
+        settled.map(drop)
+    }
+}

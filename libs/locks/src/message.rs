@@ -1,0 +1,116 @@
+//! Requests to a lock table, and its responses. Nodes exchange them, so they change only by appended variants.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::mode::Mode;
+
+/// A session. It runs one transaction at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Owner {
+    pub process_id: i32,
+    /// Distinguishes sessions that had the same process id.
+    pub nonce: u64,
+    pub database: u32,
+}
+
+/// What to do about a key that another owner has locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Wait {
+    /// Stop with [`Status::Busy`].
+    No,
+    /// Leave it out and go on.
+    Skip,
+    Queue,
+    /// As `Queue`, ignoring earlier waiters. It ends a deadlock that only the order of a queue causes.
+    Overtake,
+    /// As `Queue`, but as `No` if the wait would close a cycle in this table.
+    Optional,
+}
+
+/// Asks for locks in the order of the keys. Repeating it changes nothing and keeps the place in a queue.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Acquire {
+    pub owner: Owner,
+    /// Rises with each request of the owner. Locks are released by these numbers.
+    pub sequence: u64,
+    pub mode: Mode,
+    pub keys: Vec<Bytes>,
+    pub wait: Wait,
+    /// The start of the wait and its first deadlock check, in microseconds since 2000-01-01 UTC.
+    pub since: i64,
+    pub check_at: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Grant {
+    /// How many of the keys are done.
+    pub granted: usize,
+    /// At or after the commits of all earlier holders of these keys that this table knows of.
+    pub horizon: Timestamp,
+    pub status: Status,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Status {
+    Granted,
+    /// The request is queued for the next key, behind this owner and its sequence number.
+    Queued(Owner, u64),
+    Busy,
+    /// The table has no room for another lock.
+    Full,
+    /// The shard has no leader, or the leader did not answer.
+    Unavailable,
+}
+
+impl Grant {
+    pub const UNAVAILABLE: Grant =
+        Grant { granted: 0, horizon: Timestamp::ZERO, status: Status::Unavailable };
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Request {
+    Acquire(Acquire),
+    /// Ends the locks and the wait with these sequence numbers. `horizon` covers what was committed under them.
+    Release {
+        owner: Owner,
+        sequences: Range<u64>,
+        horizon: Timestamp,
+    },
+    Renew(Vec<Owner>),
+    /// Lists all waits and, if asked, the granted table locks.
+    List {
+        with_tables: bool,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Response {
+    Grant(Grant),
+    Done,
+    Entries(Vec<Entry>),
+}
+
+/// A lock that is held or waited for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Entry {
+    pub owner: Owner,
+    pub key: Bytes,
+    pub mode: Mode,
+    pub waiting: Option<Waiting>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Waiting {
+    pub since: i64,
+    pub check_at: i64,
+    /// The waiter gives up by itself.
+    pub is_optional: bool,
+    /// Process ids of the conflicting holders.
+    pub holders: Vec<i32>,
+    /// Process ids of the conflicting waiters that come first.
+    pub ahead: Vec<i32>,
+}

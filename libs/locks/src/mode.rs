@@ -1,0 +1,137 @@
+//! Lock modes and their conflicts.
+
+use serde::{Deserialize, Serialize};
+
+/// PostgreSQL's row and table lock modes, and two more that stand for its waits on uncommitted index entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Mode {
+    /// Waits until nobody is inserting or deleting the key. It is not held afterwards.
+    Probe,
+    KeyShare,
+    Share,
+    NoKeyUpdate,
+    Update,
+    /// Inserts or deletes the key, or changes a unique key of its row.
+    KeyWrite,
+    AccessShare,
+    RowShare,
+    RowExclusive,
+    ShareUpdateExclusive,
+    TableShare,
+    ShareRowExclusive,
+    Exclusive,
+    AccessExclusive,
+}
+
+/// Row `n` and column `n` stand for the `n`th mode.
+#[rustfmt::skip]
+const CONFLICTS: [u16; 14] = [
+    row(b".....x........"),
+    row(b"....xx........"),
+    row(b"...xxx........"),
+    row(b"..xxxx........"),
+    row(b".xxxxx........"),
+    row(b"xxxxxx........"),
+    row(b".............x"),
+    row(b"............xx"),
+    row(b"..........xxxx"),
+    row(b".........xxxxx"),
+    row(b"........xx.xxx"),
+    row(b"........xxxxxx"),
+    row(b".......xxxxxxx"),
+    row(b"......xxxxxxxx"),
+];
+
+const fn row(marks: &[u8; 14]) -> u16 {
+    let (mut bits, mut column) = (0, 0);
+    while column < marks.len() {
+        bits |= ((marks[column] == b'x') as u16) << column;
+        column += 1;
+    }
+    bits
+}
+
+impl Mode {
+    pub fn conflicts_with(self, other: Mode) -> bool {
+        CONFLICTS[self as usize] & 1 << other as u16 != 0
+    }
+
+    pub fn is_for_table(self) -> bool {
+        self >= Mode::AccessShare
+    }
+
+    /// Weak modes never conflict with each other.
+    pub fn is_weak(self) -> bool {
+        use Mode::{AccessShare, KeyShare, Probe, RowExclusive, RowShare};
+        matches!(self, Probe | KeyShare | AccessShare | RowShare | RowExclusive)
+    }
+
+    /// The name in `pg_locks`, which shows a row lock as a table mode with the same conflicts.
+    pub fn name(self) -> &'static str {
+        match self {
+            Mode::AccessShare | Mode::KeyShare => "AccessShareLock",
+            Mode::RowShare | Mode::Share => "RowShareLock",
+            Mode::RowExclusive => "RowExclusiveLock",
+            Mode::ShareUpdateExclusive => "ShareUpdateExclusiveLock",
+            Mode::TableShare | Mode::Probe => "ShareLock",
+            Mode::ShareRowExclusive => "ShareRowExclusiveLock",
+            Mode::Exclusive | Mode::NoKeyUpdate => "ExclusiveLock",
+            Mode::AccessExclusive | Mode::Update | Mode::KeyWrite => "AccessExclusiveLock",
+        }
+    }
+}
+
+/// The modes that one owner holds on one key, as the set of modes that they keep out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ModeSet(u16);
+
+impl ModeSet {
+    pub fn with(self, mode: Mode) -> ModeSet {
+        ModeSet(self.0 | CONFLICTS[mode as usize])
+    }
+
+    /// Whether taking `mode` too would change nothing.
+    pub fn covers(self, mode: Mode) -> bool {
+        self.with(mode) == self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Mode::*;
+    use super::*;
+
+    const ROWS: [Mode; 6] = [Probe, KeyShare, Share, NoKeyUpdate, Update, KeyWrite];
+    const TABLES: [Mode; 8] = [
+        AccessShare,
+        RowShare,
+        RowExclusive,
+        ShareUpdateExclusive,
+        TableShare,
+        ShareRowExclusive,
+        Exclusive,
+        AccessExclusive,
+    ];
+
+    #[test]
+    fn conflicts_are_symmetric_and_need_a_strong_mode() {
+        for one in ROWS.into_iter().chain(TABLES) {
+            for other in ROWS.into_iter().chain(TABLES) {
+                assert_eq!(one.conflicts_with(other), other.conflicts_with(one));
+                let may_conflict = one.is_for_table() == other.is_for_table()
+                    && !(one.is_weak() && other.is_weak());
+                assert!(may_conflict || !one.conflicts_with(other), "{one:?} {other:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_row_mode_covers_exactly_the_weaker_ones() {
+        for held in ROWS {
+            for wanted in ROWS {
+                assert_eq!(ModeSet::default().with(held).covers(wanted), wanted <= held);
+            }
+        }
+        assert!(!ModeSet::default().with(TableShare).covers(RowExclusive));
+    }
+}

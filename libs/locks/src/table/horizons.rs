@@ -1,0 +1,45 @@
+//! The last commit under a released lock, by a hash of its key. A collision gives a horizon that is later than necessary.
+
+use std::hash::{DefaultHasher, Hasher};
+
+use protocol::Timestamp;
+
+use crate::mode::Mode;
+
+const MAXIMUM_BUCKETS: usize = 1 << 14;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Bucket {
+    strong: Timestamp,
+    any: Timestamp,
+}
+
+#[derive(Clone, Debug)]
+pub struct Horizons(Vec<Bucket>);
+
+impl Horizons {
+    pub fn new(buckets: usize) -> Horizons {
+        Horizons(vec![Bucket::default(); buckets.clamp(1, MAXIMUM_BUCKETS)])
+    }
+
+    fn position(&self, key: &[u8]) -> usize {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(key);
+        hasher.finish() as usize % self.0.len()
+    }
+
+    /// Covers the earlier holders whose modes may conflict with `mode`.
+    pub fn of(&self, key: &[u8], mode: Mode) -> Timestamp {
+        let bucket = self.0[self.position(key)];
+        if mode.is_weak() { bucket.strong } else { bucket.any }
+    }
+
+    pub fn raise(&mut self, key: &[u8], mode: Mode, horizon: Timestamp) {
+        let position = self.position(key);
+        let bucket = &mut self.0[position];
+        bucket.any = bucket.any.max(horizon);
+        if !mode.is_weak() {
+            bucket.strong = bucket.strong.max(horizon);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+const ALL: Range<u64> = 0..u64::MAX;
+
+fn owner(process_id: i32) -> Owner {
+    Owner { process_id, nonce: 0, database: 5 }
+}
+
+fn request(process_id: i32, sequence: u64, mode: Mode, keys: &str, wait: Wait) -> Acquire {
+    let keys = keys.bytes().map(|key| Bytes::from(vec![key])).collect();
+    Acquire { owner: owner(process_id), sequence, mode, keys, wait, since: 0, check_at: 0 }
+}
+
+fn ask(table: &mut LockTable, process_id: i32, mode: Mode, keys: &str, wait: Wait) -> Status {
+    table.acquire(&request(process_id, 1, mode, keys, wait)).status
+}
+
+#[test]
+fn a_released_lock_passes_to_the_first_waiter_with_the_commit_timestamp() {
+    let mut table = LockTable::new(1 << 20);
+    assert_eq!(ask(&mut table, 1, Mode::Update, "b", Wait::No), Status::Granted);
+    let batch = request(2, 1, Mode::Update, "abc", Wait::Queue);
+    let queued = table.acquire(&batch);
+    assert_eq!((queued.granted, queued.status), (1, Status::Queued(owner(1), 1)));
+    ask(&mut table, 3, Mode::Update, "b", Wait::Queue);
+    assert_eq!(table.acquire(&batch), queued, "a repeat keeps its place");
+    table.release(owner(1), ALL, Timestamp(7));
+    assert_eq!(table.take_woken(), [owner(2)]);
+    let grant = Grant { granted: 3, horizon: Timestamp(7), status: Status::Granted };
+    assert_eq!(table.acquire(&batch), grant);
+}
+
+#[test]
+fn a_release_ends_only_its_own_sequence_numbers() {
+    let mut table = LockTable::new(1 << 20);
+    for (sequence, mode) in [(1, Mode::KeyShare), (2, Mode::Update), (3, Mode::NoKeyUpdate)] {
+        table.acquire(&request(1, sequence, mode, "a", Wait::No));
+    }
+    table.release(owner(1), 2..3, Timestamp::ZERO);
+    assert_eq!(ask(&mut table, 2, Mode::KeyShare, "a", Wait::No), Status::Granted);
+    assert_eq!(ask(&mut table, 3, Mode::Share, "a", Wait::No), Status::Busy);
+}
+
+#[test]
+fn table_locks_queue_in_order_except_for_holders_and_overtakers() {
+    let mut table = LockTable::new(0);
+    ask(&mut table, 1, Mode::AccessShare, "t", Wait::Queue);
+    ask(&mut table, 2, Mode::AccessExclusive, "t", Wait::Queue);
+    assert_eq!(ask(&mut table, 3, Mode::RowShare, "t", Wait::Queue), Status::Queued(owner(2), 1));
+    assert_eq!(table.acquire(&request(1, 2, Mode::RowExclusive, "t", Wait::No)).granted, 1);
+    assert_eq!(table.list(false)[1].waiting.as_ref().map(|wait| &wait.ahead[..]), Some(&[2][..]));
+    assert_eq!(ask(&mut table, 3, Mode::RowShare, "t", Wait::Overtake), Status::Granted);
+    assert_eq!(table.list(false).len(), 1);
+    assert_eq!(ask(&mut table, 4, Mode::Update, "a", Wait::Queue), Status::Full);
+}
+
+#[test]
+fn an_optional_wait_never_closes_a_cycle() {
+    let mut table = LockTable::new(1 << 20);
+    ask(&mut table, 1, Mode::Update, "a", Wait::No);
+    ask(&mut table, 2, Mode::Update, "b", Wait::No);
+    assert!(matches!(ask(&mut table, 1, Mode::Update, "b", Wait::Optional), Status::Queued(..)));
+    assert_eq!(ask(&mut table, 2, Mode::Update, "a", Wait::Optional), Status::Busy);
+}
+
+#[test]
+fn a_lease_ends_unless_it_is_renewed() {
+    let mut table = LockTable::new(1 << 20);
+    ask(&mut table, 1, Mode::KeyWrite, "a", Wait::No);
+    ask(&mut table, 2, Mode::Probe, "a", Wait::Queue);
+    for tick in 1..=LEASE_TICKS {
+        table.renew(owner(2));
+        assert_eq!(table.tick(Timestamp(9)).len(), usize::from(tick == LEASE_TICKS));
+    }
+    assert_eq!(table.take_woken(), [owner(2)]);
+    assert_eq!(table.acquire(&request(2, 1, Mode::Probe, "a", Wait::Queue)).horizon, Timestamp(9));
+    assert!(table.locks.is_empty() && table.leases.is_empty());
+}
+
+/// Requests are repeated and reordered at will.
+#[test]
+fn random_requests_keep_holders_compatible_and_leave_nothing_behind() {
+    const MODES: [[Mode; 4]; 2] = [
+        [Mode::Probe, Mode::KeyShare, Mode::Share, Mode::KeyWrite],
+        [Mode::AccessShare, Mode::RowExclusive, Mode::TableShare, Mode::AccessExclusive],
+    ];
+    const WAITS: [Wait; 5] = [Wait::No, Wait::Skip, Wait::Queue, Wait::Overtake, Wait::Optional];
+    for seed in 0..50 {
+        let (mut random, mut table) = (StdRng::seed_from_u64(seed), LockTable::new(2_000));
+        for _ in 0..400 {
+            let (process_id, sequence) = (random.random_range(0..5), random.random_range(0..8));
+            let kind = sequence as usize % 2;
+            let keys =
+                [["a", "b", "ab", "ba"], ["s", "t", "st", "t"]][kind][random.random_range(0..4)];
+            let (mode, wait) =
+                (MODES[kind][sequence as usize / 2], WAITS[random.random_range(0..5)]);
+            match random.random_range(0..10) {
+                0 => drop(table.tick(Timestamp(1))),
+                1..4 => table.release(
+                    owner(process_id),
+                    sequence..random.random_range(0..9),
+                    Timestamp(1),
+                ),
+                _ => drop(table.acquire(&request(process_id, sequence, mode, keys, wait))),
+            }
+            for lock in table.locks.values() {
+                let is_compatible = |held: &Claim| lock.holders_against(*held).next().is_none();
+                assert!(lock.holders.iter().all(is_compatible), "seed {seed}");
+                let is_blocked = |one: &Waiter| lock.blocker(one.claim, one.wait).is_some();
+                assert!(lock.queue.iter().all(is_blocked), "seed {seed}");
+            }
+        }
+        (0..LEASE_TICKS).for_each(|_| drop(table.tick(Timestamp(1))));
+        assert!(table.locks.is_empty() && table.leases.is_empty(), "seed {seed}");
+        assert_eq!(table.held_bytes, 0, "seed {seed}");
+    }
+}

@@ -1,0 +1,105 @@
+//! Starts this node's lock table, and carries lock requests between nodes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use locks::{Network, NodeRouter, Request, Response, Router, Server};
+use membership::heartbeat::Heartbeats;
+use membership::record::NodeState;
+use membership::view::Membership;
+use membership::{Member, wire};
+use parking_lot::Mutex;
+use protocol::key::ShardMap;
+use protocol::{ClusterVersion, JournalId};
+use transport::{Caller, Class, Route, Service};
+
+const LOCK_SERVICE: u16 = 31;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Every node has a lock table, because any voter may lead a journal.
+pub fn start(member: &Member, rpc: &transport::Services) -> Arc<dyn Router> {
+    let server = Server::start(member.clock().clone());
+    rpc.register(LOCK_SERVICE, Arc::new(LockService(server.clone())));
+    let cluster = Cluster {
+        membership: member.membership().clone(),
+        heartbeats: member.heartbeats().clone(),
+        journals: member.journals().clone(),
+        shards: member.shards(),
+        failed: Arc::default(),
+    };
+    Arc::new(NodeRouter::new(server, Box::new(cluster)))
+}
+
+struct Cluster {
+    membership: Arc<Membership>,
+    heartbeats: Arc<Heartbeats>,
+    journals: Arc<journal::Node>,
+    shards: ShardMap,
+    /// Nodes whose last request failed.
+    failed: Arc<Mutex<BTreeSet<u32>>>,
+}
+
+impl Cluster {
+    /// Nodes of cluster version 1 have no lock table.
+    fn has_other_tables(&self) -> bool {
+        self.membership.is_multi_node() && self.membership.version().allows(ClusterVersion::V2)
+    }
+
+    /// Whether the node failed both the last request and the last heartbeat.
+    fn is_down(&self, node: u32) -> bool {
+        self.failed.lock().contains(&node) && self.heartbeats.last_response(node).is_none()
+    }
+}
+
+impl Network for Cluster {
+    fn own_node(&self) -> u32 {
+        self.membership.node_id()
+    }
+
+    fn leader(&self, key: &[u8]) -> Option<u32> {
+        if !self.has_other_tables() {
+            return Some(self.own_node());
+        }
+        self.journals.leader(JournalId(self.shards.shard_of(key).0))?.try_into().ok()
+    }
+
+    fn nodes(&self, sql_only: bool) -> Vec<u32> {
+        let mut nodes = BTreeSet::from([self.own_node()]);
+        if self.has_other_tables() {
+            let mut others = self.membership.nodes();
+            others.retain(|one| {
+                one.state != NodeState::Joining && (one.role.serves_sql() || !sql_only)
+            });
+            nodes.extend(others.iter().map(|one| one.node).filter(|node| !self.is_down(*node)));
+        }
+        nodes.into_iter().collect()
+    }
+
+    fn send(&self, node: u32, request: Request) -> BoxFuture<'static, Option<Response>> {
+        if self.is_down(node) {
+            return Box::pin(std::future::ready(None));
+        }
+        let (membership, failed) = (self.membership.clone(), self.failed.clone());
+        Box::pin(async move {
+            let route = Route { node: node.into(), class: Class::Reads, service: LOCK_SERVICE };
+            let response = membership.call(route, &request, REQUEST_TIMEOUT).await.ok();
+            match response {
+                Some(_) => failed.lock().remove(&node),
+                None => failed.lock().insert(node),
+            };
+            response
+        })
+    }
+}
+
+struct LockService(Arc<Server>);
+
+impl Service for LockService {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let server = self.0.clone();
+        Box::pin(async move { Ok(wire::encode(&server.serve(wire::decode(&body)?).await)) })
+    }
+}

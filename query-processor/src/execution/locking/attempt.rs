@@ -1,0 +1,227 @@
+//! One run of a statement: its snapshot under READ COMMITTED, and the reason to run it again.
+//!
+//! A statement that finds a locked row changed since its snapshot locks its remaining rows, is undone, and runs again at a later
+//! snapshot with its locks. One that must not block is undone too, and waits for its lock outside the executor.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use executor::locking::outdated;
+use locks::{Mode, Wait};
+use parking_lot::Mutex;
+use protocol::Timestamp;
+use types::{SqlError, SqlResult};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::waits::{Outcome, WaitingThread};
+use crate::services::interruptible;
+use crate::transaction::held_locks::MAXIMUM_LOCKS;
+use crate::transaction::{Mark, Transaction};
+
+/// A statement fails with 40001 after this many runs.
+pub const MAXIMUM_ATTEMPTS: usize = 1_000;
+/// In a cluster a new snapshot costs a round trip, so the statements of a function share one for this long.
+const FUNCTION_SNAPSHOT_AGE: Duration = Duration::from_millis(10);
+
+/// Where a statement that can be run again is executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Runner {
+    /// On the connection's task, which must not wait for other transactions.
+    Connection,
+    Thread,
+    /// In a function, which has no way to wait but on its thread.
+    Function,
+}
+
+/// Why a statement must run again.
+pub enum Restart {
+    Outdated,
+    WaitFor(Vec<Bytes>, Mode),
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` while the statement cannot be run again.
+    runner: Option<Runner>,
+    restart: Option<Restart>,
+    /// The rows that qualify in this run; `None` if they cannot restrict the next one.
+    seen: Option<Vec<Bytes>>,
+    candidates: Option<HashSet<Bytes>>,
+}
+
+/// The timestamps are used under READ COMMITTED only.
+pub struct Attempt {
+    snapshot: AtomicU64,
+    /// The environment's catalog is known to be current as of this.
+    catalog_at: AtomicU64,
+    state: Mutex<State>,
+}
+
+impl Attempt {
+    /// For an environment with the transaction's latest snapshot and catalog.
+    pub fn new(transaction: &Transaction) -> Attempt {
+        let catalog_at = transaction.timestamps().map_or(0, |all| all.catalog().0).into();
+        Attempt { snapshot: transaction.tau_start().0.into(), catalog_at, state: Mutex::default() }
+    }
+
+    pub fn catalog_at(&self) -> Timestamp {
+        Timestamp(self.catalog_at.load(Ordering::Relaxed))
+    }
+
+    pub fn set_catalog_at(&self, tau: Timestamp) {
+        self.catalog_at.store(tau.0, Ordering::Relaxed);
+    }
+
+    fn begin(&self, runner: Runner) {
+        let mut state = self.state.lock();
+        state.runner = Some(runner);
+        state.seen = state.candidates.is_none().then(Vec::new);
+    }
+
+    pub fn end(&self) -> Option<Restart> {
+        let mut state = self.state.lock();
+        let ended = std::mem::take(&mut *state);
+        state.candidates = match ended.restart {
+            Some(Restart::Outdated) => {
+                ended.seen.filter(|seen| !seen.is_empty()).map(HashSet::from_iter)
+            }
+            Some(Restart::WaitFor(..)) => ended.candidates,
+            None => None,
+        };
+        ended.restart
+    }
+
+    /// Forgets what an earlier statement in the same environment has left.
+    pub fn forget(&self) {
+        *self.state.lock() = State::default();
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.state.lock().restart.is_some()
+    }
+
+    /// Returns whether the statement will run again. `keeps_candidates` is false if its rows may have other keys then.
+    pub(super) fn note_outdated(&self, keeps_candidates: bool) -> bool {
+        let mut state = self.state.lock();
+        state.seen.take_if(|_| !keeps_candidates);
+        if state.runner.is_some() {
+            state.restart.get_or_insert(Restart::Outdated);
+        }
+        state.runner.is_some()
+    }
+
+    pub(super) fn is_candidate(&self, key: &Bytes) -> bool {
+        let mut state = self.state.lock();
+        state.seen.take_if(|seen| seen.len() >= MAXIMUM_LOCKS);
+        state.seen.iter_mut().for_each(|seen| seen.push(key.clone()));
+        state.candidates.as_ref().is_none_or(|candidates| candidates.contains(key))
+    }
+
+    fn must_not_block(&self) -> bool {
+        match self.state.lock().runner {
+            Some(Runner::Connection) => true,
+            Some(Runner::Thread) => WaitingThread::are_scarce(),
+            Some(Runner::Function) | None => false,
+        }
+    }
+}
+
+impl StatementEnvironment {
+    /// The timestamp at which the statement reads.
+    pub fn snapshot(&self) -> Timestamp {
+        match self.transaction.is_read_committed() {
+            true => Timestamp(self.attempt.snapshot.load(Ordering::Relaxed)),
+            false => self.transaction.tau_start(),
+        }
+    }
+
+    pub fn set_snapshot(&self, snapshot: Timestamp) {
+        self.attempt.snapshot.store(snapshot.0, Ordering::Relaxed);
+    }
+
+    /// Under READ COMMITTED, gives the next statement of a volatile function its snapshot. May block.
+    pub fn refresh_in_function(&self) -> SqlResult<()> {
+        let (services, transaction) = (&self.services, &self.transaction);
+        let Some(refreshed) = transaction.timestamps().map(|all| all.last_refresh()) else {
+            return Ok(());
+        };
+        let least = transaction.tau_start().max(transaction.lock_horizon.wanted());
+        if services.node.others_commit() && refreshed.elapsed() >= FUNCTION_SNAPSHOT_AGE {
+            let fresh = services.fresh_snapshot(least);
+            transaction.read_up_to(interruptible::block_on(services, fresh)?);
+            transaction.timestamps().into_iter().for_each(|mut all| all.note_refresh());
+        }
+        if least > services.readable_up_to() {
+            services.block_on(services.until_certain(least));
+        }
+        transaction.read_up_to(services.readable_up_to().max(least));
+        self.set_snapshot(transaction.tau_start());
+        Ok(())
+    }
+
+    /// Takes locks from inside the executor. A statement that must not block fails instead, and later waits in `wait_mode`.
+    pub(super) fn acquire_in_place(
+        &self,
+        keys: &[Bytes],
+        mode: Mode,
+        wait_mode: Mode,
+    ) -> SqlResult<Outcome> {
+        if keys.iter().all(|key| self.transaction.locks.holds(key, mode)) {
+            return Ok(Outcome::Granted);
+        }
+        if !self.attempt.must_not_block() {
+            // A deadlock or a timeout ends the statement, even one that was to run again.
+            let acquired = self.block_on_lock(self.acquire(keys, mode, Wait::Queue));
+            return acquired.inspect_err(|_| self.attempt.state.lock().restart = None);
+        }
+        match self.block_on_lock(self.acquire(keys, mode, Wait::No))? {
+            Outcome::Busy => {
+                self.attempt.state.lock().restart =
+                    Some(Restart::WaitFor(keys.to_vec(), wait_mode));
+                Err(outdated())
+            }
+            outcome @ (Outcome::Granted | Outcome::NoRoom) => Ok(outcome),
+        }
+    }
+
+    /// Undoes a run that must be repeated.
+    pub fn undo_attempt(&self, start: &AttemptStart) -> SqlResult<()> {
+        self.check_interrupts_now()?;
+        metrics::counter!("quorate_statement_restarts_total").increment(1);
+        if self.session.change_epoch() != start.change_epoch
+            || !self.transaction.undo_for_restart(start.mark)
+        {
+            return Err(not_repeatable());
+        }
+        self.session.undo_settings(start.settings);
+        self.session.truncate_notices(start.notices);
+        self.forget_touched();
+        Ok(())
+    }
+
+    pub fn begin_attempt(&self, runner: Runner) -> AttemptStart {
+        self.attempt.begin(runner);
+        AttemptStart {
+            mark: self.transaction.mark(),
+            settings: self.session.setting_mark(),
+            notices: self.session.notice_count(),
+            change_epoch: self.session.change_epoch(),
+        }
+    }
+}
+
+/// What [`StatementEnvironment::undo_attempt`] goes back to.
+pub struct AttemptStart {
+    mark: Mark,
+    settings: usize,
+    notices: usize,
+    change_epoch: u64,
+}
+
+pub fn not_repeatable() -> SqlError {
+    outdated().detail(
+        "A row changed while the statement waited for it, and the statement cannot be run again.",
+    )
+}

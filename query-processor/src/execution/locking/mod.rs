@@ -1,0 +1,15 @@
+//! How a statement takes row and table locks. `docs/locking.md` describes the behaviour.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`waits`] | one request: waiting, `lock_timeout`, deadlock detection |
+//! | [`rows`] | row locks, and the check that a locked row is the one that was read |
+//! | [`tables`] | table locks, and the check that a locked table has the planned definition |
+//! | [`attempt`] | the statement's snapshot, and its restart after a row has changed |
+//! | [`views`] | `pg_locks` and `pg_blocking_pids` |
+
+pub(crate) mod attempt;
+mod rows;
+pub(crate) mod tables;
+mod views;
+pub(crate) mod waits;

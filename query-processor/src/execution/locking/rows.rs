@@ -1,0 +1,191 @@
+//! Row locks for the executor.
+//!
+//! | transaction | FOR UPDATE and FOR SHARE | writes | a row that changed since the snapshot |
+//! | --- | --- | --- | --- |
+//! | optimistic | lock if free; only NOWAIT and SKIP LOCKED look at the answer | no lock | 40001 at COMMIT |
+//! | locking, REPEATABLE READ or SERIALIZABLE | wait | wait | 40001 at once |
+//! | locking, READ COMMITTED | wait | wait | the statement runs again |
+//!
+//! SKIP LOCKED skips a changed row in the first and the last case: it was locked while the statement ran.
+
+use bytes::Bytes;
+use catalog::Relation;
+use executor::locking::{Locked, Locks, OnDuplicate, outdated};
+use locks::{Mode, Wait};
+use planner::plan::LockWait;
+use protocol::storage::Changed;
+use protocol::transaction::ConflictClass;
+use smallvec::SmallVec;
+use types::SqlResult;
+
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::attempt::not_repeatable;
+use crate::execution::locking::waits::Outcome;
+
+type Keys = SmallVec<[Bytes; 1]>;
+
+/// The class in which a key is validated from the time that it was locked.
+fn class_of(mode: Mode) -> Option<ConflictClass> {
+    match mode {
+        Mode::KeyShare => Some(ConflictClass::KeyShare),
+        Mode::Share => Some(ConflictClass::Delta),
+        Mode::NoKeyUpdate => Some(ConflictClass::NonKeyUpdate),
+        Mode::Update | Mode::KeyWrite => Some(ConflictClass::Exclusive),
+        Mode::Probe
+        | Mode::AccessShare
+        | Mode::RowShare
+        | Mode::RowExclusive
+        | Mode::ShareUpdateExclusive
+        | Mode::TableShare
+        | Mode::ShareRowExclusive
+        | Mode::Exclusive
+        | Mode::AccessExclusive => None,
+    }
+}
+
+impl StatementEnvironment {
+    /// A read-only transaction locks nothing: its write or lock is refused next.
+    fn shared_keys(&self, keys: &[Bytes]) -> Keys {
+        let is_shared = |key: &&Bytes| !self.read_only && self.transaction.is_shared(key);
+        keys.iter().filter(is_shared).cloned().collect()
+    }
+
+    /// Starts the validation of keys that were just locked. Returns those that may differ from the statement's snapshot.
+    fn note_locked(&self, mut keys: Keys, mode: Mode) -> Keys {
+        let (snapshot, latest) = (self.snapshot(), self.transaction.tau_start());
+        if let Some((mut timestamps, class)) = self.transaction.timestamps().zip(class_of(mode)) {
+            keys.retain(|key| timestamps.note_key(key, class, latest) > snapshot);
+        }
+        keys
+    }
+
+    /// The changes to locked keys since the statement's snapshot that conflict with `mode`.
+    fn changes(&self, keys: &[Bytes], mode: Mode) -> SqlResult<Vec<Changed>> {
+        let transaction = &self.transaction;
+        let latest = match (transaction.is_read_committed(), transaction.is_locking()) {
+            (true, _) => transaction.tau_start(),
+            (false, true) => transaction.locks.horizon(),
+            // Most optimistic writers take no lock.
+            (false, false) => transaction.locks.horizon().max(self.services.readable_up_to()),
+        };
+        if keys.is_empty() || latest <= self.snapshot() {
+            return Ok(Vec::new());
+        }
+        let changed = self.services.storage.changed_keys(keys, self.snapshot(), latest);
+        let mut changed = changed.map_err(errors::from_read)?;
+        changed.retain(|one| one.is_deleted || !mode.is_weak() || transaction.is_read_committed());
+        Ok(changed)
+    }
+
+    fn lock_without_waiting(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool> {
+        match self.block_on_lock(self.acquire(keys, mode, Wait::No))? {
+            Outcome::Granted => Ok(true),
+            Outcome::Busy => Ok(false),
+            Outcome::NoRoom => Err(errors::too_many_locks()),
+        }
+    }
+}
+
+impl Locks for StatementEnvironment {
+    fn locks_writes(&self) -> bool {
+        self.transaction.is_locking()
+    }
+
+    fn reads_latest(&self) -> bool {
+        self.transaction.is_read_committed()
+    }
+
+    fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked> {
+        let (keys, transaction) = (self.shared_keys(keys), &self.transaction);
+        let skips_changed =
+            wait == LockWait::SkipLocked && self.locks_writes() == self.reads_latest();
+        let mark = skips_changed.then(|| transaction.concurrency_mark());
+        match wait {
+            LockWait::Block if !self.locks_writes() => {
+                keys.iter().for_each(|key| self.lock_entry(key, mode));
+                return Ok(Locked::Current);
+            }
+            LockWait::Block => drop(self.acquire_in_place(&keys, mode, mode)?),
+            _ if !self.lock_without_waiting(&keys, mode)? => return Ok(Locked::Busy),
+            LockWait::NoWait if !self.locks_writes() => return Ok(Locked::Current),
+            LockWait::NoWait | LockWait::SkipLocked => {}
+        }
+        let changed = self.changes(&self.note_locked(keys, mode), mode)?;
+        if changed.is_empty() {
+            return Ok(if self.attempt.is_outdated() { Locked::Outdated } else { Locked::Current });
+        }
+        if let Some(mark) = mark {
+            transaction.unlock_since(mark);
+            return Ok(Locked::Busy);
+        }
+        if !self.reads_latest() {
+            return Err(outdated());
+        }
+        // A deleted row may live on under another key.
+        match self.attempt.note_outdated(!changed.iter().any(|one| one.is_deleted)) {
+            true => Ok(Locked::Outdated),
+            false => Err(not_repeatable()),
+        }
+    }
+
+    fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool> {
+        let (keys, before) = (self.shared_keys(keys), self.transaction.tau_start());
+        self.acquire_in_place(&keys, mode, mode)?;
+        if !self.reads_latest() && !self.changes(&keys, mode)?.is_empty() {
+            return Err(outdated());
+        }
+        self.note_locked(keys, mode);
+        Ok(self.transaction.tau_start() > before)
+    }
+
+    fn lock_entry(&self, key: &Bytes, mode: Mode) {
+        for key in self.shared_keys(std::slice::from_ref(key)) {
+            self.lock_handle();
+            self.transaction.locks.add_if_free(&key, mode);
+            self.note_locked([key].into(), mode);
+        }
+    }
+
+    fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>> {
+        let (keys, transaction) = (self.shared_keys(std::slice::from_ref(key)), &self.transaction);
+        let mut value = transaction.get_latest(key)?;
+        if value.is_some() && self.lock_keys(&keys, Mode::Probe)? {
+            value = transaction.get_latest(key)?;
+        }
+        if value.is_some() || keys.is_empty() {
+            return Ok(value);
+        }
+        let before = transaction.tau_start();
+        let mark =
+            (!transaction.locks.holds(key, Mode::KeyWrite)).then(|| transaction.concurrency_mark());
+        self.acquire_in_place(&keys, Mode::KeyWrite, Mode::Probe)?;
+        if !self.reads_latest() {
+            return match self.changes(&keys, Mode::KeyWrite)?.is_empty() {
+                true => Ok(None),
+                false if on_duplicate == OnDuplicate::Fail && !transaction.serializable => {
+                    let latest = self.services.read_row(key, transaction.locks.horizon())?;
+                    latest.map(Some).ok_or_else(outdated)
+                }
+                false => Err(outdated()),
+            };
+        }
+        if transaction.tau_start() > before {
+            value = transaction.get_latest(key)?;
+        }
+        match (&value, mark) {
+            // As in PostgreSQL, the row that won the race is not locked.
+            (Some(_), Some(mark)) => transaction.unlock_since(mark),
+            _ => drop(self.note_locked(keys, Mode::KeyWrite)),
+        }
+        Ok(value)
+    }
+
+    fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {
+        self.lock_table_in_place(relation, mode)
+    }
+
+    fn is_candidate(&self, key: &Bytes) -> bool {
+        self.attempt.is_candidate(key)
+    }
+}

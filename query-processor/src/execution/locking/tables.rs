@@ -1,0 +1,130 @@
+//! Table locks of locking transactions.
+
+use bytes::Bytes;
+use catalog::Relation;
+use catalog::databases::key_in;
+use locks::{Mode, Wait};
+use planner::plan::{Access, Statement};
+use protocol::TableId;
+use syntax::ast::LockMode;
+use types::{Oid, SqlResult};
+
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::lock_visibility::stale_schema;
+use crate::execution::locking::waits::Outcome;
+
+/// What has changed since the statement's snapshot, now that its tables are locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Changes {
+    None,
+    Rows,
+    Definitions,
+}
+
+pub fn table_mode(mode: LockMode) -> Mode {
+    match mode {
+        LockMode::AccessShare => Mode::AccessShare,
+        LockMode::RowShare => Mode::RowShare,
+        LockMode::RowExclusive => Mode::RowExclusive,
+        LockMode::ShareUpdateExclusive => Mode::ShareUpdateExclusive,
+        LockMode::Share => Mode::TableShare,
+        LockMode::ShareRowExclusive => Mode::ShareRowExclusive,
+        LockMode::Exclusive => Mode::Exclusive,
+        LockMode::AccessExclusive => Mode::AccessExclusive,
+    }
+}
+
+/// Whether other sessions can conflict with a lock on the relation.
+pub fn is_lockable(relation: &Relation) -> bool {
+    !relation.is_temporary() && !relation.is_virtual() && relation.sequence.is_none()
+}
+
+/// Shorter than any row's key.
+fn lock_key(relation: Oid) -> Bytes {
+    Bytes::copy_from_slice(&relation.to_be_bytes())
+}
+
+/// Whether the statement writes or locks rows.
+pub fn takes_row_locks(plan: &Statement) -> bool {
+    plan.relations.iter().any(|used| used.access != Access::Select)
+}
+
+impl StatementEnvironment {
+    /// Locks the relations that a plan names.
+    pub async fn lock_plan(&self, plan: &Statement) -> SqlResult<Changes> {
+        let mut changes = Changes::None;
+        for mode in [Mode::RowExclusive, Mode::RowShare, Mode::AccessShare] {
+            let in_mode = plan.relations.iter().filter(|used| {
+                mode == match used.access {
+                    Access::Insert | Access::Update | Access::Delete => Mode::RowExclusive,
+                    Access::Lock => Mode::RowShare,
+                    Access::Select => Mode::AccessShare,
+                }
+            });
+            for used in in_mode.filter(|used| is_lockable(&used.relation)) {
+                let locked = self.lock_table(used.relation.oid, mode, Wait::Queue).await?;
+                changes = changes.max(locked.unwrap_or(Changes::None));
+            }
+        }
+        Ok(changes)
+    }
+
+    /// As [`StatementEnvironment::lock_plan`], from a function.
+    pub fn lock_plan_in_function(&self, plan: &Statement) -> SqlResult<Changes> {
+        self.block_on_lock(self.lock_plan(plan))
+    }
+
+    /// `None` if the lock is busy.
+    pub async fn lock_table(
+        &self,
+        relation: Oid,
+        mode: Mode,
+        wait: Wait,
+    ) -> SqlResult<Option<Changes>> {
+        let key = [lock_key(relation)];
+        if !self.transaction.locks.holds(&key[0], mode)
+            && self.acquire(&key, mode, wait).await? == Outcome::Busy
+        {
+            return Ok(None);
+        }
+        self.check_locked_table(relation, mode).map(Some)
+    }
+
+    /// Locks a table that the executor has reached through another.
+    pub(crate) fn lock_table_in_place(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {
+        if !self.transaction.is_locking() || !is_lockable(relation) {
+            return Ok(());
+        }
+        self.acquire_in_place(&[lock_key(relation.oid)], mode, mode)?;
+        if self.check_locked_table(relation.oid, mode)? == Changes::Definitions {
+            self.attempt.note_outdated(false);
+            return Err(stale_schema());
+        }
+        Ok(())
+    }
+
+    /// Only READ COMMITTED looks past its snapshot. At other levels COMMIT finds a changed definition.
+    fn check_locked_table(&self, relation: Oid, mode: Mode) -> SqlResult<Changes> {
+        if !self.transaction.is_read_committed() {
+            return Ok(Changes::None);
+        }
+        let known_at = self.attempt.catalog_at();
+        let (storage, latest) = (&self.services.storage, self.transaction.tau_start());
+        if latest.min(storage.catalog_changed_at()) > known_at {
+            let key = |oid| key_in(self.catalog.database, catalog::descriptor_key(oid));
+            let keys: Vec<Bytes> =
+                self.catalog.with_descendants(relation).into_iter().map(key).collect();
+            if !storage.changed_keys(&keys, known_at, latest).map_err(errors::from_read)?.is_empty()
+            {
+                return Ok(Changes::Definitions);
+            }
+        }
+        if let Some(mut timestamps) =
+            self.transaction.timestamps().filter(|_| mode >= Mode::RowExclusive)
+        {
+            timestamps.note_definition(TableId(relation), Some(latest));
+        }
+        Ok(if latest > self.snapshot() { Changes::Rows } else { Changes::None })
+    }
+}

@@ -1,0 +1,125 @@
+//! What `quorate.concurrency` changes in a transaction: its locks, and under READ COMMITTED its moving snapshot.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, prefix_end};
+use protocol::transaction::{ConflictClass, RangeCheck};
+use protocol::{TableId, Timestamp};
+
+use crate::settings::Concurrency;
+use crate::transaction::fresh::is_fresh;
+use crate::transaction::held_locks::LockMark;
+use crate::transaction::read_timestamps::{ReadTimestamps, TimestampMark};
+use crate::transaction::{Inner, Mark, Transaction};
+
+/// A position among the locks and their timestamps.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConcurrencyMark {
+    locks: LockMark,
+    timestamps: TimestampMark,
+}
+
+/// The keys of all rows of a table.
+pub fn rows_of(table: TableId) -> RangeCheck {
+    let start = prefix(table, PRIMARY_INDEX).to_vec();
+    let end = prefix_end(&start).expect("not the last key").into();
+    RangeCheck { start: start.into(), end }
+}
+
+impl Transaction {
+    pub(crate) fn with_concurrency(mut self, concurrency: Concurrency) -> Transaction {
+        self.is_locking = concurrency != Concurrency::Optimistic;
+        self.timestamps = (concurrency == Concurrency::ReadCommitted)
+            .then(|| Box::new(Mutex::new(ReadTimestamps::new(self.tau_start()))));
+        self
+    }
+
+    /// Whether writes and statements take locks.
+    pub fn is_locking(&self) -> bool {
+        self.is_locking
+    }
+
+    pub fn is_read_committed(&self) -> bool {
+        self.timestamps.is_some()
+    }
+
+    /// Whether the transaction would behave differently at this isolation level.
+    pub fn differs_from_level(&self, level: &str) -> bool {
+        (level == "serializable") != self.serializable
+            || self.is_locking && level.starts_with("read ") != self.is_read_committed()
+    }
+
+    /// `None` unless the transaction is READ COMMITTED.
+    pub(crate) fn timestamps(&self) -> Option<MutexGuard<'_, ReadTimestamps>> {
+        self.timestamps.as_ref().map(|timestamps| timestamps.lock())
+    }
+
+    /// Whether other transactions can use the key.
+    pub(crate) fn is_shared(&self, key: &[u8]) -> bool {
+        !is_temporary(key) && !is_fresh(&self.inner.lock(), key)
+    }
+
+    pub(super) fn note_claim(&self, inner: &Inner, key: &Bytes, class: Option<ConflictClass>) {
+        if let Some((mut timestamps, class)) = self.timestamps().zip(class)
+            && !is_temporary(key)
+            && !is_fresh(inner, key)
+        {
+            timestamps.note_claim(key, class);
+        }
+    }
+
+    /// Under READ COMMITTED, moves the snapshot forward to `tau`, which storage has reached. Each move adds work to COMMIT,
+    /// so it stays if nothing was committed in between.
+    pub(crate) fn read_up_to(&self, tau: Timestamp) {
+        if self.timestamps().is_some_and(|timestamps| !timestamps.is_sealed())
+            && self.storage.changed_at() > self.tau_start()
+        {
+            self.advance_snapshot(tau);
+        }
+    }
+
+    /// Fixes the `tau_start` of a READ COMMITTED transaction's commit.
+    pub(crate) fn seal(&self) {
+        if let Some(mut timestamps) = self.timestamps() {
+            self.tau_start.store(timestamps.seal(self.tau_start()).0, Ordering::Relaxed);
+        }
+    }
+
+    /// Refuses the commit if another transaction writes to the table from now on. Others may guard it too.
+    pub(crate) fn guard_table(&self, table: TableId) {
+        if self.is_fresh_table(table) {
+            return;
+        }
+        self.inner.lock().guards.push(rows_of(table));
+        if let Some(mut timestamps) = self.timestamps() {
+            timestamps.note_rows(table, self.tau_start());
+        }
+    }
+
+    pub(crate) fn concurrency_mark(&self) -> ConcurrencyMark {
+        let timestamps = self.timestamps().map(|all| all.mark()).unwrap_or_default();
+        ConcurrencyMark { locks: self.locks.mark(), timestamps }
+    }
+
+    /// Releases the locks taken since the mark. Nothing that was written since may be committed.
+    pub(crate) fn unlock_since(&self, mark: ConcurrencyMark) {
+        self.locks.roll_back_to(mark.locks);
+        if let Some(mut timestamps) = self.timestamps() {
+            timestamps.roll_back_to(mark.timestamps);
+        }
+    }
+
+    /// Undoes a statement that will run again, and keeps its locks. `false` if some of its rows were committed ahead.
+    pub(crate) fn undo_for_restart(&self, mark: Mark) -> bool {
+        if self.inner.lock().bulk_commits != mark.bulk_commits {
+            return false;
+        }
+        self.undo_writes(mark);
+        if let Some(mut timestamps) = self.timestamps() {
+            timestamps.roll_back_to(mark.concurrency.timestamps);
+        }
+        true
+    }
+}

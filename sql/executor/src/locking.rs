@@ -1,0 +1,86 @@
+//! The locks that a statement asks its transaction for.
+//!
+//! An optimistic transaction locks only for FOR UPDATE and FOR SHARE. A locking one also locks what it writes. Once a key is
+//! locked, the `latest` reads of [`Environment`] return its current value; other reads keep the statement's snapshot.
+
+use bytes::Bytes;
+use catalog::Relation;
+pub use locks::Mode;
+use planner::plan::LockWait;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::environment::Environment;
+
+/// The result of locking rows that were read at the statement's snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Locked {
+    Current,
+    /// Not locked, because of NOWAIT or SKIP LOCKED.
+    Busy,
+    /// A row has changed. The statement should lock its remaining rows, do nothing else, and fail with [`outdated`]. It
+    /// is then run again at a later snapshot.
+    Outdated,
+}
+
+/// What a statement does if a unique key exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnDuplicate {
+    Fail,
+    ReadRow,
+}
+
+pub trait Locks {
+    fn locks_writes(&self) -> bool;
+
+    /// Whether `latest` reads see past the snapshot, as under READ COMMITTED. Otherwise a changed key is an error.
+    fn reads_latest(&self) -> bool;
+
+    /// Locks rows that were read at the statement's snapshot, in order.
+    fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
+
+    /// Locks keys, in order. Returns whether earlier `latest` reads of them must be repeated.
+    fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool>;
+
+    /// Locks an existing index entry of a row that is locked already, so that nobody can be in the way.
+    fn lock_entry(&self, key: &Bytes, mode: Mode);
+
+    /// Waits for those who insert or delete a unique key, and returns its value. A key without one stays locked.
+    fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
+
+    /// Locks a table that the statement uses without naming it.
+    fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()>;
+
+    /// Whether the row qualified when the statement first ran; always true during that run.
+    fn is_candidate(&self, key: &Bytes) -> bool;
+}
+
+/// The transaction's locks, if writes take them.
+pub fn for_writes(env: &dyn Environment) -> Option<&dyn Locks> {
+    env.locks().filter(|locks| locks.locks_writes())
+}
+
+/// As [`Locks::lock_keys`], for one key.
+pub fn lock_key(env: &dyn Environment, key: &Bytes, mode: Mode) -> SqlResult<bool> {
+    for_writes(env).map_or(Ok(false), |locks| locks.lock_keys(std::slice::from_ref(key), mode))
+}
+
+pub fn lock_relation(env: &dyn Environment, relation: &Relation, mode: Mode) -> SqlResult<()> {
+    for_writes(env).map_or(Ok(()), |locks| locks.lock_relation(relation, mode))
+}
+
+/// The value of a unique key that is about to be inserted.
+pub fn find_unique(
+    env: &dyn Environment,
+    key: &Bytes,
+    on_duplicate: OnDuplicate,
+) -> SqlResult<Option<Bytes>> {
+    match for_writes(env) {
+        Some(locks) => locks.reserve_unique(key, on_duplicate),
+        None => env.get_latest(key),
+    }
+}
+
+pub fn outdated() -> SqlError {
+    let message = "could not serialize access due to concurrent update";
+    SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
+}
