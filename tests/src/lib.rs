@@ -45,6 +45,7 @@ pub mod server;
 pub mod setup;
 pub mod upgrades;
 pub mod wait;
+pub mod waits;
 pub mod wire;
 pub mod writers;
 

@@ -40,7 +40,7 @@ pub struct Script {
 }
 
 /// What a step gave.
-enum Outcome {
+pub(crate) enum Outcome {
     Done { rows: Vec<String>, changed: u64 },
     Failed(String),
     Blocked,
@@ -88,11 +88,11 @@ async fn run(server: &Server, script: &Script, protocol: Protocol) -> Vec<String
     found
 }
 
-fn lines(text: &'static str) -> impl Iterator<Item = &'static str> {
+pub(crate) fn lines(text: &'static str) -> impl Iterator<Item = &'static str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--"))
 }
 
-fn judge(outcome: &Outcome, expected: &str) -> Option<String> {
+pub(crate) fn judge(outcome: &Outcome, expected: &str) -> Option<String> {
     match outcome {
         Outcome::Blocked => Some(format!("blocked; expected {expected}")),
         Outcome::Failed(code) => {
@@ -115,7 +115,7 @@ fn judge(outcome: &Outcome, expected: &str) -> Option<String> {
     }
 }
 
-async fn execute(client: &Client, sql: &str, protocol: Protocol) -> Outcome {
+pub(crate) async fn execute(client: &Client, sql: &str, protocol: Protocol) -> Outcome {
     let result = match protocol {
         Protocol::Simple => simple(client, sql).await,
         Protocol::Extended => extended(client, sql).await,

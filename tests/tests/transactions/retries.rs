@@ -82,7 +82,9 @@ async fn what_cannot_be_undone_runs_once() {
     assert_eq!(sqlstate(&error), "40001");
     let held = "select count(*) from pg_locks where locktype = 'advisory'";
     assert_eq!(rows(&scene.client, held).await, ["1"]);
-    scene.client.batch_execute("select pg_advisory_unlock(1); begin").await.expect("a block");
+    // On a row that is hot, the statement would queue and then not conflict.
+    let scene = Scene::start().await;
+    scene.client.batch_execute("begin").await.expect("a block");
     scene.lose(scene.client.simple_query(ADD)).await.expect("it is not at its end");
     let error = scene.client.batch_execute("commit").await.expect_err("the client's own block");
     assert_eq!(sqlstate(&error), "40001");

@@ -1,10 +1,14 @@
-//! Advisory locks, row locks, transaction modes and the outcome of a lost COMMIT.
+//! Advisory locks, row and table locks, transaction modes and the outcome of a lost COMMIT.
 
 mod fencing;
+mod leases;
+mod limits;
+mod loads;
 mod modes;
 mod outcome;
 mod row_locks;
 mod visibility;
+mod waits;
 
 use std::time::Duration;
 
@@ -15,6 +19,10 @@ use tokio_postgres::Client;
 
 /// For conditions that must become true, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
+
+fn locking(options: Options) -> Options {
+    options.with(&["--concurrency", "locking"])
+}
 
 fn in_processes() -> Options {
     Options::default().with(&["--qp-isolation", "process"])

@@ -1,0 +1,26 @@
+//! A transaction with more rows than it may lock.
+
+use tests::connect::{connect, failure};
+use tests::server::metric;
+use tests::{Options, Server};
+
+use super::{locking, run, value};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_beyond_the_lock_limit_are_still_validated() {
+    let server = Server::start(locking(Options::default()));
+    let (large, small) = (connect(&server).await, connect(&server).await);
+    // Long keys reach the limit with few rows.
+    run(&large, "create table t (id int, pad text default repeat('x', 2600), n int default 0, primary key (id, pad));
+        insert into t (id) select generate_series(1, 3500)").await;
+    assert_eq!(
+        failure(&large, "select count(*) from (select from t for update skip locked) s").await,
+        "53200"
+    );
+    run(&large, "begin; select count(*) from (select from t order by id for update) s").await;
+    assert_eq!(failure(&small, "select from t where id = 1 for update nowait").await, "55P03");
+    assert!(metric(&server, "quorate_lock_table_bytes").is_none_or(|bytes| bytes < 10e6));
+    run(&small, "update t set n = 1 where id = 3500").await;
+    assert_eq!(value(&large, "select n from t where id = 3500").await, "1");
+    assert_eq!(failure(&large, "commit").await, "40001");
+}

@@ -1,0 +1,107 @@
+//! Common locking patterns, run by clients on three nodes without a retry loop.
+
+use futures::future::join_all;
+use tests::connect::{connect, rows, sqlstate};
+use tests::{Options, Server, forming};
+use tokio_postgres::Client;
+
+use super::{locking, run, value};
+
+const CLIENTS: usize = 6;
+const ROUNDS: usize = 4;
+
+/// The statements of one transaction, and a query with its result after all have run. `$n` is the value that the last query
+/// returned, and `$r` the round.
+const PATTERNS: [(&str, &str, usize); 10] = [
+    (
+        "select n from c where id = 1 for update; update c set n = $n + 1 where id = 1",
+        "select n from c where id = 1",
+        CLIENTS * ROUNDS,
+    ),
+    (
+        "select n from c where id = 2; update c set n = n + 1 where id = 2",
+        "select n from c where id = 2",
+        CLIENTS * ROUNDS,
+    ),
+    (
+        "select n from c where id = 3; lock c in exclusive mode; select n from c where id = 3; update c set n = $n + 1 where id = 3",
+        "select n from c where id = 3",
+        CLIENTS * ROUNDS,
+    ),
+    (
+        "select n from c where id = 4; select pg_advisory_xact_lock(4); select n from c where id = 4; update c set n = $n + 1 where id = 4",
+        "select n from c where id = 4",
+        CLIENTS * ROUNDS,
+    ),
+    (
+        "select id from c where id > 10 order by id for update; update c set n = n + 1 where id > 10",
+        "select min(n) from c where id > 10",
+        CLIENTS * ROUNDS,
+    ),
+    (
+        "insert into u values ($r, 1) on conflict (id) do update set n = u.n + 1",
+        "select sum(n) from u",
+        CLIENTS * ROUNDS,
+    ),
+    (
+        "insert into u values (100 + $r, 0) on conflict do nothing; insert into child values (100 + $r); update u set n = n + 1 where id = 100 + $r",
+        "select count(*) from child",
+        CLIENTS * ROUNDS,
+    ),
+    (
+        "select id from c where id = 5 for update; insert into once select $r where not exists (select from once where id = $r)",
+        "select count(*) from once",
+        ROUNDS,
+    ),
+    (
+        "select id from job where n = 0 order by id limit 1 for update skip locked; update job set n = n + 1 where id = $n",
+        "select count(*) from job where n = 1",
+        CLIENTS * ROUNDS,
+    ),
+    (
+        "savepoint s; insert into u values (200 + $r, 0); update u set n = n + 1 where id = 200 + $r",
+        "select sum(n) from u where id >= 200",
+        CLIENTS * ROUNDS,
+    ),
+];
+
+const SETUP: &str = "create table c (id int primary key, n int);
+    insert into c select i * (case when i > 10 then 5000 else 1 end), 0 from generate_series(1, 20) i;
+    create table u (id int primary key, n int); create table child (id int references u); create table once (id int);
+    create table job (id int primary key, n int); insert into job select generate_series(1, 100), 0";
+
+async fn repeat(client: &Client, statements: &str) {
+    for round in 0..ROUNDS {
+        let mut last = String::new();
+        run(client, "begin").await;
+        for sql in statements.split("; ") {
+            let sql = sql.replace("$n", &last).replace("$r", &round.to_string());
+            if sql.starts_with("select") {
+                last = rows(client, &sql).await.remove(0);
+            } else if let Err(error) = client.batch_execute(&sql).await {
+                assert_eq!(sqlstate(&error), "23505", "{sql}: {error:?}");
+                run(client, "rollback to s").await;
+            }
+        }
+        run(client, "commit").await;
+    }
+}
+
+async fn check(servers: &[Server], patterns: &[(&str, &str, usize)]) {
+    let clients = join_all(servers.iter().cycle().take(CLIENTS).map(connect)).await;
+    run(&clients[0], SETUP).await;
+    for (statements, query, expected) in patterns {
+        join_all(clients.iter().map(|client| repeat(client, statements))).await;
+        assert_eq!(value(&clients[0], query).await, expected.to_string(), "{statements}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_pattern_needs_a_retry_on_one_node() {
+    check(&[Server::start(locking(Options::adjudicators(4)))], &PATTERNS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nor_on_three() {
+    check(&forming::nodes(3, &locking(Options::default())), &PATTERNS).await;
+}

@@ -1,0 +1,45 @@
+//! Who waits for whom, and with what result, on one node and across three.
+
+use tests::connect::connect;
+use tests::script::Protocol;
+use tests::waits::deviations;
+use tests::{Options, Server, forming};
+
+use super::{in_processes, locking, run, value};
+
+const READ_COMMITTED: &str = include_str!("read_committed.txt");
+const MIXED_MODES: &str = include_str!("mixed_modes.txt");
+
+async fn check(servers: &[Server], cases: &'static str, protocol: Protocol) {
+    let found = deviations(servers, cases, protocol).await;
+    assert!(found.is_empty(), "{found:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn read_committed_is_as_in_postgres() {
+    check(&[Server::start(locking(Options::default()))], READ_COMMITTED, Protocol::Simple).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn so_it_is_across_nodes_and_processes() {
+    let servers = forming::nodes(3, &locking(in_processes()));
+    check(&servers, READ_COMMITTED, Protocol::Extended).await;
+    check(&servers, MIXED_MODES, Protocol::Simple).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn optimistic_and_locking_transactions_share_rows() {
+    check(&[Server::start(locking(Options::default()))], MIXED_MODES, Protocol::Extended).await;
+}
+
+#[tokio::test]
+async fn the_setting_changes_the_default_isolation_level() {
+    let server = Server::start(Options::default());
+    let first = connect(&server).await;
+    assert_eq!(value(&first, "show transaction_isolation").await, "repeatable read");
+    run(&first, "alter database postgres set quorate.concurrency = locking").await;
+    let second = connect(&server).await;
+    assert_eq!(value(&second, "show transaction_isolation").await, "read committed");
+    run(&second, "set default_transaction_isolation = serializable").await;
+    assert_eq!(value(&second, "show transaction_isolation").await, "serializable");
+}
