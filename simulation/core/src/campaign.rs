@@ -12,7 +12,7 @@ use crate::verdict::{Outcome, run};
 use crate::world::Marks;
 
 /// What a campaign must have reached; otherwise its silence says nothing.
-pub const EXPECTED_MARKS: [&str; 18] = [
+pub const EXPECTED_MARKS: [&str; 23] = [
     "append in doubt",
     "append lost with its leader",
     "clock stepped",
@@ -22,6 +22,11 @@ pub const EXPECTED_MARKS: [&str; 18] = [
     "leader changed",
     "leadership doubted",
     "link cut",
+    "locks: committed",
+    "locks: deadlock",
+    "locks: lease expired",
+    "locks: refused by validation",
+    "locks: waited",
     "message duplicated",
     "message lost",
     "node crashed",

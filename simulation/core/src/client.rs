@@ -11,6 +11,7 @@ use coordinator::{Action, Coordinator, Event as Said};
 use protocol::transaction::{Outcome, Refusal};
 use protocol::{ShardId, Timestamp};
 
+use crate::locking::Locking;
 use crate::plan::{MILLI, Mutant, Rule, SECOND};
 use crate::verdict::{Ran, judge_snapshot};
 use crate::work::{self, Intents, Kind, Step};
@@ -34,6 +35,10 @@ impl Client {
 pub(crate) enum Stage {
     /// For the watermark to reach its snapshot.
     Waiting,
+    /// For a row lock, since this microsecond.
+    Locking {
+        since: i64,
+    },
     Committing,
     /// For the moment at which it may be told.
     Telling(Timestamp),
@@ -46,6 +51,7 @@ pub(crate) struct Transaction {
     pub client: usize,
     pub node: usize,
     pub kind: Kind,
+    pub locking: Option<Box<Locking>>,
     pub tau_start: Timestamp,
     /// Of a transaction that only read: the last commit in its snapshot, or a later one.
     last_seen: Timestamp,
@@ -162,6 +168,7 @@ impl World {
         self.transactions.push(Transaction {
             client,
             node,
+            locking: Locking::of(client, &kind),
             kind,
             tau_start,
             last_seen: Timestamp::ZERO,
@@ -226,6 +233,9 @@ impl World {
     }
 
     fn read(&mut self, transaction: usize) {
+        if !self.step_locking(transaction) {
+            return;
+        }
         let one = &self.transactions[transaction];
         let (node, tau_start, client) = (one.node, one.tau_start, one.client);
         let mut seen = BTreeMap::new();
@@ -247,6 +257,7 @@ impl World {
             seen.extend(rows);
         }
         let one = &mut self.transactions[transaction];
+        seen.extend(one.locking.iter().flat_map(|locking| locking.reads()));
         one.intents = one.kind.intents(&seen, &mut self.random);
         one.seen = seen;
         if one.intents.only_reads() {
@@ -361,6 +372,7 @@ impl World {
         (one.status, one.told, one.completed) = (Status::Failed, Told::Refused, Some(invoked));
         let again = Transaction {
             kind: one.kind.clone(),
+            locking: None,
             seen: one.seen.clone(),
             intents: one.intents.clone(),
             stage: Stage::Committing,
@@ -404,7 +416,8 @@ impl World {
         self.complete(transaction, Status::Committed, Told::Committed { tau_commit: tau_commit.0 });
     }
 
-    fn complete(&mut self, transaction: usize, status: Status, told: Told) {
+    pub(crate) fn complete(&mut self, transaction: usize, status: Status, told: Told) {
+        self.release_locks(transaction, told);
         let completed = self.record.event();
         let one = &mut self.transactions[transaction];
         one.stage = Stage::Done;

@@ -28,6 +28,7 @@
 pub mod campaign;
 mod client;
 mod journal;
+mod locking;
 pub mod mischief;
 pub mod mutants;
 pub mod plan;

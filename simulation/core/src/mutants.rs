@@ -11,7 +11,7 @@ use crate::request::Omission;
 /// One mutation of the adjudicator is missing, `AbandonWithoutAuthority`: it takes a lost go-ahead, a successor, a late copy
 /// and an older conflicting transaction within one vote's time, which 20,000 seeds did not bring together. The model
 /// check finds it by trying everything.
-pub const ALL: [(&str, &str, Mutant); 25] = [
+pub const ALL: [(&str, &str, Mutant); 26] = [
     ("M1, M7", "append acknowledged before it is durable", Mutant::AcknowledgeBeforeQuorum),
     (
         "M1",
@@ -61,6 +61,7 @@ pub const ALL: [(&str, &str, Mutant); 25] = [
     ),
     ("L1", "commit wait is skipped", Mutant::TellEarly),
     ("L1", "snapshot wait is skipped", Mutant::TellReadersEarly),
+    ("locks", "locked rows are not validated", Mutant::TrustLocks),
 ];
 
 /// One line of the table.

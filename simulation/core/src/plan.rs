@@ -46,6 +46,8 @@ pub enum Mutant {
     TellEarly,
     /// A read-only transaction is told as soon as it has read.
     TellReadersEarly,
+    /// A READ COMMITTED transaction is validated from its latest snapshot only.
+    TrustLocks,
 }
 
 /// Everything about a run but its random choices.

@@ -17,6 +17,7 @@ use protocol::{ClockReading, Timestamp};
 
 use crate::client::{Client, Transaction};
 use crate::journal::Journal;
+use crate::locking::{self, LockEvent};
 use crate::mischief::{Mischief, Site};
 use crate::plan::{MICRO, MILLI, Mutant, Plan, SECOND};
 use crate::random::Random;
@@ -101,6 +102,7 @@ pub(crate) enum Event {
         shard: usize,
         term: u64,
     },
+    Lock(LockEvent),
     Trouble,
     Restart {
         node: usize,
@@ -166,6 +168,7 @@ pub(crate) struct Node {
     /// Entries of each journal that the merge has.
     pub pulled: Vec<usize>,
     pub hosts: Vec<Option<Host>>,
+    pub locks: locks::LockTable,
     /// Transactions that wait for the watermark or the clock, or for their outcome.
     pub active: Vec<usize>,
     pub pump_posted: bool,
@@ -226,6 +229,7 @@ impl World {
                     replica,
                     pulled: vec![1; shards],
                     hosts: (0..shards).map(|_| None).collect(),
+                    locks: locking::new_table(),
                     active: Vec::new(),
                     pump_posted: false,
                     pump_interval: MILLI,
@@ -270,6 +274,7 @@ impl World {
             world.post(after, Event::Begin { client });
         }
         world.post(5 * MILLI, Event::Trouble);
+        world.post(locking::TICK, Event::Lock(LockEvent::Tick));
         let storm = world.plan.storm;
         world.post(storm, Event::Calm);
         world
@@ -399,6 +404,7 @@ impl World {
             Event::Pump { node } => self.pump(node),
             Event::Gained { shard, term } => self.gained(shard, term),
             Event::Lost { node, life, shard, term } => self.lost(node, life, shard, term),
+            Event::Lock(event) => self.lock_event(event),
             Event::Trouble => self.trouble(),
             Event::Restart { node } => self.restart(node),
             Event::Heal { from, to } => self.cut[from][to] = false,
@@ -482,6 +488,7 @@ impl World {
         state.up = false;
         state.life += 1;
         state.hosts.iter_mut().for_each(|host| *host = None);
+        state.locks = locking::new_table();
         state.replica.crash(keeps_rows);
         let active = std::mem::take(&mut state.active);
         for transaction in active {

@@ -17,7 +17,7 @@
 //!
 //! A delivery that changes nothing is not explored: losing the message is the same or worse.
 //!
-//! [`staged`] is a separate, abstract model of large transactions.
+//! [`staged`] is a separate, abstract model of large transactions, and [`locks`] one of row locks.
 //!
 //! What the model does not cover: the conflict memory's eviction and ranges (the adjudicator's own property tests do),
 //! and a transport that brings a request twice although it was sent once, the second time to another process: there A1
@@ -25,6 +25,7 @@
 //! sends itself are covered.
 
 mod digest;
+pub mod locks;
 pub mod properties;
 pub mod scenarios;
 pub mod search;

@@ -1,0 +1,28 @@
+//! Row locks with mixed modes, leader changes and expired leases.
+
+use model::locks::{Model, Mutation, Plan, Violation};
+
+const LOCKING: [Plan; 3] = [Plan::Locking(&[0, 1]), Plan::Locking(&[0]), Plan::Locking(&[1])];
+const MIXED: [Plan; 3] = [Plan::Locking(&[0, 1]), Plan::Locking(&[0]), Plan::Optimistic(&[0, 1])];
+
+fn check(plans: &[Plan], faults: usize, mutation: Option<Mutation>) -> Result<u64, Violation> {
+    Model { plans: plans.to_vec(), faults, mutation }.check()
+}
+
+/// Checks: I1
+#[test]
+fn no_update_is_lost_and_only_a_fault_or_an_optimistic_commit_refuses_a_holder() {
+    for (plans, faults) in [(&LOCKING[..], 0), (&LOCKING[..2], 2), (&MIXED[..], 1)] {
+        let runs = check(plans, faults, None).expect("no violation");
+        assert!(runs > 1_000, "{runs} interleavings of {plans:?}");
+    }
+}
+
+#[test]
+fn locks_alone_are_safe_until_one_is_lost_or_ignored() {
+    let trusts = Some(Mutation::TrustLocks);
+    assert!(check(&LOCKING[..2], 0, trusts).is_ok());
+    assert_eq!(check(&LOCKING[..2], 1, trusts), Err(Violation::LostUpdate));
+    assert_eq!(check(&MIXED, 0, trusts), Err(Violation::LostUpdate));
+    assert_eq!(check(&LOCKING, 0, Some(Mutation::IgnoreHorizon)), Err(Violation::NeedlessRefusal));
+}
