@@ -39,6 +39,11 @@ function colour(name) {
   return () => getComputedStyle(document.documentElement).getPropertyValue(name);
 }
 
+/** Gives the charts on the page the colours of the current theme. */
+export function redrawCharts() {
+  document.querySelectorAll(".chart").forEach((container) => container.dispatchEvent(new Event("redraw")));
+}
+
 /** @typedef {[label: string, key: keyof Point]} Line */
 
 /**
@@ -115,6 +120,7 @@ export function chart(title, note, lines, format) {
   new ResizeObserver(() => {
     if (container.clientWidth > 0) plot.setSize({ width: container.clientWidth, height: HEIGHT });
   }).observe(container);
+  container.addEventListener("redraw", () => plot.redraw(false));
   return {
     element: card(title, note, container),
     /** @param {Point[]} points */

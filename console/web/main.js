@@ -3,7 +3,7 @@
 /** @import { Mode, Page, Snapshot } from "./types.js" */
 
 import * as api from "./api.js";
-import { range } from "./chart.js";
+import { range, redrawCharts } from "./chart.js";
 import { demoPanel } from "./demo.js";
 import { badge, button, field, h, messageBox, render, setOptions } from "./dom.js";
 import { timeOfDay } from "./format.js";
@@ -132,6 +132,7 @@ function sidebar(mode, session, links) {
   theme.addEventListener("change", () => {
     localStorage.setItem(THEME_KEY, theme.value);
     document.documentElement.dataset.theme = theme.value;
+    redrawCharts();
   });
   const signOut = button("Sign out", () => {
     sessionStorage.setItem(SIGNED_OUT_KEY, "yes");
@@ -162,6 +163,7 @@ async function ensureSession(mode) {
 }
 
 document.documentElement.dataset.theme = localStorage.getItem(THEME_KEY) ?? "system";
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redrawCharts);
 try {
   const mode = await api.getMode();
   new Frame(mode, await ensureSession(mode)).open();

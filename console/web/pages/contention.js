@@ -45,7 +45,7 @@ export function contentionPage(refresh) {
       "div",
       { class: "stack" },
       h("div", { class: "columns" }, ...charts.map((one) => one.element)),
-      card("Lock waits", "Advisory locks and table locks. Row locks do not wait: they conflict at COMMIT.", waits.element),
+      card("Lock waits", "On all nodes of the cluster that answer", waits.element),
       h(
         "div",
         { class: "columns wide" },
@@ -70,7 +70,9 @@ export function contentionPage(refresh) {
  * @param {Row} row
  */
 function lockName(row) {
-  if (row.locktype === "relation") return row.is_here === "t" ? `table ${row.relation}` : "a table in another database";
+  const table = row.is_here === "t" ? `table ${row.relation}` : "a table in another database";
+  if (row.locktype === "relation") return table;
+  if (row.locktype === "tuple") return `a row of ${table}`;
   if (row.locktype !== "advisory") return row.locktype;
   const [high, low] = [BigInt(row.classid ?? 0), BigInt(row.objid ?? 0)];
   if (row.objsubid === "1") return `advisory ${BigInt.asIntN(64, (high << 32n) | low)}`;
