@@ -172,10 +172,13 @@ impl LockTable {
             lease.waiting.take_if(|waiting| (waiting.0, &waiting.1) == (claim.sequence, &key));
         lease.hold(claim.sequence, key.clone());
         self.held_bytes += cost(&key);
-        let lock = self.locks.entry(key).or_default();
+        let lock = self.locks.entry(key.clone()).or_default();
         lock.holders.push(claim);
         if was_waiting.is_some() {
-            lock.queue.retain(|waiter| waiter.claim.owner != claim.owner);
+            self.leave_queue(claim.owner, &key);
+        } else if lock.queue.iter().any(|waiter| waiter.claim.owner == claim.owner) {
+            // As a holder, the owner no longer queues behind other waiters.
+            self.grant_waiters(key);
         }
     }
 
@@ -190,8 +193,10 @@ impl LockTable {
             (Waiter { claim, wait, since, check_at }, self.locks.entry(key.clone()).or_default());
         match lock.queue.iter_mut().find(|known| known.claim.owner == claim.owner) {
             Some(known) => *known = waiter,
-            None => lock.queue.push(waiter),
+            None => return lock.queue.push(waiter),
         }
+        // The new mode may be weaker than the one that others queued behind.
+        self.grant_waiters(key.clone());
     }
 
     fn leave_queue(&mut self, owner: Owner, key: &Bytes) {
