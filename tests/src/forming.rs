@@ -68,6 +68,12 @@ pub fn leaders(server: &Server) -> Vec<u64> {
     journals.iter().map(|journal| journal["leader"].as_u64().unwrap_or(0)).collect()
 }
 
+/// The Raft term of each journal.
+pub fn terms(server: &Server) -> Vec<u64> {
+    let journals = status(server)["journals"].as_array().cloned().unwrap_or_default();
+    journals.iter().filter_map(|journal| journal["term"].as_u64()).collect()
+}
+
 /// Waits until all journals are led and voted on by so many nodes.
 pub fn wait_formed(server: &Server, voters: usize) {
     let formed = poll(FORMED_LIMIT, || {

@@ -2,10 +2,10 @@
 
 use futures::future::join_all;
 use tests::connect::{connect, rows, sqlstate};
-use tests::{Options, Server, forming};
+use tests::{Options, Server};
 use tokio_postgres::Client;
 
-use super::{locking, run, value};
+use super::{locking, run, value, with_stable_leaders};
 
 const CLIENTS: usize = 6;
 const ROUNDS: usize = 4;
@@ -103,5 +103,6 @@ async fn no_pattern_needs_a_retry_on_one_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nor_on_three() {
-    check(&forming::nodes(3, &locking(Options::default())), &PATTERNS).await;
+    let options = locking(Options::default());
+    with_stable_leaders(&options, async |servers| check(servers, &PATTERNS).await).await;
 }

@@ -10,11 +10,13 @@ mod row_locks;
 mod visibility;
 mod waits;
 
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 
+use futures::FutureExt;
 use tests::connect::rows;
 use tests::script::{Protocol, Script, deviations};
-use tests::{Options, Server};
+use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
 /// For conditions that must become true, on a busy machine.
@@ -26,6 +28,20 @@ fn locking(options: Options) -> Options {
 
 fn in_processes() -> Options {
     Options::default().with(&["--qp-isolation", "process"])
+}
+
+/// Runs `test` on three nodes. A new leader has no locks, so a run that fails beside an election is repeated.
+async fn with_stable_leaders(options: &Options, test: impl AsyncFn(&[Server])) {
+    for attempts_left in (0..3).rev() {
+        let servers = forming::nodes(3, options);
+        let terms = || servers.iter().map(forming::terms).collect::<Vec<_>>();
+        let before = terms();
+        match AssertUnwindSafe(test(&servers)).catch_unwind().await {
+            Ok(()) => return,
+            Err(failure) if attempts_left == 0 || terms() == before => resume_unwind(failure),
+            Err(_) => eprintln!("a leader changed; repeating the test on a new cluster"),
+        }
+    }
 }
 
 async fn run(client: &Client, sql: &str) {
