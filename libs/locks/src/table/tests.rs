@@ -1,3 +1,5 @@
+//! The lock table alone: queues, releases, leases and random requests.
+
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
