@@ -454,7 +454,7 @@ impl Writer {
             Operator::Insert(insert) => {
                 let inner = self.node(&insert.input);
                 let mut node = over("Insert", plan, inner);
-                node.suffix = format!(" on {}", insert.target.relation.name);
+                node.set_target(&insert.target.relation.name);
                 if let Some(conflict) = &insert.on_conflict {
                     let action = match conflict.action {
                         ConflictAction::Nothing => "NOTHING",
@@ -475,21 +475,21 @@ impl Writer {
             Operator::Update(update) => {
                 let inner = self.node(&update.input);
                 let mut node = over("Update", plan, inner);
-                node.suffix = format!(" on {}", update.target.relation.name);
+                node.set_target(&update.target.relation.name);
                 node.targets = written_partitions(&update.target, &update.input);
                 node
             }
             Operator::Delete(delete) => {
                 let inner = self.node(&delete.input);
                 let mut node = over("Delete", plan, inner);
-                node.suffix = format!(" on {}", delete.target.relation.name);
+                node.set_target(&delete.target.relation.name);
                 node.targets = written_partitions(&delete.target, &delete.input);
                 node
             }
             Operator::Merge(merge) => {
                 let inner = self.node(&merge.input);
                 let mut node = over("Merge", plan, inner);
-                node.suffix = format!(" on {}", merge.target.relation.name);
+                node.set_target(&merge.target.relation.name);
                 node
             }
         }
@@ -704,4 +704,13 @@ fn aggregate_text(call: &Aggregate, inputs: &[String]) -> String {
     let inner = if arguments.is_empty() { "*".to_owned() } else { arguments.join(", ") };
     let distinct = if call.distinct { "DISTINCT " } else { "" };
     format!("{}({distinct}{inner})", call.function.name)
+}
+
+impl Node<'_> {
+    /// Names the table that a modification writes.
+    fn set_target(&mut self, table: &str) {
+        self.suffix = format!(" on {table}");
+        self.facts.push(("Operation", self.name.clone()));
+        self.facts.push(("Relation Name", table.to_owned()));
+    }
 }
