@@ -30,6 +30,7 @@ class Balancer:
         self.errors: list[ServerError] = []
         self._ports = itertools.cycle(ports)
         self._ports_by_cancel_key: dict[bytes, int] = {}
+        self._cancelled: set[bytes] = set()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
@@ -49,6 +50,9 @@ class Balancer:
             startup = _read_startup(client)
             is_cancel = startup[4:8] == CANCEL_REQUEST
             port = self._ports_by_cancel_key[startup[8:]] if is_cancel else next(self._ports)
+            key = startup[8:]
+            if is_cancel:
+                self._cancelled.add(key)
             with socket.create_connection(("127.0.0.1", port)) as server:
                 server.sendall(startup)
                 statements = _Statements()
@@ -58,10 +62,16 @@ class Balancer:
                 requests.start()
                 for kind, body in _forward(server, client):
                     if kind == b"K":
-                        self._ports_by_cancel_key[body] = port
+                        key = body
+                        self._ports_by_cancel_key[key] = port
                     elif kind == b"E":
-                        self.errors.append(_parse_error(body, statements.last))
+                        self._record(_parse_error(body, statements.last), key)
                 requests.join()
+
+    def _record(self, error: ServerError, cancel_key: bytes) -> None:
+        # Whether a client's own cancel request finds a statement running depends on timing.
+        if error.sqlstate != "57014" or cancel_key not in self._cancelled:
+            self.errors.append(error)
 
 
 class _Statements:

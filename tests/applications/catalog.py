@@ -74,7 +74,6 @@ APPLICATIONS = (
         "transaction mode, a pool of 4: TPC-B by 8 pgbench clients without retries, "
         "time zones per client, cancel",
         tools=("pgbouncer", "postgres-16"),
-        expected=("57014",),
     ),
     Application(
         "postgres-fdw",

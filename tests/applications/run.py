@@ -23,6 +23,9 @@ from nodes import Node, wait_for
 HERE = Path(__file__).resolve().parent
 TIMEOUT_SECONDS = 900
 OUTPUT_LINES_SHOWN = 40
+TABLE_HEAD = (
+    "| program | version | use | Quorate | PostgreSQL 16 |\n| --- | --- | --- | --- | --- |\n"
+)
 
 
 @dataclass(frozen=True)
@@ -148,14 +151,19 @@ def run(application: Application, server_name: str, ports: list[int]) -> Result:
     return result
 
 
-def table(results: dict[str, list[Result]]) -> str:
-    """Markdown with a row for each application and a column for each server."""
-    header = ["program", "version", "use", *results]
-    rows = [header, ["---"] * len(header)]
-    for row in zip(*results.values(), strict=True):
-        application = row[0].application
-        rows.append([application.name, row[0].version, application.use, *map(Result.summary, row)])
-    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+def write_row(page: Path, result: Result, control: Result) -> None:
+    """Replaces one application's row of the page's table, and keeps the others."""
+    before, marker, rest = page.read_text().partition(TABLE_HEAD)
+    assert marker, f"{page} has no table of applications"
+    table, end, after = rest.partition("<!-- end -->")
+    rows = {line.split(" | ")[0].removeprefix("| "): line for line in table.splitlines(True)}
+    name, use = result.application.name, result.application.use
+    rows[name] = (
+        f"| {name} | {result.version} | {use} | {result.summary()} | {control.summary()} |\n"
+    )
+    names = sorted((one.name for one in APPLICATIONS), key=str.lower)
+    table = "".join(rows.get(one, f"| {one} | | | not run | not run |\n") for one in names)
+    page.write_text(before + marker + table + end + after)
 
 
 def main() -> int:
@@ -164,23 +172,28 @@ def main() -> int:
     parser.add_argument("names", nargs="*", help=f"some of: {' '.join(by_key)}; all by default")
     parser.add_argument("--ports", type=int, nargs="+", help="use these running local servers")
     parser.add_argument("--control-port", type=int, help="also run on this local PostgreSQL")
-    parser.add_argument("--table", type=Path, help="write the results to this file")
+    parser.add_argument(
+        "--page", type=Path, help="update the rows of this copy of compatibility.md"
+    )
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - set(by_key):
         parser.error(f"unknown applications {' '.join(unknown)}; choose from {' '.join(by_key)}")
+    if arguments.page and not arguments.control_port:
+        parser.error("--page needs --control-port")
     applications = [by_key[name] for name in arguments.names or by_key]
     # Lets the cleanup run.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
 
+    results = []
     with ExitStack() as stack:
         ports = arguments.ports or stack.enter_context(three_nodes())
-        results = {"Quorate": [run(one, "Quorate", ports) for one in applications]}
-    if arguments.control_port:
-        name = "PostgreSQL 16"
-        results[name] = [run(one, name, [arguments.control_port]) for one in applications]
-    if arguments.table:
-        arguments.table.write_text(table(results))
-    return 0 if all(one.has_passed for column in results.values() for one in column) else 1
+        for application in applications:
+            results.append(run(application, "Quorate", ports))
+            if arguments.control_port:
+                results.append(run(application, "PostgreSQL", [arguments.control_port]))
+            if arguments.page:
+                write_row(arguments.page, *results[-2:])
+    return 0 if all(result.has_passed for result in results) else 1
 
 
 if __name__ == "__main__":

@@ -55,11 +55,11 @@ print_version(run("gitea", "--version").split()[2])
 # Gitea adds its secrets to the file, so its user must own it.
 Path("template.ini").write_text(CONFIG)
 run("cp", "template.ini", "app.ini")
-run(*gitea, "migrate")
-account = ["--username", "owner", "--email", "owner@example.com", "--random-password"]
-run(*gitea, "admin", "user", "create", *account, "--must-change-password=false")
-token = run(*gitea, "admin", "user", "generate-access-token", "-u", "owner", "--raw").split()[-1]
 with serving(port, *gitea, "web"):
+    users = [*gitea, "admin", "user"]
+    account = ["--username", "owner", "--email", "owner@example.com", "--random-password"]
+    run(*users, "create", *account, "--must-change-password=false")
+    token = run(*users, "generate-access-token", "-u", "owner", "--raw").split()[-1]
     request("POST", f"{api}/user/repos", {"name": "project"}, token)
     in_threads(CLIENTS, client)
     issues = request("GET", f"{repository}/issues?limit=50", token=token)
