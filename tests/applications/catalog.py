@@ -14,6 +14,8 @@ class Application:
     tools: tuple[str, ...] = ()
     # SQLSTATEs that PostgreSQL sends too, and that the application handles.
     expected: tuple[str, ...] = ()
+    # Options of CREATE DATABASE that the application's manual asks for.
+    database_options: str = ""
 
     @property
     def is_javascript(self) -> bool:
@@ -42,6 +44,7 @@ APPLICATIONS = (
         "Synapse",
         "4 users register, join a room, send 40 messages, sync and search",
         "applications-synapse",
+        database_options="template template0 encoding 'UTF8' locale 'C'",
     ),
     Application(
         "gitea",

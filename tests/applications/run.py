@@ -133,7 +133,7 @@ def run(application: Application, server_name: str, ports: list[int]) -> Result:
     database = "app_" + application.key.replace("-", "_")
     with psycopg.connect(url(ports[0], "postgres"), autocommit=True) as connection:
         connection.execute(f"drop database if exists {database}")
-        connection.execute(f"create database {database}")
+        connection.execute(f"create database {database} {application.database_options}")
     balancer = Balancer(ports)
     started = time.monotonic()
     try:
