@@ -13,7 +13,7 @@ pub struct Options {
     #[arg(long)]
     debug: bool,
     /// What else the runs are told: --layouts, --workloads, --nemeses, --seconds, --clients, --seed, --pause, --apart, --nodes,
-    /// --histories, --bad-days, --loopback.
+    /// --concurrency, --histories, --bad-days, --loopback.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<String>,
 }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use crate::bad_days::Survival;
 use crate::cluster::Cluster;
+use crate::concurrency::Concurrency;
 use crate::layout::Layout;
 use crate::nemesis::Nemesis;
 use crate::network::Wiring;
@@ -33,6 +34,7 @@ pub struct Campaign {
     pub bad_days: Option<Wiring>,
     /// Each group runs at once.
     pub groups: Vec<Vec<Workload>>,
+    pub concurrency: Concurrency,
     pub time: Duration,
     pub clients: usize,
     /// Between two faults at least.
@@ -110,9 +112,9 @@ impl Campaign {
         let mut seed = self.seed;
         for nemesis in self.possible(layout) {
             for workloads in &self.groups {
-                let (time, clients, pause) = (self.time, self.clients, self.pause);
+                let Campaign { concurrency, time, clients, pause, .. } = *self;
                 let workloads = workloads.clone();
-                let plan = Plan { workloads, nemesis, time, clients, pause, seed };
+                let plan = Plan { workloads, nemesis, concurrency, time, clients, pause, seed };
                 let begun = Instant::now();
                 // On a thread of its own, which may panic, or move into a namespace.
                 let outcome =
@@ -137,7 +139,8 @@ impl Campaign {
         if self.histories || !report.is_valid() {
             report.findings.extend(self.keep(layout, &report, &cluster).err());
         }
-        if !report.is_valid() || plan.nemesis.cuts_links() || cluster.pair.is_some() {
+        let has_figures = plan.nemesis.cuts_links() || plan.concurrency != Concurrency::Optimistic;
+        if !report.is_valid() || has_figures || cluster.pair.is_some() {
             println!("{report}");
         }
         Entry {

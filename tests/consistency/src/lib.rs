@@ -27,8 +27,9 @@
 //! | `links` | one cut link between two leaders, and that writes resume |
 //! | `switchovers` | a primary and a standby behind an endpoint, which swap roles |
 //! | `authority` | certificates of nodes, also such that expire |
+//! | [`concurrency`] | which sessions are optimistic and which lock |
 //! | [`session`] | one client's connection, and what an end of a transaction means |
-//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`] | the workloads, each with its judge |
+//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`] | the workloads, each with its judge |
 //! | [`workload`], [`run`] | workloads at the same time under one nemesis, from start to verdict |
 //! | [`gauges`] | what nodes use, and when it is too much |
 //! | [`timeline`], [`verdict`] | what clients felt and were told; what came out |
@@ -45,6 +46,7 @@ pub mod bad_days;
 pub mod bank;
 pub mod campaign;
 pub mod cluster;
+pub mod concurrency;
 pub mod disturb;
 pub mod edn;
 pub mod faults;
@@ -60,6 +62,7 @@ pub mod network;
 pub mod page;
 pub mod proxy;
 pub mod registers;
+pub mod row_locks;
 pub mod run;
 pub mod sequences;
 pub mod session;
@@ -70,6 +73,7 @@ pub mod verdict;
 pub mod workload;
 
 pub use cluster::Cluster;
+pub use concurrency::Concurrency;
 pub use layout::Layout;
 pub use nemesis::Nemesis;
 pub use network::Wiring;

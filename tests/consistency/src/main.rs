@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use consistency::campaign::Campaign;
 use consistency::network::Network;
 use consistency::verdict::name;
-use consistency::{Layout, Nemesis, Wiring, Workload, bad_days};
+use consistency::{Concurrency, Layout, Nemesis, Wiring, Workload, bad_days};
 
 #[derive(Parser)]
 #[command(name = "consistency", about = "Check the consistency of real nodes under faults")]
@@ -31,6 +31,9 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', default_value = "three,regions")]
     #[arg(default_value_if("bad_days", "true", "three"))]
     layouts: Vec<Layout>,
+    /// Concurrency mode of the clients' sessions.
+    #[arg(long, default_value = "optimistic")]
+    concurrency: Concurrency,
     /// Run each workload separately instead of all at once.
     #[arg(long)]
     apart: bool,
@@ -64,7 +67,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (nemeses, workloads) = match arguments.bad_days {
         true => (bad_days::nemeses(), vec![Workload::Bank, Workload::Append]),
-        false => (Nemesis::ALL.to_vec(), [Workload::TRANSACTIONS, Workload::COORDINATION].concat()),
+        false => (Nemesis::ALL.to_vec(), Workload::value_variants().to_vec()),
     };
     if let Some(other) = arguments.nemeses.iter().find(|one| !nemeses.contains(one)) {
         let how = if arguments.bad_days { "without" } else { "with" };
@@ -85,6 +88,7 @@ fn main() -> ExitCode {
         nemeses: given_or(arguments.nemeses, &nemeses),
         bad_days,
         groups,
+        concurrency: arguments.concurrency,
         time: Duration::from_secs(arguments.seconds),
         clients: arguments.clients,
         pause: Duration::from_secs(arguments.pause),

@@ -12,6 +12,7 @@ use tokio::task::LocalSet;
 use tokio_postgres::NoTls;
 
 use crate::cluster::Cluster;
+use crate::concurrency::Concurrency;
 use crate::disturb::{self, Deeds};
 use crate::gauges;
 use crate::nemesis::Nemesis;
@@ -37,6 +38,7 @@ pub struct Plan {
     /// All of them at once, each with tables, clients and a judge of its own.
     pub workloads: Vec<Workload>,
     pub nemesis: Nemesis,
+    pub concurrency: Concurrency,
     /// At least.
     pub time: Duration,
     /// Of each workload.
@@ -47,6 +49,19 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The errors that belong to the work, and need no fault to explain them.
+    fn conflicts(&self) -> Vec<&'static str> {
+        let mut conflicts = vec!["40001", "23505"];
+        let locks_rows = self.workloads.contains(&Workload::RowLock);
+        if locks_rows {
+            conflicts.push("55P03");
+        }
+        if locks_rows || self.concurrency != Concurrency::Optimistic {
+            conflicts.push("40P01");
+        }
+        conflicts
+    }
+
     /// Faults take time in which nobody can work: floors hold for a quarter of it.
     fn undisturbed_seconds(&self) -> u64 {
         match self.nemesis {
@@ -89,7 +104,7 @@ pub fn run(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     });
     let verdicts = judged.collect();
     let mut findings = deeds.findings.clone();
-    findings.extend(timeline.unexcused(plan.nemesis));
+    findings.extend(timeline.unexcused(plan.nemesis, &plan.conflicts()));
     findings.extend(cluster.damage());
     findings.extend(cluster.panics());
     findings.extend(deeds.vacuity(plan.nemesis, plan.time, plan.pause, &timeline));
@@ -143,7 +158,8 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
     let mut random = StdRng::seed_from_u64(plan.seed);
     let clients: Vec<_> = (0..working)
         .map(|slot| {
-            let session = Session::new(slot, proxies.clone(), tokens.clone(), log.clone(), end);
+            let mut session = Session::new(slot, proxies.clone(), tokens.clone(), log.clone(), end);
+            session.mode = plan.concurrency.mode(slot % plan.clients);
             let workload = slot / plan.clients;
             let (work, progress) = (works[workload].clone(), progress[workload].clone());
             let seed = random.random();

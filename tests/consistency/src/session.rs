@@ -9,6 +9,7 @@ use tests::connect::{Tls, connect_through};
 use tokio_postgres::{CancelToken, Client, Config, Error, NoTls, SimpleQueryMessage};
 
 use crate::authority::HOST;
+use crate::concurrency::Mode;
 use crate::timeline::Log;
 
 /// Longer than any pause of a nemesis; who waits longer gives up and does not know.
@@ -51,6 +52,8 @@ pub struct Session {
     pub until: Instant,
     /// How long it waits for an answer.
     pub timeout: Duration,
+    /// Takes effect at the next connection.
+    pub mode: Mode,
     pub committed: u64,
     connections: usize,
 }
@@ -73,6 +76,7 @@ impl Session {
             log,
             until,
             timeout: PATIENCE,
+            mode: Mode::Optimistic,
             committed: 0,
             connections: 0,
         }
@@ -87,7 +91,7 @@ impl Session {
             // Each attempt goes to the next node, so that all of them are asked.
             let node = &self.nodes[(self.slot + self.connections) % self.nodes.len()];
             self.connections += 1;
-            match tokio::time::timeout(CONNECT_LIMIT, connect(node)).await {
+            match tokio::time::timeout(CONNECT_LIMIT, connect(node, self.mode)).await {
                 Ok(Ok(client)) => {
                     self.tokens.borrow_mut()[self.slot] = Some(client.cancel_token());
                     self.connection = Some(client);
@@ -220,10 +224,13 @@ impl From<Error> for Failure {
     }
 }
 
-async fn connect(node: &Entrance) -> Result<Client, Error> {
+async fn connect(node: &Entrance, mode: Mode) -> Result<Client, Error> {
     let mut config = Config::new();
     config.host(HOST).hostaddr(node.address.ip()).port(node.address.port());
     config.user("admin").dbname("postgres");
+    if let Some(options) = mode.startup_options() {
+        config.options(options);
+    }
     if let Some(tls) = &node.tls {
         return connect_through(tls.clone(), &config).await;
     }
@@ -243,7 +250,7 @@ pub struct Unserved {
 pub fn execute_once(node: &Entrance, sql: &str, limit: Duration) -> Result<(), Unserved> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime can be made");
-    let work = async { connect(node).await?.batch_execute(sql).await };
+    let work = async { connect(node, Mode::Optimistic).await?.batch_execute(sql).await };
     let Ok(answer) = runtime.block_on(async { tokio::time::timeout(limit, work).await }) else {
         return Err(Unserved { sqlstate: None, said: format!("no answer in {limit:?}") });
     };

@@ -78,9 +78,9 @@ impl Timeline {
         self.codes.entry(code).or_insert_with(message).times += 1;
     }
 
-    /// What clients should never have been told under this nemesis.
-    pub fn unexcused(&self, nemesis: Nemesis) -> Vec<String> {
-        let wrong = self.codes.iter().filter(|(code, _)| !is_excused(code, nemesis));
+    /// What clients should never have been told under this nemesis, given the workloads' own errors.
+    pub fn unexcused(&self, nemesis: Nemesis, conflicts: &[&str]) -> Vec<String> {
+        let wrong = self.codes.iter().filter(|(code, _)| !is_excused(code, nemesis, conflicts));
         wrong
             .map(|(code, Told { times, message })| {
                 format!("{times} times SQLSTATE {code}, which nothing excuses: {message}")
@@ -90,9 +90,9 @@ impl Timeline {
 }
 
 /// Conflicts and taken names belong to the work. The rest needs a fault that explains it.
-fn is_excused(code: &str, nemesis: Nemesis) -> bool {
+fn is_excused(code: &str, nemesis: Nemesis, conflicts: &[&str]) -> bool {
     match code {
-        "40001" | "23505" => true,
+        _ if conflicts.contains(&code) => true,
         _ if nemesis == Nemesis::NoQuorum => NO_QUORUM.contains(&code),
         "57014" => nemesis.cancels(),
         "25006" => nemesis == Nemesis::Switchover,
@@ -118,9 +118,10 @@ mod tests {
             ("57014", Nemesis::Cancel, true),
             ("57P03", Nemesis::NoQuorum, true),
             ("08006", Nemesis::NoQuorum, false),
+            ("40P01", Nemesis::Mixed, false),
             ("XX000", Nemesis::Mixed, false),
         ] {
-            assert_eq!(is_excused(code, nemesis), excused, "{code} under {nemesis:?}");
+            assert_eq!(is_excused(code, nemesis, &["40001"]), excused, "{code} under {nemesis:?}");
         }
     }
 }

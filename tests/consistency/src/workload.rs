@@ -10,6 +10,7 @@ use crate::indexes::{self, Indexes};
 use crate::lists::{self, Isolation, Lists};
 use crate::migrations::{Migration, Migrations};
 use crate::registers::{self, Registers};
+use crate::row_locks::{self, RowLocks};
 use crate::sequences::{self, Sequences};
 use crate::session::Session;
 use crate::unique::{self, Unique};
@@ -35,6 +36,8 @@ pub enum Workload {
     BuildIndex,
     Advisory,
     Sequence,
+    /// Increments counters under row and table locks, at each isolation level.
+    RowLock,
 }
 
 impl Workload {
@@ -73,6 +76,7 @@ impl Workload {
             Workload::BuildIndex => Migration::BuildIndex.schema(),
             Workload::Advisory => advisory::SCHEMA.to_owned(),
             Workload::Sequence => sequences::SCHEMA.to_owned(),
+            Workload::RowLock => row_locks::SCHEMA.to_owned(),
         }
     }
 }
@@ -87,6 +91,7 @@ pub enum Work {
     Migrations(Migrations),
     Advisory(Advisory),
     Sequences(Sequences),
+    RowLocks(RowLocks),
 }
 
 /// What a judge says.
@@ -114,6 +119,7 @@ impl Work {
             Workload::BuildIndex => Work::Migrations(Migrations::new(Migration::BuildIndex)),
             Workload::Advisory => Work::Advisory(Advisory::default()),
             Workload::Sequence => Work::Sequences(Sequences::default()),
+            Workload::RowLock => Work::RowLocks(RowLocks::default()),
         }
     }
 
@@ -127,6 +133,7 @@ impl Work {
             Work::Indexes(work) => work.step(session, random).await,
             Work::Migrations(work) => work.step(session, random).await,
             Work::Advisory(work) => work.step(session, random).await,
+            Work::RowLocks(work) => work.step(session, random).await,
             Work::Sequences(work) => work.step(session, random).await,
         }
     }
@@ -144,6 +151,7 @@ impl Work {
             Work::Indexes(work) => work.finish(session).await,
             Work::Migrations(work) => work.finish(session).await,
             Work::Advisory(work) => work.finish(session).await,
+            Work::RowLocks(work) => work.finish(session).await,
             // Each answer was judged when it came.
             Work::Sequences(_) => Ok(()),
         }
@@ -154,6 +162,7 @@ impl Work {
         match self {
             Work::Migrations(work) => Some(work.has_enough(seconds)),
             Work::Advisory(work) => Some(work.has_enough(seconds)),
+            Work::RowLocks(work) => Some(work.has_enough(seconds)),
             Work::Sequences(work) => Some(work.has_enough(seconds)),
             Work::Lists(_)
             | Work::Registers(_)
@@ -173,6 +182,7 @@ impl Work {
             Work::Indexes(work) => return without_history(work.judge(seconds)),
             Work::Migrations(work) => return without_history(work.judge(seconds)),
             Work::Advisory(work) => return without_history(work.judge(seconds)),
+            Work::RowLocks(work) => return without_history(work.judge(seconds)),
             Work::Sequences(work) => return without_history(work.judge(seconds)),
         };
         let mut findings: Vec<String> = report.findings.iter().map(ToString::to_string).collect();

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use consistency::{Cluster, Layout, Nemesis, Plan, Wiring, Workload, run};
+use consistency::{Cluster, Concurrency, Layout, Nemesis, Plan, Wiring, Workload, run};
 
 const SECONDS: u64 = 4;
 const NOTICED_TRIES: usize = 12;
@@ -16,6 +16,7 @@ fn plan(nemesis: Nemesis, workloads: &[Workload]) -> Plan {
     Plan {
         workloads: workloads.to_vec(),
         nemesis,
+        concurrency: Concurrency::Optimistic,
         time: Duration::from_secs(SECONDS),
         clients: 4,
         pause: Duration::ZERO,
@@ -97,6 +98,26 @@ fn switchovers_behind_an_endpoint_show_no_anomaly() {
     let (report, _cluster) = run(&plan, Cluster::for_switchovers(Layout::One, 3));
     assert!(report.is_valid(), "seed {}\n{report}", plan.seed);
     assert_eq!(report.faults.1.len(), 3);
+}
+
+/// Optimistic and locking sessions share the rows of each workload.
+fn in_mixed_modes(nemesis: Nemesis, cluster: Cluster) {
+    let workloads = [Workload::RowLock, Workload::Append, Workload::AppendSerializable];
+    let plan = Plan { concurrency: Concurrency::Mixed, ..plan(nemesis, &workloads) };
+    let (report, _cluster) = run(&plan, cluster);
+    println!("{nemesis:?}, seed {}\n{report}", plan.seed);
+    assert!(report.is_valid(), "{nemesis:?}, seed {}\n{report}", plan.seed);
+}
+
+#[test]
+fn mixed_modes_lose_no_update_when_nodes_are_killed() {
+    in_mixed_modes(Nemesis::Kill, Cluster::start(Layout::Three, Nemesis::Kill));
+}
+
+#[test]
+fn mixed_modes_lose_no_update_when_the_leader_is_paused_beyond_the_lock_lease() {
+    let cluster = Cluster::for_bad_days(Layout::Three, Nemesis::LongPause, Wiring::Loopback);
+    in_mixed_modes(Nemesis::LongPause, cluster);
 }
 
 /// The victim is the leader. On loopback, so that it is the same test for root and for others.

@@ -1,0 +1,41 @@
+//! Which sessions of a run use `quorate.concurrency = locking`.
+
+use clap::ValueEnum;
+
+/// The concurrency modes of a run's sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Concurrency {
+    /// The server's default.
+    Optimistic,
+    Locking,
+    /// Every other session of each workload is in locking mode.
+    Mixed,
+}
+
+/// The concurrency mode of one session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mode {
+    Optimistic,
+    Locking,
+}
+
+impl Concurrency {
+    /// The mode of a workload's client with this index.
+    pub fn mode(self, client: usize) -> Mode {
+        match self {
+            Concurrency::Optimistic => Mode::Optimistic,
+            Concurrency::Mixed if client % 2 == 1 => Mode::Optimistic,
+            Concurrency::Locking | Concurrency::Mixed => Mode::Locking,
+        }
+    }
+}
+
+impl Mode {
+    /// The `options` startup parameter. Workloads lock rows in any order, so deadlocks are frequent and must end quickly.
+    pub(crate) fn startup_options(self) -> Option<&'static str> {
+        match self {
+            Mode::Optimistic => None,
+            Mode::Locking => Some("-c quorate.concurrency=locking -c deadlock_timeout=50ms"),
+        }
+    }
+}
