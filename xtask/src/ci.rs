@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! set-up ─ tidy ─ rustfmt ─ build ─┬─ Rust tests ─┬─ psql, catalogs, drivers, pgbench ─┬─ doc tests
-//!                                  │              └─ ORMs, deployment, console, diffs ─┤
+//!                                  │              └─ ORMs, deploy, console, apps, diffs ┤
 //!                                  └─ clippy and type check, at the lowest priority ───┘
 //! ```
 
@@ -86,7 +86,12 @@ fn client_tests(binary: &Path) -> Outcome {
                 xtask(&random_changes),
             ])
         },
-        || combine([clients(&["orms", "deploy", "console"]), xtask(&["diff-postgres"])]),
+        || {
+            combine([
+                clients(&["orms", "deploy", "console", "applications-quick"]),
+                xtask(&["diff-postgres"]),
+            ])
+        },
     )
 }
 
