@@ -12,7 +12,7 @@ const ROUNDS: usize = 4;
 
 /// The statements of one transaction, and a query with its result after all have run. `$n` is the value that the last query
 /// returned, and `$r` the round.
-const PATTERNS: [(&str, &str, usize); 10] = [
+const PATTERNS: [(&str, &str, usize); 16] = [
     (
         "select n from c where id = 1 for update; update c set n = $n + 1 where id = 1",
         "select n from c where id = 1",
@@ -63,12 +63,47 @@ const PATTERNS: [(&str, &str, usize); 10] = [
         "select sum(n) from u where id >= 200",
         CLIENTS * ROUNDS,
     ),
+    ("select insert_once(100 + $r)", "select count(*) from once where id / 100 = 1", ROUNDS),
+    (
+        "insert into request values (200 + $r)",
+        "select count(*) from once where id / 100 = 2",
+        ROUNDS,
+    ),
+    (
+        "select count(*) from once; select insert_once(300 + $r)",
+        "select count(*) from once where id / 100 = 3",
+        ROUNDS,
+    ),
+    (
+        "select id from parted where id = 1 for update; insert into once select 400 + $r where not exists (select from once where id = 400 + $r)",
+        "select count(*) from once where id / 100 = 4",
+        ROUNDS,
+    ),
+    (
+        "select id from (select id from c where id = 6 limit 1) one for update; insert into once select 500 + $r where not exists (select from once where id = 500 + $r)",
+        "select count(*) from once where id / 100 = 5",
+        ROUNDS,
+    ),
+    (
+        "update job set n = n + 2 where id = (select id from job where n = 0 order by id limit 1 for update skip locked)",
+        "select count(*) from job where n = 2",
+        CLIENTS * ROUNDS,
+    ),
 ];
 
 const SETUP: &str = "create table c (id int primary key, n int);
     insert into c select i * (case when i > 10 then 5000 else 1 end), 0 from generate_series(1, 20) i;
     create table u (id int primary key, n int); create table child (id int references u); create table once (id int);
-    create table job (id int primary key, n int); insert into job select generate_series(1, 100), 0";
+    create table job (id int primary key, n int); insert into job select generate_series(1, 100), 0;
+    create table parted (id int primary key) partition by list (id); create table part partition of parted default;
+    insert into parted values (1);
+    create function insert_once(wanted int) returns int language plpgsql as $$ begin
+        perform pg_advisory_xact_lock(wanted);
+        insert into once select wanted where not exists (select from once where id = wanted);
+        return wanted;
+    end $$;
+    create function on_request() returns trigger language plpgsql as $$ begin perform insert_once(new.id); return new; end $$;
+    create table request (id int); create trigger once before insert on request for each row execute function on_request()";
 
 async fn repeat(client: &Client, statements: &str) {
     for round in 0..ROUNDS {
