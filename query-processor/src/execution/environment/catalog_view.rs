@@ -1,0 +1,190 @@
+//! The catalog as the planner sees it in one statement, through the session's search path.
+
+use std::sync::Arc;
+
+use catalog::row_security::{self, Policy};
+use catalog::{Relation, TEMPORARY_SCHEMA, UserType};
+use functions::definition::CastDef;
+use functions::type_catalog::TypeFacts;
+use functions::{EvalContext, TypeCatalog};
+use planner::{CatalogView, Statistics};
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use super::StatementEnvironment;
+
+impl StatementEnvironment {
+    /// Where functions and operators are looked for.
+    fn schemas_of_calls(&self, schema: Option<&str>) -> Vec<Oid> {
+        match schema {
+            Some(schema) => {
+                self.catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect()
+            }
+            // Functions in the temporary schema are called by their full names only.
+            None => {
+                let schemas = self.search_path.iter().copied();
+                schemas.filter(|schema| *schema != TEMPORARY_SCHEMA).collect()
+            }
+        }
+    }
+}
+
+/// The catalog's types, by the names that the search path needs.
+impl TypeCatalog for StatementEnvironment {
+    fn facts(&self, type_oid: Oid) -> Option<TypeFacts> {
+        self.catalog.facts(type_oid)
+    }
+
+    fn type_name(&self, type_oid: Oid) -> Option<String> {
+        let path = self.catalog.complete_path(&self.search_path);
+        catalog::objects::made_type_name(&self.catalog, &path, type_oid)
+            .or_else(|| self.catalog.type_name(type_oid))
+    }
+
+    fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)> {
+        self.catalog.range_row(type_oid)
+    }
+
+    fn routine_schema(&self, routine: Oid) -> Option<Oid> {
+        self.catalog.routine_schema(routine)
+    }
+
+    fn is_installed(&self, extension: &str) -> bool {
+        self.catalog.is_installed(extension)
+    }
+
+    fn made_cast(&self, source: Oid, target: Oid) -> Option<&'static CastDef> {
+        self.catalog.made_cast(source, target)
+    }
+}
+
+impl CatalogView for StatementEnvironment {
+    fn find_collation(&self, schema: Option<&str>, name: &str) -> Option<Oid> {
+        self.catalog.find_collation(&self.search_path, schema, name)
+    }
+
+    fn collation(&self, oid: Oid) -> Option<&catalog::collations::Collation> {
+        self.catalog.collation(oid).map(|found| &**found)
+    }
+
+    fn has_ascii_locale(&self) -> bool {
+        self.catalog.own_database().is_some_and(|database| database.ctype.is_some())
+    }
+
+    fn extended_statistics(&self, oid: Oid) -> Option<&catalog::statistics::ExtendedStatistics> {
+        self.catalog.statistics(oid).map(|found| &**found)
+    }
+
+    fn types(&self) -> &dyn TypeCatalog {
+        self
+    }
+
+    fn evaluation(&self) -> &dyn EvalContext {
+        self
+    }
+
+    fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>> {
+        if let Some(schema) = schema {
+            let Some(found) = self.catalog.schema_by_name(schema) else {
+                return Err(SqlError::new(
+                    sqlstate::INVALID_SCHEMA_NAME,
+                    format!("schema \"{schema}\" does not exist"),
+                ));
+            };
+            return self.catalog.find_relation(&[found.oid], name);
+        }
+        if let Some(table) = self.transitions.iter().find(|table| table.relation.name == name) {
+            return Ok(Some(Arc::clone(&table.relation)));
+        }
+        let path = self.catalog.complete_path(&self.search_path);
+        self.catalog.find_relation(&path, name)
+    }
+
+    fn check_schema_usage(&self, schema: Option<&str>) -> SqlResult<()> {
+        catalog::privileges::check_schema_usage(&self.catalog, self.current_role, schema)
+    }
+
+    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::FunctionDef> {
+        catalog::routines::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
+    }
+
+    fn operators(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::OperatorDef> {
+        catalog::operators::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
+    }
+
+    fn function(&self, function: Oid) -> Option<&'static functions::FunctionDef> {
+        catalog::routines::by_oid(&self.catalog, function)
+    }
+
+    fn has_extension(&self, schema: &str, extension: &str) -> bool {
+        self.catalog.has_extension(schema, extension)
+    }
+
+    fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>> {
+        self.catalog.relation(relation).cloned()
+    }
+
+    fn policies(&self, relation: &Relation, role: Option<Oid>) -> SqlResult<Option<Vec<Policy>>> {
+        let role = role.unwrap_or(self.current_role);
+        let Some(found) = row_security::enforced(&self.catalog, relation, role) else {
+            return Ok(None);
+        };
+        if !self.session.with_settings(|settings| settings.is_on("row_security")) {
+            return Err(row_security::would_hide_rows(&self.catalog, relation, role));
+        }
+        let concerned = found.policies.iter().filter(|one| one.concerns(&self.catalog, role));
+        Ok(Some(concerned.cloned().collect()))
+    }
+
+    fn schema_by_name(&self, name: &str) -> Option<Oid> {
+        self.catalog.schema_by_name(name).map(|schema| schema.oid)
+    }
+
+    fn schema_name(&self, schema: Oid) -> Option<String> {
+        self.catalog.schema(schema).map(|schema| schema.name.clone())
+    }
+
+    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>> {
+        let schemas = match schema {
+            Some(schema) => vec![self.catalog.schema_by_name(schema)?.oid],
+            None => self.catalog.complete_path(&self.search_path),
+        };
+        schemas.iter().find_map(|schema| {
+            if let Some(found) = self.catalog.user_type_by_name(*schema, name) {
+                return Some(Arc::clone(found));
+            }
+            self.catalog
+                .relation_by_name(*schema, name)
+                .map(|relation| crate::execution::ddl::context::row_type(relation))
+        })
+    }
+
+    fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>> {
+        if let Some(found) = self.catalog.user_type(type_oid) {
+            return Some(Arc::clone(found));
+        }
+        self.catalog
+            .relation_of_row_type(type_oid)
+            .map(|relation| crate::execution::ddl::context::row_type(relation))
+    }
+
+    fn statistics(&self, relation: Oid) -> Option<Arc<Statistics>> {
+        let analyzed = self.analyzed(relation)?;
+        let exists = |group: &catalog::statistics::GroupStatistics| {
+            self.catalog.statistics(group.object).is_some()
+        };
+        if analyzed.statistics.groups.iter().all(exists) {
+            return Some(Arc::clone(&analyzed.statistics));
+        }
+        let mut statistics = Statistics::clone(&analyzed.statistics);
+        statistics.groups.retain(exists);
+        Some(Arc::new(statistics))
+    }
+
+    fn planner_setting(&self, name: &str) -> Option<String> {
+        self.session.with_settings(|settings| settings.get(name).map(str::to_owned))
+    }
+
+    fn cost_settings(&self) -> planner::optimize::cost::Settings {
+        self.session.cost_settings()
+    }
+}

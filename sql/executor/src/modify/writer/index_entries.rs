@@ -1,0 +1,286 @@
+//! Maintains the index entries of a written row, and checks unique and exclusion constraints on them.
+
+use bytes::Bytes;
+use planner::plan::{TargetIndex, no_arbiter};
+use protocol::transaction::{ConflictClass, Write};
+use types::{Datum, Row, SqlResult};
+
+use super::{TableWriter, identical, index_values};
+use crate::context::internal;
+use crate::environment::DeferredCheck;
+use crate::locking::{self, Mode, OnDuplicate, find_unique};
+use crate::modify::{errors, exclusion};
+use crate::rows::{IndexEntry, split_entry};
+
+impl TableWriter<'_> {
+    /// Looks at exclusion constraints and deferrable keys, or sees to it that this is done at the end of the statement or the
+    /// transaction; `before` is the key that the row had, `key` the one that it gets.
+    pub(super) fn refuse_excluded(
+        &self,
+        old: Option<&[Datum]>,
+        row: &[Datum],
+        before: &[&Bytes],
+        key: &Bytes,
+    ) -> SqlResult<()> {
+        for exclusion in &self.target.exclusions {
+            let Some(values) = self.index_values(exclusion.index, row)? else { continue };
+            let old_values = match old {
+                Some(old) => self.index_values(exclusion.index, old)?,
+                None => None,
+            };
+            let is_same = |old: Row| old.iter().zip(&values).all(|(a, b)| identical(a, b));
+            let loses_pending_check = exclusion.deferrable && !before.contains(&key);
+            if old_values.is_some_and(is_same) && !loses_pending_check {
+                continue;
+            }
+            let (env, codec) = (self.env, &self.codec);
+            // Of two rows with the same key the later one is looked at again. Ranges are all looked at together, at the end.
+            if !exclusion.deferrable || exclusion.is_key {
+                let own = [before, &[key]].concat();
+                let found =
+                    exclusion::conflicting(env, codec, exclusion, &values, &own, &self.scope)?;
+                let Some((_, other)) = found else { continue };
+                if !exclusion.deferrable {
+                    return Err(exclusion::violation(env, codec, exclusion, &values, &other)?);
+                }
+            }
+            let check = DeferredCheck {
+                constraint: exclusion.constraint,
+                child: self.target.relation.oid,
+                values: Row::new(),
+                row_key: key.clone(),
+                trigger: None,
+            };
+            match env.is_deferred(exclusion.constraint, exclusion.initially_deferred) {
+                true => env.defer(check)?,
+                false => self.events.borrow_mut().look_again(check),
+            }
+        }
+        Ok(())
+    }
+
+    /// Entries of unique indexes exclude others, and those of exclusion constraints must be seen by who looks for them.
+    fn class_of(&self, position: usize, entry: &IndexEntry) -> Option<ConflictClass> {
+        let is_watched = self.target.exclusions.iter().any(|known| known.index == position);
+        (entry.exclusive || is_watched).then_some(ConflictClass::Exclusive)
+    }
+
+    /// The key of a row that excludes this one by one of the given unique indexes; by any if none
+    /// is given.
+    pub fn find_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<Bytes>> {
+        // The oldest index comes first, so a conflict there hides that a later one is deferrable.
+        for (position, index) in self.codec.indexes().iter().enumerate() {
+            let exclusion = self.target.exclusions.iter().find(|known| known.index == position);
+            if !arbiters.is_empty() && !arbiters.contains(&position) {
+                continue;
+            }
+            let found = match exclusion {
+                Some(exclusion) if exclusion.deferrable => return Err(no_arbiter(&exclusion.name)),
+                Some(exclusion) => {
+                    let Some(values) = self.index_values(position, row)? else { continue };
+                    let (env, codec) = (self.env, &self.codec);
+                    exclusion::conflicting(env, codec, exclusion, &values, &[], &self.scope)?
+                        .map(|(key, _)| key)
+                }
+                None if index.unique => self.find_duplicate(position, row)?,
+                None => None,
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The key of the row that has the same entry in a unique index.
+    fn find_duplicate(&self, position: usize, row: &Row) -> SqlResult<Option<Bytes>> {
+        let index = self.codec.index(position)?;
+        if index.primary {
+            let key = self.codec.row_key(row, || [0; 16])?;
+            return Ok(find_unique(self.env, &key, OnDuplicate::ReadRow)?.map(|_| key));
+        }
+        let values = self.index_values(position, row)?;
+        let Some(values) = values.filter(|values| index.is_exclusive(values)) else {
+            return Ok(None);
+        };
+        let key = self.codec.unique_key(position, &values)?;
+        let Some(entry) = find_unique(self.env, &key, OnDuplicate::ReadRow)? else {
+            return Ok(None);
+        };
+        Ok(Some(self.codec.row_key_from_suffix(split_entry(&entry)?.0)))
+    }
+
+    pub(super) fn write(
+        &self,
+        key: Bytes,
+        value: Option<Bytes>,
+        class: Option<ConflictClass>,
+    ) -> SqlResult<()> {
+        if value.is_some() {
+            crate::rows::check_encoded_key(&key)?;
+        }
+        self.env.write(Write { key, value, class })
+    }
+
+    /// Changes or removes an index entry of a locked row.
+    fn overwrite_entry(
+        &self,
+        key: Bytes,
+        value: Option<Bytes>,
+        class: Option<ConflictClass>,
+    ) -> SqlResult<()> {
+        if let Some((locks, class)) = locking::for_writes(self.env).zip(class) {
+            let is_key_write = class == ConflictClass::Exclusive;
+            locks.lock_entry(&key, if is_key_write { Mode::KeyWrite } else { Mode::NoKeyUpdate });
+        }
+        self.write(key, value, class)
+    }
+
+    pub(super) fn refuse_duplicate_row(&self, key: &Bytes, row: &[Datum]) -> SqlResult<()> {
+        if find_unique(self.env, key, OnDuplicate::Fail)?.is_none() {
+            return Ok(());
+        }
+        let position = self
+            .target
+            .relation
+            .indexes
+            .iter()
+            .position(|index| index.primary)
+            .ok_or_else(|| internal("duplicate row id"))?;
+        let values = self.codec.index_values(position, row)?;
+        let relation = &self.target.relation;
+        Err(errors::duplicate(self.env, relation, &relation.indexes[position], &values)?)
+    }
+
+    fn target_index(&self, position: usize) -> Option<&TargetIndex> {
+        let oid = self.target.relation.indexes.get(position)?.oid;
+        match self.target.indexes.get(position) {
+            Some(bound) if bound.index.oid == oid => Some(bound),
+            _ => self.target.indexes.iter().find(|bound| bound.index.oid == oid),
+        }
+    }
+
+    /// The values of an index's columns; `None` if the index does not cover the row.
+    pub(super) fn index_values(&self, position: usize, row: &[Datum]) -> SqlResult<Option<Row>> {
+        index_values(&self.codec, self.target_index(position), position, row, &self.scope)
+    }
+
+    /// The entries of a row in an index, with the values of the index's columns.
+    pub(super) fn entries(
+        &self,
+        position: usize,
+        row: &[Datum],
+        key: &[u8],
+    ) -> SqlResult<Option<(Vec<IndexEntry>, Row)>> {
+        let Some(values) = self.index_values(position, row)? else {
+            return Ok(None);
+        };
+        let lists = |position| self.env.vector_lists(&self.codec, position);
+        Ok(Some((self.codec.index_entries(position, &values, row, key, &lists)?, values)))
+    }
+
+    /// Writes an entry that was not there.
+    pub(super) fn write_entry(
+        &self,
+        position: usize,
+        entry: IndexEntry,
+        values: &Row,
+    ) -> SqlResult<()> {
+        if entry.exclusive && find_unique(self.env, &entry.key, OnDuplicate::Fail)?.is_some() {
+            let relation = &self.target.relation;
+            return Err(errors::duplicate(
+                self.env,
+                relation,
+                &relation.indexes[position],
+                values,
+            )?);
+        }
+        let class = self.class_of(position, &entry);
+        self.write(entry.key, Some(entry.value), class)
+    }
+
+    pub(super) fn remove_entry(&self, position: usize, entry: IndexEntry) -> SqlResult<()> {
+        if self.is_of_another_row(position, &entry)? {
+            return Ok(());
+        }
+        let class = self.class_of(position, &entry);
+        self.overwrite_entry(entry.key, None, class)
+    }
+
+    /// During the backfill of a unique index two rows may still have the same key, and the stored entry may be the other's.
+    fn is_of_another_row(&self, position: usize, entry: &IndexEntry) -> SqlResult<bool> {
+        let state = self.target.relation.indexes[position].state;
+        if !entry.exclusive || state != catalog::IndexState::Building {
+            return Ok(false);
+        }
+        let Some(stored) = self.env.get_latest(&entry.key)? else { return Ok(false) };
+        Ok(split_entry(&stored)?.0 != split_entry(&entry.value)?.0)
+    }
+
+    pub(super) fn change_entries(
+        &self,
+        position: usize,
+        before: Option<(Vec<IndexEntry>, Row)>,
+        after: Option<(Vec<IndexEntry>, Row)>,
+    ) -> SqlResult<()> {
+        let (before, old_values) = before.unwrap_or_default();
+        let (after, values) = after.unwrap_or_default();
+        if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
+            // A background job may have moved the entry to the list of the old vector.
+            if self.codec.index(position)?.vector.is_some()
+                && before == after
+                && !types::compare::equal(&old_values[0], &values[0])
+            {
+                return self.write_entry(position, after.clone(), &values);
+            }
+            return self.change_entry(position, before.clone(), after.clone(), &values);
+        }
+        // Several entries are sorted, and none is exclusive.
+        let find = |entries: &[IndexEntry], key: &[u8]| {
+            entries.binary_search_by(|entry| entry.key[..].cmp(key)).is_ok()
+        };
+        for entry in before.iter().filter(|entry| !find(&after, &entry.key)) {
+            if self.is_of_another_row(position, entry)? {
+                continue;
+            }
+            let class = entry.exclusive.then_some(ConflictClass::Exclusive);
+            self.overwrite_entry(entry.key.clone(), None, class)?;
+        }
+        for entry in after {
+            if !find(&before, &entry.key) {
+                self.write_entry(position, entry, &values)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn change_entry(
+        &self,
+        position: usize,
+        before: IndexEntry,
+        after: IndexEntry,
+        values: &Row,
+    ) -> SqlResult<()> {
+        match (before, after) {
+            (before, after) if before == after => Ok(()),
+            (before, after) if self.is_of_another_row(position, &before)? => {
+                self.write_entry(position, after, values)
+            }
+            (before, after) if before.key == after.key => {
+                let class = after.exclusive.then_some(
+                    if split_entry(&before.value)?.0 == split_entry(&after.value)?.0 {
+                        ConflictClass::NonKeyUpdate
+                    } else {
+                        ConflictClass::Exclusive
+                    },
+                );
+                self.overwrite_entry(after.key, Some(after.value), class)
+            }
+            (before, after) => {
+                let class = self.class_of(position, &before);
+                self.overwrite_entry(before.key, None, class)?;
+                self.write_entry(position, after, values)
+            }
+        }
+    }
+}
