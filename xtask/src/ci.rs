@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! set-up ─ tidy ─ rustfmt ─ build ─┬─ Rust tests ─┬─ psql, catalogs, drivers, pgbench ─┬─ doc tests
-//!                                  │              └─ ORMs, deploy, console, apps, diffs ┤
+//!                                  │              └─ ORMs, apps, deployment, diffs ────┤
 //!                                  └─ clippy and type check, at the lowest priority ───┘
 //! ```
 
