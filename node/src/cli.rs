@@ -303,7 +303,6 @@ async fn show(options: StatusOptions, part: status::Part) -> Result<ExitCode, Ex
 }
 
 #[expect(clippy::print_stdout, reason = "the new cluster's id is this command's output")]
-#[expect(clippy::print_stderr, reason = "a notice must not mix with it")]
 async fn init(options: &InitOptions) -> Result<(), Exit> {
     let config = ClusterConfig {
         adjudicators: options.adjudicators,
@@ -311,12 +310,7 @@ async fn init(options: &InitOptions) -> Result<(), Exit> {
         secure: !options.insecure,
     };
     let identity = data_directory::initialize(&options.data_dir, &config)?;
-    if let Some(address) = data_directory::wait_for_init(&options.data_dir, &identity).await? {
-        eprintln!(
-            "{address} is not running; the cluster is created once all nodes of the --join list \
-             run, unless one of them belongs to a cluster"
-        );
-    }
+    data_directory::wait_until_init_is_confirmed(&options.data_dir, &identity).await?;
     println!("cluster {}, node {}", identity.cluster_id, identity.node_id);
     Ok(())
 }

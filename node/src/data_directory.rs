@@ -19,8 +19,6 @@ use crate::origin;
 
 const MARKER: &str = "quorate.json";
 const LOCK: &str = "lock";
-/// While `quorate init` is pending: the address of a node that has to be started before the cluster is created.
-const AWAITED: &str = "awaited-node";
 /// The folder of the node's certificates, unless it is told another.
 pub const CERTIFICATES: &str = "certs";
 
@@ -115,25 +113,8 @@ impl DirectoryLock {
         is_unused && read_identity(&self.marker).is_ok_and(|identity| identity.joined.is_none())
     }
 
-    /// Tells a waiting `quorate init` that nothing happens until the node at `address` runs.
-    pub fn postpone_init(&self, address: &str) -> Result<(), Exit> {
-        write_private(&self.path.join(AWAITED), address.as_bytes())
-    }
-
-    /// Ends [`DirectoryLock::postpone_init`].
-    pub fn resume_init(&self) -> Result<(), Exit> {
-        let path = self.path.join(AWAITED);
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(from_io(&path, "remove", &error))
-            }
-            Ok(()) | Err(_) => Ok(()),
-        }
-    }
-
     /// Makes the directory new again; requires [`DirectoryLock::is_init_pending`].
     pub fn undo_init(&self) -> Result<(), Exit> {
-        self.resume_init()?;
         std::fs::remove_file(&self.marker).map_err(|error| from_io(&self.marker, "remove", &error))
     }
 
@@ -144,7 +125,6 @@ impl DirectoryLock {
         config: &ClusterConfig,
         identity: Identity,
     ) -> Result<DataDirectory, Exit> {
-        self.resume_init()?;
         write_private(&self.marker, identity.to_json().as_bytes())?;
         let mut directory = self.open(config, || identity)?;
         directory.is_new = true;
@@ -262,9 +242,8 @@ pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit>
     }
 }
 
-/// If a node is waiting on the directory, waits until it has accepted, undone or postponed [`initialize`]. In the last
-/// case, returns the address that it waits for.
-pub async fn wait_for_init(path: &Path, identity: &Identity) -> Result<Option<String>, Exit> {
+/// If a node is waiting on the directory, waits until it has accepted or undone [`initialize`].
+pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> Result<(), Exit> {
     const TIMEOUT: Duration = Duration::from_secs(60);
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
     let begun = std::time::Instant::now();
@@ -276,9 +255,8 @@ pub async fn wait_for_init(path: &Path, identity: &Identity) -> Result<Option<St
             let message = "a node in the --join list already belongs to a cluster; no new cluster was created";
             return Err(Exit::new(Code::DataDirectory, message));
         }
-        let awaited = std::fs::read_to_string(path.join(AWAITED)).ok();
-        if is_decided || awaited.is_some() {
-            return Ok(awaited);
+        if is_decided {
+            return Ok(());
         }
         if begun.elapsed() > TIMEOUT {
             let message = "a node in the --join list does not answer, and may belong to a cluster; the \

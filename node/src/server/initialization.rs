@@ -6,7 +6,7 @@
 //! | answer | after `quorate init` | with `--init` |
 //! | --- | --- | --- |
 //! | waiting to join | creates the cluster | creates the cluster |
-//! | nothing listens | asks again, unless it is the only address | asks again |
+//! | nothing listens | creates the cluster | asks again |
 //! | no answer, or a failed handshake | asks again | asks again |
 //! | member of a cluster | undoes `init` | joins |
 
@@ -22,14 +22,12 @@ use crate::data_directory::DirectoryLock;
 use crate::exit::{Code, Exit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const NOT_RUNNING: &str = "it is not running";
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict<'a> {
     Create,
     ClusterExists { member: &'a str },
     Undecided { address: &'a str, reason: &'a str },
-    NotRunning { address: &'a str },
 }
 
 /// What to assume about an address where nothing listens.
@@ -45,8 +43,8 @@ fn decide<'a>(answers: &'a BTreeMap<&str, Presence>, absent: Absent) -> Verdict<
         match presence {
             Presence::Member => return Verdict::ClusterExists { member: address },
             Presence::Unknown(reason) => verdict = Verdict::Undecided { address, reason },
-            Presence::Absent if absent == Absent::MayBeMember && verdict == Verdict::Create => {
-                verdict = Verdict::NotRunning { address };
+            Presence::Absent if absent == Absent::MayBeMember => {
+                verdict = Verdict::Undecided { address, reason: "it is not running" };
             }
             Presence::Absent | Presence::Waiting => {}
         }
@@ -63,7 +61,8 @@ pub struct Initializer<'a> {
 impl Initializer<'_> {
     /// Confirms a `quorate init` that ran before this start.
     pub async fn confirm(&self) -> Result<(), Exit> {
-        let Some(member) = self.check_command().await? else { return Ok(()) };
+        let Some(member) = self.find_member(Absent::NotStartedYet).await else { return Ok(()) };
+        self.lock.undo_init()?;
         let message = format!(
             "{member} already belongs to another cluster, so quorate init was undone; start again to \
              join that cluster"
@@ -75,7 +74,7 @@ impl Initializer<'_> {
     pub async fn wait_for_init(&self) -> Result<(), Exit> {
         if self.options.init {
             tokio::select! {
-                member = self.find_member(Absent::MayBeMember, |_| Ok(())) => if member?.is_none() {
+                member = self.find_member(Absent::MayBeMember) => if member.is_none() {
                     return Ok(());
                 },
                 initialized = self.wait_for_command() => return initialized,
@@ -87,59 +86,36 @@ impl Initializer<'_> {
     async fn wait_for_command(&self) -> Result<(), Exit> {
         loop {
             if self.lock.is_init_pending() {
-                let Some(member) = self.check_command().await? else { return Ok(()) };
+                let Some(member) = self.find_member(Absent::NotStartedYet).await else {
+                    return Ok(());
+                };
+                self.lock.undo_init()?;
                 tracing::warn!(member, "quorate init was undone: a cluster already exists");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn addresses(&self) -> impl Iterator<Item = &str> {
-        self.options.join.iter().map(String::as_str).filter(|address| !address.is_empty())
-    }
-
-    /// Undoes `quorate init` if an address is a member, and returns that address.
-    async fn check_command(&self) -> Result<Option<String>, Exit> {
-        // A single address is not a list that all nodes share, and its node may wait for this one.
-        let absent =
-            if self.addresses().count() > 1 { Absent::MayBeMember } else { Absent::NotStartedYet };
-        let member = self.find_member(absent, |address| self.lock.postpone_init(address)).await?;
-        match member {
-            Some(_) => self.lock.undo_init()?,
-            None => self.lock.resume_init()?,
-        }
-        Ok(member)
-    }
-
-    /// Asks until an address turns out to be a member, or none is. `on_absent` hears of nodes that have to be started first.
-    async fn find_member(
-        &self,
-        absent: Absent,
-        on_absent: impl Fn(&str) -> Result<(), Exit>,
-    ) -> Result<Option<String>, Exit> {
-        let mut last_logged = (String::new(), String::new());
+    /// Asks until an address turns out to be a member, or none is.
+    async fn find_member(&self, absent: Absent) -> Option<String> {
+        let mut last_logged = String::new();
         loop {
-            let asked = self
-                .addresses()
-                .map(async |address| (address, probe(self.transport, address).await));
+            let addresses = self.options.join.iter().filter(|address| !address.is_empty());
+            let asked =
+                addresses.map(async |address| (&**address, probe(self.transport, address).await));
             let answers = join_all(asked).await.into_iter().collect();
-            let verdict = decide(&answers, absent);
-            let (address, reason) = match verdict {
-                Verdict::Create => return Ok(None),
-                Verdict::ClusterExists { member } => return Ok(Some(member.to_owned())),
-                Verdict::Undecided { address, reason } => (address, reason),
-                Verdict::NotRunning { address } => (address, NOT_RUNNING),
-            };
-            if (&*last_logged.0, &*last_logged.1) != (address, reason) {
-                tracing::warn!(
-                    address,
-                    reason,
-                    "not creating a cluster yet: this node may belong to one"
-                );
-                if matches!(verdict, Verdict::NotRunning { .. }) {
-                    on_absent(address)?;
+            match decide(&answers, absent) {
+                Verdict::Create => return None,
+                Verdict::ClusterExists { member } => return Some(member.to_owned()),
+                Verdict::Undecided { address, reason } if last_logged != address => {
+                    tracing::warn!(
+                        address,
+                        reason,
+                        "not creating a cluster yet: this node may belong to one"
+                    );
+                    address.clone_into(&mut last_logged);
                 }
-                last_logged = (address.to_owned(), reason.to_owned());
+                Verdict::Undecided { .. } => {}
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -158,7 +134,6 @@ mod tests {
                 Verdict::Create => "create".to_owned(),
                 Verdict::ClusterExists { member } => format!("member {member}"),
                 Verdict::Undecided { address, .. } => format!("ask {address}"),
-                Verdict::NotRunning { address } => format!("start {address}"),
             }
         };
         let silent = || Presence::Unknown("timed out".to_owned());
@@ -168,7 +143,6 @@ mod tests {
             assert_eq!(verdict(silent(), Presence::Waiting, absent), "ask b");
         }
         assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::NotStartedYet), "create");
-        assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::MayBeMember), "start b");
-        assert_eq!(verdict(silent(), Presence::Absent, Absent::MayBeMember), "ask b");
+        assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::MayBeMember), "ask b");
     }
 }

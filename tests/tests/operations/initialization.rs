@@ -41,29 +41,22 @@ fn wipe(server: &mut Server) {
 #[test]
 fn init_on_a_wiped_first_node_is_undone() {
     let mut servers = with_one_join_list();
-    servers[0].spawn();
-    wait_for_log(&servers[0], "has not joined a cluster yet", 1);
+    servers.iter_mut().for_each(Server::spawn);
+    wait_for_log(&servers[0], "has not joined a cluster yet", 3);
     let first = servers[0].data_directory();
-    let postponed = run(&first, &INIT);
-    assert!(postponed.code == Some(0) && postponed.stderr.contains("not running"), "{postponed:?}");
-    servers[1..].iter_mut().for_each(Server::spawn);
+    assert_eq!(run(&first, &INIT).code, Some(0));
     servers.iter().for_each(wait_ready);
     wait_formed(&servers[1], 3);
     let cluster = status(&servers[1])["cluster_id"].clone();
-    assert!(postponed.stdout.contains(cluster.as_str().expect("an id")), "{postponed:?}");
 
-    // Before the start, while the members are silent at first, and then stopped.
+    // Before the start, while the members do not answer at first.
     wipe(&mut servers[0]);
     assert_eq!(run(&first, &INIT).code, Some(0));
     servers[1..].iter().for_each(|one| one.signal(Signal::STOP));
-    let count = |server: &Server, text| server.log().matches(text).count();
-    let before = count(&servers[0], "not creating a cluster yet");
     servers[0].spawn();
-    wait_for_log(&servers[0], "not creating a cluster yet", before + 1);
-    let before = count(&servers[0], "it is not running");
-    servers[1..].iter_mut().for_each(Server::kill);
-    wait_for_log(&servers[0], "it is not running", before + 1);
-    servers[1].spawn();
+    wait_for_log(&servers[0], "not creating a cluster yet", 1);
+    servers[2].kill();
+    servers[1].signal(Signal::CONT);
     assert_eq!(servers[0].wait_exit().code(), Some(6));
     assert!(servers[0].log().contains("quorate init was undone"), "{}", servers[0].log());
 
