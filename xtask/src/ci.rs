@@ -13,6 +13,7 @@ use std::process::Command;
 use std::thread;
 
 use crate::chores::{self, cargo, root, step};
+use crate::test_report;
 
 type Outcome = Result<(), String>;
 
@@ -132,7 +133,9 @@ impl Build {
             }
             None => tests.args(["test", "--workspace", "--tests"]),
         };
+        test_report::remove();
         step(tests.arg("--no-fail-fast").env("QUORATE_BIN", &self.binary))
+            .map_err(|error| error + &test_report::failures())
     }
 }
 

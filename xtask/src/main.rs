@@ -12,6 +12,7 @@ mod dist;
 mod peers;
 mod simulate;
 mod speed;
+mod test_report;
 mod tidy;
 mod versus_postgres;
 
