@@ -12,7 +12,7 @@ class Application:
     packages: str = "applications-base"
     # Further items of tests/setup, whose folders are passed to the script after the URL.
     tools: tuple[str, ...] = ()
-    # SQLSTATEs that PostgreSQL sends too, and that the application handles.
+    # SQLSTATEs or whole messages that PostgreSQL sends too, and that the application handles.
     expected: tuple[str, ...] = ()
     # Options of CREATE DATABASE that the application's manual asks for.
     database_options: str = ""
@@ -44,6 +44,7 @@ APPLICATIONS = (
         "Synapse",
         "4 users register, join a room, send 40 messages, sync and search",
         "applications-synapse",
+        expected=("could not serialize access due to concurrent update",),
         database_options="template template0 encoding 'UTF8' locale 'C'",
     ),
     Application(

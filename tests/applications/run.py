@@ -43,7 +43,8 @@ class Result:
 
     @property
     def unexpected(self) -> list[ServerError]:
-        return [error for error in self.errors if error.sqlstate not in self.application.expected]
+        expected = set(self.application.expected)
+        return [one for one in self.errors if expected.isdisjoint((one.sqlstate, one.message))]
 
     @property
     def has_passed(self) -> bool:

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use catalog::Catalog;
+use protocol::Timestamp;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
@@ -104,8 +105,8 @@ pub fn move_past_ddl(
     services: &Services,
     transaction: &Transaction,
     old: &Catalog,
+    horizon: Timestamp,
 ) -> SqlResult<Option<Arc<Catalog>>> {
-    let horizon = transaction.lock_horizon.wanted();
     if !transaction.has_only_read() {
         return Ok(None);
     }

@@ -10,7 +10,7 @@ use types::{Oid, SqlResult};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::lock_visibility::stale_schema;
+use crate::execution::lock_visibility::{move_past_ddl, stale_schema};
 use crate::execution::locking::attempt::{MAXIMUM_ATTEMPTS, Restart, Runner, not_repeatable};
 use crate::execution::locking::tables::{Changes, is_lockable, table_mode, takes_row_locks};
 use crate::execution::prepared::Prepared;
@@ -101,6 +101,33 @@ impl Session {
                 .for_each(|all| environment.attempt.set_catalog_at(all.catalog()));
             return if changes == Changes::Definitions { Err(stale_schema()) } else { Ok(None) };
         }
+        self.replace_environment(environment).await.map(Some)
+    }
+
+    /// Moves a REPEATABLE READ or SERIALIZABLE transaction past DDL on a table that it is about to write, which would fail its
+    /// COMMIT. `None` if the transaction has written, or has read something that changed.
+    async fn move_past_definitions(
+        &mut self,
+        environment: &Arc<StatementEnvironment>,
+    ) -> SqlResult<Option<Arc<StatementEnvironment>>> {
+        if self.functions.is_active() || !self.may_reload_catalog() {
+            return Ok(None);
+        }
+        let horizon =
+            self.services.readable_up_to().max(environment.transaction.lock_horizon.wanted());
+        let old = Arc::clone(environment);
+        let work = move || move_past_ddl(&old.services, &old.transaction, &old.catalog, horizon);
+        let reloaded = self.run_blocking(work).await?;
+        let Some((reloaded, block)) = reloaded.zip(self.block.as_mut()) else { return Ok(None) };
+        block.reload_catalog(self.cell.temporary.over(reloaded));
+        self.replace_environment(environment).await.map(Some)
+    }
+
+    /// The environment of the same statement under the transaction's present catalog.
+    async fn replace_environment(
+        &mut self,
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Arc<StatementEnvironment>> {
         self.is_snapshot_current = true;
         let mut replaced = self.environment().await?;
         if let Some(replaced) = Arc::get_mut(&mut replaced) {
@@ -108,7 +135,7 @@ impl Session {
                 (environment.deadline, environment.statement_time);
             replaced.inherit_view(environment);
         }
-        Ok(Some(replaced))
+        Ok(replaced)
     }
 
     pub(super) async fn run_locking(
@@ -125,6 +152,13 @@ impl Session {
             if changes == Changes::None {
                 if !takes_row_locks(&ready.plan) {
                     return self.run_ready(ready).await;
+                }
+                if environment.writes_redefined_table(&ready.plan)?
+                    && let Some(replaced) =
+                        Box::pin(self.move_past_definitions(&environment)).await?
+                {
+                    ready = ready.planned_again(prepared, replaced)?;
+                    continue;
                 }
                 match self.attempt(ready.clone()).await? {
                     Ok(running) => return Ok(running),

@@ -112,14 +112,17 @@ impl Session {
             may_commit: block.kind == BlockKind::Implicit
                 && !self.simple_query.is_multi_statement(),
         };
-        let mut environment = StatementEnvironment::new(services, cell, self.handle.clone(), scope);
-        environment.transaction_timeout = transaction_timeout;
         self.governor.set_transaction_deadline(transaction_timeout);
-        if let Some((role, name)) = self.functions.role() {
-            environment.fix_role(*role);
-            environment.current_role_name = Arc::clone(name);
-        }
-        let environment = Arc::new(environment);
+        // The block keeps the large, unshared value out of this function's future.
+        let environment = {
+            let mut new = StatementEnvironment::new(services, cell, self.handle.clone(), scope);
+            new.transaction_timeout = transaction_timeout;
+            if let Some((role, name)) = self.functions.role() {
+                new.fix_role(*role);
+                new.current_role_name = Arc::clone(name);
+            }
+            Arc::new(new)
+        };
         if environment.transaction.is_locking() {
             return Ok(environment);
         }
@@ -164,8 +167,10 @@ impl Session {
         }
     }
 
-    fn has_running_portal(&self) -> bool {
-        self.portals.iter().any(|(_, portal)| matches!(portal.state, PortalState::Running(_)))
+    /// Whether no running portal and no new temporary object depends on the transaction's catalog.
+    pub(super) fn may_reload_catalog(&self) -> bool {
+        self.block.as_ref().is_some_and(|block| !block.defines_temporary)
+            && !self.portals.iter().any(|(_, one)| matches!(one.state, PortalState::Running(_)))
     }
 
     /// Whether a statement failed with this error because its snapshot was behind a lock, and may run again.
@@ -193,12 +198,13 @@ impl Session {
             }
             return self.follow_catalog(&transaction);
         }
-        let may_reload = !block.defines_temporary && !self.has_running_portal();
+        let may_reload = self.may_reload_catalog();
         let services = Arc::clone(&self.services);
         let work = move || {
+            let horizon = transaction.lock_horizon.wanted();
             if may_reload
                 && may_cross_ddl(&services, &transaction)
-                && let Some(reloaded) = move_past_ddl(&services, &transaction, &catalog)?
+                && let Some(reloaded) = move_past_ddl(&services, &transaction, &catalog, horizon)?
             {
                 return Ok(Some(reloaded));
             }

@@ -5,7 +5,7 @@ use catalog::Relation;
 use catalog::databases::key_in;
 use locks::{Mode, Wait};
 use planner::plan::{Access, Statement};
-use protocol::TableId;
+use protocol::{TableId, Timestamp};
 use syntax::ast::LockMode;
 use types::{Oid, SqlResult};
 
@@ -104,21 +104,45 @@ impl StatementEnvironment {
         Ok(())
     }
 
+    /// Whether the definition of the relation or of a descendant differs between the two timestamps.
+    fn is_redefined(
+        &self,
+        relation: Oid,
+        known_at: Timestamp,
+        latest: Timestamp,
+    ) -> SqlResult<bool> {
+        let storage = &self.services.storage;
+        if latest.min(storage.catalog_changed_at()) <= known_at {
+            return Ok(false);
+        }
+        let key = |oid| key_in(self.catalog.database, catalog::descriptor_key(oid));
+        let keys: Vec<Bytes> =
+            self.catalog.with_descendants(relation).into_iter().map(key).collect();
+        Ok(!storage.changed_keys(&keys, known_at, latest).map_err(errors::from_read)?.is_empty())
+    }
+
+    /// Whether a transaction with one snapshot is about to write or lock rows of a table that was altered after it.
+    pub fn writes_redefined_table(&self, plan: &Statement) -> SqlResult<bool> {
+        if self.transaction.is_read_committed() {
+            return Ok(false);
+        }
+        let (snapshot, latest) = (self.transaction.tau_start(), self.services.readable_up_to());
+        for used in plan.relations.iter().filter(|used| used.access != Access::Select) {
+            if self.is_redefined(used.relation.oid, snapshot, latest)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Only READ COMMITTED looks past its snapshot. At other levels COMMIT finds a changed definition.
     fn check_locked_table(&self, relation: Oid, mode: Mode) -> SqlResult<Changes> {
         if !self.transaction.is_read_committed() {
             return Ok(Changes::None);
         }
-        let known_at = self.attempt.catalog_at();
-        let (storage, latest) = (&self.services.storage, self.transaction.tau_start());
-        if latest.min(storage.catalog_changed_at()) > known_at {
-            let key = |oid| key_in(self.catalog.database, catalog::descriptor_key(oid));
-            let keys: Vec<Bytes> =
-                self.catalog.with_descendants(relation).into_iter().map(key).collect();
-            if !storage.changed_keys(&keys, known_at, latest).map_err(errors::from_read)?.is_empty()
-            {
-                return Ok(Changes::Definitions);
-            }
+        let latest = self.transaction.tau_start();
+        if self.is_redefined(relation, self.attempt.catalog_at(), latest)? {
+            return Ok(Changes::Definitions);
         }
         if let Some(mut timestamps) =
             self.transaction.timestamps().filter(|_| mode >= Mode::RowExclusive)
