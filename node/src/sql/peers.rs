@@ -13,7 +13,8 @@ use membership::record::NodeState;
 use membership::view::Membership;
 use membership::wire;
 use parking_lot::Mutex;
-use protocol::ClusterVersion;
+use protocol::key::ShardMap;
+use protocol::{ClusterVersion, JournalId};
 use query_processor::Services;
 use query_processor::peers::{self, PeerNetwork, Request, Response, Signal};
 use transport::{Caller, Class, Route, Service};
@@ -26,7 +27,9 @@ const SUSPECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Lets this node send requests and answer them.
 pub fn connect(member: &Member, rpc: &transport::Services, services: &Arc<Services>) {
     let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
-    services.peers.connect(Arc::new(Client { membership, heartbeats, failed: Mutex::default() }));
+    let (journals, shards) = (member.journals().clone(), member.shards());
+    let client = Client { membership, heartbeats, journals, shards, failed: Mutex::default() };
+    services.peers.connect(Arc::new(client));
     rpc.register(SQL_PEER_SERVICE, Arc::new(Server(services.clone())));
 }
 
@@ -52,8 +55,17 @@ pub fn cancel_in_other_clusters(replication: Arc<replication::Replication>) -> F
 struct Client {
     membership: Arc<Membership>,
     heartbeats: Arc<Heartbeats>,
+    journals: Arc<journal::Node>,
+    shards: ShardMap,
     /// Nodes whose last request failed.
     failed: Mutex<BTreeSet<u32>>,
+}
+
+impl Client {
+    /// Whether the node failed both the last request and the last heartbeat.
+    fn is_suspect(&self, node: u32) -> bool {
+        self.failed.lock().contains(&node) && self.heartbeats.last_response(node).is_none()
+    }
 }
 
 impl PeerNetwork for Client {
@@ -66,11 +78,20 @@ impl PeerNetwork for Client {
         nodes.iter().map(|one| one.node).filter(|node| *node != self.membership.node_id()).collect()
     }
 
+    /// The leader of the key's shard, which follows the writers. If it serves no SQL, the first node that does.
+    fn sequence_allocator(&self, key: &[u8]) -> u32 {
+        let own = self.membership.node_id();
+        let mut nodes = self.nodes();
+        nodes.retain(|node| !self.is_suspect(*node));
+        nodes.push(own);
+        let leader = self.journals.leader(JournalId(self.shards.shard_of(key).0));
+        let leading = nodes.iter().find(|node| leader == Some(u64::from(**node)));
+        leading.or(nodes.iter().min()).copied().unwrap_or(own)
+    }
+
     fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<'static, Option<Response>> {
         Box::pin(async move {
-            let is_suspect =
-                self.failed.lock().contains(&node) && self.heartbeats.last_response(node).is_none();
-            let timeout = if is_suspect { SUSPECT_TIMEOUT } else { REQUEST_TIMEOUT };
+            let timeout = if self.is_suspect(node) { SUSPECT_TIMEOUT } else { REQUEST_TIMEOUT };
             let route = Route { node: node.into(), class: Class::Reads, service: SQL_PEER_SERVICE };
             let response = self.membership.call::<Option<Response>>(route, &request, timeout).await;
             match &response {

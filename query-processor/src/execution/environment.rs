@@ -90,6 +90,8 @@ pub struct StatementEnvironment {
     targets: Mutex<HashMap<Oid, Arc<Target>>>,
     /// Centres of indexes on vectors that this statement has made or read.
     pub vector_lists: Mutex<HashMap<(TableId, u16), Arc<Lists>>>,
+    /// How many ordered values this statement has drawn from each sequence.
+    pub(super) sequence_draws: Mutex<HashMap<Oid, i64>>,
     touched: Mutex<Vec<Oid>>,
     domains: crate::execution::domains::DomainChecks,
 }
@@ -164,6 +166,7 @@ impl StatementEnvironment {
             interrupt_checks: AtomicU64::new(0),
             targets: Mutex::default(),
             vector_lists: Mutex::default(),
+            sequence_draws: Mutex::default(),
             touched: Mutex::new(Vec::new()),
             domains: crate::execution::domains::DomainChecks::default(),
         }

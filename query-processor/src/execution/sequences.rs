@@ -1,7 +1,8 @@
 //! Sequence operations of a statement: finds the counter that applies.
 //!
 //! A temporary sequence counts in its session. One that the transaction has restarted counts in the transaction's own
-//! write of the counter, so that a rollback undoes the restart with all values drawn since. Others use the node's blocks.
+//! write of the counter, so that a rollback undoes the restart with all values drawn since. Others use the node's blocks,
+//! or in locking mode the block of the node that orders the sequence for the cluster.
 
 use catalog::{Catalog, Relation, Sequence};
 use protocol::TableId;
@@ -79,10 +80,22 @@ impl StatementEnvironment {
         });
         restarted.unwrap_or_else(|| {
             let (services, newest) = (&self.services, self.newest_definition(oid, definition)?);
-            let value = services.shared.sequences.next_value(services, oid, name, &newest)?;
+            let value = if self.transaction.is_locking() && services.node.others_commit() {
+                let drawn = self.count_draw(oid);
+                self.session.fetched_values.next(services, oid, name, &newest, drawn)?
+            } else {
+                services.shared.sequences.next_value(services, oid, name, &newest)?
+            };
             // A TRUNCATE may have committed while a block was being reserved.
             self.newest_definition(oid, definition).map(|_| value)
         })
+    }
+
+    /// How many values this statement has drawn from the sequence before this one.
+    fn count_draw(&self, oid: Oid) -> i64 {
+        let mut draws = self.sequence_draws.lock();
+        let count = draws.entry(oid).or_default();
+        std::mem::replace(count, *count + 1)
     }
 
     pub fn set_sequence_value(&self, oid: Oid, value: i64, is_called: bool) -> SqlResult<()> {
@@ -96,6 +109,7 @@ impl StatementEnvironment {
         if self.read_only {
             return Err(read_only_error("setval()"));
         }
+        self.session.fetched_values.forget(oid);
         self.with_restarted(oid, |_| Ok((counter?, ()))).unwrap_or_else(|| {
             let (services, newest) = (&self.services, self.newest_definition(oid, definition)?);
             services.shared.sequences.set_value(services, oid, name, &newest, value, is_called)?;

@@ -17,6 +17,7 @@ use crate::execution::routines::session_requests::{Changed, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
 use crate::services::outcome::Xid;
+use crate::services::sequences::FetchedValues;
 use crate::settings::{IDENTITY, REPORTED, Settings, mode_defaulted_by};
 
 /// Notices kept for one statement; more are dropped.
@@ -104,6 +105,7 @@ pub struct SessionCell {
     inner: Mutex<Inner>,
     requester: Mutex<Option<Requester>>,
     pub temporary: TemporaryObjects,
+    pub fetched_values: FetchedValues,
     /// What runs leaves nothing behind if its transaction does not happen, so that it may run again.
     pub may_retry: AtomicBool,
     /// The id of the open transaction, once it has asked for one.
@@ -144,6 +146,7 @@ impl SessionCell {
             }),
             requester: Mutex::new(None),
             temporary: TemporaryObjects::of(state),
+            fetched_values: FetchedValues::default(),
             may_retry: AtomicBool::new(false),
             xid: Mutex::new(None),
             read_only_requested: AtomicBool::new(false),

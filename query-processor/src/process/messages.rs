@@ -21,7 +21,7 @@ use types::{Oid, SqlError, sqlstate};
 use crate::services::Services;
 use crate::services::node::ProcessorConfig;
 use crate::services::notifications::Listening;
-use crate::services::sequences::ValueRange;
+use crate::services::sequences::{OrderedRequest, ValueRange};
 use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
@@ -245,6 +245,8 @@ pub enum Request {
         left_over: Option<ValueRange>,
         wanted: i64,
     },
+    /// `Result<ValueRange, WireError>`
+    OrderedValues(OrderedRequest),
     /// `()`
     ReturnValues { sequence: Oid, values: ValueRange },
     /// `Result<(), WireError>`

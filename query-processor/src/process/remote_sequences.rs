@@ -15,7 +15,7 @@ use types::{Oid, SqlResult};
 use crate::process::interrupts::InterruptibleRequests;
 use crate::process::messages::{Request, WireError};
 use crate::process::rpc::RpcClient;
-use crate::services::sequences::{BlockPosition, SequenceAllocator, ValueRange};
+use crate::services::sequences::{BlockPosition, OrderedRequest, SequenceAllocator, ValueRange};
 use crate::services::{Services, interruptible};
 
 /// Most values at a time.
@@ -128,6 +128,17 @@ impl SequenceAllocator for RemoteSequences {
         let (name, definition) = (name.to_owned(), definition.clone());
         let request = Request::NextValues { sequence, name, definition, left_over: None, wanted };
         self.requests.call(&self.rpc, &request)
+    }
+
+    fn ordered_values(&self, _: &Services, request: OrderedRequest) -> SqlResult<ValueRange> {
+        // The wait lasts a round trip between nodes, so other sessions leave this worker thread.
+        tokio::task::block_in_place(|| {
+            self.requests.call(&self.rpc, &Request::OrderedValues(request))
+        })
+    }
+
+    fn serve_ordered(&self, services: &Services, request: OrderedRequest) -> SqlResult<ValueRange> {
+        self.ordered_values(services, request)
     }
 
     fn give_back(&self, sequence: Oid, values: ValueRange) {

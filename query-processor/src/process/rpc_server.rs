@@ -173,6 +173,9 @@ fn answer_shared(
             let values = sequences.next_values(services, sequence, name, &definition, wanted);
             respond(services, &sql_to_wire(values))
         }
+        Request::OrderedValues(request) => {
+            respond(services, &sql_to_wire(sequences.ordered_values(services, request)))
+        }
         Request::ReturnValues { sequence, values } => {
             respond(services, &sequences.give_back(sequence, values))
         }

@@ -17,7 +17,7 @@ use types::{Oid, SqlResult};
 
 use crate::services::Services;
 use crate::services::outcome::Xid;
-use crate::services::sequences::BlockPosition;
+use crate::services::sequences::{BlockPosition, OrderedRequest, ValueRange};
 
 pub use sessions::{SessionFilter, Signal};
 
@@ -31,6 +31,8 @@ pub enum Request {
     /// Answered once the node has applied all commits up to this timestamp.
     CatchUp(Timestamp),
     SequenceBlocks(Vec<Oid>),
+    /// Sent to one node, the sequence's allocator.
+    OrderedValues(OrderedRequest),
 }
 
 impl Request {
@@ -40,6 +42,7 @@ impl Request {
             | Request::Signal { process_id, .. } => session::process_ids(node).contains(process_id),
             Request::Sessions(SessionFilter::Transaction(xid)) => Xid(*xid).is_from(node),
             Request::Sessions(_) | Request::CatchUp(_) | Request::SequenceBlocks(_) => true,
+            Request::OrderedValues(_) => false,
         }
     }
 }
@@ -51,6 +54,7 @@ pub enum Response {
     Signalled(bool),
     CaughtUp,
     SequenceBlocks(Vec<BlockPosition>),
+    OrderedValues(ValueRange),
 }
 
 /// The outcome of one request on all nodes.
@@ -64,6 +68,9 @@ pub struct Replies {
 pub trait PeerNetwork: Send + Sync {
     /// The other nodes that serve SQL and understand these requests.
     fn nodes(&self) -> Vec<u32>;
+
+    /// The node, possibly this one, that hands out ordered values of the sequence with this key.
+    fn sequence_allocator(&self, key: &[u8]) -> u32;
 
     /// Has [`answer`] run on a node. Resolves within a bounded time; `None` without an answer.
     fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<Option<Response>>;
@@ -99,6 +106,10 @@ impl Peers {
         self.network.get_or_init(|| network);
     }
 
+    pub(crate) fn network(&self) -> Option<&Arc<dyn PeerNetwork>> {
+        self.network.get()
+    }
+
     /// From the first call on, the node's sessions are those of these query processor processes.
     pub(crate) fn use_processes(&self, processes: Arc<dyn SessionSource>) {
         self.processes.get_or_init(|| processes);
@@ -119,6 +130,11 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
         Request::SequenceBlocks(oids) => {
             let blocks = &services.shared.sequences;
             Response::SequenceBlocks(oids.iter().filter_map(|oid| blocks.position(*oid)).collect())
+        }
+        Request::OrderedValues(request) => {
+            let serve = move || services.shared.sequences.serve_ordered(&services, request);
+            // After an error the requester tries by itself, and reports what it meets.
+            Response::OrderedValues(tokio::task::spawn_blocking(serve).await.ok()?.ok()?)
         }
     })
 }

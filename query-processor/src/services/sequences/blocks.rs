@@ -14,6 +14,7 @@ use types::{Oid, SqlResult};
 use crate::services::peers::{Request, Response};
 use crate::services::sequences::SequenceAllocator;
 use crate::services::sequences::counter::{Counter, limit_error, reserve};
+use crate::services::sequences::ordered::{self, OrderedRequest};
 use crate::services::sequences::rows::Stored;
 use crate::services::{Services, interruptible};
 
@@ -141,6 +142,15 @@ impl Blocks {
     fn existing(&self, oid: Oid) -> Option<Arc<Slot>> {
         self.slots.get(&oid).map(|slot| Arc::clone(&slot))
     }
+
+    /// Drops this node's block if another node has reserved a later one.
+    fn drop_unless_newest(&self, services: &Services, oid: Oid) -> SqlResult<()> {
+        let Some(slot) = self.existing(oid) else { return Ok(()) };
+        let mut held = interruptible::lock(&slot)?;
+        let stored = Stored::read(services, oid, services.storage.watermark())?;
+        held.take_if(|block| block.stored != stored);
+        Ok(())
+    }
 }
 
 impl SequenceAllocator for Blocks {
@@ -184,6 +194,26 @@ impl SequenceAllocator for Blocks {
             }),
         )?;
         Ok(held.insert(block).unused.take(wanted))
+    }
+
+    fn ordered_values(
+        &self,
+        services: &Services,
+        request: OrderedRequest,
+    ) -> SqlResult<ValueRange> {
+        match ordered::forward(services, &request)? {
+            Some(values) => Ok(values),
+            None => self.serve_ordered(services, request),
+        }
+    }
+
+    fn serve_ordered(&self, services: &Services, request: OrderedRequest) -> SqlResult<ValueRange> {
+        let OrderedRequest { sequence, name, definition, left_over, wanted } = request;
+        if let Some(values) = left_over {
+            self.give_back(sequence, values);
+        }
+        self.drop_unless_newest(services, sequence)?;
+        self.next_values(services, sequence, &name, &definition, wanted.max(1))
     }
 
     fn give_back(&self, oid: Oid, values: ValueRange) {

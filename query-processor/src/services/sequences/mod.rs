@@ -12,6 +12,7 @@
 
 mod blocks;
 pub mod counter;
+mod ordered;
 pub mod rows;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use crate::services::Services;
 
 pub use blocks::{BlockPosition, Blocks, ValueRange};
 pub use counter::{Counter, decode, encode, limit_error, reserve};
+pub use ordered::{FetchedValues, OrderedRequest};
 pub use rows::key;
 
 /// Non-transactional operations on committed sequences. All of them may block.
@@ -65,6 +67,13 @@ pub trait SequenceAllocator: Send + Sync {
         definition: &Sequence,
         wanted: i64,
     ) -> SqlResult<ValueRange>;
+
+    /// Values above all that other ordered requests have got, on any node.
+    fn ordered_values(&self, services: &Services, request: OrderedRequest)
+    -> SqlResult<ValueRange>;
+
+    /// As [`SequenceAllocator::ordered_values`], on the node that a request was sent to.
+    fn serve_ordered(&self, services: &Services, request: OrderedRequest) -> SqlResult<ValueRange>;
 
     /// Takes back unused values, unless later ones have been handed out.
     fn give_back(&self, oid: Oid, values: ValueRange);

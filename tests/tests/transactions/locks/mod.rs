@@ -7,6 +7,7 @@ mod loads;
 mod modes;
 mod outcome;
 mod row_locks;
+mod sequences;
 mod visibility;
 mod waits;
 

@@ -1,0 +1,90 @@
+//! Sequence values that rise in the order of requests across all nodes, for transactions in locking mode.
+//!
+//! One node, the sequence's allocator, serves all such requests from the cluster's newest block. If it does not answer, the
+//! requesting node reserves a newer block, which ends the use of the old one. Only the order depends on this routing:
+//! blocks never overlap, so values are unique in any case.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use catalog::Sequence;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use types::{Oid, SqlResult};
+
+use crate::services::peers::{Request, Response};
+use crate::services::sequences::{ValueRange, key};
+use crate::services::{Services, interruptible};
+
+/// A statement fetches one value for every four that it has drawn, up to [`LARGEST_BATCH`].
+const DRAWN_PER_FETCHED: i64 = 4;
+const LARGEST_BATCH: i64 = 1_024;
+
+/// A request for one to `wanted` consecutive values.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OrderedRequest {
+    pub sequence: Oid,
+    pub name: String,
+    pub definition: Sequence,
+    /// Unused values of the session's last request, which are taken back first.
+    pub left_over: Option<ValueRange>,
+    pub wanted: i64,
+}
+
+/// Sends a request to the sequence's allocator. `None` if that is this node, or it has not served the request.
+pub(super) fn forward(
+    services: &Services,
+    request: &OrderedRequest,
+) -> SqlResult<Option<ValueRange>> {
+    let Some(network) = services.peers.network() else { return Ok(None) };
+    let allocator = network.sequence_allocator(&key(request.sequence));
+    if allocator == services.node.number() {
+        return Ok(None);
+    }
+    let sent = Arc::clone(network).send(allocator, Request::OrderedValues(request.clone()));
+    Ok(match interruptible::block_on(services, async { Ok(sent.await) })? {
+        Some(Response::OrderedValues(values)) => Some(values),
+        _ => None,
+    })
+}
+
+/// The values that a session's bulk statements have fetched and not used, with the generation of their sequence.
+#[derive(Default)]
+pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
+
+impl FetchedValues {
+    /// The next value for a statement that has `drawn` values from this sequence. Its first is always a new request.
+    pub fn next(
+        &self,
+        services: &Services,
+        sequence: Oid,
+        name: &str,
+        definition: &Sequence,
+        drawn: i64,
+    ) -> SqlResult<i64> {
+        let generation = definition.generation;
+        let fetched = self.0.lock().remove(&sequence);
+        let mut values = match fetched {
+            Some((values, fetched_in)) if drawn > 0 && fetched_in == generation => values,
+            _ => {
+                let request = OrderedRequest {
+                    sequence,
+                    name: name.to_owned(),
+                    definition: definition.clone(),
+                    left_over: fetched.map(|(values, _)| values),
+                    wanted: (drawn / DRAWN_PER_FETCHED).clamp(1, LARGEST_BATCH),
+                };
+                services.shared.sequences.ordered_values(services, request)?
+            }
+        };
+        let value = values.take_one();
+        if !values.is_empty() {
+            self.0.lock().insert(sequence, (values, generation));
+        }
+        Ok(value)
+    }
+
+    pub fn forget(&self, sequence: Oid) {
+        self.0.lock().remove(&sequence);
+    }
+}
