@@ -11,6 +11,7 @@ mod pgbench;
 pub mod replicas;
 pub mod report;
 pub mod servers;
+mod workloads;
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -22,6 +23,7 @@ use exchange::ExchangeServer;
 use pgbench::{Measurement, Pgbench};
 use report::{Comparison, Report};
 use servers::{Binaries, PostgresServer, QuorateServer, Target};
+use workloads::{Kind, WORKLOADS, Workload};
 
 use crate::chores;
 
@@ -36,7 +38,7 @@ pub struct Options {
     /// Length of one run.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=3_600))]
     seconds: u32,
-    /// Only these workloads: select, pipeline, simple, string, update, insert, tpcb, latency.
+    /// Only these workloads, such as select,tpcb; an unknown name lists them all.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Three copies on each side: PostgreSQL with two standbys, one of which must have a commit before it is answered
@@ -56,114 +58,6 @@ pub struct Options {
     #[arg(long)]
     json: bool,
 }
-
-/// One way of using pgbench.
-pub struct Workload {
-    pub name: &'static str,
-    pub what: &'static str,
-    pub clients: u32,
-    /// Whether statements are prepared, or sent as text each time.
-    protocol: Protocol,
-    /// What is counted is one of so many in the script.
-    per_script: u32,
-    kind: Kind,
-    /// The ratio of throughputs that the project wants to reach, if it has set one.
-    pub goal: Option<f64>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Builtin(&'static str),
-    Insert,
-    /// Ten of `-S` before the first answer is read: the way to the server and back is shared.
-    TenSelects,
-}
-
-/// pgbench's `-M`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Protocol {
-    Prepared,
-    Simple,
-}
-
-const INSERT: &str =
-    "insert into versus_insert (id, note) values (gen_random_uuid(), 'one row');\n";
-const INSERT_TABLE: &str = "create table versus_insert (id uuid primary key, note text not null)";
-
-const WORKLOADS: &[Workload] = &[
-    Workload {
-        name: "select",
-        what: "one account by key (-S)",
-        clients: 8,
-        protocol: Protocol::Prepared,
-        per_script: 1,
-        kind: Kind::Builtin("select-only"),
-        goal: Some(0.8),
-    },
-    Workload {
-        name: "pipeline",
-        what: "the same, ten in a pipeline",
-        clients: 4,
-        protocol: Protocol::Prepared,
-        per_script: 10,
-        kind: Kind::TenSelects,
-        goal: None,
-    },
-    Workload {
-        name: "simple",
-        what: "the same, simple protocol",
-        clients: 8,
-        protocol: Protocol::Simple,
-        per_script: 1,
-        kind: Kind::Builtin("select-only"),
-        goal: None,
-    },
-    Workload {
-        name: "string",
-        what: "the same, simple, ten in a query string",
-        clients: 4,
-        protocol: Protocol::Simple,
-        per_script: 10,
-        kind: Kind::TenSelects,
-        goal: None,
-    },
-    Workload {
-        name: "update",
-        what: "simple update (-N)",
-        clients: 32,
-        protocol: Protocol::Prepared,
-        per_script: 1,
-        kind: Kind::Builtin("simple-update"),
-        goal: Some(1.0),
-    },
-    Workload {
-        name: "insert",
-        what: "one row, one commit",
-        clients: 32,
-        protocol: Protocol::Prepared,
-        per_script: 1,
-        kind: Kind::Insert,
-        goal: Some(1.0),
-    },
-    Workload {
-        name: "tpcb",
-        what: "TPC-B (conflicts retried)",
-        clients: 32,
-        protocol: Protocol::Prepared,
-        per_script: 1,
-        kind: Kind::Builtin("tpcb-like"),
-        goal: None,
-    },
-    Workload {
-        name: "latency",
-        what: "simple update (-N), one client",
-        clients: 1,
-        protocol: Protocol::Prepared,
-        per_script: 1,
-        kind: Kind::Builtin("simple-update"),
-        goal: None,
-    },
-];
 
 pub fn run(options: &Options) -> Result<(), String> {
     let chosen: Vec<&Workload> = WORKLOADS
@@ -195,11 +89,10 @@ pub fn run(options: &Options) -> Result<(), String> {
         false => None,
     };
     let targets = [postgres.target(), quorate.target()];
-    let pgbench = Pgbench::new(&binaries, folder.path());
+    let pgbench = Pgbench::new(&binaries, folder.path(), options.scale);
     for target in targets {
         progress(&format!("loading scale {} into {}", options.scale, target.name));
-        pgbench.load(target, options.scale)?;
-        target.query(&binaries, INSERT_TABLE)?;
+        pgbench.load(target)?;
     }
 
     let exchange = ExchangeServer::start(&binaries, folder.path())?;
@@ -207,13 +100,14 @@ pub fn run(options: &Options) -> Result<(), String> {
     let mut comparisons: Vec<Comparison<'_>> = chosen.iter().map(|w| Comparison::new(w)).collect();
     for round in 0..options.rounds {
         for comparison in &mut comparisons {
+            let (workload, seconds) = (comparison.workload, options.seconds);
             // Whoever comes second finds the disk busy with the first's leftovers: take turns.
             let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
             for index in order {
                 let target = targets[index];
-                let measured = measure(&pgbench, target, comparison.workload, options.seconds)?;
+                let measured = measure(&pgbench, &binaries, target, workload, seconds)?;
                 progress(&format!(
-                    "round {} of {}: {:<8} {:<10} {:>9.0}/s, {:>6.1} µs of processor time each, {} failed, {} retried",
+                    "round {} of {}: {:<13} {:<10} {:>9.1}/s, {:>6.1} µs of processor time each, {} failed, {} retried",
                     round + 1,
                     options.rounds,
                     comparison.workload.name,
@@ -225,15 +119,12 @@ pub fn run(options: &Options) -> Result<(), String> {
                 ));
                 comparison.add(index, measured);
             }
-            if let Some(script) = comparison.workload.selects() {
-                let (workload, seconds) = (comparison.workload, options.seconds);
+            if workload.only_selects() {
+                let script = workload.selects();
                 let measured = pgbench.run_script(exchange.target(), workload, &script, seconds)?;
                 comparison.exchange_micros.push(measured.processor_micros);
             }
         }
-    }
-    for target in targets {
-        expect_balance(&binaries, target)?;
     }
 
     let report = Report {
@@ -254,42 +145,23 @@ pub fn run(options: &Options) -> Result<(), String> {
 
 fn measure(
     pgbench: &Pgbench<'_>,
+    binaries: &Binaries,
     target: &Target,
     workload: &Workload,
     seconds: u32,
 ) -> Result<Measurement, String> {
-    match workload.kind {
+    target.query(binaries, workload.before)?;
+    let measured = match workload.kind {
         Kind::Builtin(name) => pgbench.run_builtin(target, workload, name, seconds),
-        Kind::Insert => pgbench.run_script(target, workload, INSERT, seconds),
-        Kind::TenSelects => {
-            let script = selects(workload.protocol, workload.per_script);
-            pgbench.run_script(target, workload, &script, seconds)
-        }
+        Kind::Script(sql) | Kind::Once(sql) => pgbench.run_script(target, workload, sql, seconds),
+        Kind::TenSelects => pgbench.run_script(target, workload, &workload.selects(), seconds),
+        Kind::Load => pgbench.load(target),
+    }?;
+    target.query(binaries, workload.after)?;
+    if matches!(workload.kind, Kind::Builtin(_)) && !workload.only_selects() {
+        expect_balance(binaries, target)?;
     }
-}
-
-impl Workload {
-    /// The script of a workload that selects by key and does nothing else.
-    fn selects(&self) -> Option<String> {
-        let selects_only = matches!(self.kind, Kind::Builtin("select-only") | Kind::TenSelects);
-        selects_only.then(|| selects(self.protocol, self.per_script))
-    }
-}
-
-fn selects(protocol: Protocol, count: u32) -> String {
-    let setting = |i| format!("\\set a{i} random(1, 100000 * :scale)\n");
-    let select = |i| format!("SELECT abalance FROM pgbench_accounts WHERE aid = :a{i}");
-    let settings: String = (0..count).map(setting).collect();
-    let selects: Vec<String> = (0..count).map(select).collect();
-    match protocol {
-        _ if count == 1 => format!("{settings}{};\n", selects[0]),
-        Protocol::Prepared => {
-            let selects = selects.join(";\n");
-            format!("{settings}\\startpipeline\n{selects};\n\\endpipeline\n")
-        }
-        // One message: pgbench's way of not splitting there.
-        Protocol::Simple => format!("{settings}{};\n", selects.join(" \\;\n")),
-    }
+    Ok(measured)
 }
 
 /// Every update adds its delta to an account and to the history, in one transaction: the sums have to agree.

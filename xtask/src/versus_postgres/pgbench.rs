@@ -3,17 +3,17 @@
 use std::fs;
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::report::median;
 use super::servers::{Binaries, Target, output};
-use super::{Protocol, Workload};
+use super::workloads::{Kind, Protocol, Workload};
 
 /// After a run, before the server's processor time is read.
 const SETTLING: Duration = Duration::from_millis(200);
 
 /// One run.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Measurement {
     pub per_second: f64,
     /// Processor time of the server, in the kernel too, for each.
@@ -32,19 +32,25 @@ pub struct Pgbench<'a> {
     binaries: &'a Binaries,
     folder: &'a Path,
     threads: u32,
+    scale: u32,
 }
 
 impl<'a> Pgbench<'a> {
-    pub fn new(binaries: &'a Binaries, folder: &'a Path) -> Pgbench<'a> {
+    pub fn new(binaries: &'a Binaries, folder: &'a Path, scale: u32) -> Pgbench<'a> {
         let threads = thread::available_parallelism().map_or(1, |number| number.get() as u32);
-        Pgbench { binaries, folder, threads }
+        Pgbench { binaries, folder, threads, scale }
     }
 
     /// Creates and fills pgbench's tables.
-    pub fn load(&self, target: &Target, scale: u32) -> Result<(), String> {
+    pub fn load(&self, target: &Target) -> Result<Measurement, String> {
         let mut command = self.binaries.command("pgbench");
-        target.address(command.args(["-i", "-q", "-s", &scale.to_string()]));
-        output(&mut command, &format!("pgbench -i on {}", target.name)).map(|_| ())
+        target.address(command.args(["-i", "-q", "-s", &self.scale.to_string()]));
+        let (before, begun) = (target.processor_time()?, Instant::now());
+        output(&mut command, &format!("pgbench -i on {}", target.name))?;
+        let per_second = begun.elapsed().as_secs_f64().recip();
+        thread::sleep(SETTLING);
+        let processor_micros = target.processor_time()?.saturating_sub(before).as_secs_f64() * 1e6;
+        Ok(Measurement { per_second, processor_micros, ..Measurement::default() })
     }
 
     pub fn run_builtin(
@@ -67,7 +73,7 @@ impl<'a> Pgbench<'a> {
         let path = self.folder.join("script.sql");
         fs::write(&path, sql).map_err(|error| format!("{}: {error}", path.display()))?;
         let shown = path.to_str().ok_or("the temporary folder's name is no text")?;
-        self.run(target, workload, &["-f", shown], seconds)
+        self.run(target, workload, &["-f", shown, "-s", &self.scale.to_string()], seconds)
     }
 
     fn run(
@@ -81,19 +87,27 @@ impl<'a> Pgbench<'a> {
         let log = self.folder.join("log");
         fs::create_dir_all(&log).map_err(|error| format!("{}: {error}", log.display()))?;
         let mut command = self.binaries.command("pgbench");
+        target.address(&mut command);
         let protocol = match workload.protocol {
             Protocol::Prepared => "prepared",
             Protocol::Simple => "simple",
         };
         // The same for both: no vacuum before, conflicts retried.
-        command.args(["-n", "-M", protocol, "--max-tries=100"]).args(script);
+        command.args(["-n", "-M", protocol]).args(script);
+        match workload.is_locking {
+            true => command.env("PGOPTIONS", "-c quorate.concurrency=locking"),
+            false => command.arg("--max-tries=100"),
+        };
         command.args(["-c", &clients.to_string(), "-j", &clients.min(self.threads).to_string()]);
-        command.args(["-T", &seconds.to_string()]).current_dir(&log);
+        match workload.kind {
+            Kind::Once(_) => command.args(["-t", "1"]),
+            _ => command.args(["-T", &seconds.to_string()]),
+        };
+        command.current_dir(&log);
         if clients == 1 {
             // Logging each transaction and timing each statement is cheap for one client, and not for many.
             command.args(["-r", "-l", "--log-prefix=run"]);
         }
-        target.address(&mut command);
         let before = target.processor_time()?;
         let text = output(&mut command, &format!("pgbench on {}", target.name))?;
         // PostgreSQL's processes for the clients have to end to be counted.

@@ -97,8 +97,8 @@ impl Report<'_> {
                 "| {} | {} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
                 comparison.workload.what,
                 comparison.workload.clients,
-                shown(postgres, 0),
-                shown(quorate, 0),
+                shown_rate(postgres),
+                shown_rate(quorate),
                 shown(comparison.ratio(), 2),
                 shown(comparison.workload.goal, 1),
                 shown(micros[0], 1),
@@ -186,6 +186,10 @@ impl Report<'_> {
     }
 }
 
+fn shown_rate(rate: Option<f64>) -> String {
+    shown(rate, if rate.is_some_and(|rate| rate < 100.0) { 2 } else { 0 })
+}
+
 fn shown(number: Option<f64>, decimals: usize) -> String {
     number.map_or_else(|| "–".to_owned(), |number| format!("{number:.decimals$}"))
 }
@@ -256,7 +260,7 @@ mod tests {
         };
         assert_eq!(report.to_json()["workloads"][0]["ratio"], 0.8);
         let row =
-            "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 0.8 | 20.0 | 16.0 | – | 3 | 6 |";
+            "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 1.5 | 20.0 | 16.0 | – | 3 | 6 |";
         assert!(report.to_table().contains(row), "{}", report.to_table());
     }
 }
