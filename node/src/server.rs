@@ -328,6 +328,8 @@ fn system_platform(
 ) -> Arc<dyn membership::Platform> {
     let disk = DiskOptions {
         cache_bytes: options.cache,
+        // Three memtables are in memory under steady writes, and more during a long compaction.
+        memtable_bytes: (options.cache / 8).clamp(32 << 20, 64 << 20),
         reserve_bytes: options.disk_reserve / 2,
         open_files: files.storage_files,
         ..DiskOptions::default()

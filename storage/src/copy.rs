@@ -37,6 +37,7 @@ impl Storage {
     /// Begins a copy of this instant. Holds the engine's instant until it is dropped.
     pub fn copy_out(&self) -> CopyOut {
         let (view, applied) = self.instant();
+        view.detach();
         let spaces = Space::ALL.into_iter().rev().collect();
         CopyOut { view, spaces, only: None, share: Share::ALL, pairs: None, applied: Some(applied) }
     }

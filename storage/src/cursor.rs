@@ -284,6 +284,10 @@ impl ScanCursor for Cursor {
             }
         };
         self.measure.read_bytes.increment(progress.read_bytes);
+        if matches!(result, Ok(true)) {
+            // The caller decides when the scan goes on.
+            self.instant.detach();
+        }
         result.map(|more| Visited { more, looked_at: progress.looked_at })
     }
 
@@ -300,6 +304,7 @@ impl ScanCursor for Cursor {
         }
         let first = self.outermost(&start, &end, Direction::Ascending)?;
         let last = self.outermost(&start, &end, Direction::Descending)?;
+        self.instant.detach();
         if first >= last {
             return Ok(vec![self]);
         }
@@ -361,7 +366,7 @@ impl Cursor {
                     let (key, stored) = span.row(index);
                     progress.looked_at += 1;
                     progress.read_bytes += (key.len() + stored.len()) as u64;
-                    match show(instant, key, stored, filter, visitor) {
+                    match show(instant, as_of, key, stored, filter, visitor) {
                         Err(error) => break Err(error),
                         Ok(false) => {}
                         Ok(true) => {
@@ -399,7 +404,7 @@ impl Cursor {
                         }
                     }
                 }
-                if show(instant, key, stored, filter, visitor)? {
+                if show(instant, superseded, key, stored, filter, visitor)? {
                     progress.taken += 1;
                     self.left = self.left.map(|left| left - 1);
                 }
@@ -408,9 +413,11 @@ impl Cursor {
     }
 }
 
-/// Shows the version of a row as of the instant's `tau` if there is one and the filter wants it.
+/// Shows the version of a row as of the instant's `tau` if there is one and the filter wants it. `find_older` is [`as_of`],
+/// or [`superseded`] if `stored` comes from the instant's view.
 fn show(
     instant: &Instant,
+    find_older: impl Fn(&dyn KvView, &[u8], Timestamp) -> Result<Option<Bytes>, EngineError>,
     key: &[u8],
     stored: &[u8],
     filter: Option<&dyn RowFilter>,
@@ -421,7 +428,7 @@ fn show(
     let value = if written_at <= instant.tau() {
         value
     } else {
-        older = as_of(instant.view()?, key, instant.tau())?;
+        older = find_older(instant.view()?, key, instant.tau())?;
         older.as_deref()
     };
     let Some(value) = value else {

@@ -171,6 +171,9 @@ pub trait KvView: Send + Sync {
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Pairs;
+
+    /// Declares that the view may be kept for long. It then holds nothing that is written later, but `get` may be slower.
+    fn detach(&self) {}
 }
 
 /// An ordered key-value engine.

@@ -63,6 +63,11 @@ impl Instant {
         self.open().view.as_ref()
     }
 
+    /// Calls [`KvView::detach`], if the view is open.
+    pub fn detach(&self) {
+        self.view.get().into_iter().for_each(|opened| opened.view.detach());
+    }
+
     /// Where the cache stood before the view was opened.
     pub fn sequence(&self) -> u64 {
         self.open().sequence

@@ -238,7 +238,11 @@ fn both_engines_agree_with_a_map_under_random_operations() {
         memory.write(&batch).expect("writes");
         disk.write(&batch).expect("writes");
         if random.random_bool(0.05) {
-            views.push((memory.view(), disk.view(), model.clone()));
+            let on_disk = disk.view();
+            if random.random_bool(0.5) {
+                on_disk.detach();
+            }
+            views.push((memory.view(), on_disk, model.clone()));
         }
         if random.random_bool(0.05) && !views.is_empty() {
             compare(&mut random, &views);

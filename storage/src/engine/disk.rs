@@ -9,11 +9,12 @@
 //! journals deliver the rest. A full disk must not get that far, because fjall poisons itself when a write fails: below
 //! a reserve of free bytes writes are refused before fjall sees them.
 
+mod view;
+
 use std::any::Any;
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::ErrorKind;
-use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,16 +22,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use fjall::config::{BlockSizePolicy, RestartIntervalPolicy};
-use fjall::{
-    AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Slice,
-    Snapshot,
-};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Slice};
 use parking_lot::Mutex;
-use protocol::storage::Direction;
 
+use self::view::DiskView;
 use super::corruption::{CorruptionLatch, verify_files};
-use super::long_keys::{self, Merged};
-use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch};
+use super::long_keys;
+use super::{EngineError, KvEngine, KvView, PairStream, Space, WriteBatch};
 
 /// How often free space is asked for: after this many bytes written, and at every write while the disk is full.
 const CHECK_SPACE_EVERY_BYTES: u64 = 4 << 20;
@@ -345,12 +343,8 @@ impl KvEngine for DiskEngine {
     fn view(&self) -> Box<dyn KvView> {
         let snapshot = self.database.snapshot();
         let has_long_keys = self.has_long_keys.load(Ordering::SeqCst);
-        Box::new(DiskView {
-            snapshot,
-            has_long_keys,
-            tree: self.tree.clone(),
-            corruption: Arc::clone(&self.corruption),
-        })
+        let (tree, corruption) = (self.tree.clone(), Arc::clone(&self.corruption));
+        Box::new(DiskView::new(snapshot, tree, has_long_keys, corruption))
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
@@ -412,110 +406,12 @@ impl KvEngine for DiskEngine {
     }
 }
 
-struct DiskView {
-    snapshot: Snapshot,
-    has_long_keys: bool,
-    corruption: Arc<CorruptionLatch>,
-    tree: Keyspace,
-}
-
-impl KvView for DiskView {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        look_up(space, key, |key| self.snapshot.get(&self.tree, key))
-            .inspect_err(|error| self.corruption.observe(error))
-    }
-
-    fn range(
-        &self,
-        space: Space,
-        start: Bound<&[u8]>,
-        end: Bound<&[u8]>,
-        direction: Direction,
-    ) -> Pairs {
-        let bounds = (start, end);
-        let (start, end) = long_keys::ordinary_bounds(bounds);
-        let start = match start {
-            Bound::Unbounded => Bound::Included(vec![space as u8]),
-            bound => bound.map(|key| spaced(space, key)),
-        };
-        let end = match end {
-            Bound::Unbounded => Bound::Excluded(vec![space as u8 + 1]),
-            bound => bound.map(|key| spaced(space, key)),
-        };
-        let ordinary = self.pairs(start, end, direction);
-        if !self.has_long_keys {
-            return ordinary;
-        }
-        let (start, end) = long_keys::overflow_bounds(space, bounds);
-        Box::new(Merged::new(ordinary, self.pairs(start, end, direction), bounds, direction))
-    }
-}
-
-impl DiskView {
-    fn pairs(&self, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>, direction: Direction) -> Pairs {
-        if is_empty_range(&start, &end) {
-            return Box::new(Nothing);
-        }
-        let pairs = self.snapshot.range(&self.tree, (start, end));
-        match direction {
-            Direction::Ascending => Box::new(DiskPairs::new(pairs, &self.corruption)),
-            Direction::Descending => Box::new(DiskPairs::new(pairs.rev(), &self.corruption)),
-        }
-    }
-}
-
-fn is_empty_range(start: &Bound<Vec<u8>>, end: &Bound<Vec<u8>>) -> bool {
-    match (start, end) {
-        (Bound::Included(start), Bound::Included(end)) => start > end,
-        (
-            Bound::Included(start) | Bound::Excluded(start),
-            Bound::Included(end) | Bound::Excluded(end),
-        ) => start >= end,
-        _ => false,
-    }
-}
-
-struct Nothing;
-
-impl PairStream for Nothing {
-    fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
-        Ok(None)
-    }
-}
-
-struct DiskPairs<I> {
-    pairs: I,
-    /// The pair shown last; it shares the block it was read from.
-    current: Option<(Slice, Slice)>,
-    failed: bool,
-    corruption: Arc<CorruptionLatch>,
-}
-
-impl<I: Iterator<Item = Guard>> DiskPairs<I> {
-    fn new(pairs: I, corruption: &Arc<CorruptionLatch>) -> DiskPairs<I> {
-        DiskPairs { pairs, current: None, failed: false, corruption: Arc::clone(corruption) }
-    }
-}
-
-impl<I: Iterator<Item = Guard> + Send> PairStream for DiskPairs<I> {
-    fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
-        if self.failed {
-            return Ok(None);
-        }
-        let advanced = guarded(|| {
-            let pair = self.pairs.next().map(Guard::into_inner);
-            self.current = pair.transpose().map_err(translate)?;
-            Ok(())
-        });
-        self.failed = advanced.is_err();
-        advanced.inspect_err(|error| self.corruption.observe(error))?;
-        Ok(self.current.as_ref().map(|(key, value)| (&key[1..], &value[..])))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::ops::Bound;
     use std::time::{Duration, Instant};
+
+    use protocol::storage::Direction;
 
     use super::*;
 
@@ -550,5 +446,32 @@ mod tests {
             assert!(begun.elapsed() < LIMIT, "the first is held after {number} writes");
         }
         busy.join().expect("the thread has ended");
+    }
+
+    #[test]
+    fn a_detached_view_and_its_streams_do_not_keep_later_memtables() {
+        let folder = tempfile::tempdir().expect("a temporary directory can be made");
+        let options =
+            DiskOptions { memtable_bytes: 64 << 10, reserve_bytes: 0, ..Default::default() };
+        let engine = DiskEngine::open(folder.path(), &options).expect("opened");
+        let write = |byte: u8| {
+            let mut batch = WriteBatch::new();
+            batch.put(Space::Latest, b"key", &[&[byte; 4 << 10]]);
+            engine.write(&batch).expect("written");
+        };
+        write(1);
+        let view = engine.view();
+        let mut pairs =
+            view.range(Space::Latest, Bound::Unbounded, Bound::Unbounded, Direction::Ascending);
+        view.detach();
+        (0..100).for_each(|_| write(2));
+        let (later, begun) = (Arc::downgrade(&engine.tree.tree.active_memtable()), Instant::now());
+        while later.strong_count() > 0 {
+            write(2);
+            assert!(begun.elapsed() < LIMIT, "a memtable from after the view is still held");
+        }
+        let first = [1; 4 << 10];
+        assert_eq!(view.get(Space::Latest, b"key").expect("read").as_deref(), Some(&first[..]));
+        assert_eq!(pairs.next().expect("read"), Some((&b"key"[..], &first[..])));
     }
 }

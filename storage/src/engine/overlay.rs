@@ -164,6 +164,10 @@ impl KvView for OverlayView {
         fall_through(&*self.base, space, key, self.local.get(space, key)?)
     }
 
+    fn detach(&self) {
+        self.local.detach();
+    }
+
     fn range(
         &self,
         space: Space,

@@ -1,0 +1,157 @@
+//! Reads of the disk engine at one instant.
+//!
+//! A fjall snapshot keeps every memtable and file that is created while it lives, so a slow scan beside writers would take
+//! memory without bound. Streams and detached views hold only the memtables and files of their own instant.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fjall::{AbstractTree, Keyspace, Readable, SeqNo, Slice, Snapshot};
+use lsm_tree::{Guard, KvPair};
+use parking_lot::RwLock;
+use protocol::storage::Direction;
+
+use super::{guarded, look_up, spaced, translate};
+use crate::engine::corruption::CorruptionLatch;
+use crate::engine::long_keys::{self, Merged};
+use crate::engine::{EngineError, KvView, Pair, PairStream, Pairs, Space};
+
+type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
+type StoredPairs = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<KvPair>> + Send>;
+
+enum Source {
+    Snapshot(Snapshot),
+    /// Opens ranges on one version of the tree, whose type `lsm_tree` does not export. It has no point lookup.
+    Detached(Box<dyn Fn(&Bounds) -> StoredPairs + Send + Sync>),
+}
+
+pub(super) struct DiskView {
+    source: RwLock<Source>,
+    tree: Keyspace,
+    has_long_keys: bool,
+    corruption: Arc<CorruptionLatch>,
+}
+
+impl DiskView {
+    pub(super) fn new(
+        snapshot: Snapshot,
+        tree: Keyspace,
+        has_long_keys: bool,
+        corruption: Arc<CorruptionLatch>,
+    ) -> DiskView {
+        let source = RwLock::new(Source::Snapshot(snapshot));
+        DiskView { source, tree, has_long_keys, corruption }
+    }
+
+    fn stored_value(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
+        match &*self.source.read() {
+            Source::Snapshot(snapshot) => snapshot.get(&self.tree, key),
+            Source::Detached(open) => {
+                let bound = || Bound::Included(key.to_vec());
+                Ok(open(&(bound(), bound())).next().transpose()?.map(|(_, value)| value))
+            }
+        }
+    }
+
+    fn pairs(&self, bounds: Bounds, direction: Direction) -> Pairs {
+        let stored: StoredPairs = match &*self.source.read() {
+            _ if is_empty_range(&bounds) => Box::new(std::iter::empty()),
+            Source::Snapshot(snapshot) => Box::new(
+                self.tree.tree.range(bounds, snapshot.seqno(), None).map(Guard::into_inner),
+            ),
+            Source::Detached(open) => open(&bounds),
+        };
+        let corruption = Arc::clone(&self.corruption);
+        Box::new(DiskPairs { stored, direction, current: None, failed: false, corruption })
+    }
+}
+
+fn detached(tree: &Keyspace, seqno: SeqNo) -> Source {
+    let version = tree.tree.get_version_history_lock().get_version_for_snapshot(seqno);
+    Source::Detached(Box::new(move |bounds| {
+        let entries = lsm_tree::Tree::create_internal_range(version.clone(), bounds, seqno, None);
+        Box::new(entries.map(|entry| entry.map(|entry| (entry.key.user_key, entry.value))))
+    }))
+}
+
+impl KvView for DiskView {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        look_up(space, key, |key| self.stored_value(key))
+            .inspect_err(|error| self.corruption.observe(error))
+    }
+
+    fn range(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Pairs {
+        let bounds = (start, end);
+        let (start, end) = long_keys::ordinary_bounds(bounds);
+        let start = match start {
+            Bound::Unbounded => Bound::Included(vec![space as u8]),
+            bound => bound.map(|key| spaced(space, key)),
+        };
+        let end = match end {
+            Bound::Unbounded => Bound::Excluded(vec![space as u8 + 1]),
+            bound => bound.map(|key| spaced(space, key)),
+        };
+        let ordinary = self.pairs((start, end), direction);
+        if !self.has_long_keys {
+            return ordinary;
+        }
+        let overflow = self.pairs(long_keys::overflow_bounds(space, bounds), direction);
+        Box::new(Merged::new(ordinary, overflow, bounds, direction))
+    }
+
+    fn detach(&self) {
+        if matches!(*self.source.read(), Source::Detached(_)) {
+            return;
+        }
+        let mut source = self.source.write();
+        if let Source::Snapshot(snapshot) = &*source {
+            *source = detached(&self.tree, snapshot.seqno());
+        }
+    }
+}
+
+fn is_empty_range(bounds: &Bounds) -> bool {
+    match bounds {
+        (Bound::Included(start), Bound::Included(end)) => start > end,
+        (
+            Bound::Included(start) | Bound::Excluded(start),
+            Bound::Included(end) | Bound::Excluded(end),
+        ) => start >= end,
+        _ => false,
+    }
+}
+
+struct DiskPairs {
+    stored: StoredPairs,
+    direction: Direction,
+    /// The pair shown last; it shares the block it was read from.
+    current: Option<KvPair>,
+    failed: bool,
+    corruption: Arc<CorruptionLatch>,
+}
+
+impl PairStream for DiskPairs {
+    fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
+        if self.failed {
+            return Ok(None);
+        }
+        let advanced = guarded(|| {
+            let pair = match self.direction {
+                Direction::Ascending => self.stored.next(),
+                Direction::Descending => self.stored.next_back(),
+            };
+            self.current = pair.transpose().map_err(|error| translate(error.into()))?;
+            Ok(())
+        });
+        self.failed = advanced.is_err();
+        advanced.inspect_err(|error| self.corruption.observe(error))?;
+        Ok(self.current.as_ref().map(|(key, value)| (&key[1..], &value[..])))
+    }
+}
