@@ -473,6 +473,11 @@ impl Log {
         self.shared.failure.subscribe()
     }
 
+    /// Why the log refuses all further writes, if it does.
+    pub(crate) fn refusal(&self) -> Option<LogFailure> {
+        self.shared.state.lock().refusal()
+    }
+
     /// Stops the log as if it had failed.
     pub(crate) fn stop(&self, failure: LogFailure) {
         if self.shared.state.lock().failure.is_none() {

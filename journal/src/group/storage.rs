@@ -164,7 +164,8 @@ impl RaftLogStorage<JournalTypes> for GroupLog {
         let done: Completion =
             Box::new(move |result| callback.io_completed(result.map_err(io::Error::from)));
         self.log.append(self.group, entries, done);
-        Ok(())
+        // After `Ok`, openraft may read the entries back before the callback has reported their refusal.
+        self.log.refusal().map_or(Ok(()), |failure| Err(failure.into()))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use openraft::storage::RaftStateMachine;
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{RaftSnapshotBuilder, StorageError};
+use openraft::{EntryPayload, RaftSnapshotBuilder, StorageError};
 use protocol::JournalId;
 use protocol::journal::{JournalEntry, JournalSink, Position};
 use runtime::files::SimulatedFiles;
 
 use super::machine::Machine;
 use super::storage::GroupLog;
-use super::types::{JournalTypes, LogId};
-use crate::log::{Log, LogConfig};
+use super::types::{Entry, JournalTypes, LogId};
+use crate::log::{Log, LogConfig, LogFailure};
 
 struct Nowhere;
 
@@ -60,6 +60,17 @@ async fn a_late_snapshot_does_not_replace_one_installed_meanwhile() {
     let current = machine.get_current_snapshot().await.expect("readable").expect("saved");
     assert_eq!(current.meta.last_log_id, newer.meta.last_log_id);
     stores.log.close();
+}
+
+#[tokio::test]
+async fn a_stopped_log_fails_an_append_before_raft_can_apply_it() {
+    let mut store = GroupLog { log: open_log(), group: 0 };
+    let entry =
+        |index| Entry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Blank };
+    store.append([entry(0)], IOFlushed::noop()).await.expect("the log is open");
+    store.log.stop(LogFailure::Closed);
+    assert!(store.append([entry(1)], IOFlushed::noop()).await.is_err());
+    store.log.close();
 }
 
 #[test]
