@@ -5,6 +5,8 @@
 //! by itself; rows that are old enough, nearly all, cost nothing more. The view makes the scan one instant: what is
 //! applied or collected meanwhile is not seen. The parts of a scan that is cut share it.
 
+mod tombstones;
+
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -15,6 +17,7 @@ use protocol::storage::{
     Direction, Filtered, ReadError, RowFilter, ScanCursor, StoredRow, Visited, Visitor,
 };
 
+use self::tombstones::LeadingTombstones;
 use crate::engine::{EngineError, KvView, Pairs, Space};
 use crate::instant::Instant;
 use crate::layout::{history_range, split_history, split_latest};
@@ -82,6 +85,7 @@ pub struct Cursor {
     copy: Option<Copy>,
     /// Rows of the engine seen by a scan that copies none yet; `None` if it never will.
     before_copy: Option<usize>,
+    tombstones: Option<LeadingTombstones>,
     direction: Direction,
     filter: Option<Arc<dyn RowFilter>>,
     /// What is left, the present source included.
@@ -98,9 +102,11 @@ pub struct Cursor {
 impl Cursor {
     pub fn new(
         instant: Arc<Instant>,
-        request: protocol::storage::ScanRequest,
+        mut request: protocol::storage::ScanRequest,
         measure: Arc<Measure>,
     ) -> Cursor {
+        let tombstones = (request.direction == Direction::Ascending)
+            .then(|| LeadingTombstones::skip(&instant, &mut request.start, &request.end));
         let is_long = request.start.len() <= PREFIX_BYTES;
         let copies = request.direction == Direction::Ascending && request.limit.is_none();
         let after = if is_long { 0 } else { instant.cache().options().copy_after_rows };
@@ -109,6 +115,7 @@ impl Cursor {
             source: Source::Unknown,
             copy: None,
             before_copy: copies.then_some(after),
+            tombstones,
             direction: request.direction,
             filter: request.filter,
             start: request.start,
@@ -366,6 +373,7 @@ impl Cursor {
                     let (key, stored) = span.row(index);
                     progress.looked_at += 1;
                     progress.read_bytes += (key.len() + stored.len()) as u64;
+                    self.tombstones.take_if(|leading| !leading.push(instant, key, stored));
                     match show(instant, as_of, key, stored, filter, visitor) {
                         Err(error) => break Err(error),
                         Ok(false) => {}
@@ -390,6 +398,7 @@ impl Cursor {
                 };
                 progress.looked_at += 1;
                 progress.read_bytes += (key.len() + stored.len()) as u64;
+                self.tombstones.take_if(|leading| !leading.push(instant, key, stored));
                 self.at.clear();
                 self.at.extend_from_slice(key);
                 if let Some(copy) = &mut self.copy {

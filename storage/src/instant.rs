@@ -15,6 +15,8 @@ pub struct Instant {
     cache: Arc<RowCache>,
     horizon: Horizon,
     tau: Timestamp,
+    /// Where the cache stood before anything was read.
+    first_sequence: u64,
     view: OnceLock<Opened>,
 }
 
@@ -32,7 +34,12 @@ impl Instant {
         horizon: Horizon,
         tau: Timestamp,
     ) -> Instant {
-        Instant { engine, cache, horizon, tau, view: OnceLock::new() }
+        let first_sequence = cache.sequence();
+        Instant { engine, cache, horizon, tau, first_sequence, view: OnceLock::new() }
+    }
+
+    pub fn first_sequence(&self) -> u64 {
+        self.first_sequence
     }
 
     pub fn tau(&self) -> Timestamp {

@@ -31,6 +31,7 @@
 //!
 //! The idea of a cache of rows that knows between which of them there is nothing else is ScyllaDB's ("continuity").
 
+mod deleted;
 mod rows;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -41,11 +42,13 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use bytes::Bytes;
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 use parking_lot::RwLock;
+use protocol::Timestamp;
 use protocol::key::{PREFIX_BYTES, prefix_end};
 use protocol::storage::Direction;
 
 use crate::engine::{EngineError, Space, WriteBatch};
 use crate::instant::Instant;
+use deleted::DeletedRanges;
 use rows::Rows;
 
 /// Indexes whose misses are counted apart; others share a count.
@@ -68,6 +71,8 @@ pub struct RowCacheOptions {
     pub span_bytes: usize,
     /// Rows of the engine that a scan passes before it begins to copy them. Scans of whole indexes begin at once.
     pub copy_after_rows: usize,
+    /// A scan reports the tombstones at its start in steps of this many.
+    pub tombstones_per_step: usize,
     pub misses_per_load: i32,
     /// Misses that do not count after a span was thrown away because of a write.
     pub misses_per_drop: i32,
@@ -80,6 +85,7 @@ impl Default for RowCacheOptions {
             span_rows: 2_048,
             span_bytes: 512 << 10,
             copy_after_rows: 512,
+            tombstones_per_step: 16,
             misses_per_load: 16,
             misses_per_drop: 4_000,
         }
@@ -136,6 +142,7 @@ struct State {
     /// By their first keys; they do not overlap.
     spans: BTreeMap<Bytes, Arc<Span>>,
     bytes: usize,
+    deleted: DeletedRanges,
     /// The sequence of the last batch that wrote to an index.
     written: HashMap<Prefix, u64>,
     /// Keys written while somebody copies, with the sequence of their batch.
@@ -227,6 +234,7 @@ impl RowCache {
                 if state.copying > 0 {
                     state.note(sequence, write.key);
                 }
+                state.deleted.note_write(write.key);
                 if let Some(span) = state.holding(write.key) {
                     let start = span.start.clone();
                     state.remove(&start);
@@ -289,6 +297,26 @@ impl RowCache {
                 Next::Span(span.clone())
             }
         }
+    }
+
+    /// Where an ascending scan from `start` can begin instead, because all rows before were deleted by `tau`.
+    pub fn skip_deleted(&self, start: &[u8], tau: Timestamp) -> Option<Bytes> {
+        self.state.read().deleted.skip(start, tau)
+    }
+
+    /// Records that a scan, which began at sequence `seen`, found only tombstones from `start` to `last`. Returns `false` if
+    /// that may not hold any more.
+    pub fn note_deleted(&self, start: &[u8], last: &[u8], since: Timestamp, seen: u64) -> bool {
+        let prefix = prefix_of(start).filter(|prefix| last.starts_with(prefix));
+        let Some(prefix) = prefix.filter(|_| self.options.bytes > 0) else { return false };
+        let mut state = self.state.write();
+        let is_current = state.written.get(&prefix).is_none_or(|written| *written < seen);
+        if is_current {
+            limits::uncharged(|| {
+                state.deleted.add(&Bytes::copy_from_slice(start), successor(last), since);
+            });
+        }
+        is_current
     }
 
     /// Counts a look-up that the engine had to answer. Whether its neighbourhood should be loaded now.

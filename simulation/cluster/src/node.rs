@@ -78,6 +78,7 @@ fn small_row_cache() -> RowCacheOptions {
         span_rows: 8,
         span_bytes: 1 << 10,
         copy_after_rows: 4,
+        tombstones_per_step: 1,
         misses_per_load: 2,
         misses_per_drop: 1,
     }

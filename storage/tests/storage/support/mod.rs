@@ -37,6 +37,7 @@ pub fn short_retention(nanos: u64) -> StorageOptions {
             span_rows: 7,
             span_bytes: 1 << 10,
             copy_after_rows: 5,
+            tombstones_per_step: 1,
             misses_per_load: 2,
             misses_per_drop: 1,
         },

@@ -1,0 +1,126 @@
+//! Key ranges in which every row is deleted, so that scans of a queue table need not pass its tombstones again and again.
+//!
+//! An ascending scan that begins with tombstones reports them. A write into a known range ends the range at its key, before
+//! the batch is written, as with spans. Garbage collection only removes tombstones, and so leaves a range valid.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+
+const RANGES_MAX: usize = 1_024;
+/// Beyond this, every second step of a range is forgotten.
+const STEPS_MAX: usize = 33;
+
+/// From the start of its range up to `end`, exclusive, a read at `since` or later finds no row.
+#[derive(Clone)]
+struct Step {
+    end: Bytes,
+    since: Timestamp,
+}
+
+/// Ranges by their first keys; they do not overlap. Each has ascending steps, so that an older snapshot can use a part of it.
+#[derive(Default)]
+pub struct DeletedRanges(BTreeMap<Bytes, Vec<Step>>);
+
+fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (Bound::Unbounded, Bound::Included(key))
+}
+
+impl DeletedRanges {
+    /// The first key after `start` that a read at `tau` may find, if a range tells.
+    pub fn skip(&self, start: &[u8], tau: Timestamp) -> Option<Bytes> {
+        let (_, steps) = self.0.range::<[u8], _>(up_to(start)).next_back()?;
+        let step = steps.iter().rfind(|step| step.since <= tau)?;
+        (start < &step.end[..]).then(|| step.end.clone())
+    }
+
+    /// Records that `Latest` has only tombstones in `start..end`, none of them later than `since`.
+    pub fn add(&mut self, start: &Bytes, end: Bytes, since: Timestamp) {
+        let before = self.0.range::<[u8], _>(up_to(start)).next_back();
+        let touching =
+            before.filter(|(_, steps)| steps.last().is_some_and(|last| last.end >= start));
+        let first = touching.map_or(start, |(first, _)| first).clone();
+        let mut steps = self.0.remove(&first).unwrap_or_default();
+        if steps.last().is_none_or(|last| last.end < end) {
+            let covered: Vec<Bytes> =
+                self.0.range(first.clone()..end.clone()).map(|(key, _)| key.clone()).collect();
+            for key in covered {
+                self.0.remove(&key);
+            }
+            let since = steps.last().map_or(since, |last| last.since.max(since));
+            steps.pop_if(|last| last.since == since);
+            steps.push(Step { end, since });
+            if steps.len() >= STEPS_MAX {
+                steps = steps.into_iter().step_by(2).collect();
+            }
+        }
+        if self.0.len() >= RANGES_MAX {
+            self.0.pop_first();
+        }
+        self.0.insert(first, steps);
+    }
+
+    /// Ends the range that holds `key`, if one does, before it.
+    pub fn note_write(&mut self, key: &[u8]) {
+        let Some((start, steps)) = self.0.range_mut::<[u8], _>(up_to(key)).next_back() else {
+            return;
+        };
+        if steps.last().is_none_or(|last| last.end <= key) {
+            return;
+        }
+        if start == key {
+            self.0.remove(key);
+            return;
+        }
+        let holding = steps.partition_point(|step| step.end <= key);
+        steps.truncate(holding + 1);
+        steps[holding].end = Bytes::copy_from_slice(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn skip(ranges: &DeletedRanges, start: u8, tau: u64) -> Option<u8> {
+        ranges.skip(&[start], Timestamp(tau)).map(|key| key[0])
+    }
+
+    fn add(ranges: &mut DeletedRanges, start: u8, end: u8, since: u64) {
+        ranges.add(&vec![start].into(), vec![end].into(), Timestamp(since));
+    }
+
+    #[test]
+    fn a_snapshot_skips_only_what_was_deleted_before_it() {
+        let mut ranges = DeletedRanges::default();
+        add(&mut ranges, 10, 20, 5);
+        add(&mut ranges, 20, 30, 9);
+        add(&mut ranges, 25, 40, 7);
+        assert_eq!(
+            [4, 5, 8, 9].map(|tau| skip(&ranges, 10, tau)),
+            [None, Some(20), Some(20), Some(40)]
+        );
+        assert_eq!([9, 39, 40].map(|start| skip(&ranges, start, 9)), [None, Some(40), None]);
+    }
+
+    #[test]
+    fn a_write_ends_the_range_even_if_it_has_absorbed_another() {
+        let mut ranges = DeletedRanges::default();
+        add(&mut ranges, 20, 30, 1);
+        add(&mut ranges, 10, 40, 1);
+        ranges.note_write(&[25]);
+        assert_eq!([10, 20, 25].map(|start| skip(&ranges, start, 1)), [Some(25), Some(25), None]);
+        ranges.note_write(&[10]);
+        assert_eq!(skip(&ranges, 10, 1), None);
+    }
+
+    #[test]
+    fn a_long_range_keeps_its_oldest_and_its_newest_step() {
+        let mut ranges = DeletedRanges::default();
+        (1..200).for_each(|at| add(&mut ranges, at, at + 1, at.into()));
+        assert_eq!((skip(&ranges, 1, 1), skip(&ranges, 1, 199)), (Some(2), Some(200)));
+        assert!(ranges.0.values().all(|steps| steps.len() < STEPS_MAX));
+    }
+}
