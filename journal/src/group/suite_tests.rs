@@ -13,7 +13,8 @@ use runtime::files::SimulatedFiles;
 use super::machine::Machine;
 use super::storage::GroupLog;
 use super::types::{Entry, JournalTypes, LogId};
-use crate::log::{Log, LogConfig, LogFailure};
+use crate::error::LogFailure;
+use crate::log::{Log, LogConfig};
 
 struct Nowhere;
 
