@@ -155,17 +155,25 @@ impl Session {
                     }
                     Failure::Given(_) => None,
                 };
-                let undone =
-                    tokio::time::timeout(self.timeout, client.batch_execute("rollback")).await;
-                if matches!(undone, Ok(Ok(()))) {
-                    self.connection = Some(client);
-                }
+                self.roll_back(client).await;
                 return (Outcome::Failed(sqlstate), None);
             }
             Err(_) => return (Outcome::Failed(None), None),
         };
         let ended = tokio::time::timeout(self.timeout, client.batch_execute("commit")).await;
-        (self.end(client, ended.ok()), Some(result))
+        let outcome = self.end(client, ended.ok());
+        // A cancel that arrives while COMMIT is being parsed leaves the transaction block open and aborted.
+        let was_cancelled = matches!(&outcome, Outcome::Failed(Some(code)) if code == "57014");
+        if let Some(client) = self.connection.take_if(|_| was_cancelled) {
+            self.roll_back(client).await;
+        }
+        (outcome, Some(result))
+    }
+
+    /// Keeps the connection only if ROLLBACK succeeds.
+    async fn roll_back(&mut self, client: Client) {
+        let undone = tokio::time::timeout(self.timeout, client.batch_execute("rollback")).await;
+        self.connection = matches!(undone, Ok(Ok(()))).then_some(client);
     }
 
     /// One statement that is a transaction of its own.
