@@ -1,11 +1,12 @@
 //! The database at one timestamp, read from a snapshot and the log layers after it.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use protocol::Timestamp;
+use protocol::key::{PREFIX_BYTES, deleted_range, prefix_end, range_deletion_key};
 use protocol::storage::Direction;
+use protocol::{TableId, Timestamp};
 use storage::engine::Pair;
 
 use crate::change::{Change, is_delta};
@@ -13,6 +14,21 @@ use crate::envelope::Objects;
 use crate::error::{Error, Result};
 use crate::layer::{self, Cache, Cursor, KeyRange, Layer, LayerReader, Merge};
 use crate::store::map_concurrently;
+
+/// The timestamps of the range tombstones in the log layers, by the prefix that each deletes.
+#[derive(Default)]
+struct RangeDeletions(HashMap<Vec<u8>, Timestamp>);
+
+impl RangeDeletions {
+    /// Changes of `key` before this timestamp are deleted.
+    fn before(&self, key: &[u8]) -> Option<Timestamp> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let prefixes = [size_of::<TableId>(), PREFIX_BYTES].map(|length| key.get(..length));
+        prefixes.into_iter().filter_map(|prefix| self.0.get(prefix?).copied()).max()
+    }
+}
 
 /// Unless the timestamp is pinned, reads can fail with [`Error::Missing`] once its layers are compacted or expire.
 #[derive(Clone)]
@@ -22,6 +38,7 @@ pub struct Image {
     readers: Arc<[LayerReader]>,
     at: Timestamp,
     is_cached: bool,
+    deletions: OnceLock<Arc<RangeDeletions>>,
 }
 
 impl Image {
@@ -37,6 +54,7 @@ impl Image {
             objects,
             at,
             is_cached: cache.is_some(),
+            deletions: OnceLock::new(),
         }
     }
 
@@ -53,6 +71,11 @@ impl Image {
     }
 
     pub fn row(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        if self.deletions()?.before(key).is_some() {
+            let range = KeyRange { start: key.to_vec(), end: Some([key, &[0]].concat()) };
+            let mut rows = self.rows(&range, Direction::Ascending)?;
+            return Ok(rows.next_row()?.map(|(_, row)| Bytes::copy_from_slice(row)));
+        }
         let mut newest_first = Vec::new();
         for reader in self.readers.iter().rev() {
             newest_first.extend(reader.get(key)?);
@@ -66,6 +89,25 @@ impl Image {
     }
 
     pub fn rows(&self, range: &KeyRange, direction: Direction) -> Result<Rows> {
+        let (deletions, merge) = (Arc::clone(self.deletions()?), self.merge(range, direction)?);
+        Ok(Rows { merge, deletions, key: Vec::new(), change: Change::default() })
+    }
+
+    fn deletions(&self) -> Result<&Arc<RangeDeletions>> {
+        if let Some(known) = self.deletions.get() {
+            return Ok(known);
+        }
+        let start = range_deletion_key(&[]);
+        let range = KeyRange { end: prefix_end(&start), start };
+        let (mut merge, mut found) = (self.merge(&range, Direction::Ascending)?, HashMap::new());
+        while let Some((_, record)) = merge.peek() {
+            found.extend(deleted_range(record.key).map(|prefix| (prefix.to_vec(), record.tau)));
+            merge.advance()?;
+        }
+        Ok(self.deletions.get_or_init(|| Arc::new(RangeDeletions(found))))
+    }
+
+    fn merge(&self, range: &KeyRange, direction: Direction) -> Result<Merge> {
         let open =
             |reader: &LayerReader| Cursor::open(reader, range, direction, self.readers.len());
         // Threads would cost a clone's short scans more than the cache misses they overlap.
@@ -73,11 +115,7 @@ impl Image {
             true => self.readers.iter().map(open).collect(),
             false => map_concurrently(self.objects.store(), &self.readers, open),
         };
-        Ok(Rows {
-            merge: Merge::new(cursors?, direction),
-            key: Vec::new(),
-            change: Change::default(),
-        })
+        Ok(Merge::new(cursors?, direction))
     }
 
     /// Checks that every file exists with its size, and verifies the checksums of up to `budget_bytes` of them.
@@ -108,6 +146,7 @@ impl Image {
 /// A scan of an [`Image`].
 pub struct Rows {
     merge: Merge,
+    deletions: Arc<RangeDeletions>,
     key: Vec<u8>,
     change: Change,
 }
@@ -132,9 +171,15 @@ impl Rows {
         let Some((_, first)) = self.merge.peek() else { return Ok(None) };
         first.key.clone_into(&mut self.key);
         self.change.clear();
+        let mut changed_at = Timestamp::ZERO;
         while let Some((_, record)) = self.merge.peek().filter(|(_, next)| next.key == self.key) {
             self.change.then(record.change)?;
+            changed_at = record.tau;
             self.merge.advance()?;
+        }
+        if deleted_range(&self.key).is_some() || Some(changed_at) < self.deletions.before(&self.key)
+        {
+            return Ok(None);
         }
         self.current()
     }

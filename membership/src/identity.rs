@@ -57,7 +57,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 
 pub enum JoinProgress {
-    /// It has an id. Its storage snapshot may be incomplete and is fetched again.
+    /// It has an id. Its storage snapshot may be incomplete.
     #[serde(rename = "halfway")]
     Admitted,
     #[serde(rename = "wholly")]

@@ -6,7 +6,7 @@
 //! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as *member*.
 //!
 //! The node id comes from the certificate, if that has one; otherwise the member assigns it. A node that crashes in step 3
-//! repeats the request with the same id and fetches the snapshot again.
+//! repeats the request with the same id and resumes the snapshot.
 
 mod messages;
 mod service;
@@ -21,7 +21,7 @@ pub use self::messages::{JoinRequest, JoinResponse};
 pub(crate) use self::service::JoinService;
 use crate::identity::{ClusterConfig, JoinProgress};
 use crate::platform::Folder;
-use crate::snapshot::{self, FetchError};
+use crate::snapshot::{FetchError, Fetcher};
 use crate::{Identity, NodeError, NodeRecord, Platform};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -116,7 +116,7 @@ impl Admission {
 
     /// Fills storage from a member's snapshot, and returns the identity with the join marked complete.
     pub async fn fetch_snapshot(
-        self,
+        mut self,
         network: &Network,
         platform: &Arc<dyn Platform>,
     ) -> Result<Identity, NodeError> {
@@ -125,11 +125,11 @@ impl Admission {
         }
         platform.remove(Folder::Journal)?;
         let mut failure = "no member stores this node's rows".to_owned();
+        let fetcher =
+            Fetcher { network, platform, folder: Folder::Storage, identity: &self.identity };
+        fetcher.prefer_unfinished(&mut self.sources).await;
         for &source in self.sources.iter().cycle().take(SNAPSHOT_ATTEMPTS) {
-            platform.remove(Folder::Storage)?;
-            let fetched =
-                snapshot::fetch(network, source, platform, Folder::Storage, &self.identity);
-            let Err(error) = fetched.await else {
+            let Err(error) = fetcher.fetch(source).await else {
                 return platform
                     .update_identity(&|identity| identity.joined = Some(JoinProgress::Complete));
             };

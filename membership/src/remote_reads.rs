@@ -11,10 +11,10 @@ use adjudicator::ahead::Ahead;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use protocol::Timestamp;
 use protocol::paging::FarReadError;
 use protocol::share::Share;
 use protocol::storage::{ReadError, ReadStorage};
+use protocol::{ClusterVersion, Timestamp};
 use storage::Storage;
 use storage::scattered::{Found, Replicas, Wanted};
 use tokio::time::Instant;
@@ -85,6 +85,10 @@ impl Replicas for RemoteReplicas {
             )
         });
         nodes.iter().map(|one| (one.node, one.rows())).collect()
+    }
+
+    fn can_filter(&self) -> bool {
+        self.membership.version().allows(ClusterVersion::V2)
     }
 
     fn ask(&self, tau: Timestamp, requests: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {

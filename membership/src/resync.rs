@@ -18,7 +18,7 @@ use storage::StorageOptions;
 use transport::Network;
 
 use crate::platform::{Folder, open_storage};
-use crate::snapshot::{self, FetchError};
+use crate::snapshot::{FetchError, Fetcher};
 use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform};
 
 /// Between two rounds through the sources.
@@ -49,11 +49,11 @@ impl Resync {
     async fn fetch(&self) -> Result<(), NodeError> {
         let Resync { identity, network, platform, .. } = self;
         let partial = Folder::PartialSnapshot;
+        let fetcher = Fetcher { network, platform, folder: partial, identity };
         loop {
             for source in self.sources() {
                 tracing::warn!(source, "storage is behind the journals; fetching a snapshot");
-                platform.remove(partial)?;
-                match snapshot::fetch(network, source, platform, partial, identity).await {
+                match fetcher.fetch(source).await {
                     Ok(()) if self.is_recent(partial).await? => {
                         return platform.rename(partial, Folder::CompleteSnapshot);
                     }

@@ -1,79 +1,40 @@
-//! Streams a storage snapshot to a node that joins or resyncs.
+//! Streams a storage snapshot to a node that joins or resyncs. This file is the receiver's side.
 //!
-//! Raft snapshots carry no rows, so rows are transferred separately. The request body selects them: empty for all rows, one
+//! Raft snapshots carry no rows, so rows are transferred separately. A *selection* chooses them: empty for all rows, one
 //! byte for the membership table only, or an encoded storage shard.
+//!
+//! From cluster version 2 on, a transfer is resumable. The receiver stores its position with each chunk, and the source keeps
+//! the snapshot for a while after the stream breaks. The source's first message says whether it resumes or starts over.
+
+mod service;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use protocol::key::NODE_TABLE;
-use protocol::share::Share;
-use protocol::storage::ReadStorage;
-use storage::copy::copy_in;
-use transport::{Caller, Class, Network, Route, Service, Stream, Transport};
+use protocol::ClusterVersion;
+use serde::{Deserialize, Serialize};
+use storage::KvEngine;
+use storage::copy::{Position, copy_in};
+use tokio::time::Instant;
+use transport::{Class, Network, Route, Stream, Transport};
 
-use crate::member::Context;
+pub(crate) use self::service::{ResumableSnapshotService, SnapshotService};
 use crate::platform::{Folder, blocking};
-use crate::{Identity, NodeState, Platform, Role, wire};
+use crate::{Identity, Platform, Role, wire};
 
 pub const SNAPSHOT_SERVICE: u16 = 4;
+pub const RESUMABLE_SNAPSHOT_SERVICE: u16 = 13;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-const CHUNK_BYTES: usize = 256 << 10;
+/// How long the source of an unfinished snapshot is tried without progress, before another may be.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
+const RESUME_INTERVAL: Duration = Duration::from_millis(300);
 const MEMBERSHIP_ONLY: &[u8] = &[1];
 
-pub struct SnapshotService(pub Arc<Context>);
-
-impl Service for SnapshotService {
-    fn stream(&self, caller: Caller, body: Bytes, stream: Stream) -> BoxFuture<'static, ()> {
-        let context = self.0.clone();
-        Box::pin(async move {
-            if let Err(reason) = send(&context, caller, &body, stream).await {
-                tracing::warn!(node = caller.node, reason, "could not send a storage snapshot");
-            }
-        })
-    }
-}
-
-async fn send(
-    context: &Context,
-    caller: Caller,
-    request: &[u8],
-    mut stream: Stream,
-) -> Result<(), String> {
-    let Context { membership, storage, platform, clock, .. } = context;
-    let (role, share) = match request {
-        [] => (Role::Full, Share::ALL),
-        MEMBERSHIP_ONLY => (Role::Witness, Share::NONE),
-        share => (Role::Storage, wire::decode(share)?),
-    };
-    if !membership.get(membership.node_id()).is_some_and(|own| own.can_seed(role, share)) {
-        return Err("this node does not store the requested rows".to_owned());
-    }
-    // A joining node needs everything that committed before it became a learner. A resyncing member checks the snapshot
-    // itself, and there may be no quorum until it is back.
-    let receiver = u32::try_from(caller.node).ok().and_then(|node| membership.get(node));
-    if receiver.is_none_or(|receiver| receiver.state == NodeState::Joining) {
-        storage.wait_for(clock.now().latest).await.map_err(|error| error.to_string())?;
-    }
-    let storage = storage.clone();
-    let begin = move || match role {
-        Role::Witness => storage.copy_out_of(NODE_TABLE),
-        _ => storage.copy_out_share(share),
-    };
-    let mut snapshot = blocking(&**platform, begin).await?;
-    loop {
-        let read = move || (snapshot.next_chunk(CHUNK_BYTES), snapshot);
-        let (chunk, rest) = blocking(&**platform, read).await?;
-        let Some(chunk) = chunk.map_err(|error| error.to_string())? else { break };
-        stream.sender.send(chunk.into()).await.map_err(|ended| ended.reason)?;
-        snapshot = rest;
-    }
-    stream.sender.finish();
-    // Dropping the stream would abort it, so wait until the receiver has everything.
-    let _ = stream.receiver.next().await;
-    Ok(())
+#[derive(Serialize, Deserialize)]
+struct Request {
+    selection: Vec<u8>,
+    position: Option<Position>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -86,38 +47,105 @@ pub enum FetchError {
     Local(String),
 }
 
-async fn on_disk<T: Send + 'static, E: ToString + Send + 'static>(
-    platform: &dyn Platform,
-    work: impl FnOnce() -> Result<T, E> + Send + 'static,
-) -> Result<T, FetchError> {
-    let result = blocking(platform, work).await.map_err(FetchError::Local)?;
-    result.map_err(|error| FetchError::Local(error.to_string()))
+/// Fills one folder with a snapshot. What the folder holds is deleted, unless it is the start of that snapshot.
+pub struct Fetcher<'a> {
+    pub network: &'a Network,
+    pub platform: &'a Arc<dyn Platform>,
+    pub folder: Folder,
+    pub identity: &'a Identity,
 }
 
-/// Durably stores a snapshot of `source` in a folder that does not exist yet.
-pub async fn fetch(
-    network: &Network,
-    source: u64,
-    platform: &Arc<dyn Platform>,
-    folder: Folder,
-    identity: &Identity,
-) -> Result<(), FetchError> {
-    let route = Route { node: source, class: Class::Bulk, service: SNAPSHOT_SERVICE };
-    let request = match identity.role {
-        Role::Full | Role::Reader => Bytes::new(),
-        Role::Witness => Bytes::from_static(MEMBERSHIP_ONLY),
-        role @ (Role::Storage | Role::Gateway) => wire::encode(&role.rows(identity.share)),
-    };
-    let opened = network.open(route, request, OPEN_TIMEOUT).await;
-    let mut stream = opened.map_err(|error| FetchError::Remote(error.to_string()))?;
-    let owned = platform.clone();
-    let engine = on_disk(&**platform, move || owned.open_engine(folder)).await?;
-    while let Some(chunk) =
-        stream.receiver.next().await.map_err(|ended| FetchError::Remote(ended.reason))?
-    {
-        let engine = engine.clone();
-        on_disk(&**platform, move || copy_in(engine.as_ref(), &chunk)).await?;
+impl Fetcher<'_> {
+    /// Moves the source of an unfinished snapshot to the front.
+    pub async fn prefer_unfinished(&self, sources: &mut [u64]) {
+        if let Some(position) = self.position().await {
+            sources.sort_by_key(|source| *source != position.label.0);
+        }
     }
-    stream.sender.finish();
-    on_disk(&**platform, move || engine.persist()).await
+
+    /// Durably stores a snapshot of `source`.
+    pub async fn fetch(&self, source: u64) -> Result<(), FetchError> {
+        let (mut position, mut deadline) = (self.position().await, Instant::now() + RESUME_TIMEOUT);
+        loop {
+            let reason = match self.receive(source, position.clone()).await {
+                Err(FetchError::Remote(reason)) => reason,
+                ended => return ended,
+            };
+            let before = std::mem::replace(&mut position, self.position().await);
+            if position != before {
+                tracing::warn!(source, reason, "storage snapshot interrupted; resuming");
+                deadline = Instant::now() + RESUME_TIMEOUT;
+            }
+            if position.as_ref().is_none_or(|at| at.label.0 != source) || Instant::now() > deadline
+            {
+                return Err(FetchError::Remote(reason));
+            }
+            tokio::time::sleep(RESUME_INTERVAL).await;
+        }
+    }
+
+    /// A folder that cannot be read has none, and is replaced.
+    async fn position(&self) -> Option<Position> {
+        let engine = self.platform.exists(self.folder).then(|| self.open())?.await.ok()?;
+        self.on_disk(move || Position::of(engine.as_ref())).await.ok()?
+    }
+
+    async fn open(&self) -> Result<Arc<dyn KvEngine>, FetchError> {
+        let (platform, folder) = (self.platform.clone(), self.folder);
+        self.on_disk(move || platform.open_engine(folder)).await
+    }
+
+    async fn on_disk<T: Send + 'static, E: ToString + Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, E> + Send + 'static,
+    ) -> Result<T, FetchError> {
+        let result = blocking(&**self.platform, work).await.map_err(FetchError::Local)?;
+        result.map_err(|error| FetchError::Local(error.to_string()))
+    }
+
+    /// The stream of chunks, and whether it continues at `position`.
+    async fn request(
+        &self,
+        node: u64,
+        position: Option<Position>,
+    ) -> Result<(Stream, bool), String> {
+        let selection = match self.identity.role {
+            Role::Full | Role::Reader => Bytes::new(),
+            Role::Witness => Bytes::from_static(MEMBERSHIP_ONLY),
+            role @ (Role::Storage | Role::Gateway) => wire::encode(&role.rows(self.identity.share)),
+        };
+        let open = async |service, body| {
+            let route = Route { node, class: Class::Bulk, service };
+            self.network.open(route, body, OPEN_TIMEOUT).await.map_err(|error| error.to_string())
+        };
+        if self.identity.cluster_version < ClusterVersion::V2 {
+            return Ok((open(SNAPSHOT_SERVICE, selection).await?, false));
+        }
+        let request = wire::encode(&Request { selection: selection.to_vec(), position });
+        let mut stream = open(RESUMABLE_SNAPSHOT_SERVICE, request).await?;
+        let first = stream.receiver.next().await.map_err(|ended| ended.reason)?;
+        Ok((stream, wire::decode(&first.unwrap_or_default())?))
+    }
+
+    async fn receive(&self, source: u64, position: Option<Position>) -> Result<(), FetchError> {
+        let (mut stream, resumes) =
+            self.request(source, position).await.map_err(FetchError::Remote)?;
+        if resumes {
+            tracing::info!(source, "resuming the storage snapshot");
+        } else {
+            let (platform, folder) = (self.platform.clone(), self.folder);
+            self.on_disk(move || platform.remove(folder)).await?;
+        }
+        let engine = self.open().await?;
+        let received = loop {
+            let chunk = match stream.receiver.next().await {
+                Ok(Some(chunk)) => chunk,
+                ended => break ended.map(drop).map_err(|ended| FetchError::Remote(ended.reason)),
+            };
+            let engine = engine.clone();
+            self.on_disk(move || copy_in(engine.as_ref(), &chunk)).await?;
+        };
+        stream.sender.finish();
+        self.on_disk(move || engine.persist()).await.and(received)
+    }
 }

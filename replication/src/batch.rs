@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 use archive::stream::StreamPosition;
 use bytes::Bytes;
 use encoding::deltas::add_to_columns;
-use protocol::key::{REPLICATION_TABLE, table_of};
+use protocol::key::{REPLICATION_TABLE, deleted_range, table_of};
 use protocol::transaction::{Addition, DecidedTransaction, Delta, Write};
 use protocol::{Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
@@ -160,6 +160,10 @@ impl Changes {
 
     pub fn push(&mut self, key: Bytes, change: Change) -> Result<()> {
         self.size_bytes += change.size_bytes(&key);
+        // A range tombstone does not delete the writes of its own commit.
+        if let Some(prefix) = deleted_range(&key) {
+            self.by_key.retain(|key, _| !key.starts_with(prefix));
+        }
         match self.by_key.entry(key) {
             Entry::Occupied(mut earlier) => return earlier.get_mut().then(change),
             Entry::Vacant(place) => place.insert(change),

@@ -10,82 +10,75 @@
 //! | anything else | value or deletion | newest to `History`, write to `Latest` |
 //! | value | addition | newest to `History`, sum to `Latest` |
 //!
-//! A write to the lock log ([`LOCK_LOG_INDEX`]) is appended under a key of its own, and expires.
+//! A write to the lock log ([`LOCK_LOG_INDEX`]) is appended under a key of its own, and expires. One to
+//! [`RANGE_DELETION_TABLE`] is a [range tombstone](crate::range_deletions).
+
+mod newest;
 
 use std::cmp::Ordering;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use encoding::deltas::add_to_columns;
 use protocol::key::{
-    DESCRIPTOR_TABLE, LOCK_LOG_INDEX, LOCK_TABLE, NAME_TABLE, PRIMARY_INDEX, STAGED_TABLE, prefix,
-    table_of,
+    DESCRIPTOR_TABLE, LOCK_LOG_INDEX, LOCK_TABLE, NAME_TABLE, PRIMARY_INDEX, RANGE_DELETION_TABLE,
+    STAGED_TABLE, deleted_range, prefix, table_of,
 };
 use protocol::share::Share;
 use protocol::transaction::{Addition, DecidedTransaction, DecidedWrite};
 use protocol::{Timestamp, TransactionId};
 
+use self::newest::{Newest, NewestVersions};
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{
-    APPLIED_KEY, Applied, GarbageKind, encode_garbage, encode_timestamp, history_key, kind_of,
-    latest_header, outcome_key, split_latest, timed_key,
+    APPLIED_KEY, Applied, GarbageKind, LATEST_HEADER_BYTES, encode_garbage, encode_timestamp,
+    history_key, kind_of, latest_header, outcome_key, timed_key,
 };
-use crate::sorted_reads::{self, SCAN_KEYS_MIN};
+use crate::range_deletions::{DeletionSet, RangeDeletion};
+use crate::sorted_reads::SCAN_KEYS_MIN;
 
 /// Size at which a `Garbage` record is closed, so that collecting goes in small steps.
 const GARBAGE_RECORD_BYTES: usize = 8 << 10;
 /// Transaction ids in one `OutcomeTimes` record.
 const OUTCOMES_PER_RECORD: usize = 256;
 
-/// The newest version of a key.
-#[derive(Clone)]
-struct Newest {
-    tau: Timestamp,
-    value: Option<Bytes>,
-    /// Written in this batch.
-    changed: bool,
-}
-
-impl Newest {
-    fn stored(stored: Option<Bytes>) -> Result<Option<Newest>, EngineError> {
-        let Some(stored) = stored else { return Ok(None) };
-        let (tau, value) = split_latest(&stored)?;
-        Ok(Some(Newest { tau, value: value.map(|value| stored.slice_ref(value)), changed: false }))
-    }
-}
-
 /// A batch in the making.
 pub struct BatchBuilder<'a> {
     engine: &'a dyn KvEngine,
     batch: WriteBatch,
-    /// Newest versions of the keys that this batch writes; `None` where there never was one.
-    newest: HashMap<&'a [u8], Option<Newest>>,
+    newest: NewestVersions<'a>,
+    deletions: Option<Arc<DeletionSet>>,
+    has_new_deletions: bool,
     garbage: Vec<u8>,
     outcomes: Vec<u8>,
     records: u32,
     catalog_changed_at: Option<Timestamp>,
     staged_changed_at: Timestamp,
+    locks_logged_at: Timestamp,
     last_tau: Timestamp,
     transactions: usize,
     /// Bytes of keys and values taken from the transactions.
     size_bytes: usize,
+    superseded_bytes: u64,
 }
 
 impl<'a> BatchBuilder<'a> {
-    pub fn new(engine: &'a dyn KvEngine) -> BatchBuilder<'a> {
+    pub fn new(engine: &'a dyn KvEngine, deletions: Option<Arc<DeletionSet>>) -> BatchBuilder<'a> {
         BatchBuilder {
             engine,
             batch: WriteBatch::new(),
-            newest: HashMap::new(),
+            newest: NewestVersions::default(),
+            deletions,
+            has_new_deletions: false,
             garbage: Vec::new(),
             outcomes: Vec::new(),
             records: 0,
             catalog_changed_at: None,
             staged_changed_at: Timestamp::ZERO,
+            locks_logged_at: Timestamp::ZERO,
             last_tau: Timestamp::ZERO,
             transactions: 0,
             size_bytes: 0,
+            superseded_bytes: 0,
         }
     }
 
@@ -101,6 +94,16 @@ impl<'a> BatchBuilder<'a> {
     /// Zero unless the batch changes the state of a large transaction.
     pub fn staged_changed_at(&self) -> Timestamp {
         self.staged_changed_at
+    }
+
+    /// Zero unless the batch writes to the lock log.
+    pub fn locks_logged_at(&self) -> Timestamp {
+        self.locks_logged_at
+    }
+
+    /// Bytes of the versions that move to the history.
+    pub fn superseded_bytes(&self) -> u64 {
+        self.superseded_bytes
     }
 
     pub fn size_bytes(&self) -> usize {
@@ -119,7 +122,7 @@ impl<'a> BatchBuilder<'a> {
         self.size_bytes += transaction.size_bytes();
         let writes = || transaction.writes.iter().filter(|write| share.has(&write.key));
         if transaction.writes.len() >= SCAN_KEYS_MIN {
-            self.read_ahead(writes().map(|write| &write.key[..]).collect())?;
+            self.newest.read_ahead(self.engine, writes().map(|write| &write.key[..]).collect())?;
         }
         for write in writes() {
             self.write(write, transaction.id, tau)?;
@@ -150,12 +153,20 @@ impl<'a> BatchBuilder<'a> {
                 self.log_locks(write, id, tau);
                 return Ok(());
             }
+            Some(RANGE_DELETION_TABLE) if deleted_range(&write.key).is_some() => {
+                self.delete_range(write, tau);
+                return Ok(());
+            }
             _ => {}
         }
-        match self.newest(&write.key)? {
+        let place = self.newest(&write.key, tau)?;
+        match self.newest.take(place) {
             None if write.value.is_none() => return Ok(()),
             None => {}
-            Some(old) if old.value.is_none() && write.value.is_none() => return Ok(()),
+            Some(old) if old.value.is_none() && write.value.is_none() => {
+                self.newest.set(place, old);
+                return Ok(());
+            }
             // The same key twice in one transaction: the last write counts.
             Some(old) if old.tau == tau && old.changed => {}
             Some(old) if old.tau >= tau => return Err(out_of_order(tau, old.tau)),
@@ -164,11 +175,27 @@ impl<'a> BatchBuilder<'a> {
         if write.value.is_none() {
             encode_garbage(GarbageKind::Tombstone, &write.key, tau, &mut self.garbage);
         }
-        self.replace(&write.key, tau, write.value.clone());
+        self.replace(place, Newest { tau, value: write.value.clone(), changed: true });
         Ok(())
     }
 
+    fn delete_range(&mut self, write: &DecidedWrite, tau: Timestamp) {
+        let prefix = deleted_range(&write.key).filter(|_| write.value.is_some());
+        let Some(deletion) = prefix.and_then(|prefix| RangeDeletion::new(prefix, tau)) else {
+            return;
+        };
+        if self.newest.any_changed(|key, at| at == tau && key.starts_with(&deletion.start)) {
+            deletion.note_write();
+        }
+        // The history of the deleted rows must be collected before they are purged.
+        self.close_garbage();
+        deletion.store(&mut self.batch);
+        Arc::make_mut(self.deletions.get_or_insert_default()).insert(Arc::new(deletion));
+        self.has_new_deletions = true;
+    }
+
     fn log_locks(&mut self, write: &DecidedWrite, id: TransactionId, tau: Timestamp) {
+        self.locks_logged_at = tau;
         let key = [&write.key[..], &encode_timestamp(tau), id.0.as_bytes()].concat();
         let (header, value) = (latest_header(tau, write.value.as_ref()), write.value.as_deref());
         self.batch.put(Space::Latest, &key, &[&header, value.unwrap_or_default()]);
@@ -179,7 +206,8 @@ impl<'a> BatchBuilder<'a> {
         let corrupt = |why: &dyn std::fmt::Display| {
             EngineError::Corrupt(format!("a delta at {tau} found {why}"))
         };
-        let old = self.newest(&addition.key)?.ok_or_else(|| corrupt(&"no row"))?;
+        let place = self.newest(&addition.key, tau)?;
+        let old = self.newest.take(place).ok_or_else(|| corrupt(&"no row"))?;
         let row = old.value.as_ref().ok_or_else(|| corrupt(&"a deleted row"))?;
         let deltas = addition.deltas.iter().map(|delta| (delta.column, delta.amount));
         let sum = add_to_columns(row, deltas).map_err(|error| corrupt(&error))?;
@@ -190,43 +218,41 @@ impl<'a> BatchBuilder<'a> {
             Ordering::Equal => {}
             Ordering::Greater => return Err(out_of_order(tau, old.tau)),
         }
-        self.replace(&addition.key, tau, Some(sum.into()));
+        self.replace(place, Newest { tau, value: Some(sum.into()), changed: true });
         Ok(())
     }
 
-    /// Reads the stored versions of many keys together.
-    fn read_ahead(&mut self, mut keys: Vec<&'a [u8]>) -> Result<(), EngineError> {
-        keys.sort();
-        self.newest.reserve(keys.len());
-        for (key, stored) in keys.iter().zip(sorted_reads::read(self.engine, &keys)?) {
-            if let Entry::Vacant(entry) = self.newest.entry(key) {
-                entry.insert(Newest::stored(stored)?);
-            }
+    /// The place of the newest version of a key that is written at `tau`. If a range tombstone has deleted that version, it is
+    /// an ordinary tombstone from here on.
+    fn newest(&mut self, key: &'a [u8], tau: Timestamp) -> Result<usize, EngineError> {
+        let place = self.newest.place_of(self.engine, key)?;
+        let Some(set) = &self.deletions else { return Ok(place) };
+        for deletion in set.over(key) {
+            deletion.note_write();
+            deletion.store(&mut self.batch);
         }
-        Ok(())
-    }
-
-    /// The newest version of a key, in this batch or stored.
-    fn newest(&mut self, key: &'a [u8]) -> Result<Option<Newest>, EngineError> {
-        match self.newest.entry(key) {
-            Entry::Occupied(entry) => Ok(entry.get().clone()),
-            Entry::Vacant(entry) => {
-                let newest = Newest::stored(self.engine.get(Space::Latest, key)?)?;
-                Ok(entry.insert(newest).clone())
-            }
+        let live = self.newest.get(place).filter(|old| old.value.is_some());
+        let deleted =
+            live.and_then(|old| Some((old.clone(), set.deleting(key, old.tau, tau)?.tau)));
+        if let Some((old, tau)) = deleted {
+            self.supersede(key, &old);
+            encode_garbage(GarbageKind::Tombstone, key, tau, &mut self.garbage);
+            self.replace(place, Newest { tau, value: None, changed: true });
         }
+        Ok(place)
     }
 
     /// What was the newest version moves to the history.
     fn supersede(&mut self, key: &[u8], old: &Newest) {
         let kind = [kind_of(old.value.as_ref())];
         let value = old.value.as_deref().unwrap_or_default();
+        self.superseded_bytes += (key.len() + LATEST_HEADER_BYTES + value.len()) as u64;
         self.batch.put(Space::History, &history_key(key, old.tau), &[&kind, value]);
         encode_garbage(GarbageKind::Version, key, old.tau, &mut self.garbage);
     }
 
-    fn replace(&mut self, key: &'a [u8], tau: Timestamp, value: Option<Bytes>) {
-        self.newest.insert(key, Some(Newest { tau, value, changed: true }));
+    fn replace(&mut self, place: usize, version: Newest) {
+        self.newest.set(place, version);
         if self.garbage.len() >= GARBAGE_RECORD_BYTES {
             self.close_garbage();
         }
@@ -251,25 +277,21 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// The batch with its record of what is applied; `applied` comes with the new watermark and positions.
-    pub fn finish(mut self, applied: &mut Applied) -> WriteBatch {
+    /// The batch with its record of what is applied; `applied` comes with the new watermark and positions. If it adds
+    /// range tombstones, all of them are returned too.
+    pub fn finish(mut self, applied: &mut Applied) -> (WriteBatch, Option<Arc<DeletionSet>>) {
         self.close_garbage();
         self.close_outcomes();
         // In key order, each insertion into the memtable follows the path of the one before.
-        let mut versions: Vec<_> = self.newest.iter().collect();
-        versions.sort_unstable_by_key(|(key, _)| **key);
-        for (key, newest) in versions {
-            if let Some(Newest { tau, value, changed: true }) = newest {
-                let header = latest_header(*tau, value.as_ref());
-                let value = value.as_deref().unwrap_or_default();
-                self.batch.put(Space::Latest, key, &[&header, value]);
-            }
+        for (key, Newest { tau, value, .. }) in self.newest.into_changed() {
+            let header = latest_header(tau, value.as_ref());
+            self.batch.put(Space::Latest, key, &[&header, value.as_deref().unwrap_or_default()]);
         }
         if let Some(tau) = self.catalog_changed_at {
             applied.catalog_changed_at = tau;
         }
         self.batch.put(Space::Meta, APPLIED_KEY, &[&applied.encode()]);
-        self.batch
+        (self.batch, self.deletions.filter(|_| self.has_new_deletions))
     }
 }
 

@@ -5,25 +5,60 @@
 //! ```
 //!
 //! The copy is of one instant: rows, superseded versions, outcomes, and what is applied. The record of what is applied
-//! comes last and alone, so an engine that holds it holds everything. Whoever takes a copy begins with an empty engine,
-//! and with an empty one again if it breaks off.
+//! comes last and alone, so an engine that holds it holds everything. Whoever takes a copy begins with an empty engine.
+//! The chunks of a labelled copy also carry their [`Position`], so the receiver's engine says where to resume, even after a
+//! crash.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use protocol::TableId;
 use protocol::key::prefix_end;
 use protocol::share::Share;
 use protocol::storage::Direction;
+use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineError, KvEngine, KvView, Pairs, Space, WriteBatch};
-use crate::layout::{APPLIED_KEY, Applied, key_of_history};
+use crate::layout::{APPLIED_KEY, Applied, SNAPSHOT_POSITION_KEY, key_of_history};
 use crate::storage::Storage;
 
 const PAIR_HEADER_BYTES: usize = 9;
 
+/// Identifies one copy: the node that gives it, and a number that is unique there.
+pub type Label = (u64, u64);
+
+/// The last pair that the receiver of a copy has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub label: Label,
+    space: u8,
+    key: Vec<u8>,
+}
+
+impl Position {
+    /// Where the unfinished copy in `engine` ends, if it is labelled.
+    pub fn of(engine: &dyn KvEngine) -> Result<Option<Position>, EngineError> {
+        let stored = engine.get(Space::Meta, SNAPSHOT_POSITION_KEY)?;
+        Ok(stored.and_then(|bytes| {
+            let (node, rest) = bytes.split_first_chunk()?;
+            let (number, rest) = rest.split_first_chunk()?;
+            let (space, key) = rest.split_first()?;
+            let label = (u64::from_le_bytes(*node), u64::from_le_bytes(*number));
+            Some(Position { label, space: *space, key: key.to_vec() })
+        }))
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let (node, number) = (self.label.0.to_le_bytes(), self.label.1.to_le_bytes());
+        [&node[..], &number, &[self.space], &self.key].concat()
+    }
+}
+
 /// A copy being given.
 pub struct CopyOut {
-    view: Box<dyn KvView>,
+    view: Arc<dyn KvView>,
+    /// The last pair given, if the copy is labelled.
+    position: Option<Position>,
     /// Spaces that are not begun; the last one is next.
     spaces: Vec<Space>,
     /// Only the newest versions of this table's rows.
@@ -39,7 +74,16 @@ impl Storage {
         let (view, applied) = self.instant();
         view.detach();
         let spaces = Space::ALL.into_iter().rev().collect();
-        CopyOut { view, spaces, only: None, share: Share::ALL, pairs: None, applied: Some(applied) }
+        let (view, applied) = (view.into(), Some(applied));
+        CopyOut {
+            view,
+            position: None,
+            spaces,
+            only: None,
+            share: Share::ALL,
+            pairs: None,
+            applied,
+        }
     }
 
     /// The same of a part of the rows here, with their earlier versions and all outcomes.
@@ -68,6 +112,19 @@ fn put(chunk: &mut Vec<u8>, space: Space, key: &[u8], value: &[u8]) -> Result<()
 }
 
 impl CopyOut {
+    /// A labelled copy of the same instant from its start. This one must not have given a chunk.
+    pub fn labelled(&self, label: Label) -> CopyOut {
+        self.resumed(Position { label, space: 0, key: Vec::new() })
+    }
+
+    /// As [`CopyOut::labelled`], from the pair after `position`.
+    pub fn resumed(&self, position: Position) -> CopyOut {
+        let mut spaces = self.spaces.clone();
+        spaces.retain(|space| *space as u8 >= position.space);
+        let (view, applied) = (Arc::clone(&self.view), self.applied.clone());
+        CopyOut { view, position: Some(position), spaces, pairs: None, applied, ..*self }
+    }
+
     /// The next chunk, of about `bytes`; `None` at the end.
     pub fn next_chunk(&mut self, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
         let mut chunk = Vec::new();
@@ -76,8 +133,10 @@ impl CopyOut {
                 let Some(space) = self.spaces.pop() else { break };
                 let start = self.only.map(|table| table.0.to_be_bytes());
                 let end = start.and_then(|start| prefix_end(&start));
-                let start =
-                    start.as_ref().map_or(Bound::Unbounded, |key| Bound::Included(&key[..]));
+                let start = match &self.position {
+                    Some(last) if last.space == space as u8 => Bound::Excluded(&last.key[..]),
+                    _ => start.as_ref().map_or(Bound::Unbounded, |key| Bound::Included(&key[..])),
+                };
                 let end = end.as_ref().map_or(Bound::Unbounded, |key| Bound::Excluded(&key[..]));
                 let pairs = self.view.range(space, start, end, Direction::Ascending);
                 self.pairs = Some((space, pairs));
@@ -89,8 +148,17 @@ impl CopyOut {
                 Some((key, _)) if *space == Space::Latest && !self.share.has(key) => {}
                 Some((key, _))
                     if *space == Space::History && !self.share.has(&key_of_history(key)) => {}
-                Some((key, value)) => put(&mut chunk, *space, key, value)?,
+                Some((key, value)) => {
+                    put(&mut chunk, *space, key, value)?;
+                    if let Some(last) = &mut self.position {
+                        last.space = *space as u8;
+                        key.clone_into(&mut last.key);
+                    }
+                }
             }
+        }
+        if let Some(position) = self.position.as_ref().filter(|_| !chunk.is_empty()) {
+            put(&mut chunk, Space::Meta, SNAPSHOT_POSITION_KEY, &position.encode())?;
         }
         if chunk.is_empty()
             && let Some(applied) = self.applied.take()
@@ -114,7 +182,11 @@ pub fn copy_in(engine: &dyn KvEngine, mut chunk: &[u8]) -> Result<(), EngineErro
         };
         let (key, rest) = rest.split_at_checked(length(1)).ok_or_else(broken)?;
         let (value, rest) = rest.split_at_checked(length(5)).ok_or_else(broken)?;
-        batch.put(space.ok_or_else(broken)?, key, &[value]);
+        let space = space.ok_or_else(broken)?;
+        batch.put(space, key, &[value]);
+        if space == Space::Meta && key == APPLIED_KEY {
+            batch.remove(Space::Meta, SNAPSHOT_POSITION_KEY);
+        }
         chunk = rest;
     }
     engine.write(&batch)
@@ -126,7 +198,7 @@ mod tests {
 
     use bytes::Bytes;
     use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
-    use protocol::journal::{JournalEntry, Position};
+    use protocol::journal::{self, JournalEntry};
     use protocol::storage::ReadStorage;
     use protocol::transaction::{DecidedTransaction, DecidedWrite};
     use protocol::{JournalId, Timestamp, TransactionId};
@@ -147,7 +219,7 @@ mod tests {
             additions: Vec::new(),
         }]));
         let transactions = DeliveredTransaction::new(JournalId(0), entry, 0).into_iter().collect();
-        let positions = vec![(JournalId(0), Position(tau))];
+        let positions = vec![(JournalId(0), journal::Position(tau))];
         let delivery = Delivery { transactions, watermark: Timestamp(tau), positions };
         storage.apply(&delivery).expect("applied");
     }
@@ -176,7 +248,7 @@ mod tests {
         let applied = second.applied();
         assert_eq!(
             (applied.watermark, applied.positions[&JournalId(0)]),
-            (Timestamp(20), Position(20))
+            (Timestamp(20), journal::Position(20))
         );
         for (tau, value) in [(10, &b"old"[..]), (20, b"new")] {
             let found = second.get(KEY, Timestamp(tau)).expect("readable");
@@ -184,6 +256,28 @@ mod tests {
             let id = TransactionId(uuid::Uuid::from_u128(tau.into()));
             assert_eq!(second.outcome(id).expect("readable"), Some(Timestamp(tau)));
         }
+    }
+
+    #[test]
+    fn a_copy_that_is_resumed_after_every_chunk_equals_one_that_is_not() {
+        let storage = Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default());
+        let storage = storage.expect("opens");
+        (1..20).for_each(|round| apply(&storage, round * 10, b"row"));
+        let (snapshot, engine) = (storage.copy_out(), Arc::new(MemoryEngine::default()));
+        let whole = storage.copy_out().next_chunk(usize::MAX).expect("readable");
+        apply(&storage, 500, b"later");
+        let (mut copy, mut resumes) = (snapshot.labelled((1, 2)), 0);
+        loop {
+            let chunk = copy.next_chunk(70).expect("readable").expect("the last one ends the loop");
+            copy_in(engine.as_ref(), &chunk).expect("taken");
+            let Some(position) = Position::of(engine.as_ref()).expect("readable") else { break };
+            assert_eq!(position.label, (1, 2));
+            (copy, resumes) = (snapshot.resumed(position), resumes + 1);
+        }
+        let second = Storage::open(engine, StorageOptions::default()).expect("opens");
+        assert_eq!(second.applied().watermark, Timestamp(190));
+        assert_eq!(second.copy_out().next_chunk(usize::MAX).expect("readable"), whole);
+        assert!(resumes > 10);
     }
 
     #[test]

@@ -26,6 +26,8 @@ use crate::row_cache::{Copy, Next, Span, successor};
 
 /// Rows looked at before the caller is asked whether it still wants more.
 const LOOKED_AT_MAX: usize = 16 << 10;
+/// A scan with a limit up to this counts as a look-up, for which the row cache may load rows.
+const SHORT_SCAN_ROWS: u64 = 256;
 /// Bytes of a key by which a range is cut.
 const CUT_BYTES: usize = 8;
 
@@ -198,9 +200,14 @@ impl Cursor {
     fn next_of_cache(&self) -> Result<Next, ReadError> {
         let cache = self.instant.cache();
         let mut next = cache.next(&self.start, &self.end, self.direction);
-        let counts = self.before_copy.is_some_and(|rows| rows > 0);
-        if matches!(next, Next::Gap(_)) && counts && cache.missed(&self.start) {
-            cache.load(&self.instant, &self.start)?;
+        let is_short = self.left.is_some_and(|rows| rows <= SHORT_SCAN_ROWS);
+        let counts = is_short || self.before_copy.is_some_and(|rows| rows > 0);
+        let first = match self.direction {
+            Direction::Ascending => &self.start,
+            Direction::Descending => &self.end,
+        };
+        if matches!(next, Next::Gap(_)) && counts && cache.missed(first) {
+            cache.load(&self.instant, first)?;
             next = cache.next(&self.start, &self.end, self.direction);
         }
         // What was collected before a span was copied, this read might need.
@@ -397,6 +404,14 @@ impl Cursor {
                     return Ok(true);
                 };
                 progress.looked_at += 1;
+                if let Some(range) = instant.deleting(key, stored).filter(|one| !one.is_mixed()) {
+                    match self.direction {
+                        Direction::Ascending => self.start = range.end.clone(),
+                        Direction::Descending => self.end = range.start.clone(),
+                    }
+                    (self.source, self.copy, self.tombstones) = (Source::Unknown, None, None);
+                    return Ok(false);
+                }
                 progress.read_bytes += (key.len() + stored.len()) as u64;
                 self.tombstones.take_if(|leading| !leading.push(instant, key, stored));
                 self.at.clear();
@@ -440,7 +455,7 @@ fn show(
         older = find_older(instant.view()?, key, instant.tau())?;
         older.as_deref()
     };
-    let Some(value) = value else {
+    let Some(value) = value.filter(|_| instant.deleting(key, stored).is_none()) else {
         return Ok(false);
     };
     let replaced;

@@ -199,6 +199,23 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Returns when all batches written before the call survive a loss of power.
     fn persist(&self) -> Result<(), EngineError>;
 
+    /// Durably forgets any pairs from `start` to before `end` that it can forget cheaply. Older values of their keys may
+    /// reappear. It may take long, and does not count as the writer.
+    fn drop_files(&self, _space: Space, _start: &[u8], _end: &[u8]) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Whether flushes or compactions are so far behind that further large batches would stall all writes.
+    fn is_congested(&self) -> bool {
+        false
+    }
+
+    /// Starts compactions that were put off, and may give back the space of `removed_bytes` of bulk deletions since the last call.
+    /// Returns whether it should be called again soon. It may take long, and does not count as the writer.
+    fn compact(&self, _removed_bytes: u64) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
     /// Bytes in use, on disk and in buffers.
     fn approximate_bytes(&self) -> u64;
 

@@ -7,6 +7,8 @@ use protocol::storage::ReadError;
 
 use crate::engine::{KvEngine, KvView};
 use crate::horizon::Horizon;
+use crate::layout::split_latest;
+use crate::range_deletions::{DeletionSet, RangeDeletion};
 use crate::row_cache::RowCache;
 
 /// What scans at `tau` read of the engine, if they need it at all: much of it may be in the row cache.
@@ -15,6 +17,8 @@ pub struct Instant {
     cache: Arc<RowCache>,
     horizon: Horizon,
     tau: Timestamp,
+    /// `None` if no range tombstone concerns the scan.
+    deletions: Option<Arc<DeletionSet>>,
     /// Where the cache stood before anything was read.
     first_sequence: u64,
     view: OnceLock<Opened>,
@@ -33,9 +37,16 @@ impl Instant {
         cache: Arc<RowCache>,
         horizon: Horizon,
         tau: Timestamp,
+        deletions: Option<Arc<DeletionSet>>,
     ) -> Instant {
         let first_sequence = cache.sequence();
-        Instant { engine, cache, horizon, tau, first_sequence, view: OnceLock::new() }
+        Instant { engine, cache, horizon, tau, deletions, first_sequence, view: OnceLock::new() }
+    }
+
+    /// The range tombstone that has deleted this pair of `Latest`.
+    #[inline]
+    pub fn deleting(&self, key: &[u8], stored: &[u8]) -> Option<&Arc<RangeDeletion>> {
+        self.deletions.as_ref()?.deleting(key, split_latest(stored).ok()?.0, self.tau)
     }
 
     pub fn first_sequence(&self) -> u64 {

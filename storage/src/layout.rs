@@ -6,6 +6,8 @@
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
 //! | `Meta` | `loaded` | in a restored cluster or clone, the timestamp it began at |
 //! | `Meta` | `base` | in a clone, the name of its base |
+//! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone: whether the range was written since (1) |
+//! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
 //! | `Garbage` | timestamp (8), number (4) | what nobody needs once the horizon has reached that timestamp |
@@ -28,6 +30,8 @@ use crate::engine::EngineError;
 pub const APPLIED_KEY: &[u8] = b"applied";
 pub const LOADED_KEY: &[u8] = b"loaded";
 pub const HORIZON_KEY: &[u8] = b"horizon";
+pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
+pub const SNAPSHOT_POSITION_KEY: &[u8] = b"snapshot position";
 
 /// The layout's version; an engine written by another is refused.
 const FORMAT: u8 = 1;

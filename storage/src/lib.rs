@@ -62,6 +62,7 @@ mod layout;
 pub mod load;
 mod maintenance;
 mod measure;
+mod range_deletions;
 mod row_cache;
 pub mod scattered;
 mod sorted_reads;

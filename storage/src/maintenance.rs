@@ -110,7 +110,12 @@ fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), Engin
         Err(EngineError::Full { .. }) => 0,
         other => other?,
     };
-    if collected >= COLLECT_PER_ROUND {
+    let has_more = collected >= COLLECT_PER_ROUND
+        || match storage.compact() {
+            Err(EngineError::Full { .. }) => false,
+            other => other?,
+        };
+    if has_more {
         storage.dirt.mark();
     }
     storage.report();

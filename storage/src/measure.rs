@@ -20,6 +20,10 @@ impl Measure {
     pub fn new() -> Measure {
         describe_counter!("quorate_storage_applied_transactions_total", "Transactions applied");
         describe_counter!("quorate_storage_written_bytes_total", "Bytes written to the engine");
+        describe_counter!(
+            "quorate_storage_ingested_writes_total",
+            "Writes that went straight to a storage file"
+        );
         describe_counter!("quorate_storage_read_bytes_total", "Bytes of rows read");
         describe_counter!("quorate_storage_collected_versions_total", "Old versions collected");
         describe_counter!(

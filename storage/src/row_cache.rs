@@ -59,6 +59,8 @@ const DROPS_MAX: i32 = 1_000;
 const NOTED_MAX: usize = 4 << 10;
 /// Spans looked at to make room for one.
 const VICTIMS: usize = 8;
+/// A scan whose span was not kept copies nothing for this many, so a table beyond the cache is not copied in vain.
+const PAUSED_SPANS: usize = 16;
 
 type Prefix = [u8; PREFIX_BYTES];
 
@@ -149,6 +151,8 @@ struct State {
     noted: VecDeque<(u64, Bytes)>,
     /// Up to this sequence notes are missing.
     forgotten: u64,
+    /// Views from before this sequence may have pairs that a purge has removed.
+    purged: u64,
     copying: usize,
     hand: Bytes,
 }
@@ -222,20 +226,21 @@ impl RowCache {
         let sequence = self.sequence.fetch_add(1, Ordering::SeqCst) + 1;
         if self.options.bytes > 0 {
             let mut state = self.state.write();
-            let mut last: Option<Prefix> = None;
+            let (mut last, mut has_spans) = (None, false);
             for write in batch.writes().filter(|write| write.space == Space::Latest) {
                 let prefix = prefix_of(write.key);
                 if prefix != last
                     && let Some(prefix) = prefix
                 {
                     state.written.insert(prefix, sequence);
+                    has_spans = state.has_spans_in(&prefix);
                 }
                 last = prefix;
                 if state.copying > 0 {
                     state.note(sequence, write.key);
                 }
                 state.deleted.note_write(write.key);
-                if let Some(span) = state.holding(write.key) {
+                if has_spans && let Some(span) = state.holding(write.key) {
                     let start = span.start.clone();
                     state.remove(&start);
                     self.measure.dropped.increment(1);
@@ -245,6 +250,16 @@ impl RowCache {
             self.count(&state);
         }
         Writing(self)
+    }
+
+    /// To be called by the writer when the pairs from `start` to `end` have been removed without [`RowCache::write`].
+    pub fn forget(&self, start: &Bytes, end: &Bytes) {
+        let mut state = self.state.write();
+        state.purged = self.sequence.fetch_add(2, Ordering::SeqCst) + 2;
+        let within = state.spans.range(start.clone()..end.clone());
+        let starts: Vec<Bytes> = within.map(|(start, _)| start.clone()).collect();
+        starts.iter().for_each(|start| state.remove(start));
+        self.count(&state);
     }
 
     fn put_off_loads(&self, key: &[u8]) {
@@ -423,6 +438,7 @@ impl RowCache {
             rows: Rows::default(),
             seen,
             from,
+            paused_rows: 0,
         })
     }
 
@@ -431,6 +447,7 @@ impl RowCache {
         let is_within = |key: &[u8]| &span.start[..] <= key && key < &span.end[..];
         // Noted before this copy began are batches that its view has, and one that it may not have.
         let is_written = state.forgotten > from
+            || state.purged > seen
             || state.noted.iter().any(|(sequence, key)| *sequence > seen && is_within(key));
         if is_written || state.overlaps(&span) || !state.make_room(&span, &self.options) {
             self.count(&state);
@@ -450,6 +467,13 @@ impl State {
         let up_to = (Bound::Unbounded, Bound::Included(key));
         let (_, span) = self.spans.range::<[u8], _>(up_to).next_back()?;
         (key < &span.end[..]).then_some(span)
+    }
+
+    /// A span lies within one index.
+    fn has_spans_in(&self, prefix: &Prefix) -> bool {
+        let mut from =
+            self.spans.range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));
+        from.next().is_some_and(|(start, _)| start.starts_with(prefix))
     }
 
     fn overlaps(&self, span: &Span) -> bool {
@@ -510,11 +534,20 @@ pub struct Copy {
     seen: u64,
     /// The sequence from which on keys are noted.
     from: u64,
+    /// Pairs that are passed over because the last span was not kept.
+    paused_rows: usize,
 }
 
 impl Copy {
     /// The next pair of the view. `true`: a span is complete with it.
     pub fn push(&mut self, key: &[u8], stored: &[u8]) -> bool {
+        if self.paused_rows > 0 {
+            self.paused_rows -= 1;
+            if self.paused_rows == 0 {
+                self.start = successor(key);
+            }
+            return false;
+        }
         self.rows.push(key, stored);
         let options = &self.cache.options;
         let is_full =
@@ -529,12 +562,14 @@ impl Copy {
     pub fn end(&mut self, end: &Bytes) {
         let start = std::mem::replace(&mut self.start, end.clone());
         let mut rows = std::mem::take(&mut self.rows);
-        if start >= *end {
+        if start >= *end || self.paused_rows > 0 {
             return;
         }
         rows.finish();
         let span = Span { start, end: end.clone(), rows, used: AtomicBool::new(true) };
-        self.cache.install(span, self.seen, self.from);
+        if !self.cache.install(span, self.seen, self.from) {
+            self.paused_rows = PAUSED_SPANS * self.cache.options.span_rows;
+        }
     }
 
     /// What comes next lies behind other spans.

@@ -14,9 +14,10 @@
 //!
 //! Upholds: I2
 
+mod pushdown;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
-use std::error::Error;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,11 +27,12 @@ use protocol::key::FIRST_USER_TABLE;
 use protocol::paging::{PAGE_BYTES, Page, PageSource, PagedCursor, Rows};
 use protocol::share::Share;
 use protocol::storage::{
-    ChangeWatch, Direction, Filtered, HoldGuard, ReadError, ReadStorage, RowFilter, ScanCursor,
+    ChangeWatch, ColumnTest, Direction, HoldGuard, ReadError, ReadStorage, RowFilter, ScanCursor,
     ScanRequest,
 };
 use serde::{Deserialize, Serialize};
 
+use self::pushdown::ReplicaFilter;
 use crate::storage::Storage;
 
 /// Keys in one question.
@@ -48,6 +50,21 @@ pub enum Wanted {
         share: Share,
         rows: u32,
     },
+    /// The same, without most of the rows that fail one of the tests. Since cluster version 2.
+    Filtered {
+        range: Range,
+        tests: Vec<ColumnTest>,
+    },
+}
+
+/// The fields of [`Wanted::Range`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Range {
+    start: Bytes,
+    end: Bytes,
+    direction: Direction,
+    share: Share,
+    rows: u32,
 }
 
 /// What it answers.
@@ -63,17 +80,11 @@ pub trait Replicas: Send + Sync {
     /// Who keeps what, in the order in which they should be asked.
     fn holders(&self) -> Vec<(u32, Share)>;
 
+    /// Whether all replicas understand [`Wanted::Filtered`].
+    fn can_filter(&self) -> bool;
+
     /// Asks all at the same time, and blocks for a bounded time until each has answered or failed. In the order of the questions.
     fn ask(&self, tau: Timestamp, questions: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>>;
-}
-
-struct OnlyShare(Share);
-
-impl RowFilter for OnlyShare {
-    fn apply(&self, key: &[u8], _value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
-        let is_in = (self.0.start..self.0.end).contains(&Share::of(key).start);
-        Ok(if is_in { Filtered::Keep } else { Filtered::Drop })
-    }
 }
 
 impl Storage {
@@ -91,12 +102,25 @@ impl Storage {
                 Ok(Found::Values(values))
             }
             Wanted::Range { start, end, direction, share, rows } if own.includes(share) => {
-                let filter: Option<Arc<dyn RowFilter>> = Some(Arc::new(OnlyShare(share)));
-                let request = ScanRequest { start, end, tau, direction, filter, limit: None };
-                Page::read(self, request, rows as usize).map(Found::Page)
+                self.page(tau, Range { start, end, direction, share, rows }, Vec::new())
+            }
+            Wanted::Filtered { range, tests } if own.includes(range.share) => {
+                self.page(tau, range, tests)
             }
             _ => Err(ReadError::Unreachable(format!("the replica holds only storage shard {own}"))),
         }
+    }
+
+    fn page(
+        &self,
+        tau: Timestamp,
+        range: Range,
+        tests: Vec<ColumnTest>,
+    ) -> Result<Found, ReadError> {
+        let Range { start, end, direction, share, rows } = range;
+        let filter: Option<Arc<dyn RowFilter>> = Some(Arc::new(ReplicaFilter::new(share, tests)?));
+        let request = ScanRequest { start, end, tau, direction, filter, limit: None };
+        Page::read(self, request, rows as usize).map(Found::Page)
     }
 }
 
@@ -193,6 +217,10 @@ impl ReadStorage for Scattered {
         self.here.changed_at()
     }
 
+    fn locks_logged_at(&self) -> Timestamp {
+        self.here.locks_logged_at()
+    }
+
     fn staged_changed_at(&self) -> Timestamp {
         self.here.staged_changed_at()
     }
@@ -231,12 +259,19 @@ impl Gathering {
 
     fn refill(&mut self, rest: &ScanRequest, rows: u32) -> Result<(), ReadError> {
         let mut candidates = Candidates::new(&*self.replicas);
+        let filter = rest.filter.as_ref().filter(|_| self.replicas.can_filter());
+        let tests = filter.map(|filter| filter.column_tests()).unwrap_or_default();
         while let Some(share) = self.dry.last() {
             let parts = candidates.divide(*share)?;
             self.dry.pop();
             let question = |&(node, share): &(u32, Share)| {
-                let (start, end) = (rest.start.clone(), rest.end.clone());
-                (node, Wanted::Range { start, end, direction: rest.direction, share, rows })
+                let (start, end, direction) =
+                    (rest.start.clone(), rest.end.clone(), rest.direction);
+                if tests.is_empty() {
+                    return (node, Wanted::Range { start, end, direction, share, rows });
+                }
+                let range = Range { start, end, direction, share, rows };
+                (node, Wanted::Filtered { range, tests: tests.clone() })
             };
             let answers = self.replicas.ask(rest.tau, parts.iter().map(question).collect());
             for ((node, share), answer) in parts.into_iter().zip(answers) {

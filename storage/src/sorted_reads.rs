@@ -18,6 +18,15 @@ const PAIRS_PER_KEY: usize = 4;
 
 /// What is stored under each key. Any order is correct, but only ascending keys are scanned for.
 pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
+    read_with(engine, keys, |key| engine.get(Space::Latest, key))
+}
+
+/// As [`read`], with `get` for the keys that are not scanned for.
+pub fn read_with(
+    engine: &dyn KvEngine,
+    keys: &[&[u8]],
+    get: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
+) -> Result<Vec<Option<Bytes>>, EngineError> {
     let mut values = Vec::with_capacity(keys.len());
     for run in keys.chunk_by(|a, b| a < b && a.get(..PREFIX_BYTES) == b.get(..PREFIX_BYTES)) {
         let before = values.len();
@@ -25,7 +34,7 @@ pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>,
             scan(engine, run, &mut values)?;
         }
         for key in &run[values.len() - before..] {
-            values.push(engine.get(Space::Latest, key)?);
+            values.push(get(key)?);
         }
     }
     Ok(values)

@@ -1,10 +1,12 @@
 //! A storage replica: applies deliveries, answers reads.
 
+mod collection;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, Reach};
 use protocol::journal::BoxFuture;
 use protocol::storage::{
@@ -14,7 +16,7 @@ use protocol::{Timestamp, TransactionId};
 use runtime::mischief::{Mark, Site, fires, reached};
 
 use crate::apply::BatchBuilder;
-use crate::collect::{Queue, collect_outcomes, collect_versions};
+use crate::collect::Queue;
 use crate::config::StorageOptions;
 use crate::cursor::{Cursor, as_of};
 use crate::engine::{EngineError, KvEngine, KvView, Space};
@@ -25,7 +27,9 @@ use crate::layout::{
 };
 use crate::maintenance::Dirt;
 use crate::measure::Measure;
+use crate::range_deletions::{DeletionSet, RangeDeletion, RangeDeletions};
 use crate::row_cache::RowCache;
+use crate::sorted_reads::{self, SCAN_KEYS_MIN};
 use crate::watches::Watches;
 
 /// A delivery larger than this is applied in several batches.
@@ -40,6 +44,9 @@ struct Writer {
     stored: Applied,
     versions: Queue,
     outcomes: Queue,
+    /// The range tombstone whose rows are being removed, and the next key.
+    purging: Option<(Arc<RangeDeletion>, Bytes)>,
+    bulk_garbage: collection::BulkGarbage,
 }
 
 /// Whether storage can take writes.
@@ -66,8 +73,10 @@ pub struct Storage {
     catalog_changed_at: AtomicU64,
     changed_at: AtomicU64,
     staged_changed_at: AtomicU64,
+    locks_logged_at: AtomicU64,
     loaded_at: Timestamp,
     horizon: Horizon,
+    deletions: RangeDeletions,
     watches: Watches,
     condition: RwLock<Condition>,
     reach: OnceLock<Arc<dyn Reach>>,
@@ -99,6 +108,7 @@ impl Storage {
             "storage opened"
         );
         Ok(Arc::new(Storage {
+            deletions: RangeDeletions::load(engine.as_ref())?,
             engine,
             row_cache: Arc::new(RowCache::new(options.row_cache.clone())),
             options,
@@ -106,6 +116,7 @@ impl Storage {
             catalog_changed_at: AtomicU64::new(applied.catalog_changed_at.0),
             changed_at: AtomicU64::new(applied.watermark.0),
             staged_changed_at: AtomicU64::new(applied.watermark.0),
+            locks_logged_at: AtomicU64::new(applied.watermark.0),
             loaded_at,
             horizon: Horizon::new(horizon),
             watches: Watches::default(),
@@ -115,6 +126,8 @@ impl Storage {
                 applied,
                 versions: Queue::new(Space::Garbage),
                 outcomes: Queue::new(Space::OutcomeTimes),
+                purging: None,
+                bulk_garbage: Default::default(),
             }),
             reach: OnceLock::new(),
             dirt: Dirt::default(),
@@ -190,7 +203,7 @@ impl Storage {
         let mut writer = self.writer.lock();
         if writer.stored.positions != writer.applied.positions {
             let mut applied = writer.applied.clone();
-            let batch = BatchBuilder::new(self.engine.as_ref()).finish(&mut applied);
+            let batch = self.builder().finish(&mut applied).0;
             self.engine.write(&batch).inspect_err(|error| self.note(error))?;
             writer.stored = applied;
             self.dirt.mark();
@@ -204,36 +217,6 @@ impl Storage {
         self.engine.persist().inspect_err(|error| self.note(error))?;
         self.measure.persists.increment(1);
         Ok(applied)
-    }
-
-    /// Collects what has become due, in small steps between which transactions are applied, until nothing is left or
-    /// `most` pieces are removed. Returns how many were.
-    pub fn collect(&self, most: u64) -> Result<u64, EngineError> {
-        let mut removed = 0;
-        loop {
-            let mut writer = self.writer.lock();
-            let watermark = writer.applied.watermark;
-            let until = watermark.minus_nanos(self.options.outcome_retention_nanos);
-            let horizon = self.horizon.advance(watermark.minus_nanos(self.options.retention_nanos));
-            let engine = self.engine.as_ref();
-            let step = if writer.versions.is_due(horizon) {
-                collect_versions(engine, &mut writer.versions, horizon)
-            } else if writer.outcomes.is_due(until) {
-                collect_outcomes(engine, &mut writer.outcomes, until)
-            } else {
-                return Ok(removed);
-            };
-            MutexGuard::unlock_fair(writer);
-            let step = step.inspect_err(|error| self.note(error))?;
-            self.measure.collected_versions.increment(step);
-            removed += step;
-            if step > 0 {
-                reached(Mark::VersionsCollected);
-            }
-            if removed >= most {
-                return Ok(removed);
-            }
-        }
     }
 
     /// Sets gauges that nobody needs more often than once in a while.
@@ -256,24 +239,47 @@ impl Storage {
     }
 
     /// What reads at `tau` see.
-    fn instant_at(&self, tau: Timestamp) -> Instant {
+    fn instant_at(&self, tau: Timestamp, deletions: Option<Arc<DeletionSet>>) -> Instant {
         let (engine, cache) = (self.engine.clone(), self.row_cache.clone());
-        Instant::new(engine, cache, self.horizon.clone(), tau)
+        Instant::new(engine, cache, self.horizon.clone(), tau, deletions)
     }
 
-    /// As [`ReadStorage::get`], of the engine.
-    fn get_stored(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
+    /// Reads a pair of `Latest` that the row cache lacks, for a read at `tau`.
+    fn get_uncached(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
         if self.row_cache.missed(key) {
-            self.row_cache.load(&self.instant_at(tau), key)?;
+            self.row_cache.load(&self.instant_at(tau, None), key)?;
         }
-        let Some(stored) = self.engine.get(Space::Latest, key)? else {
-            return Ok(None);
-        };
-        let (written_at, value) = split_latest(&stored)?;
-        if written_at <= tau {
-            Ok(value.map(|value| stored.slice_ref(value)))
-        } else {
-            Ok(as_of(self.engine.view().as_ref(), key, tau)?)
+        self.engine.get(Space::Latest, key)
+    }
+
+    /// The value at `tau` of a key for which `Latest` has `stored`.
+    fn visible(
+        &self,
+        key: &[u8],
+        stored: Option<Bytes>,
+        tau: Timestamp,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let Some(stored) = stored else { return Ok(None) };
+        match split_latest(&stored)? {
+            (written_at, value) if written_at <= tau => {
+                Ok(value.map(|value| stored.slice_ref(value)))
+            }
+            _ => as_of(self.engine.view().as_ref(), key, tau),
+        }
+    }
+
+    /// As [`ReadStorage::get`], of a key in the range of a range tombstone.
+    fn get_under(
+        &self,
+        deletions: &DeletionSet,
+        key: &[u8],
+        tau: Timestamp,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let view = self.engine.view();
+        let Some(stored) = view.get(Space::Latest, key)? else { return Ok(None) };
+        match deletions.deleting(key, split_latest(&stored)?.0, tau) {
+            Some(_) => Ok(None),
+            None => as_of(view.as_ref(), key, tau),
         }
     }
 
@@ -292,6 +298,10 @@ impl Storage {
         }
     }
 
+    fn builder(&self) -> BatchBuilder<'_> {
+        BatchBuilder::new(self.engine.as_ref(), self.deletions.current())
+    }
+
     fn write_batch(
         &self,
         writer: &mut Writer,
@@ -300,11 +310,14 @@ impl Storage {
     ) -> Result<(), EngineError> {
         let transactions = builder.transactions();
         let (last, staged_changed_at) = (builder.last_tau(), builder.staged_changed_at());
+        self.locks_logged_at.fetch_max(builder.locks_logged_at().0, Ordering::Release);
         if transactions > 0 {
-            let batch = builder.finish(&mut applied);
+            writer.bulk_garbage.note_batch(builder.superseded_bytes(), last);
+            let (batch, deletions) = builder.finish(&mut applied);
             let writing = self.row_cache.write(&batch);
             self.engine.write(&batch)?;
             drop(writing);
+            deletions.into_iter().for_each(|set| self.deletions.replace(set));
             self.dirt.mark();
             writer.stored = applied.clone();
             self.measure.applied_transactions.increment(transactions as u64);
@@ -326,7 +339,7 @@ impl Storage {
         if delivery.watermark <= done {
             return Ok(());
         }
-        let mut builder = BatchBuilder::new(self.engine.as_ref());
+        let mut builder = self.builder();
         let mut last = done;
         for transaction in &delivery.transactions {
             if transaction.tau_commit <= done {
@@ -339,8 +352,8 @@ impl Storage {
             if is_full && transaction.tau_commit > last {
                 reached(Mark::DeliveryInParts);
                 let applied = Applied { watermark: last, ..writer.applied.clone() };
-                let next = BatchBuilder::new(self.engine.as_ref());
-                self.write_batch(&mut writer, std::mem::replace(&mut builder, next), applied)?;
+                self.write_batch(&mut writer, builder, applied)?;
+                builder = self.builder();
             }
             builder.add(transaction, self.options.share)?;
             self.watches.note(transaction);
@@ -399,23 +412,54 @@ impl ReadStorage for Storage {
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
         self.check_watermark(tau)?;
+        let deletions = self.deletions.current().filter(|set| set.over(key).next().is_some());
+        if let Some(deletions) = deletions {
+            let value = self.get_under(&deletions, key, tau)?;
+            return self.check_horizon(tau).map(|()| value);
+        }
         let value = match self.row_cache.find(key) {
             Some(span) => match span.get(key).map(split_latest).transpose()? {
                 None => None,
                 Some((written_at, value)) if written_at <= tau => value.map(Bytes::copy_from_slice),
                 Some(_) => as_of(self.engine.view().as_ref(), key, tau)?,
             },
-            None => self.get_stored(key, tau)?,
+            None => self.visible(key, self.get_uncached(key, tau)?, tau)?,
         };
         self.check_horizon(tau)?;
         self.measure.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
         Ok(value)
     }
 
+    /// What the row cache lacks is read in key order, and with a scan where the keys are close together.
+    fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
+        self.check_watermark(tau)?;
+        let is_batched = keys.len() >= SCAN_KEYS_MIN && self.deletions.current().is_none();
+        let (mut values, mut uncached) = (vec![None; keys.len()], Vec::new());
+        for (position, key) in keys.iter().enumerate() {
+            match is_batched && self.row_cache.find(key).is_none() {
+                true => uncached.push((&key[..], position)),
+                false => values[position] = self.get(key, tau)?,
+            }
+        }
+        uncached.sort_unstable();
+        let sorted: Vec<&[u8]> = uncached.iter().map(|(key, _)| *key).collect();
+        let get = |key: &[u8]| self.get_uncached(key, tau);
+        let stored = sorted_reads::read_with(self.engine.as_ref(), &sorted, get)?;
+        for ((key, position), stored) in uncached.into_iter().zip(stored) {
+            values[position] = self.visible(key, stored, tau)?;
+            self.measure
+                .read_bytes
+                .increment(values[position].as_ref().map_or(0, Bytes::len) as u64);
+        }
+        self.check_horizon(tau).map(|()| values)
+    }
+
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
         self.check_watermark(request.tau)?;
         self.check_horizon(request.tau)?;
-        let instant = Arc::new(self.instant_at(request.tau));
+        let deletions = self.deletions.current();
+        let deletions = deletions.filter(|set| set.overlaps(&request.start, &request.end));
+        let instant = Arc::new(self.instant_at(request.tau, deletions));
         Ok(Box::new(Cursor::new(instant, request, self.measure.clone())))
     }
 
@@ -425,6 +469,10 @@ impl ReadStorage for Storage {
 
     fn changed_at(&self) -> Timestamp {
         Timestamp(self.changed_at.load(Ordering::Acquire))
+    }
+
+    fn locks_logged_at(&self) -> Timestamp {
+        Timestamp(self.locks_logged_at.load(Ordering::Acquire))
     }
 
     fn staged_changed_at(&self) -> Timestamp {
@@ -441,7 +489,7 @@ impl ReadStorage for Storage {
         self.check_watermark(after)?;
         let mut changed = Vec::new();
         let borrowed: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-        let stored = crate::sorted_reads::read(self.engine.as_ref(), &borrowed)?;
+        let stored = sorted_reads::read(self.engine.as_ref(), &borrowed)?;
         for (position, (key, newest)) in keys.iter().zip(stored).enumerate() {
             let Some(newest) = newest else { continue };
             if split_latest(&newest)?.0 > before

@@ -176,6 +176,14 @@ impl Database {
         };
     }
 
+    /// Deletes all rows with a range tombstone, at a timestamp of its own.
+    pub fn delete_all(&mut self, journal: usize) {
+        self.now = self.now.next();
+        let key = protocol::key::range_deletion_key(&key(0)[..size_of::<TableId>()]).into();
+        self.commit(journal, vec![DecidedWrite { key, value: Some(Bytes::new()) }], Vec::new());
+        self.model().clear();
+    }
+
     pub fn increment(&mut self, journal: usize, number: u8, column: u16, amount: i64) {
         self.commit(
             journal,

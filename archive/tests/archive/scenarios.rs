@@ -61,6 +61,30 @@ fn folder() -> TempDir {
 }
 
 #[test]
+fn a_range_tombstone_deletes_older_rows_from_every_later_image() {
+    let mut fixture = Fixture::new();
+    for rounds in [0, 1, 3, 40] {
+        fixture.run(2, 10, 1);
+        let before = fixture.database.now;
+        fixture.database.delete_all(0);
+        fixture.database.deliver();
+        settle(&fixture.archiver, DAY).expect("settles");
+        let deleted = fixture.database.now;
+        fixture.run(rounds, 5, 1);
+        let (archive, database) = (fixture.open(), &fixture.database);
+        for at in [before, deleted, database.now] {
+            let (image, expected) =
+                (archive.image(at).expect("archived"), pairs(database.state_at(at)));
+            assert_eq!(read_image(&image).expect("readable"), expected);
+            let row = |number| Some((key(number), image.row(&key(number)).expect("readable")?));
+            assert_eq!(Vec::from_iter((0..KEYS).filter_map(row)), expected);
+            let stored = Digest::of_storage(&*database.storage, at).expect("readable");
+            assert_eq!(Digest::of_image(&image).expect("readable"), stored);
+        }
+    }
+}
+
+#[test]
 fn state_of_nodes_and_sessions_is_dropped_from_logs_and_snapshots() {
     let row =
         |(table, index, tag)| Bytes::from([&prefix(TableId(table), index)[..], &[tag]].concat());

@@ -48,6 +48,8 @@ pub const BACKUP_TABLE: TableId = TableId(10);
 pub const REPLICATION_TABLE: TableId = TableId(11);
 /// The writes of large transactions, from when they are staged until they have reached their own tables.
 pub const STAGED_TABLE: TableId = TableId(20);
+/// Range tombstones: see [`range_deletion_key`]. It never has rows.
+pub const RANGE_DELETION_TABLE: TableId = TableId(21);
 /// The index of [`LOCK_TABLE`] that logs the locks of recent commits. A commit writes to the bare prefix; storage appends
 /// the commit timestamp and the transaction id to the key, and removes the row with the versions of that time.
 pub const LOCK_LOG_INDEX: u16 = 101;
@@ -58,6 +60,17 @@ pub fn prefix(table: TableId, index: u16) -> [u8; PREFIX_BYTES] {
     prefix[..4].copy_from_slice(&table.0.to_be_bytes());
     prefix[4..].copy_from_slice(&index.to_be_bytes());
     prefix
+}
+
+/// Writing a value to this key deletes the rows of earlier commits whose keys start with `rows`, the prefix of a table or an
+/// index. Since cluster version 2.
+pub fn range_deletion_key(rows: &[u8]) -> Vec<u8> {
+    [&prefix(RANGE_DELETION_TABLE, PRIMARY_INDEX)[..], rows].concat()
+}
+
+/// The prefix that a [`range_deletion_key`] was made of.
+pub fn deleted_range(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(&prefix(RANGE_DELETION_TABLE, PRIMARY_INDEX))
 }
 
 /// The table a key belongs to; `None` for a key shorter than a prefix.

@@ -1,7 +1,8 @@
 //! Scans of rows that lie in another process or on another node.
 //!
 //! Rows come in pages. Whoever has them keeps nothing between two pages, and a read as of a timestamp is the same everywhere, so
-//! the next page may come from somebody else. Filters and limits are applied where the pages arrive.
+//! the next page may come from somebody else. Filters and limits are applied where the pages arrive; a source may
+//! leave out rows that fail the filter.
 
 use std::collections::VecDeque;
 
@@ -130,7 +131,7 @@ impl Page {
 
 /// Where the pages of one scan come from.
 pub trait PageSource: Send + Sized + 'static {
-    /// About `rows` rows from the front of `rest`, which is what earlier pages have left of the range; unfiltered.
+    /// About `rows` rows from the front of `rest`, which is what earlier pages have left of the range.
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError>;
 
     /// Ascending keys at which the range can be cut into up to `parts`; none if it is to stay whole.

@@ -1,5 +1,6 @@
 //! Reading storage as of a timestamp: the contract between query processors and storage replicas.
 
+use std::cmp::Ordering;
 use std::error::Error;
 use std::sync::Arc;
 
@@ -43,6 +44,29 @@ pub struct StoredRow {
 pub trait RowFilter: Send + Sync {
     /// `None` drops the row; `Some` replaces its value (the projection), or keeps it as it is.
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>>;
+
+    /// Tests that every row which the filter keeps passes. Unlike the filter, they can be sent to another node.
+    fn column_tests(&self) -> Vec<ColumnTest> {
+        Vec::new()
+    }
+}
+
+/// A comparison of a stored column with constants, which holds if it does for one of them. NULL fails it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ColumnTest {
+    /// Position in the stored row.
+    pub column: usize,
+    pub type_oid: u32,
+    /// Whether the column may be less than, equal to and greater than a constant.
+    pub accepted: [bool; 3],
+    /// In the format of `encoding::write_datum`.
+    pub values: Vec<Vec<u8>>,
+}
+
+impl ColumnTest {
+    pub fn accepts(&self, order: Ordering) -> bool {
+        self.accepted[(order as isize + 1) as usize]
+    }
 }
 
 /// A filter's verdict.
@@ -170,6 +194,11 @@ pub trait ReadStorage: Send + Sync {
     /// [`crate::key::STAGED_TABLE`]). It rises before the watermark does.
     fn staged_changed_at(&self) -> Timestamp {
         self.changed_at()
+    }
+
+    /// At or after the last applied write to the lock log ([`crate::key::LOCK_LOG_INDEX`]). It rises before the watermark does.
+    fn locks_logged_at(&self) -> Timestamp {
+        Timestamp::MAX
     }
 
     /// Those of `keys` whose values at `before` and at `after` differ, in order.

@@ -40,7 +40,9 @@ use crate::quorum::QuorumMonitor;
 use crate::recovery::{RECOVERY_SERVICE, RecoveryService};
 use crate::remote_reads::{READ_SERVICE, ReadService};
 use crate::resync::{self, Resync};
-use crate::snapshot::{SNAPSHOT_SERVICE, SnapshotService};
+use crate::snapshot::{
+    RESUMABLE_SNAPSHOT_SERVICE, ResumableSnapshotService, SNAPSHOT_SERVICE, SnapshotService,
+};
 use crate::stale_data_check::{self, STALE_DATA_SERVICE, StaleDataService};
 use crate::trimming::{GapGuard, StorageEvents, TRIM_SERVICE, TrimService, Trimmer};
 use crate::view::{self, ADDRESS_SERVICE, AddressService};
@@ -283,6 +285,8 @@ impl Startup {
         rpc.register(VERSION_SERVICE, Arc::new(VersionService(versions.clone())));
         rpc.register(transport::STRANGERS, Arc::new(join));
         rpc.register(SNAPSHOT_SERVICE, Arc::new(SnapshotService(context.clone())));
+        let resumable = ResumableSnapshotService::new(context.clone());
+        rpc.register(RESUMABLE_SNAPSHOT_SERVICE, Arc::new(resumable));
         rpc.register(ADDRESS_SERVICE, Arc::new(AddressService(self.membership.clone())));
         rpc.register(RECOVERY_SERVICE, Arc::new(RecoveryService(context.clone())));
         rpc.register(READ_SERVICE, Arc::new(reads));

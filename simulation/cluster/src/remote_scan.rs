@@ -31,6 +31,10 @@ impl Replicas for Replay {
         self.holders.clone()
     }
 
+    fn can_filter(&self) -> bool {
+        true
+    }
+
     fn ask(&self, tau: Timestamp, requests: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
         let responses = self.recorded.lock().pop_front().unwrap_or_else(|| {
             let failures = vec![Err("not sent yet".to_owned()); requests.len()];

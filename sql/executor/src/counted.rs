@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use protocol::storage::{Filtered, ReadError, RowFilter, ScanCursor, StoredRow, Visited, Visitor};
+use protocol::storage::{
+    ColumnTest, Filtered, ReadError, RowFilter, ScanCursor, StoredRow, Visited, Visitor,
+};
 use types::SqlResult;
 
 use crate::context::Context;
@@ -99,6 +101,10 @@ struct CountedFilter {
 }
 
 impl RowFilter for CountedFilter {
+    fn column_tests(&self) -> Vec<ColumnTest> {
+        self.inner.column_tests()
+    }
+
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
         self.reads.add(key, value);
         let verdict = self.inner.apply(key, value)?;

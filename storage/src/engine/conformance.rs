@@ -16,7 +16,12 @@ use super::{EngineError, KvEngine, KvView, Pairs, Space, WriteBatch};
 const BOTH: [Direction; 2] = [Direction::Ascending, Direction::Descending];
 
 fn disk(folder: &tempfile::TempDir) -> Arc<dyn KvEngine> {
-    let options = DiskOptions { memtable_bytes: 64 << 10, reserve_bytes: 0, ..Default::default() };
+    let options = DiskOptions {
+        memtable_bytes: 64 << 10,
+        ingest_writes: 40,
+        reserve_bytes: 0,
+        ..Default::default()
+    };
     Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"))
 }
 
@@ -164,6 +169,24 @@ fn what_is_persisted_survives_reopening() {
 }
 
 #[test]
+fn an_ingested_batch_is_durable_together_with_all_before_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for round in 0..30_u8 {
+        let (engine, mut batch) = (disk(&folder), WriteBatch::new());
+        for key in [&b"small"[..], &[99]] {
+            assert_eq!(
+                get(&*engine, Space::Latest, key),
+                round.checked_sub(1).map(|last| vec![last])
+            );
+        }
+        put(&*engine, Space::Latest, b"small", &[round]);
+        put(&*engine, Space::Latest, &[99], b"overwritten by the batch");
+        (0..100).for_each(|key| batch.put(Space::Latest, &[key], &[&[round]]));
+        engine.write(&batch).expect("writes");
+    }
+}
+
+#[test]
 fn a_full_disk_refuses_writes_and_keeps_reads() {
     let folder = tempfile::tempdir().expect("a folder");
     put(&*disk(&folder), Space::Latest, b"k", b"v");
@@ -223,7 +246,8 @@ fn both_engines_agree_with_a_map_under_random_operations() {
     let mut views: Vec<(Box<dyn KvView>, Box<dyn KvView>, Model)> = Vec::new();
     for _ in 0..4_000 {
         let mut batch = WriteBatch::new();
-        for _ in 0..random.random_range(1..6) {
+        // A large batch is ingested.
+        for _ in 0..if random.random_bool(0.02) { 60 } else { random.random_range(1..6) } {
             let space = Space::ALL[random.random_range(0..Space::ALL.len())];
             let key = random_key(&mut random);
             if random.random_bool(0.35) {

@@ -9,6 +9,8 @@
 //! journals deliver the rest. A full disk must not get that far, because fjall poisons itself when a write fails: below
 //! a reserve of free bytes writes are refused before fjall sees them.
 
+mod ingest;
+mod reclaim;
 mod view;
 
 use std::any::Any;
@@ -28,7 +30,7 @@ use parking_lot::Mutex;
 use self::view::DiskView;
 use super::corruption::{CorruptionLatch, verify_files};
 use super::long_keys;
-use super::{EngineError, KvEngine, KvView, PairStream, Space, WriteBatch};
+use super::{EngineError, KvEngine, KvView, Space, WriteBatch};
 
 /// How often free space is asked for: after this many bytes written, and at every write while the disk is full.
 const CHECK_SPACE_EVERY_BYTES: u64 = 4 << 20;
@@ -48,9 +50,6 @@ const SHORT_KEY_BYTES: usize = 256;
 /// How much is verified to explain a failed write. The process cannot exit before that is done.
 const DIAGNOSIS_BYTES: u64 = 2 << 30;
 
-/// Bytes that one ingestion makes durable together.
-const INGEST_BYTES: usize = 60 << 20;
-
 /// How the disk engine uses the machine.
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
@@ -58,6 +57,8 @@ pub struct DiskOptions {
     pub cache_bytes: u64,
     /// Size at which the newest writes are sorted out to a file.
     pub memtable_bytes: u64,
+    /// A batch with this many writes goes straight to a file.
+    pub ingest_writes: usize,
     /// Threads that flush and compact.
     pub worker_threads: usize,
     /// Writes are refused when the device has less free than this. Room for flushing and compacting what is accepted.
@@ -71,6 +72,7 @@ impl Default for DiskOptions {
         DiskOptions {
             cache_bytes: 256 << 20,
             memtable_bytes: 64 << 20,
+            ingest_writes: 16 << 10,
             // With two or more, fjall's first one spins while the others compact.
             worker_threads: 1,
             reserve_bytes: 128 << 20,
@@ -85,7 +87,18 @@ pub struct DiskEngine {
     tree: Keyspace,
     folder: PathBuf,
     memtable_bytes: u64,
+    ingest_writes: usize,
     reserve_bytes: u64,
+    /// Keeps maintenance from writing in the middle of a batch.
+    write_lock: Mutex<()>,
+    /// Bytes written to fjall's journal since it last sealed a memtable, which is when it trims that journal.
+    journal_bytes: AtomicU64,
+    /// A batch was ingested since the last call of `compact`.
+    is_loading: AtomicBool,
+    /// A batch was ingested since compaction was last requested.
+    needs_compaction: AtomicBool,
+    /// Reported to `compact` since the last full compaction.
+    garbage_bytes: AtomicU64,
     written_since_check: AtomicU64,
     full: AtomicBool,
     /// Journal files of fjall that have their room.
@@ -126,7 +139,13 @@ impl DiskEngine {
                 tree,
                 folder: folder.to_owned(),
                 memtable_bytes: options.memtable_bytes,
+                ingest_writes: options.ingest_writes,
                 reserve_bytes: options.reserve_bytes,
+                write_lock: Mutex::default(),
+                journal_bytes: AtomicU64::new(0),
+                is_loading: AtomicBool::new(false),
+                needs_compaction: AtomicBool::new(false),
+                garbage_bytes: AtomicU64::new(0),
                 written_since_check: AtomicU64::new(CHECK_SPACE_EVERY_BYTES),
                 full: AtomicBool::new(false),
                 roomy: Mutex::default(),
@@ -134,36 +153,6 @@ impl DiskEngine {
             };
             engine.take_room_for_journals();
             Ok(engine)
-        })
-    }
-
-    /// Durably writes the next pairs, which must ascend, straight to an SSTable. Returns whether more may follow.
-    pub(crate) fn ingest(
-        &self,
-        space: Space,
-        pairs: &mut dyn PairStream,
-    ) -> Result<bool, EngineError> {
-        self.check_space(INGEST_BYTES as u64)?;
-        guarded(|| {
-            let mut ingestion = self.tree.start_ingestion().map_err(translate)?;
-            let (mut bytes, mut long) = (0, WriteBatch::new());
-            while bytes < INGEST_BYTES
-                && let Some((key, value)) = pairs.next()?
-            {
-                if long_keys::is_long(key) {
-                    long.put(space, key, &[value]);
-                    break;
-                }
-                bytes += key.len() + value.len();
-                with_spaced_key(space, key, |key| ingestion.write(key, value))
-                    .map_err(translate)?;
-            }
-            ingestion.finish().map_err(translate)?;
-            if !long.is_empty() {
-                self.write(&long)?;
-                self.persist()?;
-            }
-            Ok(bytes >= INGEST_BYTES || !long.is_empty())
         })
     }
 
@@ -221,8 +210,19 @@ impl DiskEngine {
     /// finds its queue full, waits for room in it to ask itself for the flush, and nothing is flushed any more.
     fn begin_memtable_when_full(&self) -> Result<(), fjall::Error> {
         let waiting = self.tree.sealed_memtable_count() as u64;
-        if self.tree.tree.active_memtable().size() > self.memtable_bytes * (waiting + 1) {
-            self.tree.rotate_memtable()?;
+        let size = self.tree.tree.active_memtable().size();
+        if size.max(self.journal_bytes.load(Ordering::Relaxed))
+            > self.memtable_bytes * (waiting + 1)
+        {
+            self.seal_memtable()?;
+        }
+        Ok(())
+    }
+
+    fn seal_memtable(&self) -> Result<(), fjall::Error> {
+        if self.tree.rotate_memtable()? {
+            self.journal_bytes.store(0, Ordering::Relaxed);
+            self.memtables.hold(self.tree.tree.active_memtable());
         }
         Ok(())
     }
@@ -350,6 +350,10 @@ impl KvEngine for DiskEngine {
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
         self.check_space(batch.size_bytes() as u64)?;
         guarded(|| {
+            let _writing = self.write_lock.lock();
+            if self.should_ingest(batch) {
+                return self.ingest_batch(batch).map_err(translate);
+            }
             let mut writes = self.database.batch();
             for write in batch.writes() {
                 if long_keys::is_long(write.key) {
@@ -368,6 +372,7 @@ impl KvEngine for DiskEngine {
             }
             self.begin_memtable_when_full().map_err(translate)?;
             self.memtables.hold(self.tree.tree.active_memtable());
+            self.journal_bytes.fetch_add(batch.size_bytes() as u64, Ordering::Relaxed);
             writes.commit().map_err(translate)
         })
         .map_err(|error| self.diagnose(error))
@@ -378,7 +383,34 @@ impl KvEngine for DiskEngine {
             // fjall syncs under the lock that writers need. Most of the waiting is done before, without the lock.
             self.database.persist(PersistMode::Buffer).map_err(translate)?;
             self.sync_journal_files();
-            self.database.persist(PersistMode::SyncAll).map_err(translate)
+            self.database.persist(PersistMode::SyncAll).map_err(translate)?;
+            // fjall's only worker does not flush while it compacts. Memtables would pile up until writes stall.
+            let tree = &self.tree.tree;
+            if tree.sealed_memtable_count() >= 2 {
+                tree.flush(&tree.get_flush_lock(), 0).map_err(|error| translate(error.into()))?;
+            }
+            Ok(())
+        })
+        .map_err(|error| self.diagnose(error))
+    }
+
+    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<(), EngineError> {
+        let range = spaced(space, start)..spaced(space, end);
+        guarded(|| self.tree.tree.drop_range(range).map_err(|error| translate(error.into())))
+    }
+
+    fn is_congested(&self) -> bool {
+        let tree = &self.tree.tree;
+        tree.l0_run_count() >= ingest::CONGESTED_RUNS || tree.sealed_memtable_count() >= 2
+    }
+
+    fn compact(&self, removed_bytes: u64) -> Result<bool, EngineError> {
+        self.check_space(0)?;
+        guarded(|| {
+            if removed_bytes > 0 {
+                self.reclaim(removed_bytes).map_err(translate)?;
+            }
+            self.compact_after_load().map_err(translate)
         })
         .map_err(|error| self.diagnose(error))
     }

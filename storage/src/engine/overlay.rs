@@ -111,6 +111,18 @@ impl KvEngine for OverlayEngine {
         self.local.persist()
     }
 
+    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<(), EngineError> {
+        self.local.drop_files(space, start, end)
+    }
+
+    fn is_congested(&self) -> bool {
+        self.local.is_congested()
+    }
+
+    fn compact(&self, removed_bytes: u64) -> Result<bool, EngineError> {
+        self.local.compact(removed_bytes)
+    }
+
     fn approximate_bytes(&self) -> u64 {
         self.local.approximate_bytes()
     }

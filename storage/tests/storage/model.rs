@@ -1,11 +1,14 @@
 //! Storage against a plain map of all versions, under random operations, collection and crashes. Checks: I2.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::support::*;
+use bytes::Bytes;
 use protocol::delivery::DeliverySink;
+use protocol::key::range_deletion_key;
 use protocol::storage::{Direction, HoldGuard, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp};
@@ -38,6 +41,8 @@ struct World {
     holds: Vec<(u64, HoldGuard)>,
     /// Reads below this may be refused.
     may_refuse_below: u64,
+    /// Until then, nothing is written to the range of the last range tombstone.
+    unwritten_until: u64,
 }
 
 impl World {
@@ -51,6 +56,7 @@ impl World {
             tau: 100,
             holds: Vec::new(),
             may_refuse_below: 0,
+            unwritten_until: 0,
         }
     }
 
@@ -69,7 +75,17 @@ impl World {
         let before = self.journal.len();
         for _ in 0..random.random_range(1..12) {
             self.tau += random.random_range(1..20);
-            let one = transaction(self.tau, random_writes(random));
+            let mut writes = random_writes(random);
+            if random.random_bool(0.002) {
+                let key = range_deletion_key(if random.random() { b"inde" } else { b"index1" });
+                // Sometimes nothing follows it, so that the range stays unwritten for a while.
+                writes.truncate(random.random_range(0..3));
+                writes.insert(random.random_range(0..=writes.len()), write(&key, Some(b"")));
+                self.unwritten_until = self.tau + random.random_range(0..3 * RETENTION);
+            } else if self.tau < self.unwritten_until {
+                writes.retain(|write| !write.key.starts_with(b"inde"));
+            }
+            let one = transaction(self.tau, writes);
             self.model.apply(&one);
             self.journal.push(one);
         }
@@ -121,6 +137,12 @@ impl World {
             return;
         }
         let tau = self.read_at(random);
+        if random.random_bool(0.005) {
+            let keys: BTreeSet<Vec<u8>> = (0..300).map(|_| random_key(random)).collect();
+            let keys: Vec<Bytes> = keys.into_iter().rev().map(Bytes::from).collect();
+            let expected = keys.iter().map(|key| self.model.get(key, tau)).collect();
+            self.check(tau, self.storage.multi_get(&keys, Timestamp(tau)), expected);
+        }
         if random.random_bool(0.9) {
             let key = random_key(random);
             let found = self.storage.get(&key, Timestamp(tau));
@@ -255,7 +277,12 @@ fn memory_equals_the_model_at_every_timestamp() {
 fn disk_equals_the_model_at_every_timestamp() {
     let folder = tempfile::tempdir().expect("a folder");
     // Small memtables: much of it is read from files.
-    let options = DiskOptions { memtable_bytes: 256 << 10, reserve_bytes: 0, ..Default::default() };
+    let options = DiskOptions {
+        memtable_bytes: 256 << 10,
+        ingest_writes: 70,
+        reserve_bytes: 0,
+        ..Default::default()
+    };
     run(Arc::new(DiskEngine::open(folder.path(), &options).expect("opens")));
 }
 
@@ -335,6 +362,39 @@ fn a_disk_whose_last_writes_are_torn_off_is_completed_by_the_journal() {
         folder = copy;
         world.check_everything();
     }
+}
+
+#[test]
+fn a_deleted_range_gives_its_disk_space_back() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let options = DiskOptions { ingest_writes: 1_000, reserve_bytes: 0, ..Default::default() };
+    let engine = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
+    let storage = Storage::open(engine, short_retention(RETENTION)).expect("opens");
+    let apply = |tau, writes| {
+        storage.apply(&delivery(vec![transaction(tau, writes)], tau, tau)).expect("applies")
+    };
+    let rows = |table: &[u8], count: u32| {
+        let row = |number: u32| write(&[table, &number.to_be_bytes()].concat(), Some(&[7; 200]));
+        (0..count).map(row).collect()
+    };
+    let file_bytes = || -> u64 {
+        let files = std::fs::read_dir(folder.path().join("keyspaces/1/tables")).expect("a folder");
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    };
+    apply(10, rows(b"index1", 50_000));
+    apply(20, rows(b"index2", 1_000));
+    apply(30, vec![write(&range_deletion_key(b"index1"), Some(b""))]);
+    let count = |tau| {
+        scan(&*storage, b"index", b"indey", tau, Direction::Ascending, 999).expect("scans").len()
+    };
+    storage.collect(u64::MAX).expect("collects");
+    assert_eq!([count(29), count(30)], [51_000, 1_000]);
+    assert!(file_bytes() > 10_000_000);
+    apply(30 + RETENTION, Vec::new());
+    storage.collect(u64::MAX).expect("collects");
+    storage.compact().expect("compacts");
+    assert!(file_bytes() < 1_000_000, "{}", file_bytes());
+    assert_eq!(count(30 + RETENTION), 1_000);
 }
 
 /// Rows are pushed, also late and out of order, and popped from the front, while old and new snapshots scan.

@@ -40,6 +40,10 @@ impl Replicas for Unreliable {
         holders
     }
 
+    fn can_filter(&self) -> bool {
+        true
+    }
+
     fn ask(&self, tau: Timestamp, questions: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
         let answer = |(node, wanted): (u32, Wanted)| match node == self.state.lock().1 {
             true => Err(ReadError::Unreachable("dead".to_owned())),

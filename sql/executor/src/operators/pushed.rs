@@ -11,7 +11,7 @@ use std::sync::Arc;
 use encoding::RowView;
 use planner::expression::Expr;
 use planner::plan::{Scan, ScanColumn};
-use protocol::storage::{Filtered, RowFilter};
+use protocol::storage::{ColumnTest, Filtered, RowFilter};
 use smallvec::SmallVec;
 use types::{Datum, Oid, SqlResult, oid};
 
@@ -172,6 +172,8 @@ pub struct PushedFilter {
 
 /// Longer lists are looked up by hash.
 const LIST_MAX: usize = 8;
+/// Longer constants are not sent to storage replicas.
+const SENT_VALUE_BYTES: usize = 1 << 10;
 
 type PartialRow = SmallVec<[Datum; 12]>;
 
@@ -203,6 +205,36 @@ impl PushedFilter {
             }
         }
         Ok(true)
+    }
+
+    /// The comparison as another node can evaluate it, if it is one of a column with constants.
+    fn column_test(&self, comparison: &Comparison) -> Option<ColumnTest> {
+        let constant = |operand| match operand {
+            &Operand::Parameter(number) => self.parameters.get(number).cloned(),
+            Operand::Value(value) => Some(value.clone()),
+            Operand::Attribute { .. } => None,
+        };
+        let orders = [Ordering::Less, Ordering::Equal, Ordering::Greater];
+        let (column, accepted, values) = match comparison {
+            Comparison::Pair { left: column @ Operand::Attribute { .. }, test, right } => {
+                (column, orders.map(|order| test.accepts(order)), vec![constant(right)?])
+            }
+            Comparison::Pair { left, test, right } => {
+                (right, orders.map(|order| test.accepts(order.reverse())), vec![constant(left)?])
+            }
+            Comparison::Among { operand, values } => {
+                (operand, orders.map(Ordering::is_eq), values.clone())
+            }
+        };
+        let &Operand::Attribute { position, type_oid } = column else { return None };
+        let encode = |value| {
+            let mut bytes = Vec::new();
+            encoding::write_datum(value, &mut bytes);
+            bytes
+        };
+        let values: Vec<Vec<u8>> = values.iter().map(encode).collect();
+        let is_small = values.iter().all(|value| value.len() <= SENT_VALUE_BYTES);
+        is_small.then_some(ColumnTest { column: position, type_oid, accepted, values })
     }
 
     /// Whether a comparison holds; `None` if it must be evaluated after all.
@@ -339,5 +371,10 @@ impl RowFilter for PushedFilter {
             true => Filtered::Keep,
             false => Filtered::Drop,
         })
+    }
+
+    fn column_tests(&self) -> Vec<ColumnTest> {
+        let comparisons = self.program.steps.iter().filter_map(|step| step.comparison.as_ref());
+        comparisons.filter_map(|comparison| self.column_test(comparison)).collect()
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::delivery::{DeliveredTransaction, Delivery};
 use protocol::journal::{JournalEntry, Position};
+use protocol::key::deleted_range;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, Timestamp, TransactionId};
@@ -86,6 +87,16 @@ pub struct Model {
 impl Model {
     pub fn apply(&mut self, transaction: &DecidedTransaction) {
         for write in &transaction.writes {
+            if let Some(prefix) = deleted_range(&write.key) {
+                let tau = transaction.tau_commit.0;
+                for (_, versions) in
+                    self.versions.iter_mut().filter(|(key, _)| key.starts_with(prefix))
+                {
+                    versions
+                        .extend(versions.last().filter(|last| last.0 < tau).map(|_| (tau, None)));
+                }
+                continue;
+            }
             let versions = self.versions.entry(write.key.clone()).or_default();
             versions.push((transaction.tau_commit.0, write.value.clone()));
         }

@@ -1,0 +1,168 @@
+//! The source's side of a storage snapshot.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use protocol::key::NODE_TABLE;
+use protocol::share::Share;
+use protocol::storage::ReadStorage;
+use storage::copy::{CopyOut, Label};
+use tokio::time::Instant;
+use transport::{Caller, Service, Stream};
+
+use super::{MEMBERSHIP_ONLY, Request};
+use crate::member::Context;
+use crate::platform::blocking;
+use crate::{NodeState, Role, wire};
+
+const CHUNK_BYTES: usize = 256 << 10;
+/// How long an unfinished snapshot is kept after its last chunk. It keeps replaced storage files from being deleted.
+const KEPT_FOR: Duration = Duration::from_secs(600);
+
+/// Serves nodes of cluster version 1.
+pub struct SnapshotService(pub Arc<Context>);
+
+impl Service for SnapshotService {
+    fn stream(&self, caller: Caller, body: Bytes, stream: Stream) -> BoxFuture<'static, ()> {
+        let context = self.0.clone();
+        logged(caller, async move {
+            send(&context, begin(&context, caller, &body).await?, stream, || {}).await
+        })
+    }
+}
+
+/// A snapshot that its receiver does not have completely.
+struct Unfinished {
+    label: Label,
+    /// It gives no chunks itself.
+    snapshot: CopyOut,
+    used_at: Instant,
+}
+
+/// By the receiving node.
+type Kept = Mutex<BTreeMap<u64, Unfinished>>;
+
+#[derive(Clone)]
+pub struct ResumableSnapshotService {
+    context: Arc<Context>,
+    kept: Arc<Kept>,
+}
+
+impl Service for ResumableSnapshotService {
+    fn stream(&self, caller: Caller, body: Bytes, stream: Stream) -> BoxFuture<'static, ()> {
+        let service = self.clone();
+        logged(caller, async move { service.serve(caller, wire::decode(&body)?, stream).await })
+    }
+}
+
+impl ResumableSnapshotService {
+    pub fn new(context: Arc<Context>) -> ResumableSnapshotService {
+        ResumableSnapshotService { context, kept: Arc::default() }
+    }
+
+    async fn serve(
+        &self,
+        caller: Caller,
+        request: Request,
+        mut stream: Stream,
+    ) -> Result<(), String> {
+        let (context, node) = (&self.context, caller.node);
+        let resumed = request.position.and_then(|position| {
+            let kept = self.kept.lock();
+            let known = kept.get(&node).filter(|known| known.label == position.label)?;
+            Some((known.label, known.snapshot.resumed(position)))
+        });
+        let resumes = resumed.is_some();
+        let (label, chunks) = match resumed {
+            Some(resumed) => resumed,
+            None => {
+                let snapshot = begin(context, caller, &request.selection).await?;
+                let label = (context.membership.node_id().into(), context.clock.now().latest.0);
+                let chunks = snapshot.labelled(label);
+                self.kept
+                    .lock()
+                    .insert(node, Unfinished { label, snapshot, used_at: Instant::now() });
+                tokio::spawn(expire(Arc::downgrade(&self.kept), node, label));
+                (label, chunks)
+            }
+        };
+        stream.sender.send(wire::encode(&resumes)).await.map_err(|ended| ended.reason)?;
+        let touch = || {
+            self.kept.lock().entry(node).and_modify(|known| known.used_at = Instant::now());
+        };
+        send(context, chunks, stream, touch).await?;
+        self.kept.lock().retain(|_, known| known.label != label);
+        Ok(())
+    }
+}
+
+async fn expire(kept: Weak<Kept>, node: u64, label: Label) {
+    loop {
+        tokio::time::sleep(KEPT_FOR / 10).await;
+        let Some(kept) = kept.upgrade() else { return };
+        let mut kept = kept.lock();
+        kept.retain(|_, known| known.used_at.elapsed() < KEPT_FOR);
+        if kept.get(&node).is_none_or(|known| known.label != label) {
+            return;
+        }
+    }
+}
+
+fn logged(
+    caller: Caller,
+    sending: impl Future<Output = Result<(), String>> + Send + 'static,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        if let Err(reason) = sending.await {
+            tracing::warn!(node = caller.node, reason, "could not send a storage snapshot");
+        }
+    })
+}
+
+async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<CopyOut, String> {
+    let Context { membership, storage, platform, clock, .. } = context;
+    let (role, share) = match selection {
+        [] => (Role::Full, Share::ALL),
+        MEMBERSHIP_ONLY => (Role::Witness, Share::NONE),
+        share => (Role::Storage, wire::decode(share)?),
+    };
+    if !membership.get(membership.node_id()).is_some_and(|own| own.can_seed(role, share)) {
+        return Err("this node does not store the requested rows".to_owned());
+    }
+    // A joining node needs everything that committed before it became a learner. A resyncing member checks the snapshot
+    // itself, and there may be no quorum until it is back.
+    let receiver = u32::try_from(caller.node).ok().and_then(|node| membership.get(node));
+    if receiver.is_none_or(|receiver| receiver.state == NodeState::Joining) {
+        storage.wait_for(clock.now().latest).await.map_err(|error| error.to_string())?;
+    }
+    let storage = storage.clone();
+    let begin = move || match role {
+        Role::Witness => storage.copy_out_of(NODE_TABLE),
+        _ => storage.copy_out_share(share),
+    };
+    blocking(&**platform, begin).await
+}
+
+/// Returns when the receiver has everything.
+async fn send(
+    context: &Context,
+    mut snapshot: CopyOut,
+    mut stream: Stream,
+    after_chunk: impl Fn(),
+) -> Result<(), String> {
+    loop {
+        let read = move || (snapshot.next_chunk(CHUNK_BYTES), snapshot);
+        let (chunk, rest) = blocking(&*context.platform, read).await?;
+        let Some(chunk) = chunk.map_err(|error| error.to_string())? else { break };
+        metrics::counter!("quorate_snapshot_sent_bytes_total").increment(chunk.len() as u64);
+        stream.sender.send(chunk.into()).await.map_err(|ended| ended.reason)?;
+        after_chunk();
+        snapshot = rest;
+    }
+    stream.sender.finish();
+    stream.receiver.next().await.map(drop).map_err(|ended| ended.reason)
+}

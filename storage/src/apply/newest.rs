@@ -1,0 +1,110 @@
+//! The newest versions of the keys that one batch writes.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use hashbrown::HashTable;
+use protocol::Timestamp;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::engine::{EngineError, KvEngine, Space};
+use crate::layout::split_latest;
+use crate::sorted_reads;
+
+static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
+
+fn hash(key: &[u8]) -> u64 {
+    xxh3_64_with_seed(key, *SEED)
+}
+
+#[derive(Clone)]
+pub struct Newest {
+    pub tau: Timestamp,
+    pub value: Option<Bytes>,
+    /// Written in this batch.
+    pub changed: bool,
+}
+
+/// Each key has a *place*, which holds `None` if the key has no version.
+#[derive(Default)]
+pub struct NewestVersions<'a> {
+    /// In the order of first use, which for a large transaction is that of the keys.
+    versions: Vec<(&'a [u8], Option<Newest>)>,
+    places: HashTable<usize>,
+    /// The place after the one that was asked for last.
+    next: usize,
+}
+
+impl<'a> NewestVersions<'a> {
+    fn find(&self, key: &[u8]) -> Option<usize> {
+        self.places.find(hash(key), |place| self.versions[*place].0 == key).copied()
+    }
+
+    fn push(&mut self, key: &'a [u8], stored: Option<Bytes>) -> Result<usize, EngineError> {
+        let version = stored.map(|stored| {
+            let (tau, value) = split_latest(&stored)?;
+            Ok(Newest { tau, value: value.map(|value| stored.slice_ref(value)), changed: false })
+        });
+        let place = self.versions.len();
+        self.versions.push((key, version.transpose()?));
+        self.places.insert_unique(hash(key), place, |place| hash(self.versions[*place].0));
+        Ok(place)
+    }
+
+    /// Reads the stored versions of many keys together.
+    pub fn read_ahead(
+        &mut self,
+        engine: &dyn KvEngine,
+        mut keys: Vec<&'a [u8]>,
+    ) -> Result<(), EngineError> {
+        keys.sort();
+        keys.dedup();
+        if !self.versions.is_empty() {
+            keys.retain(|key| self.find(key).is_none());
+        }
+        self.next = self.versions.len();
+        self.versions.reserve(keys.len());
+        self.places.reserve(keys.len(), |place| hash(self.versions[*place].0));
+        for (key, stored) in keys.iter().zip(sorted_reads::read(engine, &keys)?) {
+            self.push(key, stored)?;
+        }
+        Ok(())
+    }
+
+    pub fn place_of(&mut self, engine: &dyn KvEngine, key: &'a [u8]) -> Result<usize, EngineError> {
+        let is_next = self.versions.get(self.next).is_some_and(|(next, _)| *next == key);
+        let place = match is_next.then_some(self.next).or_else(|| self.find(key)) {
+            Some(place) => place,
+            None => self.push(key, engine.get(Space::Latest, key)?)?,
+        };
+        self.next = place + 1;
+        Ok(place)
+    }
+
+    pub fn get(&self, place: usize) -> Option<&Newest> {
+        self.versions[place].1.as_ref()
+    }
+
+    pub fn take(&mut self, place: usize) -> Option<Newest> {
+        self.versions[place].1.take()
+    }
+
+    pub fn set(&mut self, place: usize, version: Newest) {
+        self.versions[place].1 = Some(version);
+    }
+
+    pub fn any_changed(&self, is_wanted: impl Fn(&[u8], Timestamp) -> bool) -> bool {
+        self.versions.iter().any(|(key, version)| {
+            version.as_ref().is_some_and(|version| version.changed && is_wanted(key, version.tau))
+        })
+    }
+
+    /// The versions written in this batch, in key order.
+    pub fn into_changed(mut self) -> impl Iterator<Item = (&'a [u8], Newest)> {
+        self.versions.sort_by_key(|(key, _)| *key);
+        let changed =
+            |(key, version): (_, Option<Newest>)| Some((key, version.filter(|one| one.changed)?));
+        self.versions.into_iter().filter_map(changed)
+    }
+}

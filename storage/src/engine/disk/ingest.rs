@@ -1,0 +1,89 @@
+//! Writes sorted pairs straight to an SSTable, past fjall's journal and memtable.
+//!
+//! An ingestion flushes the memtables first and becomes visible and durable at once, so the engine still holds a prefix of its
+//! batches after a crash. Each one adds a run to level 0. Compaction is put off while a load goes on, because every
+//! compaction of level 0 rewrites all of level 1.
+
+use std::sync::atomic::Ordering;
+
+use fjall::AbstractTree;
+
+use super::{DiskEngine, guarded, translate, with_spaced_key};
+use crate::engine::{BatchWrite, EngineError, KvEngine, PairStream, Space, WriteBatch, long_keys};
+
+/// Bytes that one ingestion of a stream makes durable together.
+const STREAM_BYTES: usize = 60 << 20;
+/// Runs in level 0 at which compaction is requested although the load goes on.
+const COMPACTION_RUNS: usize = 12;
+/// Runs at which loads should wait for compaction.
+pub(super) const CONGESTED_RUNS: usize = 20;
+/// Runs at which batches go through the memtable again. At 30, fjall stops all writes.
+const RUNS_MAX: usize = 24;
+/// With wide rows, a batch is worth a file of its own at this size.
+const WIDE_BATCH_BYTES: usize = 2 << 20;
+const WIDE_BATCH_WRITES: usize = 256;
+
+impl DiskEngine {
+    /// Durably writes the next pairs, which must ascend. Returns whether more may follow.
+    pub(crate) fn ingest(
+        &self,
+        space: Space,
+        pairs: &mut dyn PairStream,
+    ) -> Result<bool, EngineError> {
+        self.check_space(STREAM_BYTES as u64)?;
+        guarded(|| {
+            let mut ingestion = self.tree.start_ingestion().map_err(translate)?;
+            let (mut bytes, mut long) = (0, WriteBatch::new());
+            while bytes < STREAM_BYTES
+                && let Some((key, value)) = pairs.next()?
+            {
+                if long_keys::is_long(key) {
+                    long.put(space, key, &[value]);
+                    break;
+                }
+                bytes += key.len() + value.len();
+                with_spaced_key(space, key, |key| ingestion.write(key, value))
+                    .map_err(translate)?;
+            }
+            ingestion.finish().map_err(translate)?;
+            if !long.is_empty() {
+                self.write(&long)?;
+                self.persist()?;
+            }
+            Ok(bytes >= STREAM_BYTES || !long.is_empty())
+        })
+    }
+
+    pub(super) fn should_ingest(&self, batch: &WriteBatch) -> bool {
+        (batch.len() >= self.ingest_writes
+            || batch.len() >= WIDE_BATCH_WRITES && batch.size_bytes() >= WIDE_BATCH_BYTES)
+            && self.tree.tree.l0_run_count() < RUNS_MAX
+            && !batch.writes().any(|write| long_keys::is_long(write.key))
+    }
+
+    /// The caller holds the write lock, so no batch is half in the memtable that this flushes.
+    pub(super) fn ingest_batch(&self, batch: &WriteBatch) -> Result<(), fjall::Error> {
+        let mut spaces: [Vec<BatchWrite<'_>>; Space::ALL.len()] = Default::default();
+        batch.writes().for_each(|write| spaces[write.space as usize - 1].push(write));
+        let mut ingestion = self.tree.tree.ingestion()?;
+        for writes in &mut spaces {
+            // Stable, because the last write to a key wins.
+            writes.sort_by_key(|write| write.key);
+            for same in writes.chunk_by(|left, right| left.key == right.key) {
+                let BatchWrite { spaced_key, value, .. } = same[same.len() - 1];
+                match value {
+                    Some(value) => ingestion.write(spaced_key, value)?,
+                    None => ingestion.write_tombstone(spaced_key)?,
+                }
+            }
+        }
+        ingestion.finish()?;
+        metrics::counter!("quorate_storage_ingested_writes_total").increment(batch.len() as u64);
+        self.is_loading.store(true, Ordering::Relaxed);
+        self.needs_compaction.store(true, Ordering::Relaxed);
+        match self.tree.tree.l0_run_count() >= COMPACTION_RUNS {
+            true => self.request_compaction(),
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Gives disk space back sooner than leveled compaction would, which runs only while something is written.
+
+use std::sync::atomic::Ordering;
+
+use fjall::AbstractTree;
+
+use super::DiskEngine;
+use crate::engine::{KvEngine, Space};
+
+/// A full compaction holds up flushes and shutdown, so larger trees are left to leveled compaction.
+const FULL_COMPACTION_BYTES_MAX: u64 = 4 << 30;
+/// It needs this much garbage, and at least one byte of it in so many of the tree.
+const GARBAGE_BYTES_MIN: u64 = 4 << 20;
+const BYTES_PER_GARBAGE_BYTE: u64 = 5;
+/// Belongs to no space.
+const UNUSED_KEY: &[u8] = &[Space::Meta as u8 - 1];
+
+impl DiskEngine {
+    /// Has fjall flush, compact, and delete the files that no view needs. It does these only when a memtable is sealed, and
+    /// does not seal an empty one. The caller holds the write lock.
+    pub(super) fn request_compaction(&self) -> Result<(), fjall::Error> {
+        self.needs_compaction.store(false, Ordering::Relaxed);
+        // A sealed memtable is a request that the worker has not reached yet.
+        if self.tree.sealed_memtable_count() == 0 {
+            self.tree.remove(UNUSED_KEY)?;
+            self.seal_memtable()?;
+        }
+        Ok(())
+    }
+
+    /// Requests the compaction that ingestions have put off, if there was none since the last call.
+    pub(super) fn compact_after_load(&self) -> Result<bool, fjall::Error> {
+        let _writing = self.write_lock.lock();
+        let is_loading = self.is_loading.swap(false, Ordering::Relaxed);
+        // A request starts one compaction, which need not be that of level 0.
+        let is_congested = self.is_congested();
+        if is_congested || !is_loading && self.needs_compaction.load(Ordering::Relaxed) {
+            self.request_compaction()?;
+        }
+        Ok(is_loading || is_congested)
+    }
+
+    pub(super) fn reclaim(&self, more_garbage: u64) -> Result<(), fjall::Error> {
+        let tree = &self.tree.tree;
+        let flush = || {
+            let writing = self.write_lock.lock();
+            self.tree.remove(UNUSED_KEY)?;
+            self.seal_memtable()?;
+            drop(writing);
+            tree.flush(&tree.get_flush_lock(), 0).map_err(fjall::Error::from)
+        };
+        flush()?;
+        let bytes = tree.disk_space();
+        let garbage = self.garbage_bytes.fetch_add(more_garbage, Ordering::Relaxed) + more_garbage;
+        if bytes <= FULL_COMPACTION_BYTES_MAX
+            && garbage >= GARBAGE_BYTES_MIN.max(bytes / BYTES_PER_GARBAGE_BYTE)
+            && self.free_bytes().is_none_or(|free| free > bytes + self.reserve_bytes)
+        {
+            // Compaction keeps what snapshots from before the last sealing could read.
+            flush()?;
+            self.tree.major_compact()?;
+            self.garbage_bytes.store(0, Ordering::Relaxed);
+        }
+        // The first sealing makes the replaced files unreachable, and the second deletes them.
+        flush().and_then(|_| flush()).map(drop)
+    }
+}

@@ -1,0 +1,188 @@
+//! Range tombstones, which delete a whole table or index with one write.
+//!
+//! A write to [`protocol::key::range_deletion_key`] at τ deletes the versions under its prefix that are older than τ, for reads
+//! at τ and later. Only `Latest` needs the check: a later write to such a key first leaves a tombstone at τ in `History`.
+//!
+//! Once the horizon has reached τ, the engine drops the files that hold nothing else, the remaining pairs are removed in steps,
+//! and the range tombstone goes with the last step.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use protocol::key::{prefix_end, table_of};
+use protocol::storage::Direction;
+use protocol::{TableId, Timestamp};
+
+use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
+use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
+
+/// Pairs that one step of a purge looks at: enough for the disk engine to write their tombstones as a file.
+const STEP_PAIRS: usize = 32 << 10;
+const STEP_BYTES: usize = 32 << 20;
+
+/// One range tombstone.
+pub struct RangeDeletion {
+    pub start: Bytes,
+    pub end: Bytes,
+    pub tau: Timestamp,
+    /// Whether the range may have versions that stay. Held while files are dropped.
+    has_later_writes: Mutex<bool>,
+    /// The same, for readers.
+    is_mixed: AtomicBool,
+}
+
+impl RangeDeletion {
+    /// `None` unless `prefix` is within one table.
+    pub fn new(prefix: &[u8], tau: Timestamp) -> Option<RangeDeletion> {
+        table_of(prefix)?;
+        Some(RangeDeletion {
+            start: Bytes::copy_from_slice(prefix),
+            end: prefix_end(prefix)?.into(),
+            tau,
+            has_later_writes: Mutex::new(false),
+            is_mixed: AtomicBool::new(false),
+        })
+    }
+
+    fn meta_key(&self) -> Vec<u8> {
+        [RANGE_DELETION_KEY, &encode_timestamp(self.tau), &self.start].concat()
+    }
+
+    pub fn store(&self, batch: &mut WriteBatch) {
+        batch.put(Space::Meta, &self.meta_key(), &[&[u8::from(self.is_mixed())]]);
+    }
+
+    pub fn is_mixed(&self) -> bool {
+        self.is_mixed.load(Ordering::Acquire)
+    }
+
+    /// To be called before the range is written at `tau` or later.
+    pub fn note_write(&self) {
+        *self.has_later_writes.lock() = true;
+        self.is_mixed.store(true, Ordering::Release);
+    }
+
+    /// Drops the engine's files that lie within the range, unless some of their versions may stay.
+    pub fn drop_files(&self, engine: &dyn KvEngine) -> Result<(), EngineError> {
+        let has_later_writes = self.has_later_writes.lock();
+        match *has_later_writes {
+            true => Ok(()),
+            false => engine.drop_files(Space::Latest, &self.start, &self.end),
+        }
+    }
+
+    /// Adds the removal of the next deleted versions from `from` on to `batch`. Returns where to go on, and the bytes passed.
+    /// At the end of the range, the batch also removes the range tombstone.
+    pub fn purge_step(
+        &self,
+        engine: &dyn KvEngine,
+        from: &[u8],
+        batch: &mut WriteBatch,
+    ) -> Result<(Option<Bytes>, usize), EngineError> {
+        let (start, end) = (Bound::Included(from), Bound::Excluded(&self.end[..]));
+        let mut pairs = engine.view().range(Space::Latest, start, end, Direction::Ascending);
+        let (mut passed, mut bytes) = (0, 0);
+        while let Some((key, stored)) = pairs.next()? {
+            if passed == STEP_PAIRS || bytes >= STEP_BYTES {
+                return Ok((Some(Bytes::copy_from_slice(key)), bytes));
+            }
+            (passed, bytes) = (passed + 1, bytes + key.len() + stored.len());
+            // A later write may have left a tombstone of an earlier range deletion here, which hides history until both are collected.
+            let (written_at, value) = split_latest(stored)?;
+            if written_at < self.tau && (value.is_some() || !self.is_mixed()) {
+                batch.remove(Space::Latest, key);
+            }
+        }
+        batch.remove(Space::Meta, &self.meta_key());
+        Ok((None, bytes))
+    }
+}
+
+/// Range tombstones by table, oldest first.
+#[derive(Clone, Default)]
+pub struct DeletionSet(BTreeMap<TableId, Vec<Arc<RangeDeletion>>>);
+
+impl DeletionSet {
+    pub fn insert(&mut self, deletion: Arc<RangeDeletion>) {
+        let table = table_of(&deletion.start).expect("checked when it was made");
+        self.0.entry(table).or_default().push(deletion);
+    }
+
+    /// The range tombstones whose range has `key`.
+    pub fn over(&self, key: &[u8]) -> impl Iterator<Item = &Arc<RangeDeletion>> {
+        let of_table = table_of(key).and_then(|table| self.0.get(&table));
+        of_table.into_iter().flatten().filter(move |one| key.starts_with(&one.start))
+    }
+
+    /// What has deleted the version of `key` from `written_at`, as of `tau`.
+    pub fn deleting(
+        &self,
+        key: &[u8],
+        written_at: Timestamp,
+        tau: Timestamp,
+    ) -> Option<&Arc<RangeDeletion>> {
+        self.over(key).find(|one| written_at < one.tau && one.tau <= tau)
+    }
+
+    /// Whether a scan from `start` to `end` may meet one.
+    pub fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
+        let first = self.0.range(table_of(start).unwrap_or(TableId(0))..).next();
+        first.is_some_and(|(table, _)| table.0.to_be_bytes()[..] < *end)
+    }
+}
+
+/// The range tombstones that are not purged yet. Only the writer changes them.
+pub struct RangeDeletions {
+    any: AtomicBool,
+    set: RwLock<Arc<DeletionSet>>,
+}
+
+impl RangeDeletions {
+    pub fn load(engine: &dyn KvEngine) -> Result<RangeDeletions, EngineError> {
+        let (start, mut set) = (Bound::Included(RANGE_DELETION_KEY), DeletionSet::default());
+        let mut pairs =
+            engine.view().range(Space::Meta, start, Bound::Unbounded, Direction::Ascending);
+        while let Some((key, value)) = pairs.next()?
+            && let Some(rest) = key.strip_prefix(RANGE_DELETION_KEY)
+        {
+            let invalid = || EngineError::Corrupt("invalid range tombstone".to_owned());
+            let (tau, prefix) = rest.split_at_checked(size_of::<u64>()).ok_or_else(invalid)?;
+            let deletion =
+                RangeDeletion::new(prefix, decode_timestamp(tau)?).ok_or_else(invalid)?;
+            if value != [0] {
+                deletion.note_write();
+            }
+            set.insert(Arc::new(deletion));
+        }
+        Ok(RangeDeletions { any: AtomicBool::new(!set.0.is_empty()), set: RwLock::new(set.into()) })
+    }
+
+    /// A reader takes this before it reads the engine or the row cache, because a purge removes the pairs first.
+    pub fn current(&self) -> Option<Arc<DeletionSet>> {
+        self.any.load(Ordering::Acquire).then(|| Arc::clone(&self.set.read()))
+    }
+
+    pub fn replace(&self, set: Arc<DeletionSet>) {
+        let any = !set.0.is_empty();
+        *self.set.write() = set;
+        self.any.store(any, Ordering::Release);
+    }
+
+    /// One that no permitted read is older than.
+    pub fn due(&self, horizon: Timestamp) -> Option<Arc<RangeDeletion>> {
+        self.current()?.0.values().flatten().find(|one| one.tau <= horizon).cloned()
+    }
+
+    pub fn remove(&self, purged: &Arc<RangeDeletion>) {
+        let mut set = DeletionSet::clone(&self.set.read());
+        set.0.retain(|_, of_table| {
+            of_table.retain(|one| !Arc::ptr_eq(one, purged));
+            !of_table.is_empty()
+        });
+        self.replace(Arc::new(set));
+    }
+}

@@ -1,0 +1,56 @@
+//! The part of a gateway's filter that a storage replica evaluates. The gateway applies its whole filter to what arrives, so the
+//! replica keeps every row that it cannot judge.
+
+use std::error::Error;
+use std::mem::discriminant;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use encoding::{RowView, read_datum};
+use protocol::share::Share;
+use protocol::storage::{ColumnTest, Filtered, ReadError, RowFilter};
+use types::Datum;
+use types::compare::compare_as;
+
+/// Rows beyond these are sent untested. They fill the page, which bounds the time of a request.
+const ROWS_PER_REQUEST: usize = 200_000;
+
+/// Keeps the rows of one storage shard that may pass all tests.
+pub struct ReplicaFilter {
+    share: Share,
+    tests: Vec<(ColumnTest, Vec<Datum>)>,
+    tested: AtomicUsize,
+}
+
+impl ReplicaFilter {
+    pub fn new(share: Share, tests: Vec<ColumnTest>) -> Result<ReplicaFilter, ReadError> {
+        let decode = |test: ColumnTest| {
+            let values = test.values.iter().map(|value| read_datum(&mut &value[..]));
+            let values = values.collect::<Result<_, _>>();
+            Ok((test, values.map_err(|error| ReadError::Engine(error.to_string()))?))
+        };
+        let tests = tests.into_iter().map(decode).collect::<Result<_, ReadError>>()?;
+        Ok(ReplicaFilter { share, tests, tested: AtomicUsize::new(0) })
+    }
+
+    fn may_pass(&self, row: &[u8]) -> bool {
+        let Ok(row) = RowView::new(row) else { return true };
+        self.tests.iter().filter(|(test, _)| row.has(test.column)).all(|(test, values)| {
+            let Ok(stored) = row.get(test.column, test.type_oid) else { return true };
+            let may_accept = |value: &Datum| {
+                discriminant(value) != discriminant(&stored)
+                    || test.accepts(compare_as(test.type_oid, &stored, value))
+            };
+            !stored.is_null() && values.iter().any(may_accept)
+        })
+    }
+}
+
+impl RowFilter for ReplicaFilter {
+    fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
+        let is_kept = (self.share.start..self.share.end).contains(&Share::of(key).start)
+            && (self.tests.is_empty()
+                || self.tested.fetch_add(1, Ordering::Relaxed) >= ROWS_PER_REQUEST
+                || self.may_pass(value));
+        Ok(if is_kept { Filtered::Keep } else { Filtered::Drop })
+    }
+}
