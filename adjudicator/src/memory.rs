@@ -7,10 +7,12 @@
 //!
 //! Checks of ranges need order. A sorted index is built from the slab at the first of them, kept up to date from then
 //! on, and dropped when nobody has asked for long, so that a database without `SERIALIZABLE` never pays for it.
+//! Nor is it needed for a range in a table that has no later commit at all.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
+use protocol::key::table_of;
 use protocol::transaction::ConflictClass;
 use protocol::{Timestamp, TransactionId};
 
@@ -22,6 +24,8 @@ const FIRST_SLOTS: usize = 64;
 const ORDERED_PATIENCE: u64 = 200_000;
 /// Old entries that one record may push out on top of its own.
 const AGE_STEP: usize = 4;
+/// Tables share this many records of their last commit.
+const TABLE_GROUPS: usize = 61;
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {
@@ -68,6 +72,8 @@ pub struct ConflictMemory {
     seed: u64,
     ordered: Option<BTreeMap<Box<[u8]>, u32>>,
     records_since_range: u64,
+    /// The last commit in each group of tables; empty before the first.
+    table_commits: Vec<Timestamp>,
 }
 
 impl ConflictMemory {
@@ -84,6 +90,7 @@ impl ConflictMemory {
             seed,
             ordered: None,
             records_since_range: 0,
+            table_commits: Vec::new(),
         }
     }
 
@@ -117,10 +124,12 @@ impl ConflictMemory {
         end: &[u8],
         tau_start: Timestamp,
     ) -> Option<(Box<[u8]>, Found)> {
-        self.records_since_range = 0;
-        if start >= end {
+        let is_one_table = table_of(start).is_some_and(|table| table_of(end) == Some(table));
+        let last_commit = self.table_commits.get(table_group(start));
+        if start >= end || is_one_table && last_commit.is_none_or(|last| *last <= tau_start) {
             return None;
         }
+        self.records_since_range = 0;
         if self.ordered.is_none() {
             let mut sorted = BTreeMap::new();
             let mut at = self.oldest;
@@ -154,6 +163,9 @@ impl ConflictMemory {
     ) -> Option<Timestamp> {
         let place = remembered(class)?;
         self.forget_ordered_if_unused();
+        self.table_commits.resize(TABLE_GROUPS, Timestamp::ZERO);
+        let last_commit = &mut self.table_commits[table_group(key)];
+        *last_commit = tau_commit.max(*last_commit);
         let hash = self.hash(key);
         if let Some(index) = self.find(key, hash) {
             let entry = &mut self.entries[index as usize];
@@ -369,6 +381,10 @@ impl ConflictMemory {
         }
         all.hash(hasher);
     }
+}
+
+fn table_group(key: &[u8]) -> usize {
+    table_of(key).map_or(0, |table| table.0 as usize % TABLE_GROUPS)
 }
 
 #[inline]
