@@ -170,6 +170,8 @@ pub(crate) struct Placed {
 pub(crate) struct Cache {
     pub bytes: u64,
     pub order: VecDeque<(u32, u64, u64)>,
+    /// At least as many as there are places in `order` whose entries have left their groups.
+    forgotten: usize,
 }
 
 /// What a cached entry costs besides its payload.
@@ -213,10 +215,12 @@ impl State {
         for slot in slots {
             if slot.segment != 0 && slot.cached.is_some() {
                 self.cache.bytes -= u64::from(slot.payload_bytes) + CACHED_ENTRY_BYTES;
+                self.cache.forgotten += 1;
             }
         }
         // Their places in the order are passed over; if most are such, the order is cleaned.
-        if self.cache.order.len() > 4096 {
+        if self.cache.order.len() > 4096 && self.cache.forgotten > self.cache.order.len() / 2 {
+            self.cache.forgotten = 0;
             let groups = &self.groups;
             let live = |(group, index, ticket): &(u32, u64, u64)| {
                 groups.get(group).is_some_and(|group| {
