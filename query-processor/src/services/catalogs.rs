@@ -1,8 +1,11 @@
 //! Loads and caches catalog snapshots.
 
-use std::collections::{HashMap, VecDeque};
+mod changes;
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use catalog::databases::{cluster_descriptors, own_rows};
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
 use dashmap::DashMap;
@@ -12,6 +15,7 @@ use protocol::Timestamp;
 use protocol::storage::StoredRow;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use self::changes::DescriptorChanges;
 use crate::errors;
 use crate::services::Services;
 
@@ -24,15 +28,26 @@ const KEPT_CATALOGS: usize = 4;
 /// Those of all databases together.
 const MAXIMUM_KEPT_CATALOGS: usize = 256;
 
-/// The descriptor rows that a catalog was made of.
-type Source = (Arc<Catalog>, Vec<StoredRow>);
+/// A catalog with the descriptor rows that it was made of.
+struct Source {
+    catalog: Arc<Catalog>,
+    rows: BTreeMap<Bytes, Bytes>,
+    read_at: Timestamp,
+}
+
+#[derive(Default)]
+struct Sources {
+    /// The last load for each database, which the next one starts from.
+    last: HashMap<Oid, Source>,
+    changes: DescriptorChanges,
+}
 
 #[derive(Default)]
 pub struct CatalogCache {
     /// Newest first.
     recent: Mutex<VecDeque<Arc<Catalog>>>,
-    /// The last load for each database, which the next one starts from. Locked during a load, so that sessions share it.
-    sources: Mutex<HashMap<Oid, Source>>,
+    /// Locked during a load, so that sessions share it.
+    sources: Mutex<Sources>,
 }
 
 impl Services {
@@ -81,31 +96,48 @@ impl Services {
         version: Timestamp,
     ) -> SqlResult<Arc<Catalog>> {
         let mut sources = crate::services::interruptible::lock(&self.catalogs.sources)?;
-        if let Some((last, _)) = sources.get(&database).filter(|(last, _)| last.version == version)
-        {
-            return Ok(Arc::clone(last));
+        let Sources { last, changes } = &mut *sources;
+        let source = last.get(&database);
+        if let Some(source) = source.filter(|source| source.catalog.version == version) {
+            return Ok(Arc::clone(&source.catalog));
         }
-        let mut rows = self.rows_below(cluster_descriptors(), tau)?;
-        if database != BOOTSTRAP_DATABASE {
-            let [own, _] = own_rows(database);
-            rows.extend(self.rows_below(own, tau)?);
-            rows.sort_by(|left, right| left.key.cmp(&right.key));
+        let mut prefixes = vec![cluster_descriptors()];
+        prefixes.extend((database != BOOTSTRAP_DATABASE).then(|| own_rows(database)[0].clone()));
+        changes.update(&*self.storage);
+        let changed = source.and_then(|source| changes.since(source.read_at.min(tau)));
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let stored =
+            |(key, value): (&Bytes, &Bytes)| StoredRow { key: key.clone(), value: value.clone() };
+        if let Some((source, keys)) = source.zip(changed) {
+            for key in
+                keys.into_iter().filter(|key| prefixes.iter().any(|one| key.starts_with(one)))
+            {
+                before.extend(source.rows.get_key_value(key).map(stored));
+                after.extend(self.read_row(key, tau)?.map(|value| stored((key, &value))));
+            }
+        } else {
+            before.extend(source.into_iter().flat_map(|source| &source.rows).map(stored));
+            for prefix in prefixes {
+                after.extend(self.rows_below(prefix, tau)?);
+            }
+            after.sort_by(|left, right| left.key.cmp(&right.key));
         }
-        let catalog = match sources
-            .get(&database)
-            .and_then(|(last, before)| last.refresh(version, before, &rows))
-        {
-            Some(refreshed) => Some(refreshed),
-            None => Catalog::load(version, database, |start| self.rows_below(start, tau))?,
-        };
+        let catalog =
+            match source.and_then(|source| source.catalog.refresh(version, &before, &after)) {
+                Some(refreshed) => Some(refreshed),
+                None => Catalog::load(version, database, |start| self.rows_below(start, tau))?,
+            };
         let catalog = Arc::new(catalog.ok_or_else(errors::no_such_database)?);
         if !catalog.unreadable().is_empty() {
             tracing::error!(database, objects = ?catalog.unreadable(), "catalog entries are unreadable");
         }
-        if sources.len() >= MAXIMUM_KEPT_CATALOGS {
-            sources.clear();
+        let mut rows = last.remove(&database).map(|source| source.rows).unwrap_or_default();
+        before.iter().for_each(|row| drop(rows.remove(&row.key)));
+        rows.extend(after.into_iter().map(|row| (row.key, row.value)));
+        if last.len() >= MAXIMUM_KEPT_CATALOGS {
+            last.clear();
         }
-        sources.insert(database, (Arc::clone(&catalog), rows));
+        last.insert(database, Source { catalog: Arc::clone(&catalog), rows, read_at: tau });
         Ok(catalog)
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use functions::{BuiltinTypes, CastDef, TypeCatalog, TypeFacts, TypeKind};
 use protocol::{TableId, Timestamp};
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use types::{Oid, oid};
 
 pub use self::bootstrap::bootstrap_descriptors;
@@ -54,7 +55,8 @@ pub enum DescriptorChange {
     Remove(Oid),
 }
 
-/// All descriptors as of one timestamp, with the system's own relations.
+/// All descriptors as of one timestamp, with the system's own relations. The maps that grow with the number of tables, types
+/// and routines are persistent, so a clone shares them.
 #[derive(Clone, Default)]
 pub struct Catalog {
     /// When the newest of these descriptors was committed; changes made by the running transaction leave it as it was.
@@ -63,12 +65,12 @@ pub struct Catalog {
     pub database: Oid,
     databases: BTreeMap<Oid, Arc<Database>>,
     schemas: BTreeMap<Oid, Arc<Schema>>,
-    relations: BTreeMap<Oid, Arc<Relation>>,
+    relations: RedBlackTreeMapSync<Oid, Arc<Relation>>,
     roles: BTreeMap<Oid, Arc<Role>>,
-    types: BTreeMap<Oid, Arc<UserType>>,
+    types: RedBlackTreeMapSync<Oid, Arc<UserType>>,
     extensions: BTreeMap<Oid, Arc<Extension>>,
-    routines: BTreeMap<Oid, Arc<Routine>>,
-    routine_names: HashMap<String, Vec<Oid>>,
+    routines: RedBlackTreeMapSync<Oid, Arc<Routine>>,
+    routine_names: HashTrieMapSync<String, Vec<Oid>>,
     operators: BTreeMap<Oid, Arc<Operator>>,
     casts: BTreeMap<Oid, Arc<Cast>>,
     /// Source and target type → cast.
@@ -80,17 +82,19 @@ pub struct Catalog {
     /// Table → its row-level security.
     secured_tables: HashMap<Oid, Oid>,
     schema_names: HashMap<String, Oid>,
-    relation_names: HashMap<(Oid, String), Oid>,
+    relation_names: HashTrieMapSync<(Oid, String), Oid>,
     /// Indexes share the relations' names: (schema, name) → (table, index).
-    index_names: HashMap<(Oid, String), (Oid, Oid)>,
-    index_owners: HashMap<Oid, Oid>,
+    index_names: HashTrieMapSync<(Oid, String), (Oid, Oid)>,
+    index_owners: HashTrieMapSync<Oid, Oid>,
+    /// How many constraints of a schema have a name.
+    constraint_names: HashTrieMapSync<(Oid, String), usize>,
     role_names: HashMap<String, Oid>,
-    type_names: HashMap<(Oid, String), Oid>,
+    type_names: HashTrieMapSync<(Oid, String), Oid>,
     /// Array type → element type, for types that users made (row types of tables included).
-    array_elements: HashMap<Oid, Oid>,
+    array_elements: HashTrieMapSync<Oid, Oid>,
     /// Row type → relation.
-    row_types: HashMap<Oid, Oid>,
-    table_ids: HashMap<TableId, Oid>,
+    row_types: HashTrieMapSync<Oid, Oid>,
+    table_ids: HashTrieMapSync<TableId, Oid>,
     /// Parent and child of each `INHERITS` link.
     inheritance_links: BTreeSet<(Oid, Oid)>,
     /// What is in the temporary schema.
@@ -141,6 +145,10 @@ impl Descriptor {
             Descriptor::Cast(cast) => cast.oid,
         }
     }
+}
+
+fn take<T>(map: &mut RedBlackTreeMapSync<Oid, Arc<T>>, oid: Oid) -> Option<Arc<T>> {
+    map.get(&oid).cloned().filter(|_| map.remove_mut(&oid))
 }
 
 impl Catalog {
@@ -226,24 +234,25 @@ impl Catalog {
         if let Some(role) = self.roles.remove(&oid) {
             self.role_names.remove(&role.name);
         }
-        if let Some(user_type) = self.types.remove(&oid) {
-            self.type_names.remove(&(user_type.schema, user_type.name.clone()));
-            self.array_elements.remove(&user_type.array_oid);
+        if let Some(user_type) = take(&mut self.types, oid) {
+            self.type_names.remove_mut(&(user_type.schema, user_type.name.clone()));
+            self.array_elements.remove_mut(&user_type.array_oid);
         }
-        if let Some(relation) = self.relations.remove(&oid) {
-            self.relation_names.remove(&(relation.schema, relation.name.clone()));
-            self.array_elements.remove(&relation.array_type_oid);
-            self.row_types.remove(&relation.type_oid);
-            self.table_ids.remove(&relation.table_id);
+        if let Some(relation) = take(&mut self.relations, oid) {
+            self.relation_names.remove_mut(&(relation.schema, relation.name.clone()));
+            self.array_elements.remove_mut(&relation.array_type_oid);
+            self.row_types.remove_mut(&relation.type_oid);
+            self.table_ids.remove_mut(&relation.table_id);
             for parent in &relation.inheritance.parents {
                 self.inheritance_links.remove(&(*parent, oid));
                 if let Some(parent) = self.relations.get_mut(parent) {
                     Arc::make_mut(parent).inheritance.children.0.remove(&oid);
                 }
             }
+            self.count_constraints(&relation, -1);
             for index in &relation.indexes {
-                self.index_names.remove(&(relation.schema, index.name.clone()));
-                self.index_owners.remove(&index.oid);
+                self.index_names.remove_mut(&(relation.schema, index.name.clone()));
+                self.index_owners.remove_mut(&index.oid);
             }
         }
         self.extensions.remove(&oid);
@@ -257,7 +266,7 @@ impl Catalog {
         if let Some(security) = self.row_security.remove(&oid) {
             self.secured_tables.remove(&security.table);
         }
-        if let Some(routine) = self.routines.remove(&oid)
+        if let Some(routine) = take(&mut self.routines, oid)
             && let Some(named) = self.routine_names.get_mut(&routine.name)
         {
             named.retain(|known| *known != oid);
@@ -283,9 +292,10 @@ impl Catalog {
                 self.roles.insert(role.oid, Arc::new(role));
             }
             Descriptor::Type(user_type) => {
-                self.type_names.insert((user_type.schema, user_type.name.clone()), user_type.oid);
-                self.array_elements.insert(user_type.array_oid, user_type.oid);
-                self.types.insert(user_type.oid, Arc::new(user_type));
+                self.type_names
+                    .insert_mut((user_type.schema, user_type.name.clone()), user_type.oid);
+                self.array_elements.insert_mut(user_type.array_oid, user_type.oid);
+                self.types.insert_mut(user_type.oid, Arc::new(user_type));
             }
             Descriptor::Extension(extension) => {
                 self.extensions.insert(extension.oid, Arc::new(extension));
@@ -311,28 +321,46 @@ impl Catalog {
                 self.row_security.insert(security.oid, Arc::new(security));
             }
             Descriptor::Routine(routine) => {
-                self.routine_names.entry(routine.name.clone()).or_default().push(routine.oid);
-                self.routines.insert(routine.oid, Arc::from(routine));
+                let mut named = self.routine_names.get(&routine.name).cloned().unwrap_or_default();
+                named.insert(named.partition_point(|oid| *oid < routine.oid), routine.oid);
+                self.routine_names.insert_mut(routine.name.clone(), named);
+                self.routines.insert_mut(routine.oid, Arc::from(routine));
             }
             Descriptor::Relation(mut relation) => {
                 self.link_inheritance(&mut relation);
+                self.count_constraints(&relation, 1);
                 let name = (relation.schema, relation.name.clone());
-                self.relation_names.insert(name, relation.oid);
+                self.relation_names.insert_mut(name, relation.oid);
                 if relation.type_oid != 0 {
-                    self.row_types.insert(relation.type_oid, relation.oid);
-                    self.array_elements.insert(relation.array_type_oid, relation.type_oid);
+                    self.row_types.insert_mut(relation.type_oid, relation.oid);
+                    self.array_elements.insert_mut(relation.array_type_oid, relation.type_oid);
                 }
                 if !relation.is_virtual() {
-                    self.table_ids.insert(relation.table_id, relation.oid);
+                    self.table_ids.insert_mut(relation.table_id, relation.oid);
                 }
                 for index in &relation.indexes {
                     let name = (relation.schema, index.name.clone());
-                    self.index_names.insert(name, (relation.oid, index.oid));
-                    self.index_owners.insert(index.oid, relation.oid);
+                    self.index_names.insert_mut(name, (relation.oid, index.oid));
+                    self.index_owners.insert_mut(index.oid, relation.oid);
                 }
-                self.relations.insert(relation.oid, Arc::from(relation));
+                self.relations.insert_mut(relation.oid, Arc::from(relation));
             }
         }
+    }
+
+    fn count_constraints(&mut self, relation: &Relation, change: isize) {
+        for constraint in &relation.constraints {
+            let name = (relation.schema, constraint.name.clone());
+            match self.constraint_names.get(&name).unwrap_or(&0).saturating_add_signed(change) {
+                0 => drop(self.constraint_names.remove_mut(&name)),
+                count => self.constraint_names.insert_mut(name, count),
+            }
+        }
+    }
+
+    /// Whether a relation of the schema has a constraint of this name.
+    pub fn has_constraint_named(&self, schema: Oid, name: &str) -> bool {
+        self.constraint_names.contains_key(&(schema, name.to_owned()))
     }
 
     /// Derives the relation's children, and adds it to those of its parents.

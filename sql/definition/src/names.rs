@@ -316,12 +316,7 @@ impl Run<'_> {
         let among = |relation: &Relation| {
             relation.constraints.iter().any(|constraint| constraint.name == name)
         };
-        table.is_some_and(among)
-            || self
-                .catalog
-                .relations()
-                .filter(|relation| relation.schema == schema)
-                .any(|relation| among(relation))
+        table.is_some_and(among) || self.catalog.has_constraint_named(schema, name)
     }
 
     /// A free name for a relation: `first_second_label`, with a number if needed.

@@ -133,12 +133,13 @@ impl Catalog {
                 _ => added.extend(new.next()),
             }
         }
-        // Overloads are listed in the order of a full load.
         let decode = |row: &StoredRow| {
             let (descriptor, extra) = Descriptor::decode_prefix(&row.value)?;
             let is_own =
                 self.database == BOOTSTRAP_DATABASE || !row.key.starts_with(&cluster_descriptors());
-            (extra.iter().all(|byte| *byte == 0) && !matches!(descriptor, Descriptor::Routine(_)))
+            extra
+                .iter()
+                .all(|byte| *byte == 0)
                 .then(|| (is_own || descriptor.is_shared()).then_some(descriptor))
         };
         let mut catalog = Catalog { version, ..self.clone() };

@@ -1,0 +1,47 @@
+//! Which descriptors have changed recently, so that a catalog refresh reads only those.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, prefix};
+use protocol::storage::{ChangeWatch, ReadStorage};
+
+/// Changes kept. A catalog that is further behind is refreshed from all descriptors.
+const CHANGES_MAX: usize = 4_096;
+
+#[derive(Default)]
+pub struct DescriptorChanges {
+    /// `None` before the first update, and in a query processor process.
+    watch: Option<Arc<dyn ChangeWatch>>,
+    /// Keys, each with a timestamp at or after its change; ascending.
+    log: VecDeque<(Timestamp, Bytes)>,
+    /// The log has all changes after this.
+    complete_after: Timestamp,
+}
+
+impl DescriptorChanges {
+    /// Takes note of the changes up to the watermark.
+    pub fn update(&mut self, storage: &dyn ReadStorage) {
+        let watermark = storage.watermark();
+        let Some(keys) = self.watch.as_ref().and_then(|watch| watch.take(watermark)) else {
+            let bound = |index| Bytes::copy_from_slice(&prefix(DESCRIPTOR_TABLE, index));
+            self.watch = storage.watch(bound(PRIMARY_INDEX), bound(PRIMARY_INDEX + 1));
+            self.log.clear();
+            self.complete_after = storage.watermark();
+            return;
+        };
+        self.log.extend(keys.into_iter().map(|key| (watermark, key)));
+        let forgotten = self.log.drain(..self.log.len().saturating_sub(CHANGES_MAX));
+        self.complete_after =
+            forgotten.map(|(tau, _)| tau).fold(self.complete_after, Timestamp::max);
+    }
+
+    /// At least the keys that changed after `tau` and up to the last update, if they are known.
+    pub fn since(&self, tau: Timestamp) -> Option<BTreeSet<&Bytes>> {
+        let later = self.log.iter().rev().take_while(|(changed_by, _)| *changed_by > tau);
+        (self.watch.is_some() && self.complete_after <= tau)
+            .then(|| later.map(|(_, key)| key).collect())
+    }
+}
