@@ -357,6 +357,12 @@ impl SessionCell {
         self.inner.lock().changed.0
     }
 
+    /// [`SessionCell::change_epoch`] and [`SessionCell::settings_epoch`].
+    pub fn epochs(&self) -> (u64, u64) {
+        let inner = self.inner.lock();
+        (inner.changed.0, inner.settings.epoch())
+    }
+
     pub fn changed(&self) -> (u64, Option<Changed>) {
         self.inner.lock().changed.clone()
     }

@@ -7,6 +7,7 @@
 pub mod assignment;
 pub mod collections;
 pub(crate) mod direct;
+mod integers;
 pub mod subplan;
 
 use std::borrow::Cow;
@@ -154,7 +155,17 @@ pub fn evaluate_borrowed<'a>(
     }
 }
 
+#[inline]
 pub fn evaluate(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
+    if let Expr::Call(call) = expression
+        && let Some(value) = integers::evaluate(call, row, scope.parameters)
+    {
+        return Ok(value);
+    }
+    evaluate_any(expression, row, scope)
+}
+
+fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
     limits::check();
     match expression {
         Expr::Constant { .. } | Expr::Column { .. } | Expr::Parameter { .. } => {

@@ -114,8 +114,8 @@ impl Node {
             Operator::Materialize { input } => {
                 State::Materialize(Box::new(MaterializeState::new(input)))
             }
-            Operator::LockRows { input, .. } => {
-                State::LockRows(Box::new(LockRowsState::new(input)))
+            Operator::LockRows { input, is_limited, .. } => {
+                State::LockRows(Box::new(LockRowsState::new(input, *is_limited)))
             }
             Operator::Insert(_)
             | Operator::Update(_)
@@ -214,6 +214,16 @@ impl Node {
             }
             (State::Modify(state), operator) => state.next(operator, context),
             _ => Err(internal("plan node does not match its operator")),
+        }
+    }
+
+    /// Says that perhaps only the first row will be asked for.
+    pub(crate) fn expect_few_rows(&mut self) {
+        match &mut self.state {
+            State::Scan(state) => state.expect_few_rows(),
+            State::Project(rows) => rows.node.expect_few_rows(),
+            // Only a hint.
+            _ => {}
         }
     }
 

@@ -1,28 +1,42 @@
 //! The PL/pgSQL calls in progress, for an error's CONTEXT and for `PG_CONTEXT`.
 
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// One call and its current statement.
 #[derive(Debug)]
 pub struct CallFrame {
     function: String,
-    /// The line, or 0 outside any statement, and what happens there.
-    position: Mutex<(u32, &'static str)>,
+    /// 0 outside any statement.
+    line: AtomicU32,
+    /// What happens there.
+    activity: Mutex<&'static str>,
+    /// Tells without the lock that the activity stays the same.
+    activity_address: AtomicUsize,
     caller: Option<Arc<CallFrame>>,
 }
 
 impl CallFrame {
     /// `function` is the name with the argument types.
     pub fn new(function: String, caller: Option<Arc<CallFrame>>) -> Arc<CallFrame> {
-        Arc::new(CallFrame { function, position: Mutex::default(), caller })
+        let (line, activity, activity_address) = Default::default();
+        Arc::new(CallFrame { function, line, activity, activity_address, caller })
     }
 
     pub(crate) fn move_to(&self, line: u32, activity: &'static str) {
-        *self.position.lock().unwrap_or_else(PoisonError::into_inner) = (line, activity);
+        self.line.store(line, Relaxed);
+        // One text may be the start of another, so the length counts too.
+        let address = activity.as_ptr().addr() ^ activity.len().rotate_right(8);
+        if self.activity_address.load(Relaxed) != address {
+            self.activity_address.store(address, Relaxed);
+            *self.activity.lock().unwrap_or_else(PoisonError::into_inner) = activity;
+        }
     }
 
     pub(crate) fn describe(&self) -> String {
-        let (line, activity) = *self.position.lock().unwrap_or_else(PoisonError::into_inner);
+        let line = self.line.load(Relaxed);
+        let activity = *self.activity.lock().unwrap_or_else(PoisonError::into_inner);
         let at = if activity.starts_with("during ") { "" } else { "at " };
         match line {
             0 => format!("PL/pgSQL function {}", self.function),

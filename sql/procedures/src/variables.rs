@@ -280,6 +280,10 @@ impl Interpreter<'_> {
             return Err(self.null_refused(&self.variables[index].name));
         }
         let variable = &mut self.variables[index];
+        if !variable.is_record && variable.ty == SqlType::new(given.oid) {
+            variable.value = value;
+            return Ok(());
+        }
         if !variable.is_record {
             variable.value = self.host.coerce(value, given.oid, variable.ty)?;
             return Ok(());

@@ -65,9 +65,7 @@ impl Expression for SimpleExpression {
     }
 
     fn is_current(&self) -> bool {
-        let session = &self.environment.session;
-        session.change_epoch() == self.environment.change_epoch
-            && session.settings_epoch() == self.settings_epoch
+        self.environment.session.epochs() == (self.environment.change_epoch, self.settings_epoch)
     }
 
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum> {

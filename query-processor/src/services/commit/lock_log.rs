@@ -56,6 +56,9 @@ pub fn visit<E: From<ReadError>>(
     (before, after): (Timestamp, Timestamp),
     mut visitor: impl FnMut(Timestamp, TransactionId, Lock) -> Result<(), E>,
 ) -> Result<(), E> {
+    if after <= storage.watermark() && storage.locks_logged_at() <= before {
+        return Ok(());
+    }
     let corrupt = || ReadError::Corrupt("invalid row in the lock log".to_owned());
     let bound = |tau: Timestamp| -> Bytes {
         [&prefix(LOCK_TABLE, LOCK_LOG_INDEX)[..], &tau.next().0.to_be_bytes()].concat().into()

@@ -181,6 +181,10 @@ impl ReadStorage for StagedStorage {
         self.tables.changed_at()
     }
 
+    fn locks_logged_at(&self) -> Timestamp {
+        self.tables.locks_logged_at()
+    }
+
     fn staged_changed_at(&self) -> Timestamp {
         self.tables.staged_changed_at()
     }

@@ -7,13 +7,17 @@ use crate::environment::Environment;
 use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
 
+/// Local storage reads this many keys faster together than one by one.
+const LOCAL_ROWS_MIN: usize = 64;
+
 /// Only a hint: triggers and generated columns may change the keys, and invalid rows fail when they are inserted.
 pub fn unique_keys<'a>(
     env: &dyn Environment,
     codec: &RowCodec,
     rows: impl Iterator<Item = &'a Row> + Clone,
 ) -> SqlResult<()> {
-    if !env.reads_remotely() || codec.relation().is_partitioned() {
+    let is_worthwhile = env.reads_remotely() || rows.clone().nth(LOCAL_ROWS_MIN - 1).is_some();
+    if !is_worthwhile || codec.relation().is_partitioned() {
         return Ok(());
     }
     env.prefetch(keys_of(codec, rows))

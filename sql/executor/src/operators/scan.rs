@@ -31,6 +31,7 @@ use crate::ranges::{KeyRange, scan_ranges, whole};
 use crate::rows::{RowCodec, split_entry};
 
 const FIRST_BATCH_ROWS: usize = 64;
+const FEW_ROWS: usize = 4;
 /// A scan that has looked at more rows than this goes on with several threads.
 const PARALLEL_FROM_ROWS: usize = 4096;
 /// Groups of helpers are handed on when there are so many.
@@ -47,6 +48,7 @@ pub struct ScanState {
     /// Rows read since the cursor was opened; no number once it is settled that one thread reads them.
     looked_at: Option<usize>,
     batch_rows: usize,
+    expects_few_rows: bool,
     yielded: u64,
     key_filters: Vec<KeyFilter>,
     partial: Option<Arc<PartialProgram>>,
@@ -83,6 +85,10 @@ impl ScanState {
         self.is_beyond_lists = false;
     }
 
+    pub fn expect_few_rows(&mut self) {
+        self.expects_few_rows = true;
+    }
+
     /// Has helpers, should there be any, make groups of what they read.
     pub fn take_partial_program(&mut self, program: &Arc<PartialProgram>) {
         self.partial = Some(Arc::clone(program));
@@ -102,7 +108,7 @@ impl ScanState {
 
     fn start(&mut self, scan: &Scan, context: &Context) -> SqlResult<()> {
         self.started = true;
-        self.batch_rows = FIRST_BATCH_ROWS;
+        self.batch_rows = if self.expects_few_rows { FEW_ROWS } else { FIRST_BATCH_ROWS };
         if self.prepared.is_none() {
             let codec = context.codec(&scan.relation)?;
             let pushed =

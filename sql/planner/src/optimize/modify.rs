@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use types::{SqlResult, SqlType};
+use types::{Datum, SqlResult, SqlType};
 
 use super::fold;
 use super::inline_ctes::inline_ctes;
@@ -341,13 +341,36 @@ fn is_short(expr: &Expr) -> bool {
     })
 }
 
+/// The largest LIMIT of a trivial scan.
+const TRIVIAL_ROWS: i64 = 64;
+
 fn are_short(of_views: &[Check], of_policies: &[PolicyCheck]) -> bool {
     of_views.iter().all(|check| is_short(&check.condition))
         && of_policies.iter().all(|check| is_short(&check.condition))
 }
 
+/// Whether each row that the plan reads is also yielded, unless it is locked.
+fn is_unfiltered(plan: &Plan) -> bool {
+    match &plan.operator {
+        Operator::Scan(scan) => {
+            scan.filter.is_none() && scan.bitmap.is_none() && scan.nearest.is_none()
+        }
+        Operator::Project { input, expressions } => {
+            expressions.iter().all(is_short) && is_unfiltered(input)
+        }
+        Operator::LockRows { input, .. } => is_unfiltered(input),
+        _ => false,
+    }
+}
+
 fn is_trivial(plan: &Plan) -> bool {
     match &plan.operator {
+        Operator::Limit {
+            input,
+            limit: Some(Expr::Constant { value: Datum::Int8(..=TRIVIAL_ROWS), .. }),
+            offset: None,
+            with_ties: None,
+        } if is_unfiltered(input) => true,
         Operator::Values { rows } => rows.len() <= 16 && rows.iter().flatten().all(is_short),
         Operator::Scan(scan) => {
             let Some(index) = scan.index.map(|index| &scan.relation.indexes[index]) else {

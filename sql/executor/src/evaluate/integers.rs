@@ -1,0 +1,117 @@
+//! Arithmetic on `integer` and `bigint` without a datum for each step.
+//!
+//! It handles only operands without side effects and results without errors. Everything else, such as NULL or an overflow, is left
+//! to the functions themselves.
+
+use planner::expression::{Call, Expr};
+use types::{Datum, Oid};
+
+/// Deeper expressions are left alone, which bounds the stack and the work that is done twice.
+const DEPTH_MAX: u32 = 6;
+
+#[derive(Clone, Copy)]
+enum Operation {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Remainder,
+}
+
+/// What a function does, by its number in `pg_proc`, and whether its result is a `bigint`.
+#[inline]
+fn operation_of(function: Oid) -> Option<(Operation, bool)> {
+    let operation = match function {
+        177 | 463 | 1274 | 1278 => Operation::Add,
+        181 | 464 | 1275 | 1279 => Operation::Subtract,
+        141 | 465 | 1276 | 1280 => Operation::Multiply,
+        154 | 466 | 1277 | 1281 => Operation::Divide,
+        156 | 945 => Operation::Remainder,
+        _ => return None,
+    };
+    Some((operation, function > 181))
+}
+
+#[inline]
+pub(super) fn evaluate(call: &Call, row: &[Datum], parameters: &[Datum]) -> Option<Datum> {
+    let (_, is_wide) = operation_of(call.function.oid)?;
+    let value = result(call, row, parameters, 0)?;
+    Some(if is_wide { Datum::Int8(value) } else { Datum::Int4(value as i32) })
+}
+
+fn result(call: &Call, row: &[Datum], parameters: &[Datum], depth: u32) -> Option<i64> {
+    let (operation, is_wide) = operation_of(call.function.oid)?;
+    let operand = |expression: &Expr| {
+        let value = match expression {
+            Expr::Constant { value, .. } => value,
+            Expr::Column { index, .. } => row.get(*index)?,
+            Expr::Parameter { number, .. } => parameters.get(*number)?,
+            Expr::Call(call) if depth < DEPTH_MAX => {
+                return result(call, row, parameters, depth + 1);
+            }
+            _ => return None,
+        };
+        match *value {
+            Datum::Int4(value) => Some(i64::from(value)),
+            Datum::Int8(value) => Some(value),
+            _ => None,
+        }
+    };
+    let [left, right] = call.arguments.as_slice() else { return None };
+    apply(operation, is_wide, operand(left)?, operand(right)?)
+}
+
+fn apply(operation: Operation, is_wide: bool, left: i64, right: i64) -> Option<i64> {
+    let value = match operation {
+        Operation::Add => left.checked_add(right),
+        Operation::Subtract => left.checked_sub(right),
+        Operation::Multiply => left.checked_mul(right),
+        Operation::Divide => left.checked_div(right),
+        Operation::Remainder => left.checked_rem(right),
+    };
+    value.filter(|value| is_wide || i32::try_from(*value).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use functions::context::NoSession;
+    use types::oid;
+
+    use super::*;
+
+    #[test]
+    fn every_result_is_that_of_the_function_itself() {
+        let (narrow, wide) = (i64::from(i32::MAX), i64::MAX);
+        let numbers = [0, 1, -1, 7, -8, narrow, -narrow - 1, narrow + 1, wide, -wide - 1];
+        let datum = |type_oid, number: i64| match type_oid {
+            oid::INT4 => i32::try_from(number).ok().map(Datum::Int4),
+            _ => Some(Datum::Int8(number)),
+        };
+        let mut compared = 0;
+        for number in 0..2_000 {
+            let Some((operation, is_wide)) = operation_of(number) else { continue };
+            let function =
+                functions::tables::all_functions().find(|one| one.oid == number).expect("built in");
+            for (left, right) in numbers.iter().flat_map(|left| numbers.map(|right| (*left, right)))
+            {
+                let types = function.arguments;
+                let Some(arguments) = datum(types[0], left).zip(datum(types[1], right)) else {
+                    continue;
+                };
+                let Some(value) = apply(operation, is_wide, left, right) else { continue };
+                let (arguments, result) =
+                    (<[Datum; 2]>::from(arguments), if is_wide { oid::INT8 } else { oid::INT4 });
+                let expected =
+                    functions::invoke(function, &arguments, types, result, &NoSession::default());
+                assert_eq!(
+                    format!("{:?}", expected.ok()),
+                    format!("{:?}", datum(result, value)),
+                    "{} {left} {right}",
+                    function.name
+                );
+                compared += 1;
+            }
+        }
+        assert!(compared > 900, "{compared}");
+    }
+}
