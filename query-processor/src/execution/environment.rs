@@ -22,7 +22,7 @@ use planner::plan::Target;
 use protocol::TableId;
 use protocol::key::is_temporary;
 use protocol::storage::ScanCursor;
-use protocol::transaction::{Addition, Check, SchemaUse, Write};
+use protocol::transaction::{Addition, Check, CommitRequest, SchemaUse, Write};
 use session::SessionHandle;
 use types::charset::Charset;
 use types::{Datum, Oid, Row, SqlError, SqlResult};
@@ -194,11 +194,25 @@ impl StatementEnvironment {
             return Ok(());
         }
         let Some(request) = self.transaction.take_bulk(at_least)? else { return Ok(()) };
-        let id = request.id;
-        match self.services.block_on(self.services.commit_ahead(request)) {
+        self.commit_ahead(request, || Ok(()))
+    }
+
+    pub fn may_commit_ahead(&self, writes: &[Write]) -> bool {
+        self.may_flush && self.transaction.are_fresh(writes)
+    }
+
+    /// Commits rows of fresh tables, and does other work until they are visible.
+    pub fn commit_ahead<T>(
+        &self,
+        request: CommitRequest,
+        meanwhile: impl FnOnce() -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let (id, committing) = (request.id, self.services.commit_ahead(request));
+        let result = meanwhile();
+        match self.services.block_on(committing) {
             Ok(tau) => {
                 self.transaction.bulk_committed(tau);
-                Ok(())
+                result
             }
             Err(CommitFailure::Refused(refusal)) => {
                 Err(errors::from_refusal(refusal, |table, key| self.describe_key(table, key)))

@@ -1,5 +1,6 @@
 //! Runs statements inside a transaction: connects the planner, the executor, DDL and functions to it. Knows no client.
 
+pub(crate) mod bulk_load;
 pub(crate) mod current_of;
 pub(crate) mod ddl;
 mod domains;

@@ -1,4 +1,6 @@
-//! Backfills a new index in small transactions.
+//! Backfills a new index: in bulk while its table is not written, and otherwise in small transactions.
+
+mod sorted;
 
 use std::sync::Arc;
 
@@ -25,6 +27,14 @@ const STEP_ROWS: (u64, u64) = (500, 4_000);
 
 /// Writes the entries of all rows.
 pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<Found<()>> {
+    if job.next.is_empty() {
+        job.rows = 0;
+        let (environment, seen) = (system.begin().await?, job.clone());
+        if let Some(rows) = system.run(move || sorted::fill(&environment, seen)).await? {
+            job.rows = rows;
+            return Ok(Found::Yes(()));
+        }
+    }
     let mut limit = STEP_ROWS.0;
     loop {
         match step(system, job, &mut limit).await? {

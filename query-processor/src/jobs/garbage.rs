@@ -1,7 +1,8 @@
 //! Deletes the rows of dropped or rewritten tables, dropped indexes and rolled-back bulk loads.
 //!
-//! Deletion uses ordinary small transactions, and waits until no snapshot in the cluster is older than the drop. After a crash, a
-//! scan of the stored tables and indexes and of this node's temporary table ranges finds what was left.
+//! A large range is deleted with one range tombstone, and a small or temporary one row by row. Both wait until no snapshot in the
+//! cluster is older than the drop. After a crash, a scan of the stored tables and indexes and of this node's temporary table ranges
+//! finds what was left.
 //!
 //! That scan also finds rows that a live transaction on another node has committed ahead, and its snapshot protects them. If that
 //! node is unreachable for so long that its snapshot is forgotten, the deletion's lock makes its commit fail.
@@ -15,11 +16,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::{
-    FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, is_temporary, prefix_end, table_of,
+    FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, is_temporary, prefix_end,
+    range_deletion_key, table_of,
 };
 use protocol::storage::{Direction, ReadError, ScanRequest};
 use protocol::transaction::{Check, ConflictClass, Outcome, Write};
-use protocol::{Timestamp, TransactionId};
+use protocol::{ClusterVersion, Timestamp, TransactionId};
 use uuid::Uuid;
 
 use crate::jobs::staged;
@@ -222,13 +224,22 @@ async fn remove_abandoned(services: &Services) {
 async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool {
     let Some(end) = prefix_end(prefix).map(Bytes::from) else { return true };
     // Each scan continues after the last one, and does not walk over its tombstones.
-    let mut start = Bytes::copy_from_slice(prefix);
+    let (mut start, mut has_tombstone) = (Bytes::copy_from_slice(prefix), false);
     loop {
         let (direction, limit) = (Direction::Ascending, Some(BATCH_KEYS as u64));
         let scan = ScanRequest { start, end: end.clone(), tau, direction, filter: None, limit };
-        let Ok(writes) = deletions(services, scan) else { return false };
+        let Ok((mut writes, is_full)) = deletions(services, scan) else { return false };
         let Some(last) = writes.last() else { return true };
         start = [&last.key[..], &[0]].concat().into();
+        if is_full && !is_temporary(prefix) && services.allows(ClusterVersion::V2) {
+            // What is left after a range tombstone comes from a large transaction that is still being resolved.
+            if std::mem::replace(&mut has_tombstone, true) {
+                return false;
+            }
+            let key = range_deletion_key(prefix).into();
+            writes = vec![Write { key, value: Some(Bytes::new()), class: None }];
+            start = Bytes::copy_from_slice(prefix);
+        }
         let mut request = request_at(TransactionId(Uuid::now_v7()), tau, writes);
         if !is_temporary(prefix) {
             request
@@ -245,8 +256,8 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
     }
 }
 
-/// Storage copies each deleted row to its history, so a batch is bounded in bytes too.
-fn deletions(services: &Services, scan: ScanRequest) -> Result<Vec<Write>, ReadError> {
+/// Storage copies each deleted row to its history, so a batch is bounded in bytes too. Also returns whether it is full.
+fn deletions(services: &Services, scan: ScanRequest) -> Result<(Vec<Write>, bool), ReadError> {
     let (mut cursor, mut writes, mut bytes) = (services.storage.scan(scan)?, Vec::new(), 0);
     while bytes < BATCH_BYTES {
         let visited = cursor.visit(16, &mut |key, value| {
@@ -258,5 +269,6 @@ fn deletions(services: &Services, scan: ScanRequest) -> Result<Vec<Write>, ReadE
             break;
         }
     }
-    Ok(writes)
+    let is_full = writes.len() >= BATCH_KEYS || bytes >= BATCH_BYTES;
+    Ok((writes, is_full))
 }

@@ -10,22 +10,24 @@
 //! Example with a crash: the node is killed during the copy. The job restarts under a new storage id, and the first copy is garbage
 //! collected. After step 4 it finds the new definition and only records its success.
 
+mod copy;
+mod step;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use executor::Environment;
-use executor::bulk::{CopiedRow, RowCopier};
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, table_of};
-use protocol::storage::{ChangeWatch, Direction, HoldGuard, ScanRequest};
-use protocol::transaction::{ConflictClass, SchemaUse};
+use protocol::storage::{ChangeWatch, HoldGuard};
+use protocol::transaction::{CommitRequest, ConflictClass, SchemaUse};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use self::step::{Encoded, Forms, Step};
 use crate::errors;
 use crate::execution::ddl::conflicts;
-use crate::execution::ddl::conversion::Conversion;
 use crate::execution::ddl::job_record::{self, Job, State, Task};
 use crate::execution::ddl::rewrite_plan::{RewritePlan, decoded, encoded};
 use crate::execution::ddl::row_work::{while_rewriting, write_descriptors};
@@ -95,22 +97,13 @@ pub async fn run(
 struct Rewrite<'a> {
     system: &'a SystemSession,
     job: &'a mut Job,
-    old: Arc<Relation>,
-    new: Arc<Relation>,
-    columns: Arc<[Option<String>]>,
+    forms: Arc<Forms>,
     /// The catalog when the copy began.
     first_catalog: Arc<Catalog>,
     watch: Arc<dyn ChangeWatch>,
     /// The new rows are those of the table as of then.
     reached: Timestamp,
     _hold: HoldGuard,
-}
-
-/// Rows to take out of the new ones and to put in, in their old form.
-#[derive(Clone, Default)]
-struct Batch {
-    before: Vec<(Bytes, Bytes)>,
-    after: Vec<(Bytes, Bytes)>,
 }
 
 impl<'a> Rewrite<'a> {
@@ -144,8 +137,9 @@ impl<'a> Rewrite<'a> {
         // The watch misses what storage has already applied, which may be ahead of this node's clock.
         let reached = services.fresh_snapshot(services.storage.watermark()).await?;
         let hold = services.storage.hold(reached);
-        let (old, new, columns) = (Arc::new(old), Arc::new(new), form.columns.into());
-        Ok(Rewrite { system, job, old, new, columns, first_catalog, watch, reached, _hold: hold })
+        let forms =
+            Arc::new(Forms { old: Arc::new(old), new: Arc::new(new), columns: form.columns });
+        Ok(Rewrite { system, job, forms, first_catalog, watch, reached, _hold: hold })
     }
 
     async fn finish(&mut self) -> Result<(), Stop> {
@@ -163,7 +157,7 @@ impl<'a> Rewrite<'a> {
             // is refused.
             self.catch_up().await?;
             if self.put_in_force().await? {
-                let old = self.old.table_id.0.to_be_bytes().to_vec();
+                let old = self.forms.old.table_id.0.to_be_bytes().to_vec();
                 self.system.services.node.rows_dropped(vec![old]);
                 return Ok(());
             }
@@ -176,42 +170,11 @@ impl<'a> Rewrite<'a> {
         let services = &self.system.services;
         let deadline = Instant::now() + services.config.transaction_age;
         let lease = Lease::new(services, self.first_catalog.database, None, deadline);
-        while !lease.try_add(services, &[TableId(self.old.oid)].into()).await? {
+        while !lease.try_add(services, &[TableId(self.forms.old.oid)].into()).await? {
             tokio::time::sleep(PAUSE).await;
             self.begin_transaction().await?;
         }
         Ok(lease)
-    }
-
-    /// All rows as of the first snapshot.
-    async fn copy(&mut self) -> Result<(), Stop> {
-        let (mut start, end) = rows_of(self.old.table_id);
-        loop {
-            let request = ScanRequest {
-                start: start.clone(),
-                end: end.clone(),
-                tau: self.reached,
-                direction: Direction::Ascending,
-                filter: None,
-                limit: Some(STEP_ROWS as u64),
-            };
-            let storage = Arc::clone(&self.system.services.storage);
-            let after = self.system.run(move || {
-                let mut cursor = storage.scan(request).map_err(errors::from_read)?;
-                let (mut rows, mut bytes, mut more) = (Vec::new(), 0, true);
-                while more && bytes < STEP_BYTES {
-                    let known = rows.len();
-                    more = cursor.next_batch(&mut rows, 100).map_err(errors::from_read)?;
-                    bytes += rows[known..].iter().map(|row| row.value.len()).sum::<usize>();
-                }
-                Ok(rows.into_iter().map(|row| (row.key, row.value)).collect::<Vec<_>>())
-            });
-            let after = after.await?;
-            let Some((last, _)) = after.last() else { return Ok(()) };
-            start = [last, &[0][..]].concat().into();
-            let rows = after.len() as u64;
-            self.write(Batch { before: Vec::new(), after }, rows).await?;
-        }
     }
 
     /// Makes the new rows those as of now; how many had changed.
@@ -237,7 +200,8 @@ impl<'a> Rewrite<'a> {
                 let (takes_out, puts_in) = (*takes_out, *puts_in);
                 let all_at_once = passes.len() == 1;
                 let found = self.system.run(move || {
-                    let (mut batch, mut bytes, mut taken) = (Batch::default(), 0, 0);
+                    let (mut old_rows, mut new_rows, mut bytes, mut taken) =
+                        (Vec::new(), Vec::new(), 0, 0);
                     for key in &part {
                         let read = |wanted, at| match wanted {
                             true => storage.get(key, at).map_err(errors::from_read),
@@ -246,17 +210,17 @@ impl<'a> Rewrite<'a> {
                         let (old, new) = (read(takes_out, before)?, read(puts_in, now)?);
                         bytes += old.as_ref().map_or(0, Bytes::len);
                         bytes += new.as_ref().map_or(0, Bytes::len);
-                        batch.before.extend(old.map(|value| (key.clone(), value)));
-                        batch.after.extend(new.map(|value| (key.clone(), value)));
+                        old_rows.extend(old.map(|value| (key.clone(), value)));
+                        new_rows.extend(new.map(|value| (key.clone(), value)));
                         taken += 1;
                         if bytes >= STEP_BYTES && !all_at_once {
                             break;
                         }
                     }
-                    Ok((batch, taken))
+                    Ok((Step::Replace { before: old_rows, after: new_rows }, taken))
                 });
-                let (batch, taken) = found.await?;
-                self.write(batch, 0).await?;
+                let (step, taken) = found.await?;
+                self.write(step, 0).await?;
                 left = &left[taken..];
             }
         }
@@ -264,30 +228,16 @@ impl<'a> Rewrite<'a> {
         Ok(keys.len())
     }
 
-    /// One transaction over the new rows.
-    async fn write(&mut self, batch: Batch, rows: u64) -> Result<(), Stop> {
-        let batch = Arc::new(batch);
+    /// One transaction over the new rows, which adds `rows` to the job's progress.
+    async fn write(&mut self, step: Step, rows: u64) -> Result<Encoded, Stop> {
+        let step = Arc::new(step);
         let after = Job { rows: self.job.rows + rows, ..self.job.clone() };
         loop {
-            let now = self.begin_transaction().await?;
-            let new = Descriptor::Relation(Box::new((*self.new).clone()));
-            let catalog = now.catalog.with_changes(&[DescriptorChange::Put(new)]);
-            let tau = now.transaction.tau_start();
-            let environment = self.system.begin_over(tau, Arc::new(catalog));
-            let (context, parts) = (Arc::clone(&environment), Arc::clone(&batch));
-            let (old, new, columns) =
-                (Arc::clone(&self.old), Arc::clone(&self.new), Arc::clone(&self.columns));
-            let written = self.system.run(move || {
-                let conversion = Conversion::new(&context, &old, &new, &columns)?;
-                let target = context.target(new.oid)?;
-                let copier = RowCopier::new(Arc::clone(&context) as Arc<dyn Environment>, &target);
-                let convert = |rows: &[(Bytes, Bytes)]| -> SqlResult<Vec<CopiedRow>> {
-                    rows.iter().map(|(key, row)| conversion.convert(key, row, &context)).collect()
-                };
-                copier.remove(convert(&parts.before)?)?;
-                copier.insert(convert(&parts.after)?)
-            });
-            written.await.map_err(|error| while_rewriting(&self.new, error))?;
+            let environment = self.begin_with_new_table().await?;
+            let (context, step, forms) =
+                (Arc::clone(&environment), Arc::clone(&step), Arc::clone(&self.forms));
+            let encoded = self.system.run(move || step.run(&context, &forms)).await;
+            let encoded = encoded.map_err(|error| while_rewriting(&self.forms.new, error))?;
             let transaction = &environment.transaction;
             transaction.write(after.write(Some(ConflictClass::Exclusive))?)?;
             transaction.finish_statement();
@@ -295,23 +245,41 @@ impl<'a> Rewrite<'a> {
             // The new rows are nobody else's, and the table's definition is looked at in the end.
             request.schema.clear();
             for write in &mut request.writes {
-                if table_of(&write.key) == Some(self.new.table_id) {
+                if table_of(&write.key) == Some(self.forms.new.table_id) {
                     write.class = None;
                 }
             }
-            let id = request.id;
-            match self.system.services.commit_visibly(request).await {
-                Ok(_) => {
-                    *self.job = after;
-                    return Ok(());
-                }
-                Err(CommitFailure::Refused(_)) => tokio::time::sleep(PAUSE).await,
-                // A row may be there now or not. The next attempt begins with none.
-                Err(CommitFailure::Unknown { attempt, reason }) => {
-                    return Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason).into());
-                }
+            if self.commit(request, &after).await? {
+                return Ok(encoded);
             }
         }
+    }
+
+    /// Commits a step that stores the job as `after`; `false` if it has to be made again.
+    async fn commit(&mut self, request: CommitRequest, after: &Job) -> Result<bool, Stop> {
+        let id = request.id;
+        match self.system.services.commit_visibly(request).await {
+            Ok(_) => {
+                self.job.clone_from(after);
+                Ok(true)
+            }
+            Err(CommitFailure::Refused(_)) => {
+                tokio::time::sleep(PAUSE).await;
+                Ok(false)
+            }
+            // A row may be there now or not. The next attempt begins with none.
+            Err(CommitFailure::Unknown { attempt, reason }) => {
+                Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason).into())
+            }
+        }
+    }
+
+    /// As [`Rewrite::begin_transaction`], with the new definition in force.
+    async fn begin_with_new_table(&self) -> Result<Arc<StatementEnvironment>, Stop> {
+        let now = self.begin_transaction().await?;
+        let new = Descriptor::Relation(Box::new((*self.forms.new).clone()));
+        let catalog = now.catalog.with_changes(&[DescriptorChange::Put(new)]);
+        Ok(self.system.begin_over(now.transaction.tau_start(), Arc::new(catalog)))
     }
 
     /// A transaction as of now, if the job and the table are as they were.
@@ -328,7 +296,7 @@ impl<'a> Rewrite<'a> {
         {
             return Err(Stop::Lost);
         }
-        stands(&environment.catalog, &self.old, &self.new)
+        stands(&environment.catalog, &self.forms.old, &self.forms.new)
     }
 
     /// Has writers wait, and refuses those that are under way.
@@ -336,9 +304,9 @@ impl<'a> Rewrite<'a> {
         loop {
             let environment = self.begin_transaction().await?;
             let until = self.system.services.now() + microseconds;
-            let asking = Relation { writers_wait_until: until, ..(*self.old).clone() };
+            let asking = Relation { writers_wait_until: until, ..(*self.forms.old).clone() };
             self.define(&environment, asking)?;
-            environment.transaction.schema_use(SchemaUse::Definition(TableId(self.old.oid)));
+            environment.transaction.schema_use(SchemaUse::Definition(TableId(self.forms.old.oid)));
             match self.system.commit(&environment).await {
                 Ok(_) => return Ok(()),
                 Err(_) => tokio::time::sleep(PAUSE).await,
@@ -359,16 +327,18 @@ impl<'a> Rewrite<'a> {
         self.check(&environment)?;
         self.check_names(&environment)?;
         self.check_dependencies(&environment)?;
-        self.define(&environment, (*self.new).clone())?;
+        self.define(&environment, (*self.forms.new).clone())?;
         let transaction = &environment.transaction;
         // Whoever does not want the job any more is too late from then on.
         let finished_at = Some(services.now());
         let done = Job { state: State::Succeeded, finished_at, ..self.job.clone() };
         transaction.write(done.write(Some(ConflictClass::Exclusive))?)?;
-        transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.old.oid)));
-        transaction.schema_use(SchemaUse::Definition(read_id(self.old.oid)));
+        transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.forms.old.oid)));
+        transaction.schema_use(SchemaUse::Definition(read_id(self.forms.old.oid)));
         // Whoever has looked for a parent here has locked the row that was.
-        for child in self.old.referenced_by.iter().filter(|child| **child != self.old.oid) {
+        for child in
+            self.forms.old.referenced_by.iter().filter(|child| **child != self.forms.old.oid)
+        {
             transaction.schema_use(SchemaUse::Definition(TableId(*child)));
         }
         match self.system.commit(&environment).await {
@@ -377,28 +347,28 @@ impl<'a> Rewrite<'a> {
             Err(CommitFailure::Unknown { .. }) => {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 let now = self.system.begin().await?;
-                let table = now.catalog.relation(self.new.oid).map(|known| known.table_id);
-                Ok(table == Some(self.new.table_id))
+                let table = now.catalog.relation(self.forms.new.oid).map(|known| known.table_id);
+                Ok(table == Some(self.forms.new.table_id))
             }
         }
     }
 
     /// During the copy, a view may have come to depend on a changed column, or a new column type may have changed.
     fn check_dependencies(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
-        definition::check_type_changes(&self.old, &self.new, environment)?;
+        definition::check_type_changes(&self.forms.old, &self.forms.new, environment)?;
         let (first, now) = (&self.first_catalog, &environment.catalog);
-        let types = self.new.live_columns().map(|column| column.type_oid);
+        let types = self.forms.new.live_columns().map(|column| column.type_oid);
         let needed = definition::locks::dependencies(first, types.collect());
         let has_changed = |oid: &Oid| {
             first.user_type(*oid).map(|one| &one.kind) != now.user_type(*oid).map(|one| &one.kind)
         };
         if needed.iter().any(has_changed) {
-            return Err(schema_conflict(&self.old));
+            return Err(schema_conflict(&self.forms.old));
         }
         // Fails if a function or a type in the new table's expressions is gone.
-        let new = DescriptorChange::Put(Descriptor::Relation(Box::new((*self.new).clone())));
+        let new = DescriptorChange::Put(Descriptor::Relation(Box::new((*self.forms.new).clone())));
         let after = Arc::new(now.with_changes(&[new]));
-        self.system.begin_over(self.reached, after).target(self.new.oid)?;
+        self.system.begin_over(self.reached, after).target(self.forms.new.oid)?;
         conflicts::depend_on(environment, &needed);
         Ok(())
     }
@@ -409,12 +379,12 @@ impl<'a> Rewrite<'a> {
         let names = |relation: &Relation| {
             Descriptor::Relation(Box::new(relation.clone())).keys_in(database).1
         };
-        let known = names(&self.old);
-        for name in names(&self.new).iter().filter(|name| !known.contains(name)) {
+        let known = names(&self.forms.old);
+        for name in names(&self.forms.new).iter().filter(|name| !known.contains(name)) {
             if environment.transaction.get(name)?.is_some() {
                 let message = format!(
                     "a relation with the name of an index of \"{}\" was created concurrently",
-                    self.new.name
+                    self.forms.new.name
                 );
                 let error = SqlError::new(sqlstate::DUPLICATE_TABLE, message);
                 return Err(Stop::Ended(State::failed(&error)));

@@ -18,6 +18,11 @@ fn fresh_prefix<'a>(
     prefixes.into_iter().find(|prefix| fresh.contains_key(*prefix))
 }
 
+fn one_per_index(writes: &[Write]) -> impl Iterator<Item = &[u8]> {
+    let indexes = writes.chunk_by(|a, b| a.key.get(..PREFIX_BYTES) == b.key.get(..PREFIX_BYTES));
+    indexes.map(|same| &same[0].key[..])
+}
+
 pub(super) fn is_fresh(inner: &Inner, key: &[u8]) -> bool {
     fresh_prefix(&inner.fresh, key).is_some()
 }
@@ -26,26 +31,39 @@ impl Transaction {
     /// Takes what a fresh table's statement has gathered, if it is worth a commit of its own. Keys that the transaction has
     /// written before stay.
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
-        let inner = &mut *self.inner.lock();
+        let mut guard = self.inner.lock();
+        let inner = &mut *guard;
         if inner.bulk_bytes < at_least.max(1) || inner.fresh.is_empty() {
             return Ok(None);
         }
         inner.bulk_bytes = 0;
         let taken =
             inner.writes.take_new(inner.step, |key| fresh_prefix(&inner.fresh, key).is_some())?;
-        inner.bulk_commits += usize::from(!taken.is_empty());
-        for prefix in taken.iter().filter_map(|(key, _)| fresh_prefix(&inner.fresh, key)) {
+        drop(guard);
+        let write = |(key, value)| Write { key, value: Some(value), class: None };
+        let writes: Vec<Write> = taken.into_iter().map(write).collect();
+        Ok((!writes.is_empty()).then(|| self.request_ahead(writes)))
+    }
+
+    /// Whether all of these ascending writes are to fresh tables and indexes.
+    pub fn are_fresh(&self, writes: &[Write]) -> bool {
+        let inner = self.inner.lock();
+        one_per_index(writes).all(|key| is_fresh(&inner, key))
+    }
+
+    /// The request that commits ascending writes to fresh tables and indexes ahead of the transaction.
+    pub fn request_ahead(&self, writes: Vec<Write>) -> CommitRequest {
+        let inner = &mut *self.inner.lock();
+        inner.bulk_commits += 1;
+        for prefix in one_per_index(&writes).filter_map(|key| fresh_prefix(&inner.fresh, key)) {
             if !inner.flushed.iter().rev().any(|known| known == prefix) {
                 inner.flushed.push(prefix.to_vec());
             }
         }
-        let write = |(key, value)| Write { key, value: Some(value), class: None };
-        let writes: Vec<Write> = taken.into_iter().map(write).collect();
-        let (id, tau) = (TransactionId(uuid::Uuid::now_v7()), self.storage.watermark());
-        Ok((!writes.is_empty()).then(|| request_at(id, tau, writes)))
+        request_at(TransactionId(uuid::Uuid::now_v7()), self.storage.watermark(), writes)
     }
 
-    /// The commit ahead of [`Transaction::take_bulk`] became visible at `tau`.
+    /// A commit ahead became visible at `tau`.
     pub fn bulk_committed(&self, tau: Timestamp) {
         for seen in self.inner.lock().fresh.values_mut() {
             *seen = (*seen).max(tau);

@@ -19,7 +19,7 @@ use crate::services::commit::lock_log::Lock;
 use crate::services::commit::revalidation::{Invalid, Validator};
 use crate::services::staged::blocks::{BLOCK_BYTES, BlockReader};
 use crate::services::staged::state::{Phase, State, block_key, decision, fence_of};
-use crate::services::staged::steps::{STEP_BYTES, commit_step, finish, lease_end};
+use crate::services::staged::steps::{commit_step, finish, lease_end, step_size};
 use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
@@ -201,7 +201,7 @@ impl StagedCommit {
                     class: None,
                 });
             }
-            if bytes >= STEP_BYTES || is_last {
+            if bytes >= step_size(&self.services).0 || is_last {
                 interruptible::check_thread()?;
                 self.commit(&std::mem::take(&mut blocks), &[])?;
                 bytes = 0;

@@ -4,10 +4,13 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use encoding::RowView;
 use planner::plan::{Check, Target, TargetIndex};
+use protocol::key::prefix;
 use protocol::transaction::{ConflictClass, Write};
-use types::{Datum, Row, SqlResult};
+use types::{Datum, Row, SqlError, SqlResult};
 
+use crate::context::internal;
 use crate::environment::Environment;
 use crate::evaluate::Scope;
 use crate::modify::errors;
@@ -16,7 +19,7 @@ use crate::modify::partitions::Writers;
 use crate::modify::prefetch;
 use crate::modify::triggers::Event;
 use crate::modify::writer::{Held, TableWriter, index_values};
-use crate::rows::RowCodec;
+use crate::rows::{IndexCodec, RowCodec, split_entry};
 use crate::vector_lists::Reservoir;
 
 /// Takes full rows of a table and writes them with all checks an INSERT makes.
@@ -81,6 +84,9 @@ pub struct RowCopier {
     target: Target,
 }
 
+/// Takes the key and the value of a row or an index entry.
+pub type PairSink<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> SqlResult<()>;
+
 /// A row, and its key if the table has no primary key.
 pub type CopiedRow = ([u8; 16], Row);
 
@@ -121,6 +127,19 @@ impl RowCopier {
         self.each(rows, |writer, id, mut row| {
             writer.complete(&mut row)?;
             writer.insert_as(&row, || id).map(drop)
+        })
+    }
+
+    /// Whether [`RowCopier::encode`] may stand in for [`RowCopier::insert`]: no constraint needs a search among other rows.
+    pub fn can_encode(target: &Target) -> bool {
+        target.exclusions.is_empty()
+    }
+
+    /// Checks rows and gives `sink` the pairs that [`RowCopier::insert`] would write. The caller finds duplicate keys.
+    pub fn encode(&self, rows: Vec<CopiedRow>, sink: PairSink<'_>) -> SqlResult<()> {
+        self.each(rows, |writer, id, mut row| {
+            writer.complete(&mut row)?;
+            writer.encode_new(&row, id, sink)
         })
     }
 
@@ -181,6 +200,81 @@ pub fn build_index_entries(
         env.prefetch(unique.map(|write| write.key.clone()).collect())?;
     }
     Ok(writes)
+}
+
+/// Makes the entries of one index from stored rows, for a caller that finds duplicate keys itself.
+pub struct EntryEncoder<'a> {
+    env: &'a dyn Environment,
+    codec: &'a RowCodec,
+    position: usize,
+    bound: Option<&'a TargetIndex>,
+    /// The columns that the index needs; the others stay NULL in `row`.
+    columns: Vec<usize>,
+    row: Row,
+}
+
+impl<'a> EntryEncoder<'a> {
+    pub fn new(
+        env: &'a dyn Environment,
+        codec: &'a RowCodec,
+        position: usize,
+        bound: Option<&'a TargetIndex>,
+    ) -> SqlResult<EntryEncoder<'a>> {
+        let (index, width) = (codec.index(position)?, codec.types().len());
+        let is_partial = codec.relation().indexes[position].predicate.is_some();
+        let keys: Option<Vec<usize>> = index.attributes.iter().copied().collect();
+        let columns = match keys.filter(|_| !is_partial) {
+            Some(keys) => [&keys[..], &index.include].concat(),
+            None => (0..width).collect(),
+        };
+        Ok(EntryEncoder { env, codec, position, bound, columns, row: vec![Datum::Null; width] })
+    }
+
+    pub fn encode(&mut self, key: &[u8], stored: &[u8], sink: PairSink<'_>) -> SqlResult<()> {
+        let EntryEncoder { env, codec, position, bound, .. } = *self;
+        let view = RowView::new(stored)?;
+        for &column in &self.columns {
+            self.row[column] = codec.column(&view, column)?;
+        }
+        let scope = Scope::detached(env, &[], &[]);
+        let Some(values) = index_values(codec, bound, position, &self.row, &scope)? else {
+            return Ok(());
+        };
+        let lists = |position| env.vector_lists(codec, position);
+        for entry in codec.index_entries(position, &values, &self.row, key, &lists)? {
+            crate::rows::check_encoded_key(&entry.key)?;
+            sink(&entry.key, &entry.value)?;
+        }
+        Ok(())
+    }
+}
+
+/// The error for a row or an entry of a unique index whose key another has too. An entry's row must be readable.
+pub fn duplicate_error(
+    env: &dyn Environment,
+    target: &Target,
+    key: &[u8],
+    value: &[u8],
+) -> SqlResult<SqlError> {
+    let (relation, codec) = (&target.relation, RowCodec::cached(&target.relation)?);
+    let is_row = key.starts_with(&codec.row_prefix());
+    let has_key = |index: &IndexCodec| match index.primary {
+        true => is_row,
+        false => key.starts_with(&prefix(relation.table_id, index.number)),
+    };
+    let position = codec.indexes().iter().position(has_key);
+    let position = position.ok_or_else(|| internal("duplicate row id"))?;
+    let row = match is_row {
+        true => codec.decode(value)?,
+        false => {
+            let stored = env.get_latest(&codec.row_key_from_suffix(split_entry(value)?.0))?;
+            codec.decode(&stored.ok_or_else(|| internal("an index entry has no row"))?)?
+        }
+    };
+    let (index, scope) = (&relation.indexes[position], Scope::detached(env, &[], &[]));
+    let bound = target.indexes.iter().find(|bound| bound.index.oid == index.oid);
+    let values = index_values(&codec, bound, position, &row, &scope)?.unwrap_or_default();
+    errors::duplicate(env, relation, index, &values)
 }
 
 /// The vectors of rows that an approximate index is to have: what its centres are made of.

@@ -18,6 +18,7 @@ use protocol::transaction::{Check, ConflictClass, Write};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
+use crate::execution::bulk_load::{Batches, new_sorter, sort_index};
 use crate::execution::ddl::conversion::Conversion;
 use crate::execution::ddl::{databases, index_ids};
 use crate::execution::environment::StatementEnvironment;
@@ -197,30 +198,10 @@ fn build_index(environment: &Arc<StatementEnvironment>, table: Oid, index: Oid) 
     if relation.indexes[position].is_vector() {
         vector_indexes::train(environment, &relation, position)?;
     }
-    let target = environment.target(table)?;
-    let codec = RowCodec::new(&relation)?;
-    each_row(environment, &relation, |stored| {
-        let mut rows = Vec::with_capacity(stored.len());
-        for row in stored {
-            rows.push((row.key.clone(), codec.decode(&row.value)?));
-        }
-        let writes = executor::build_index_entries(
-            &**environment,
-            &codec,
-            position,
-            target.indexes.get(position),
-            &rows,
-        )?;
-        for write in writes {
-            let unique = write.class == Some(ConflictClass::Exclusive);
-            if unique && environment.get_latest(&write.key)?.is_some() {
-                return Err(could_not_create_unique(&relation.indexes[position].name));
-            }
-            environment.write(write)?;
-        }
-        Ok(())
-    })
-    .map_err(|error| while_creating(&relation.indexes[position], error))
+    let proceed = |_| environment.check_interrupts_now().map(|()| true);
+    let batches = sort_index(environment, &relation, position, proceed)?;
+    let loaded = batches.expect("the scan was not stopped").load(environment);
+    loaded.map_err(|error| while_creating(&relation.indexes[position], error))
 }
 
 /// A duplicate is told in the words of CREATE INDEX.
@@ -256,6 +237,7 @@ fn rewrite(
             vector_indexes::carry_over(owner, old, &new)?;
             let target = owner.target(table)?;
             let copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
+            let mut sorter = RowCopier::can_encode(&target).then(|| new_sorter(&owner.services));
             each_row(environment, old, |stored| {
                 let rows = stored.iter().map(|row| {
                     let (id, mut row) = conversion.convert(&row.key, &row.value, environment)?;
@@ -271,8 +253,13 @@ fn rewrite(
                     }
                     Ok((id, row))
                 });
-                copier.insert(rows.collect::<SqlResult<_>>()?)
-            })
+                let rows = rows.collect::<SqlResult<_>>()?;
+                match &mut sorter {
+                    Some(sorter) => copier.encode(rows, &mut |key, value| sorter.push(key, value)),
+                    None => copier.insert(rows),
+                }
+            })?;
+            sorter.map_or(Ok(()), |sorter| Batches::new(&owner.services, &new, sorter)?.load(owner))
         })
         .map_err(|error| while_rewriting(&new, error))
 }

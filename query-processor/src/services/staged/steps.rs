@@ -16,11 +16,18 @@ use crate::services::{Services, interruptible};
 /// The size of one commit. It bounds how long small commits wait behind it, on a slow link and in storage.
 pub const STEP_BYTES: usize = 512 << 10;
 pub const STEP_KEYS: usize = 4_096;
+/// Where no link limits it, a step is as large as storage needs to write it straight to a file.
+const LOCAL_STEP: (usize, usize) = (4 << 20, 32 << 10);
 /// An aborted transaction's blocks are only deleted, so a step takes more of them.
 const DISCARD_BYTES: usize = 8 << 20;
 /// How long one step is retried. Elections take a few seconds.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PAUSE: Duration = Duration::from_millis(10);
+
+/// The bytes and the keys of one commit.
+pub fn step_size(services: &Services) -> (usize, usize) {
+    if services.node.others_commit() { (STEP_BYTES, STEP_KEYS) } else { LOCAL_STEP }
+}
 
 /// When a lease that is renewed now ends.
 pub fn lease_end(services: &Services) -> i64 {
@@ -104,7 +111,8 @@ fn remove_blocks(services: &Services, mut state: State, tau: Timestamp) -> SqlRe
     let is_published = state.phase == Phase::Published;
     let mut reader = BlockReader::new(&services.storage, &state, tau);
     let (mut writes, mut bytes) = (vec![state.deletion()], 0);
-    while bytes < if is_published { STEP_BYTES } else { DISCARD_BYTES } && writes.len() < STEP_KEYS
+    let (step_bytes, step_keys) = step_size(services);
+    while bytes < if is_published { step_bytes } else { DISCARD_BYTES } && writes.len() < step_keys
     {
         let Some(block) = reader.seek(&state.first_key).map_err(errors::from_read)? else {
             return Ok(writes);

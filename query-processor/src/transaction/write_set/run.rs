@@ -4,7 +4,6 @@
 //! of each block and a Bloom filter stay in memory.
 
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::storage::Direction;
-use types::{SqlError, SqlResult, sqlstate};
+use types::SqlResult;
 
 use crate::errors;
 use crate::services::claim::{self, Claim};
@@ -23,14 +22,6 @@ const KEYS_PER_WORD: usize = 5;
 
 /// A key and its encoded versions.
 pub type Entry = (Bytes, Bytes);
-
-fn file_error(action: &str, error: &io::Error) -> SqlError {
-    let state = match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => sqlstate::DISK_FULL,
-        _ => sqlstate::IO_ERROR,
-    };
-    SqlError::new(state, format!("could not {action} the transaction's temporary file: {error}"))
-}
 
 struct BlockPlace {
     last_key: Box<[u8]>,
@@ -56,7 +47,8 @@ impl Run {
         entries: impl Iterator<Item = SqlResult<(Bytes, Vec<u8>)>>,
     ) -> SqlResult<Run> {
         let mut run = Run {
-            file: tempfile::tempfile_in(directory).map_err(|error| file_error("create", &error))?,
+            file: tempfile::tempfile_in(directory)
+                .map_err(|error| errors::temporary_file("create", &error))?,
             first_key: Bytes::new(),
             blocks: Vec::new(),
             bloom: vec![0; keys / KEYS_PER_WORD + 1],
@@ -79,7 +71,9 @@ impl Run {
             }
             // The last entry may be too large to copy.
             for part in [&block, &versions] {
-                run.file.write_all_at(part, offset).map_err(|error| file_error("write", &error))?;
+                run.file
+                    .write_all_at(part, offset)
+                    .map_err(|error| errors::temporary_file("write", &error))?;
                 offset += part.len() as u64;
             }
             run.blocks.push(BlockPlace {
@@ -120,7 +114,7 @@ impl Run {
         let mut bytes = vec![0; place.bytes];
         self.file
             .read_exact_at(&mut bytes, place.offset)
-            .map_err(|error| file_error("read", &error))?;
+            .map_err(|error| errors::temporary_file("read", &error))?;
         let claims = Claim::decode_all(bytes.into()).map_err(errors::from_read)?;
         let entry = |claim: Claim| (claim.key, claim.write.flatten().unwrap_or_default());
         let entries: Arc<[Entry]> = claims.into_iter().map(entry).collect();

@@ -326,6 +326,26 @@ impl<'a> TableWriter<'a> {
         Ok(key)
     }
 
+    /// Gives `sink` the key and value of a new, complete row and of its index entries. It reads and writes nothing, so it
+    /// finds no duplicates.
+    pub fn encode_new(
+        &self,
+        row: &Row,
+        id: [u8; 16],
+        sink: &mut dyn FnMut(&[u8], &[u8]) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        self.count(Event::Insert);
+        let key = self.codec.row_key(row, || id)?;
+        sink(&key, &self.codec.stamped_value(row, self.stamp)?)?;
+        for &position in &self.secondary {
+            for entry in self.entries(position, row, &key)?.into_iter().flat_map(|found| found.0) {
+                crate::rows::check_encoded_key(&entry.key)?;
+                sink(&entry.key, &entry.value)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Writes the new version of a row that is there; answers with its key, which is new if the
     /// primary key changed.
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {

@@ -1,10 +1,14 @@
 //! What gateways and storage shards do with many rows.
 
+use std::time::Duration;
+
+use rustix::process::Signal;
 use tests::connect::{connect, failure};
 use tests::server::metric;
+use tests::wait::poll;
 use tests::{Options, Server, forming};
 
-use super::{run, value, wait_for_metric};
+use super::{LIMIT, run, value, wait_for_metric};
 
 #[tokio::test]
 async fn tenants_spread_over_storage_shards_and_a_gateway_batches_its_unique_checks() {
@@ -49,4 +53,65 @@ async fn tenants_spread_over_storage_shards_and_a_gateway_batches_its_unique_che
         assert_eq!(failure(&client, &format!("insert into t values {duplicates}")).await, "23505");
     }
     assert_eq!(value(&client, "select count(*) from t").await, "1200");
+}
+
+#[tokio::test]
+async fn storage_replicas_filter_rows_for_a_gateway() {
+    let full = Server::start(Options::default());
+    let gateway = forming::join(&full, vec![Options::default().with(&["--role", "gateway"])]);
+    let (local, remote) = (connect(&full).await, connect(&gateway[0]).await);
+    run(
+        &local,
+        "create table t (id int primary key, n int, big bigint, price numeric, day date, word text, code char(4), pad text);
+         insert into t select g, nullif(g % 500, 3), g, g / 4.0, date '2020-01-01' + g, 'w' || g, g, repeat('x', 1000)
+         from generate_series(1, 3000) g;
+         alter table t add later int default 5; update t set later = 6 where id = 9",
+    )
+    .await;
+    let requests = || metric(&full, "quorate_replica_reads_total").unwrap_or_default();
+    for (condition, count) in [
+        ("n = 7", 6),
+        ("7 > n and n <> 1", 30),
+        ("n in (3, 4, 5)", 12),
+        ("big >= 2990::bigint", 11),
+        ("price = 2.50", 1),
+        ("day <= '2020-01-04'", 3),
+        ("word = 'w77'", 1),
+        ("code = '12 '", 1),
+        ("later = 5 and n = 9", 5),
+        ("n = 7 and pad like 'y%'", 0),
+    ] {
+        let (sql, before) = (format!("select count(*) from t where {condition}"), requests());
+        assert_eq!(value(&remote, &sql).await, count.to_string(), "{condition}");
+        // The whole table takes twelve pages.
+        assert!(requests() - before <= 3.0, "{} requests for {condition}", requests() - before);
+    }
+    let own = "begin; update t set n = 7 where id = 1; update t set n = 8 where id = 7";
+    assert_eq!(value(&remote, &format!("{own}; select sum(id) from t where n = 7")).await, "7536");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_killed_while_it_joins_resumes_its_snapshot() {
+    const SENT: &str = "quorate_snapshot_sent_bytes_total";
+    const TABLE_BYTES: f64 = 100_000_000.0;
+    let first = Server::start(Options::default());
+    let load = "create table t as select g, repeat('x', 50000) pad from generate_series(1, 2000) g";
+    run(&connect(&first).await, load).await;
+    let join = Options::default().with(&["--join", &first.node_address().to_string()]);
+    let mut second = Server::prepare(join);
+    second.spawn();
+    // The receiver runs in short turns, so that the transfer cannot end unnoticed.
+    let sent = || metric(&first, SENT).unwrap_or_default();
+    let is_halfway = || {
+        second.signal(Signal::CONT);
+        std::thread::sleep(Duration::from_millis(20));
+        second.signal(Signal::STOP);
+        (sent() > TABLE_BYTES * 0.5).then_some(())
+    };
+    poll(LIMIT, is_halfway).expect("the snapshot is sent");
+    second.kill();
+    second.restart();
+    let stored = value(&connect(&second).await, "select count(*), sum(length(pad)) from t").await;
+    assert_eq!(stored, "2000|100000000");
+    assert!(sent() < TABLE_BYTES * 1.4, "{} bytes were sent", sent());
 }

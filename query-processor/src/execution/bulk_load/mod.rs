@@ -1,0 +1,158 @@
+//! The bulk path of index builds and table rewrites: their pairs are sorted first and committed in large batches.
+//!
+//! Nothing is read before a write. Duplicate keys are neighbours after the sort, and each batch lies behind the one before, so
+//! storage finds its range empty and writes it as one file.
+
+pub(crate) mod sorter;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::Relation;
+use executor::bulk::{EntryEncoder, duplicate_error};
+use executor::environment::ReadRequest;
+use executor::{Environment, RowCodec};
+use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::storage::Direction;
+use protocol::transaction::Write;
+use types::{SqlError, SqlResult};
+
+use self::sorter::{Sorted, Sorter};
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
+use crate::services::Services;
+use crate::transaction::BULK_BYTES;
+
+/// The size of a batch in a cluster, where a commit must cross a slow link before its votes expire.
+const CLUSTER_BATCH_BYTES: usize = 2 << 20;
+const BATCH_WRITES: usize = 100_000;
+/// Rows scanned between two progress reports.
+const SCAN_ROWS: usize = 1_000;
+
+pub fn new_sorter(services: &Services) -> Sorter {
+    Sorter::new(services.config.spill_directory.clone(), services.config.limits.memory_bytes / 2)
+}
+
+/// Sorts the entries that an index has for the rows that `environment` sees. `progress` is told of the rows read so far, and
+/// ends the scan by returning `false`.
+pub fn sort_index(
+    environment: &StatementEnvironment,
+    relation: &Arc<Relation>,
+    position: usize,
+    mut progress: impl FnMut(u64) -> SqlResult<bool>,
+) -> SqlResult<Option<Batches>> {
+    let (codec, target) = (RowCodec::new(relation)?, environment.target(relation.oid)?);
+    let mut encoder =
+        EntryEncoder::new(environment, &codec, position, target.indexes.get(position))?;
+    let start = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
+    let mut cursor = environment.scan(ReadRequest {
+        end: prefix_end(&start).expect("not the last table").into(),
+        start: start.into(),
+        direction: Direction::Ascending,
+        filter: None,
+        limit: None,
+    })?;
+    let (mut sorter, mut rows) = (new_sorter(&environment.services), 0);
+    loop {
+        let visited = cursor.visit(SCAN_ROWS, &mut |key, row| {
+            rows += 1;
+            Ok(encoder.encode(key, row, &mut |key, value| sorter.push(key, value))?)
+        });
+        let has_more = visited.map_err(errors::from_read)?.more;
+        if !progress(rows)? {
+            return Ok(None);
+        }
+        if !has_more {
+            return Batches::new(&environment.services, relation, sorter).map(Some);
+        }
+    }
+}
+
+/// Cuts the sorted pairs of one relation into commits. They end before the first duplicate key.
+pub struct Batches {
+    sorted: Sorted,
+    relation: Arc<Relation>,
+    batch_bytes: usize,
+    last_key: Vec<u8>,
+}
+
+impl Batches {
+    pub fn new(
+        services: &Services,
+        relation: &Arc<Relation>,
+        sorter: Sorter,
+    ) -> SqlResult<Batches> {
+        let batch_bytes =
+            if services.node.others_commit() { CLUSTER_BATCH_BYTES } else { BULK_BYTES };
+        let (sorted, relation) = (sorter.finish()?, Arc::clone(relation));
+        Ok(Batches { sorted, relation, batch_bytes, last_key: Vec::new() })
+    }
+
+    /// The next unchecked writes; none at the end.
+    pub fn next(&mut self) -> SqlResult<Vec<Write>> {
+        let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
+        while bytes.len() < self.batch_bytes
+            && lengths.len() < BATCH_WRITES
+            && let Some((key, value)) = self.sorted.peek()
+        {
+            if *key != *self.last_key {
+                key.clone_into(&mut self.last_key);
+                bytes.extend_from_slice(key);
+                bytes.extend_from_slice(value);
+                lengths.push((key.len(), value.len()));
+            } else if self.is_unique(key) {
+                break;
+            }
+            self.sorted.advance()?;
+        }
+        let mut bytes = Bytes::from(bytes);
+        let write = |(key, value)| Write {
+            key: bytes.split_to(key),
+            value: Some(bytes.split_to(value)),
+            class: None,
+        };
+        Ok(lengths.into_iter().map(write).collect())
+    }
+
+    /// In other indexes a repeated key is the same entry again.
+    fn is_unique(&self, key: &[u8]) -> bool {
+        let is_in = |number| key.starts_with(&prefix(self.relation.table_id, number));
+        is_in(PRIMARY_INDEX)
+            || self.relation.indexes.iter().any(|index| index.unique && is_in(index.number))
+    }
+
+    /// After the last batch is visible to `environment`: the error for the duplicate key that it ended before, if it did.
+    pub fn duplicate(&self, environment: &StatementEnvironment) -> SqlResult<Option<SqlError>> {
+        let Some((key, value)) = self.sorted.peek() else { return Ok(None) };
+        let target = environment.target(self.relation.oid)?;
+        duplicate_error(environment, &target, key, value).map(Some)
+    }
+
+    /// Writes all pairs to a table or an index that the transaction has created.
+    pub fn load(mut self, environment: &StatementEnvironment) -> SqlResult<()> {
+        let (mut writes, mut commits) = (self.next()?, 0);
+        while !writes.is_empty() {
+            environment.check_interrupts_now()?;
+            let bytes = writes.iter().map(|write| write.value.as_ref().map_or(0, Bytes::len));
+            let is_small = commits == 0
+                && writes.len() < BATCH_WRITES / 10
+                && bytes.sum::<usize>() < self.batch_bytes / 2;
+            if is_small || !environment.may_commit_ahead(&writes) {
+                for Write { key, value, class } in writes {
+                    // A buffered write must not keep its whole batch in memory.
+                    let (key, value) = (
+                        Bytes::copy_from_slice(&key),
+                        value.as_deref().map(Bytes::copy_from_slice),
+                    );
+                    environment.write(Write { key, value, class })?;
+                }
+                writes = self.next()?;
+                continue;
+            }
+            let request = environment.transaction.request_ahead(writes);
+            writes = environment.commit_ahead(request, || self.next())?;
+            commits += 1;
+        }
+        self.duplicate(environment)?.map_or(Ok(()), Err)
+    }
+}

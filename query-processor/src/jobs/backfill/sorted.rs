@@ -1,0 +1,90 @@
+//! Fills a new index through the [bulk path](crate::execution::bulk_load), as long as nobody writes its table.
+//!
+//! The entries are those of one snapshot. Each commit checks that the table has not changed since the commit before, so every
+//! entry is right when it is committed, and writers maintain it from then on. After a conflict the row-by-row backfill
+//! starts, for which the entries that are there do no harm.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use catalog::Relation;
+use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::transaction::{ConflictClass, RangeCheck, SchemaUse, Write};
+use protocol::{TableId, Timestamp};
+use types::SqlResult;
+
+use crate::execution::bulk_load::sort_index;
+use crate::execution::ddl::job_record::Job;
+use crate::execution::ddl::row_work::while_creating;
+use crate::execution::environment::StatementEnvironment;
+use crate::jobs::schema_change::index_of;
+use crate::services::Services;
+use crate::services::commit::acknowledgement::Acknowledgement;
+use crate::services::commit::submit::{new_commit_id, request_at};
+
+/// How often the scan commits its progress, which also finds out whether the table has changed.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A chain of commits, each of which takes the one before as its snapshot.
+struct Chain<'a> {
+    services: &'a Services,
+    relation: &'a Relation,
+    job: Job,
+    tau: Timestamp,
+}
+
+impl Chain<'_> {
+    fn submit(&self, mut writes: Vec<Write>) -> SqlResult<Acknowledgement> {
+        writes.insert(0, self.job.write(None)?);
+        let id = new_commit_id(self.services.clock.now().latest);
+        let mut request = request_at(id, self.tau, writes);
+        let start = prefix(self.relation.table_id, PRIMARY_INDEX);
+        let end = prefix_end(&start).expect("not the last table").into();
+        request.ranges.push(RangeCheck { start: Bytes::copy_from_slice(&start), end });
+        request.schema.push(SchemaUse::Rows(TableId(self.relation.oid)));
+        Ok(self.services.commit_visibly(request))
+    }
+
+    fn has_committed(&mut self, submitted: Acknowledgement) -> bool {
+        self.services.block_on(submitted).map(|tau| self.tau = tau).is_ok()
+    }
+}
+
+/// Returns the number of rows if the index is complete. Blocks.
+pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Option<u64>> {
+    let Some((relation, position)) = index_of(&environment.catalog, &job) else { return Ok(None) };
+    let (index, tau) = (&relation.indexes[position], environment.transaction.tau_start());
+    let mut chain = Chain { services: &environment.services, relation, job, tau };
+    let (mut reported, mut all_rows) = (Instant::now(), 0);
+    let progress = |rows| {
+        all_rows = rows;
+        if reported.elapsed() < PROGRESS_INTERVAL {
+            return Ok(true);
+        }
+        // The scan counts as half of the work.
+        (reported, chain.job.rows) = (Instant::now(), rows / 2);
+        let submitted = chain.submit(Vec::new())?;
+        Ok(chain.has_committed(submitted))
+    };
+    let Some(mut batches) = sort_index(environment, relation, position, progress)? else {
+        return Ok(None);
+    };
+    let mut writes = batches.next()?;
+    while !writes.is_empty() {
+        // A writer whose snapshot lacks an entry must not commit the same key.
+        let class = index.unique.then_some(ConflictClass::Exclusive);
+        writes.iter_mut().for_each(|write| write.class = class);
+        // Other nodes take over a job whose row does not change.
+        chain.job.rows += writes.len().div_ceil(2) as u64;
+        let submitted = chain.submit(writes)?;
+        writes = batches.next()?;
+        if !chain.has_committed(submitted) {
+            return Ok(None);
+        }
+    }
+    match batches.duplicate(environment)? {
+        Some(error) => Err(while_creating(index, error)),
+        None => Ok(Some(all_rows)),
+    }
+}

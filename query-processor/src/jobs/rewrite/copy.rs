@@ -1,0 +1,111 @@
+//! The first pass of an online table rewrite: all rows of one snapshot.
+//!
+//! It takes the [bulk path](crate::execution::bulk_load), unless a constraint has to search the new rows.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use executor::Environment;
+use executor::bulk::RowCopier;
+use protocol::storage::{Direction, ScanRequest};
+use protocol::transaction::{ConflictClass, Write};
+
+use super::step::{Pairs, Step};
+use super::{Rewrite, STEP_BYTES, STEP_ROWS, Stop, rows_of};
+use crate::errors;
+use crate::execution::bulk_load::sorter::Sorter;
+use crate::execution::bulk_load::{Batches, new_sorter};
+use crate::execution::ddl::job_record::Job;
+use crate::execution::ddl::row_work::while_rewriting;
+use crate::services::commit::submit::{new_commit_id, request_at};
+
+/// A step that writes no rows can take more of them.
+const SORT_STEP_ROWS: usize = 20_000;
+
+impl Rewrite<'_> {
+    pub(super) async fn copy(&mut self) -> Result<(), Stop> {
+        let target = self.begin_with_new_table().await?.target(self.forms.new.oid)?;
+        let mut start = rows_of(self.forms.old.table_id).0;
+        if !RowCopier::can_encode(&target) {
+            while let Some(after) = self.read(&mut start, STEP_ROWS).await? {
+                let rows = after.len() as u64;
+                self.write(Step::Replace { before: Vec::new(), after }, rows).await?;
+            }
+            return Ok(());
+        }
+        let mut sorter = new_sorter(&self.system.services);
+        while let Some(rows) = self.read(&mut start, SORT_STEP_ROWS).await? {
+            // The scan counts as half of the work.
+            let progress = rows.len().div_ceil(2) as u64;
+            let encoded = self.write(Step::Encode(rows), progress).await?;
+            let push = move || {
+                encoded.pairs().try_for_each(|(key, value)| sorter.push(key, value))?;
+                Ok(sorter)
+            };
+            sorter = self.system.run(push).await?;
+        }
+        self.load(sorter).await
+    }
+
+    /// The next old rows from `start` on, which moves behind them; `None` at the end.
+    async fn read(&self, start: &mut Bytes, limit: usize) -> Result<Option<Pairs>, Stop> {
+        let request = ScanRequest {
+            start: start.clone(),
+            end: rows_of(self.forms.old.table_id).1,
+            tau: self.reached,
+            direction: Direction::Ascending,
+            filter: None,
+            limit: Some(limit as u64),
+        };
+        let storage = Arc::clone(&self.system.services.storage);
+        let rows = self.system.run(move || {
+            let mut cursor = storage.scan(request).map_err(errors::from_read)?;
+            let (mut rows, mut bytes, mut more) = (Vec::new(), 0, true);
+            while more && bytes < STEP_BYTES {
+                let known = rows.len();
+                more = cursor.next_batch(&mut rows, 100).map_err(errors::from_read)?;
+                bytes += rows[known..].iter().map(|row| row.value.len()).sum::<usize>();
+            }
+            Ok(rows.into_iter().map(|row| (row.key, row.value)).collect::<Pairs>())
+        });
+        let rows = rows.await?;
+        let Some((last, _)) = rows.last() else { return Ok(None) };
+        *start = [last, &[0][..]].concat().into();
+        Ok(Some(rows))
+    }
+
+    /// Commits each batch while the next one is merged.
+    async fn load(&mut self, sorter: Sorter) -> Result<(), Stop> {
+        let system = self.system;
+        let (services, new) = (Arc::clone(&system.services), Arc::clone(&self.forms.new));
+        let next = |mut batches: Batches| Ok((batches.next()?, batches));
+        let (mut writes, mut batches) =
+            system.run(move || next(Batches::new(&services, &new, sorter)?)).await?;
+        while !writes.is_empty() {
+            let (committed, merged) =
+                tokio::join!(self.commit_batch(writes), system.run(move || next(batches)));
+            committed?;
+            (writes, batches) = merged?;
+        }
+        let environment = self.begin_with_new_table().await?;
+        match system.run(move || batches.duplicate(&environment)).await? {
+            Some(error) => Err(while_rewriting(&self.forms.new, error).into()),
+            None => Ok(()),
+        }
+    }
+
+    async fn commit_batch(&mut self, writes: Vec<Write>) -> Result<(), Stop> {
+        let pairs_per_row =
+            self.forms.new.indexes.iter().filter(|index| !index.primary).count() + 1;
+        let progress = writes.len().div_ceil(2 * pairs_per_row) as u64;
+        let after = Job { rows: self.job.rows + progress, ..self.job.clone() };
+        loop {
+            let tau = self.begin_transaction().await?.transaction.tau_start();
+            let all = [&[after.write(Some(ConflictClass::Exclusive))?], &writes[..]].concat();
+            let id = new_commit_id(self.system.services.clock.now().latest);
+            if self.commit(request_at(id, tau, all), &after).await? {
+                return Ok(());
+            }
+        }
+    }
+}

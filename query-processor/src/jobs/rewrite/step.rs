@@ -1,0 +1,83 @@
+//! The row work in one transaction of an online table rewrite.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::Relation;
+use executor::Environment;
+use executor::bulk::{CopiedRow, RowCopier};
+use types::SqlResult;
+
+use crate::execution::ddl::conversion::Conversion;
+use crate::execution::environment::StatementEnvironment;
+
+/// Keys with their values.
+pub type Pairs = Vec<(Bytes, Bytes)>;
+
+/// Rows are given in their old form.
+pub enum Step {
+    /// Takes rows out of the new table, and puts others in.
+    Replace { before: Pairs, after: Pairs },
+    /// Makes the pairs of the new table and its indexes without writing them.
+    Encode(Pairs),
+}
+
+/// The two forms of a table.
+pub struct Forms {
+    pub old: Arc<Relation>,
+    pub new: Arc<Relation>,
+    /// See [`Conversion::new`].
+    pub columns: Vec<Option<String>>,
+}
+
+/// The result of [`Step::Encode`].
+#[derive(Default)]
+pub struct Encoded {
+    bytes: Vec<u8>,
+    lengths: Vec<(usize, usize)>,
+}
+
+impl Encoded {
+    pub fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut rest = &self.bytes[..];
+        self.lengths.iter().map(move |(key, value)| {
+            let pair;
+            (pair, rest) = rest.split_at(key + value);
+            pair.split_at(*key)
+        })
+    }
+}
+
+impl Step {
+    /// `environment` has the new definition. Blocks.
+    pub fn run(
+        &self,
+        environment: &Arc<StatementEnvironment>,
+        forms: &Forms,
+    ) -> SqlResult<Encoded> {
+        let conversion = Conversion::new(environment, &forms.old, &forms.new, &forms.columns)?;
+        let target = environment.target(forms.new.oid)?;
+        let copier = RowCopier::new(Arc::clone(environment) as Arc<dyn Environment>, &target);
+        let convert = |rows: &[(Bytes, Bytes)]| -> SqlResult<Vec<CopiedRow>> {
+            rows.iter().map(|(key, row)| conversion.convert(key, row, environment)).collect()
+        };
+        let mut encoded = Encoded::default();
+        match self {
+            Step::Replace { before, after } => {
+                copier.remove(convert(before)?)?;
+                copier.insert(convert(after)?)?;
+            }
+            Step::Encode(rows) => {
+                for rows in rows.chunks(256) {
+                    copier.encode(convert(rows)?, &mut |key, value| {
+                        encoded.bytes.extend_from_slice(key);
+                        encoded.bytes.extend_from_slice(value);
+                        encoded.lengths.push((key.len(), value.len()));
+                        Ok(())
+                    })?;
+                }
+            }
+        }
+        Ok(encoded)
+    }
+}

@@ -1,0 +1,106 @@
+//! Index builds and rewrites through the bulk path, and the deletion of large tables.
+
+use tests::command::assert_intact;
+use tests::connect::{connect, failure};
+use tests::server::metric;
+use tests::{Options, Server, forming, global};
+
+use super::{run, spilling, value, wait_for_metric};
+
+const INGESTED: &str = "quorate_storage_ingested_writes_total";
+const LOAD: &str =
+    "create table t as select g id, g * 7919 % 20000 n, g % 2 odd from generate_series(1, 20000) g";
+
+#[tokio::test]
+async fn sorted_builds_spill_and_name_the_duplicate_key() {
+    let server = Server::start(spilling());
+    let client = connect(&server).await;
+    run(&client, &format!("{LOAD}; insert into t values (20001, 19998, 1)")).await;
+    // Alone it is a job; with a second statement it runs in the transaction.
+    for (change, key) in [
+        ("create unique index on t (n)", "(n)=(19998)"),
+        ("alter table t add primary key (n)", "(n)=(19998)"),
+        (
+            "alter table t alter id type bigint using least(id, 20000), add unique (id)",
+            "(id)=(20000)",
+        ),
+    ] {
+        for sql in [change.to_owned(), format!("select 1; {change}")] {
+            let error = client.batch_execute(&sql).await.expect_err("a duplicate");
+            let error = error.as_db_error().expect("from the server");
+            let detail = format!("Key {key} is duplicated.");
+            assert_eq!(
+                (error.code().code(), error.detail()),
+                ("23505", Some(&detail[..])),
+                "{sql}"
+            );
+        }
+    }
+    run(&client, "delete from t where id = 20001").await;
+    for sql in [
+        "create unique index on t (n)",
+        "begin; savepoint s; create index on t (odd, n); rollback to s; create index on t (odd, n); commit",
+        "alter table t add primary key (id)",
+        "begin; update t set n = -1 where id = 1; alter table t alter n type bigint; commit",
+    ] {
+        let before = metric(&server, INGESTED).unwrap_or_default();
+        run(&client, sql).await;
+        wait_for_metric(&server, INGESTED, before + 20_000.0).await;
+    }
+    assert_eq!(value(&client, "select id from t where n = -1").await, "1");
+    assert_eq!(failure(&client, "insert into t values (0, 5, 0)").await, "23505");
+    assert_intact(&server);
+}
+
+/// The writer begins at a different point of each build, and the sorted build gives way to the one that goes row by row.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_index_is_complete_whenever_a_writer_interrupts_its_sorted_build() {
+    let nodes = forming::nodes(3, &Options::default());
+    let (builder, writer) = (connect(&nodes[0]).await, connect(&nodes[1]).await);
+    run(&builder, &LOAD.replace("20000)", "6000)")).await;
+    let began = std::time::Instant::now();
+    run(&builder, "create unique index on t (n)").await;
+    let build_time = began.elapsed();
+    for quarter in 0..4 {
+        let write = async {
+            tokio::time::sleep(build_time * quarter / 4).await;
+            run(&writer, &format!("update t set odd = odd + 2 where id % 500 = {quarter}")).await;
+        };
+        tokio::join!(run(&builder, "create unique index on t (odd, id)"), write);
+    }
+    assert_intact(&nodes[2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_table_leaves_the_disks_of_a_primary_and_its_standby() {
+    let options = || Options::default().with(&["--version-retention", "3s"]);
+    let mut primary = Server::start(options());
+    let standby = global::standby(&primary, options());
+    let client = connect(&primary).await;
+    run(&client, "create table kept as select generate_series(1, 100) n").await;
+    run(
+        &client,
+        "create table t as select g, repeat(md5(g::text), 50) from generate_series(1, 6000) g",
+    )
+    .await;
+    global::converge(&primary, &standby, "select count(*) from t").await;
+    let file_bytes = |server: &Server| -> u64 {
+        let files = server.data_directory().join("storage/keyspaces/1/tables").read_dir();
+        files.expect("a folder").filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    };
+    assert!(file_bytes(&primary) > 5_000_000);
+    run(&client, "truncate t; insert into t values (1, 'new')").await;
+    primary.kill();
+    primary.restart();
+    for server in [&primary, &standby] {
+        let is_small = || (1..1_000_000).contains(&file_bytes(server)).then_some(());
+        assert!(tests::wait::poll(super::LIMIT, is_small).is_some(), "{}", file_bytes(server));
+        assert_eq!(
+            value(&connect(server).await, "select count(*), sum(g) from t, kept").await,
+            "100|100"
+        );
+    }
+    // Deleting the rows one by one would have copied each of them.
+    let written = metric(&primary, "quorate_storage_written_bytes_total").expect("a counter");
+    assert!(written < 1_000_000.0, "{written}");
+}
