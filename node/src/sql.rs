@@ -1,6 +1,7 @@
 //! Connects the query processors to the rest of the node.
 
 pub mod bootstrap;
+pub mod flow_control;
 pub mod lock_network;
 pub mod node_view;
 pub mod peers;

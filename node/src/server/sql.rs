@@ -15,6 +15,7 @@ use super::{Server, restart, standby};
 use crate::cli::StartOptions;
 use crate::exit::Exit;
 use crate::security::access::Access;
+use crate::sql::flow_control::FlowControl;
 use crate::sql::node_view::View;
 use crate::sql::processors::{self, Processors};
 use crate::sql::{bootstrap, peers};
@@ -90,7 +91,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let gate = Gate::new(member.commits().clone(), member.storage().clone(), attempt_ids);
     let services = Services::new(
         rows,
-        Arc::new(gate),
+        Arc::new(FlowControl::new(Arc::new(gate), member, &server.rpc)),
         member.clock().clone(),
         status.sessions.clone(),
         Arc::new(view),

@@ -1,0 +1,140 @@
+//! Keeps bulk loads and large transactions from running ahead of storage, on this node and on the others.
+//!
+//! A commit waits for a quorum of journals, but not for other nodes to apply it, nor for anybody's compaction. A node that falls
+//! behind with either can give its clients no snapshot. So a large internal commit first waits until the other members have reached
+//! the watermark that this node had half a second ago, and until no storage engine is congested.
+//!
+//! Each wait is short, because leases and the claims of jobs are renewed only by commits.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture, Shared, join_all};
+use membership::heartbeat::Heartbeats;
+use membership::record::NodeState;
+use membership::view::Membership;
+use membership::{Member, wire};
+use parking_lot::Mutex;
+use protocol::adjudication::Commit;
+use protocol::storage::ReadStorage;
+use protocol::transaction::{CommitRequest, Outcome, TransactionStatus};
+use protocol::{Timestamp, TransactionId};
+use storage::Storage;
+use transport::{Caller, Class, Route, Service};
+
+const APPLIED_SERVICE: u16 = 32;
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_secs(3);
+const CONGESTION_POLL: Duration = Duration::from_millis(20);
+/// A commit with this many writes, or bytes of values, is large.
+const LARGE_WRITES: usize = 2_000;
+const LARGE_BYTES: usize = 256 << 10;
+
+/// Resolves when the other nodes have settled or given up, and tells whether one of them is congested.
+type Probe = Shared<BoxFuture<'static, bool>>;
+
+pub struct FlowControl {
+    commits: Arc<dyn Commit>,
+    membership: Arc<Membership>,
+    heartbeats: Arc<Heartbeats>,
+    storage: Arc<Storage>,
+    last_probe: Mutex<Option<(Instant, Probe)>>,
+}
+
+impl FlowControl {
+    /// Also lets this node answer the probes of others.
+    pub fn new(
+        commits: Arc<dyn Commit>,
+        member: &Member,
+        rpc: &transport::Services,
+    ) -> FlowControl {
+        let storage = member.storage().clone();
+        rpc.register(APPLIED_SERVICE, Arc::new(Server(storage.clone())));
+        let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
+        FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
+    }
+
+    /// The last probe if it is overdue. Otherwise sends the next one when that is due.
+    fn probe_to_await(&self) -> Option<Probe> {
+        let mut last = self.last_probe.lock();
+        let was_congested = match &*last {
+            Some((sent, probe)) => {
+                match (probe.clone().now_or_never(), sent.elapsed() >= PROBE_INTERVAL) {
+                    (Some(true), _) => true,
+                    (_, false) => return None,
+                    (None, true) => return Some(probe.clone()),
+                    (Some(false), true) => false,
+                }
+            }
+            None => false,
+        };
+        let probe = self.send_probe();
+        *last = Some((Instant::now(), probe.clone()));
+        was_congested.then_some(probe)
+    }
+
+    fn send_probe(&self) -> Probe {
+        let mut nodes = self.membership.nodes();
+        nodes.retain(|one| {
+            one.node != self.membership.node_id()
+                && one.state == NodeState::Member
+                && self.heartbeats.last_response(one.node).is_some()
+        });
+        let (membership, tau) = (self.membership.clone(), self.storage.watermark());
+        let asking = tokio::spawn(async move {
+            let ask = |node: u32| {
+                let route =
+                    Route { node: node.into(), class: Class::Reads, service: APPLIED_SERVICE };
+                membership.call::<bool>(route, &tau, WAIT_MAX + PROBE_INTERVAL)
+            };
+            join_all(nodes.iter().map(|one| ask(one.node))).await.contains(&Ok(true))
+        });
+        asking.map(|answer| answer.unwrap_or(false)).boxed().shared()
+    }
+}
+
+/// Waits for `tau` and for compaction, up to [`WAIT_MAX`]. Returns whether storage is still congested.
+async fn settle(storage: &Storage, tau: Timestamp) -> bool {
+    let settled = async {
+        // A node that is stopping is not waited for.
+        let _ = storage.wait_for(tau).await;
+        while storage.is_congested() {
+            tokio::time::sleep(CONGESTION_POLL).await;
+        }
+    };
+    tokio::time::timeout(WAIT_MAX, settled).await.is_err() && storage.is_congested()
+}
+
+impl Commit for FlowControl {
+    fn commit(&self, request: CommitRequest) -> BoxFuture<'static, Outcome> {
+        let bytes = request.writes.iter().filter_map(|write| write.value.as_ref().map(Bytes::len));
+        if request.writes.len() < LARGE_WRITES && bytes.sum::<usize>() < LARGE_BYTES {
+            return self.commits.commit(request);
+        }
+        let probe = self.membership.is_multi_node().then(|| self.probe_to_await()).flatten();
+        let (commits, storage) = (self.commits.clone(), self.storage.clone());
+        Box::pin(async move {
+            tokio::join!(OptionFuture::from(probe), settle(&storage, Timestamp::ZERO));
+            commits.commit(request).await
+        })
+    }
+
+    fn commit_for(&self, session: i32, request: CommitRequest) -> BoxFuture<'static, Outcome> {
+        self.commits.commit_for(session, request)
+    }
+
+    fn status(&self, id: TransactionId) -> BoxFuture<'static, TransactionStatus> {
+        self.commits.status(id)
+    }
+}
+
+struct Server(Arc<Storage>);
+
+impl Service for Server {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let storage = self.0.clone();
+        Box::pin(async move { Ok(wire::encode(&settle(&storage, wire::decode(&body)?).await)) })
+    }
+}
