@@ -62,6 +62,15 @@ const WORKER: &str = "insert into jobs (n) values (0);
     delete from jobs where id = :id;
     commit;";
 
+const TABLE: &str = "\\set n random(10000, 1000000000000)
+    create table many.t:n (id int primary key, n int);";
+
+const MANY_TABLES: &str = "do $$ begin create schema many; for n in 1..2000 loop
+    execute format('create table many.t%s (id int primary key, n int)', n); commit; end loop; end $$";
+/// One transaction would need more locks than PostgreSQL has room for.
+const NO_TABLES: &str = "do $$ declare name text; begin
+    for name in select tablename from pg_tables where schemaname = 'many' loop
+    execute format('drop table many.%I', name); commit; end loop; drop schema many; end $$";
 const NOTES: &str = "create table if not exists notes (id uuid primary key, note text not null)";
 const EVENTS: &str = "create table events (id uuid primary key default gen_random_uuid(), who int,
         at timestamptz default clock_timestamp(), body jsonb);
@@ -103,6 +112,10 @@ pub const WORKLOADS: &[Workload] = &[
     new("bulk-delete", "DELETE of 200,000", 1, Kind::Once("delete from bulk;"))
         .on_bulk(FULL_BULK)
         .goal(0.5),
+    new("tables", "CREATE TABLE among 2,000", 1, Kind::Script(TABLE))
+        .simple()
+        .around(MANY_TABLES, NO_TABLES)
+        .goal(0.7),
     new("load", "pgbench -i", 1, Kind::Load).goal(0.5),
 ];
 
