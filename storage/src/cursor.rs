@@ -22,6 +22,7 @@ use crate::engine::{EngineError, KvView, Pairs, Space};
 use crate::instant::Instant;
 use crate::layout::{history_range, split_history, split_latest};
 use crate::measure::Measure;
+use crate::range_deletions::DeletionSet;
 use crate::row_cache::{Copy, Next, Span, successor};
 
 /// Rows looked at before the caller is asked whether it still wants more.
@@ -52,6 +53,20 @@ pub fn as_of(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<Byt
         Ok(value.map(|value| stored.slice_ref(value)))
     } else {
         superseded(view, key, tau)
+    }
+}
+
+/// As [`as_of`], for a key that a range tombstone may have deleted.
+pub fn as_of_under(
+    deletions: &DeletionSet,
+    view: &dyn KvView,
+    key: &[u8],
+    tau: Timestamp,
+) -> Result<Option<Bytes>, EngineError> {
+    let Some(stored) = view.get(Space::Latest, key)? else { return Ok(None) };
+    match deletions.deleting(key, split_latest(&stored)?.0, tau) {
+        Some(_) => Ok(None),
+        None => as_of(view, key, tau),
     }
 }
 
@@ -381,7 +396,13 @@ impl Cursor {
                     progress.looked_at += 1;
                     progress.read_bytes += (key.len() + stored.len()) as u64;
                     self.tombstones.take_if(|leading| !leading.push(instant, key, stored));
-                    match show(instant, as_of, key, stored, filter, visitor) {
+                    // The span may be newer than the view, in which the row may then still await its purge.
+                    let find_older = |view: &dyn KvView, key: &[u8], tau| match instant.deletions()
+                    {
+                        Some(deletions) => as_of_under(deletions, view, key, tau),
+                        None => as_of(view, key, tau),
+                    };
+                    match show(instant, find_older, key, stored, filter, visitor) {
                         Err(error) => break Err(error),
                         Ok(false) => {}
                         Ok(true) => {

@@ -43,6 +43,10 @@ impl Instant {
         Instant { engine, cache, horizon, tau, deletions, first_sequence, view: OnceLock::new() }
     }
 
+    pub fn deletions(&self) -> Option<&DeletionSet> {
+        self.deletions.as_deref()
+    }
+
     /// The range tombstone that has deleted this pair of `Latest`.
     #[inline]
     pub fn deleting(&self, key: &[u8], stored: &[u8]) -> Option<&Arc<RangeDeletion>> {

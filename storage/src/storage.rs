@@ -18,7 +18,7 @@ use runtime::mischief::{Mark, Site, fires, reached};
 use crate::apply::BatchBuilder;
 use crate::collect::Queue;
 use crate::config::StorageOptions;
-use crate::cursor::{Cursor, as_of};
+use crate::cursor::{Cursor, as_of, as_of_under};
 use crate::engine::{EngineError, KvEngine, KvView, Space};
 use crate::horizon::{Holder, Horizon};
 use crate::instant::Instant;
@@ -268,21 +268,6 @@ impl Storage {
         }
     }
 
-    /// As [`ReadStorage::get`], of a key in the range of a range tombstone.
-    fn get_under(
-        &self,
-        deletions: &DeletionSet,
-        key: &[u8],
-        tau: Timestamp,
-    ) -> Result<Option<Bytes>, EngineError> {
-        let view = self.engine.view();
-        let Some(stored) = view.get(Space::Latest, key)? else { return Ok(None) };
-        match deletions.deleting(key, split_latest(&stored)?.0, tau) {
-            Some(_) => Ok(None),
-            None => as_of(view.as_ref(), key, tau),
-        }
-    }
-
     fn note(&self, error: &EngineError) {
         let reason = error.to_string();
         let mut condition = self.condition.write();
@@ -414,7 +399,7 @@ impl ReadStorage for Storage {
         self.check_watermark(tau)?;
         let deletions = self.deletions.current().filter(|set| set.over(key).next().is_some());
         if let Some(deletions) = deletions {
-            let value = self.get_under(&deletions, key, tau)?;
+            let value = as_of_under(&deletions, self.engine.view().as_ref(), key, tau)?;
             return self.check_horizon(tau).map(|()| value);
         }
         let value = match self.row_cache.find(key) {
