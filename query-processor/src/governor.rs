@@ -19,8 +19,9 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 
-/// The longest wait for another thread to take over the connections.
-const HANDOFF_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest wait for another thread to take over the connections. They are offered only once, and on a busy machine a thread
+/// can take seconds to start.
+const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 /// Threads that one session may occupy. A function that runs DDL or fetches from a cursor waits on one for the next.
 const MAXIMUM_THREADS: usize = 64;
 
