@@ -130,8 +130,13 @@ impl Services {
         make: impl Fn(Timestamp) -> SqlResult<(Vec<Write>, T)>,
     ) -> SqlResult<T> {
         const TRIES: usize = 200;
+        /// After these, the winner is waited for: its commit may not be applied here yet.
+        const QUICK_TRIES: usize = 8;
         let mut last = None;
-        for _ in 0..TRIES {
+        for attempt in 0..TRIES {
+            if attempt >= QUICK_TRIES {
+                Box::pin(self.reached(self.clock.now().latest)).await?;
+            }
             let tau_start = self.storage.watermark();
             let (writes, result) = make(tau_start)?;
             let request = CommitRequest {
