@@ -19,6 +19,9 @@ const COMPACTION_RUNS: usize = 12;
 pub(super) const CONGESTED_RUNS: usize = 20;
 /// Runs at which batches go through the memtable again. At 30, fjall stops all writes.
 const RUNS_MAX: usize = 24;
+/// The same in a large tree. A memtable holds many batches, so each long compaction then takes in far more.
+const LARGE_TREE_RUNS_MAX: usize = 6;
+const LARGE_TREE_BYTES: u64 = 512 << 20;
 /// With wide rows, a batch is worth a file of its own at this size.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
 const WIDE_BATCH_WRITES: usize = 256;
@@ -54,10 +57,14 @@ impl DiskEngine {
         })
     }
 
+    fn runs_max(&self) -> usize {
+        if self.tree.disk_space() > LARGE_TREE_BYTES { LARGE_TREE_RUNS_MAX } else { RUNS_MAX }
+    }
+
     pub(super) fn should_ingest(&self, batch: &WriteBatch) -> bool {
         (batch.len() >= self.ingest_writes
             || batch.len() >= WIDE_BATCH_WRITES && batch.size_bytes() >= WIDE_BATCH_BYTES)
-            && self.tree.tree.l0_run_count() < RUNS_MAX
+            && self.tree.tree.l0_run_count() < self.runs_max()
             && !batch.writes().any(|write| long_keys::is_long(write.key))
     }
 
