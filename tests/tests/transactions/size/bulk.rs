@@ -92,6 +92,10 @@ async fn a_dropped_table_leaves_the_disks_of_a_primary_and_its_standby() {
     run(&client, "truncate t; insert into t values (1, 'new')").await;
     primary.kill();
     primary.restart();
+    // Recovery may apply the load again from the journal, which is not the cleanup's cost.
+    assert_eq!(value(&connect(&primary).await, "select count(*) from t").await, "1");
+    let written_by_recovery =
+        metric(&primary, "quorate_storage_written_bytes_total").unwrap_or(0.0);
     for server in [&primary, &standby] {
         let is_small = || (1..1_000_000).contains(&file_bytes(server)).then_some(());
         assert!(tests::wait::poll(super::LIMIT, is_small).is_some(), "{}", file_bytes(server));
@@ -101,6 +105,6 @@ async fn a_dropped_table_leaves_the_disks_of_a_primary_and_its_standby() {
         );
     }
     // Deleting the rows one by one would have copied each of them.
-    let written = metric(&primary, "quorate_storage_written_bytes_total").expect("a counter");
-    assert!(written < 1_000_000.0, "{written}");
+    let total = metric(&primary, "quorate_storage_written_bytes_total").expect("a counter");
+    assert!(total - written_by_recovery < 1_000_000.0, "{written_by_recovery}, then {total}");
 }
