@@ -240,10 +240,10 @@ impl World {
     }
 }
 
-fn run(engine: Arc<dyn KvEngine>) {
+fn run(engine: Arc<dyn KvEngine>, operations: usize) {
     let mut random = StdRng::seed_from_u64(seed());
     let mut world = World::new(engine);
-    for _ in 0..OPERATIONS {
+    for _ in 0..operations {
         world.operation(&mut random);
     }
     world.holds.clear();
@@ -270,20 +270,25 @@ fn what_is_broken_on_purpose_is_noticed() {
 
 #[test]
 fn memory_equals_the_model_at_every_timestamp() {
-    run(Arc::new(MemoryEngine::new()));
+    run(Arc::new(MemoryEngine::new()), OPERATIONS);
+}
+
+/// With small memtables, so that much is read from files.
+fn run_on_disk(options: DiskOptions, operations: usize) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let options = DiskOptions { memtable_bytes: 256 << 10, reserve_bytes: 0, ..options };
+    run(Arc::new(DiskEngine::open(folder.path(), &options).expect("opens")), operations);
 }
 
 #[test]
 fn disk_equals_the_model_at_every_timestamp() {
-    let folder = tempfile::tempdir().expect("a folder");
-    // Small memtables: much of it is read from files.
-    let options = DiskOptions {
-        memtable_bytes: 256 << 10,
-        ingest_writes: 70,
-        reserve_bytes: 0,
-        ..Default::default()
-    };
-    run(Arc::new(DiskEngine::open(folder.path(), &options).expect("opens")));
+    run_on_disk(DiskOptions::default(), OPERATIONS);
+}
+
+/// Every ingestion syncs several files, so this run is shorter.
+#[test]
+fn ingested_batches_equal_the_model_at_every_timestamp() {
+    run_on_disk(DiskOptions { ingest_writes: 70, ..Default::default() }, OPERATIONS / 10);
 }
 
 #[test]
