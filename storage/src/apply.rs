@@ -40,6 +40,8 @@ use crate::sorted_reads::SCAN_KEYS_MIN;
 const GARBAGE_RECORD_BYTES: usize = 8 << 10;
 /// Transaction ids in one `OutcomeTimes` record.
 const OUTCOMES_PER_RECORD: usize = 256;
+/// Enough for the record of what is applied, with the default number of journals.
+const APPLIED_BYTES: usize = 128;
 
 /// A batch in the making.
 pub struct BatchBuilder<'a> {
@@ -282,6 +284,8 @@ impl<'a> BatchBuilder<'a> {
     pub fn finish(mut self, applied: &mut Applied) -> (WriteBatch, Option<Arc<DeletionSet>>) {
         self.close_garbage();
         self.close_outcomes();
+        let keys = self.newest.len();
+        self.batch.reserve(keys + 1, self.size_bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);
         // In key order, each insertion into the memtable follows the path of the one before.
         for (key, Newest { tau, value, .. }) in self.newest.into_changed() {
             let header = latest_header(tau, value.as_ref());

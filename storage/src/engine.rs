@@ -97,6 +97,12 @@ impl WriteBatch {
         WriteBatch::default()
     }
 
+    /// Makes room for so many more writes, with so many bytes of keys and values in all.
+    pub fn reserve(&mut self, writes: usize, bytes: usize) {
+        self.writes.reserve(writes);
+        self.bytes.reserve(writes + bytes);
+    }
+
     /// The value is the concatenation of `parts`.
     pub fn put(&mut self, space: Space, key: &[u8], parts: &[&[u8]]) {
         let (start, key_end) = self.place_key(space, key);

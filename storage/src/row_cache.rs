@@ -43,7 +43,7 @@ use bytes::Bytes;
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 use parking_lot::RwLock;
 use protocol::Timestamp;
-use protocol::key::{PREFIX_BYTES, prefix_end};
+use protocol::key::{PREFIX_BYTES, STAGED_TABLE, prefix_end, table_of};
 use protocol::storage::Direction;
 
 use crate::engine::{EngineError, Space, WriteBatch};
@@ -336,7 +336,8 @@ impl RowCache {
 
     /// Counts a look-up that the engine had to answer. Whether its neighbourhood should be loaded now.
     pub fn missed(&self, key: &[u8]) -> bool {
-        if self.options.bytes == 0 {
+        // The blocks of a large transaction are read in order, and then deleted.
+        if self.options.bytes == 0 || table_of(key) == Some(STAGED_TABLE) {
             return false;
         }
         let counter = self.counter(key);

@@ -82,6 +82,10 @@ impl<'a> NewestVersions<'a> {
         Ok(place)
     }
 
+    pub fn len(&self) -> usize {
+        self.versions.len()
+    }
+
     pub fn get(&self, place: usize) -> Option<&Newest> {
         self.versions[place].1.as_ref()
     }

@@ -10,6 +10,7 @@
 //! a reserve of free bytes writes are refused before fjall sees them.
 
 mod ingest;
+mod load_compaction;
 mod reclaim;
 mod view;
 
@@ -23,10 +24,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use fjall::config::{BlockSizePolicy, RestartIntervalPolicy};
+use fjall::config::{BlockSizePolicy, PartitioningPolicy, RestartIntervalPolicy};
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Slice};
 use parking_lot::Mutex;
 
+use self::load_compaction::LoadCompaction;
 use self::view::DiskView;
 use super::corruption::{CorruptionLatch, verify_files};
 use super::long_keys;
@@ -43,6 +45,9 @@ const BLOCK_BYTES: u32 = 16 << 10;
 /// Keys stored whole among those that share a beginning with the one before. A whole key need not be put together when it
 /// is read, and a look-up in a block ends at it.
 const RESTART_INTERVAL: u8 = 4;
+/// Whether the index and the filter of a file are written in parts, by level. Files are compressed from level 2 on, so one may
+/// hold gigabytes of rows. Until an index is written, each of its keys keeps the block that it was read from in memory.
+const IS_PARTITIONED: [bool; 3] = [false, false, true];
 
 /// Keys no longer than this are looked up without allocating.
 const SHORT_KEY_BYTES: usize = 256;
@@ -83,6 +88,7 @@ impl Default for DiskOptions {
 
 /// See the module.
 pub struct DiskEngine {
+    load_compaction: LoadCompaction,
     database: Database,
     tree: Keyspace,
     folder: PathBuf,
@@ -125,6 +131,8 @@ impl DiskEngine {
                 .keyspace("versions", || {
                     KeyspaceCreateOptions::default()
                         .max_memtable_size(u64::MAX) // See `begin_memtable_when_full`.
+                        .index_block_partitioning_policy(PartitioningPolicy::new(IS_PARTITIONED))
+                        .filter_block_partitioning_policy(PartitioningPolicy::new(IS_PARTITIONED))
                         .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
                         .data_block_restart_interval_policy(RestartIntervalPolicy::all(
                             RESTART_INTERVAL,
@@ -133,6 +141,7 @@ impl DiskEngine {
                 .map_err(translate)?;
             let has_long_keys = tree.range([long_keys::OVERFLOW_FLAG]..).next().is_some();
             let engine = DiskEngine {
+                load_compaction: LoadCompaction::start(database.clone(), tree.clone())?,
                 has_long_keys: AtomicBool::new(has_long_keys),
                 corruption: Arc::new(CorruptionLatch::open(folder, &tree)?),
                 database,
@@ -386,7 +395,7 @@ impl KvEngine for DiskEngine {
             self.database.persist(PersistMode::SyncAll).map_err(translate)?;
             // fjall's only worker does not flush while it compacts. Memtables would pile up until writes stall.
             let tree = &self.tree.tree;
-            if tree.sealed_memtable_count() >= 2 {
+            if tree.sealed_memtable_count() > usize::from(self.database.active_compactions() == 0) {
                 tree.flush(&tree.get_flush_lock(), 0).map_err(|error| translate(error.into()))?;
             }
             Ok(())
@@ -407,6 +416,7 @@ impl KvEngine for DiskEngine {
     fn compact(&self, removed_bytes: u64) -> Result<bool, EngineError> {
         self.check_space(0)?;
         guarded(|| {
+            self.load_compaction.check()?;
             if removed_bytes > 0 {
                 self.reclaim(removed_bytes).map_err(translate)?;
             }

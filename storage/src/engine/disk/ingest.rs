@@ -1,27 +1,21 @@
 //! Writes sorted pairs straight to an SSTable, past fjall's journal and memtable.
 //!
 //! An ingestion flushes the memtables first and becomes visible and durable at once, so the engine still holds a prefix of its
-//! batches after a crash. Each one adds a run to level 0. Compaction is put off while a load goes on, because every
-//! compaction of level 0 rewrites all of level 1.
+//! batches after a crash. Each one adds a run to level 0, which [`load_compaction`] takes from there.
 
 use std::sync::atomic::Ordering;
 
 use fjall::AbstractTree;
 
-use super::{DiskEngine, guarded, translate, with_spaced_key};
+use super::{DiskEngine, guarded, load_compaction, translate, with_spaced_key};
 use crate::engine::{BatchWrite, EngineError, KvEngine, PairStream, Space, WriteBatch, long_keys};
 
 /// Bytes that one ingestion of a stream makes durable together.
 const STREAM_BYTES: usize = 60 << 20;
-/// Runs in level 0 at which compaction is requested although the load goes on.
-const COMPACTION_RUNS: usize = 12;
-/// Runs at which loads should wait for compaction.
+/// Runs in level 0 at which loads should wait for compaction.
 pub(super) const CONGESTED_RUNS: usize = 20;
 /// Runs at which batches go through the memtable again. At 30, fjall stops all writes.
 const RUNS_MAX: usize = 24;
-/// The same in a large tree. A memtable holds many batches, so each long compaction then takes in far more.
-const LARGE_TREE_RUNS_MAX: usize = 6;
-const LARGE_TREE_BYTES: u64 = 512 << 20;
 /// With wide rows, a batch is worth a file of its own at this size.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
 const WIDE_BATCH_WRITES: usize = 256;
@@ -57,14 +51,10 @@ impl DiskEngine {
         })
     }
 
-    fn runs_max(&self) -> usize {
-        if self.tree.disk_space() > LARGE_TREE_BYTES { LARGE_TREE_RUNS_MAX } else { RUNS_MAX }
-    }
-
     pub(super) fn should_ingest(&self, batch: &WriteBatch) -> bool {
         (batch.len() >= self.ingest_writes
             || batch.len() >= WIDE_BATCH_WRITES && batch.size_bytes() >= WIDE_BATCH_BYTES)
-            && self.tree.tree.l0_run_count() < self.runs_max()
+            && self.tree.tree.l0_run_count() < RUNS_MAX
             && !batch.writes().any(|write| long_keys::is_long(write.key))
     }
 
@@ -87,10 +77,11 @@ impl DiskEngine {
         ingestion.finish()?;
         metrics::counter!("quorate_storage_ingested_writes_total").increment(batch.len() as u64);
         self.is_loading.store(true, Ordering::Relaxed);
-        self.needs_compaction.store(true, Ordering::Relaxed);
-        match self.tree.tree.l0_run_count() >= COMPACTION_RUNS {
-            true => self.request_compaction(),
-            false => Ok(()),
+        // Sealing deletes the files that earlier compactions have replaced.
+        if load_compaction::is_due(&self.tree) && self.load_compaction.request() {
+            self.request_compaction()?;
         }
+        self.needs_compaction.store(true, Ordering::Relaxed);
+        Ok(())
     }
 }

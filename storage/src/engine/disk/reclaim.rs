@@ -32,9 +32,10 @@ impl DiskEngine {
     pub(super) fn compact_after_load(&self) -> Result<bool, fjall::Error> {
         let _writing = self.write_lock.lock();
         let is_loading = self.is_loading.swap(false, Ordering::Relaxed);
-        // A request starts one compaction, which need not be that of level 0.
         let is_congested = self.is_congested();
-        if is_congested || !is_loading && self.needs_compaction.load(Ordering::Relaxed) {
+        if is_congested {
+            self.load_compaction.request();
+        } else if !is_loading && self.needs_compaction.load(Ordering::Relaxed) {
             self.request_compaction()?;
         }
         Ok(is_loading || is_congested)
