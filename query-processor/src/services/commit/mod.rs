@@ -60,7 +60,9 @@ impl Services {
         request: CommitRequest,
         scope: Option<Scope>,
     ) -> Acknowledgement {
-        self.commit_with(submit::TRIES, Some(session), request, scope)
+        let is_locking = scope.as_ref().is_some_and(|scope| scope.is_locking);
+        let tries = if is_locking { submit::LOCKING_TRIES } else { submit::TRIES };
+        self.commit_with(tries, Some(session), request, scope)
     }
 
     /// As [`Services::commit_visibly`], for rows that are committed ahead. They have no conflicts, so their snapshot may move.

@@ -15,16 +15,20 @@ use crate::services::commit::revalidation::Revalidation;
 
 /// How often a commit is asked for: with the pauses between, for as long as a leader is without followers on a busy machine.
 pub const TRIES: usize = 6;
+/// Applications in locking mode have no retry loop, so their commits outlast the elections of several shards.
+pub const LOCKING_TRIES: usize = 8;
 /// Larger ones are not kept for another try, unless they may have to be revalidated.
 const WRITES_MAX: usize = 10_000;
 /// Before the second try without a leader; longer before each later one.
 const PAUSE: Duration = Duration::from_millis(50);
 /// An answer that took longer has waited for a leader already.
 const SLOW_REFUSAL: Duration = Duration::from_secs(1);
+/// In locking mode, a commit waits for leaders until it has taken this long in all.
+const LOCKING_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The ids of a commit's attempts differ in these bits only.
 const ATTEMPT_MASK: u128 = 0b111;
-const _: () = assert!(TRIES as u128 <= ATTEMPT_MASK + 1);
+const _: () = assert!(TRIES <= LOCKING_TRIES && LOCKING_TRIES as u128 <= ATTEMPT_MASK + 1);
 
 /// A new commit id. It is a UUIDv7 of cluster time, by which a status query knows whether its outcome is still retained.
 pub fn new_commit_id(time: Timestamp) -> TransactionId {
@@ -44,10 +48,10 @@ pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
 }
 
 /// How long to wait before asking again; `None` if that is of no use.
-fn pause(refusal: &Refusal, took: Duration, tries_made: u32) -> Option<Duration> {
+fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duration> {
     match refusal {
         Refusal::Expired => Some(Duration::ZERO),
-        Refusal::Unavailable { .. } if took > SLOW_REFUSAL => None,
+        Refusal::Unavailable { .. } if has_waited => None,
         Refusal::Unavailable { .. } => Some(PAUSE * (1 << tries_made)),
         _ => None,
     }
@@ -62,7 +66,8 @@ pub async fn decide(
     revalidation: Option<&Revalidation>,
 ) -> Result<Timestamp, CommitFailure> {
     let mut attempt = None;
-    let mut tries_made = 0;
+    let (mut tries_made, first_begun) = (0, Instant::now());
+    let is_locking = revalidation.is_some_and(|known| known.scope.is_locking);
     let mut retry_ids = attempt_ids(request.id).take(tries).skip(1);
     loop {
         let (id, begun) = (request.id, Instant::now());
@@ -85,9 +90,14 @@ pub async fn decide(
             Outcome::Refused(refusal) => refusal,
         };
         let revalidation = revalidation.filter(|known| known.may_cure(&refusal));
+        let has_waited = match is_locking {
+            true => first_begun.elapsed() > LOCKING_PATIENCE,
+            false => begun.elapsed() > SLOW_REFUSAL,
+        };
         let pause = match revalidation {
-            Some(_) => Some(PAUSE * tries_made),
-            None => pause(&refusal, begun.elapsed(), tries_made),
+            // Each new leader refuses snapshots below its own floor, which may be a second ahead.
+            Some(_) => Some(PAUSE * (1 << tries_made >> 1)),
+            None => pause(&refusal, has_waited, tries_made),
         };
         let Some((mut again, pause)) = again.zip(pause) else {
             return Err(CommitFailure::Refused(refusal));

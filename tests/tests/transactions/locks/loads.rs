@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use tests::connect::{connect, rows, sqlstate};
-use tests::{Options, Server};
+use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
 use super::{locking, run, value, with_stable_leaders};
@@ -140,4 +140,17 @@ async fn no_pattern_needs_a_retry_on_one_node() {
 async fn nor_on_three() {
     let options = locking(Options::default());
     with_stable_leaders(&options, async |servers| check(servers, &PATTERNS).await).await;
+}
+
+/// Each new leader refuses the snapshot once, and none accepts a commit before it is elected.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_outlasts_the_elections_of_all_shards() {
+    let mut servers = forming::nodes(3, &locking(Options::adjudicators(8)));
+    let leader = forming::leaders(&servers[0])[0] as usize - 1;
+    let client = connect(&servers[(leader + 1) % 3]).await;
+    run(&client, "create table t (id int primary key)").await;
+    run(&client, "begin; insert into t select generate_series(1, 500000, 5000)").await;
+    servers[leader].kill();
+    run(&client, "commit").await;
+    assert_eq!(value(&client, "select count(*) from t").await, "100");
 }
