@@ -2,24 +2,90 @@
 //!
 //! `LARGE_ROWS` and `LARGE_KILLS` set the size, and `SEED` the points.
 
+use std::path::Path;
 use std::time::Duration;
 
 use tests::connect::connect;
+use tests::global::try_rows;
 use tests::server::metric;
 use tests::wait::poll_async;
-use tests::{Server, forming};
+use tests::{Options, Server, command, forming, global};
 
-use super::{LIMIT, run, spilling, value};
+use super::{LIMIT, run, spilling};
+
+const DEFAULT_ROWS: u64 = 1_000;
+/// Outcomes, the catalog, and garbage that is too little to start a compaction.
+const SLACK_BYTES: u64 = 16 << 20;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
+fn row_count() -> u64 {
+    setting("LARGE_ROWS", DEFAULT_ROWS)
+}
+
+fn limit() -> Duration {
+    LIMIT + Duration::from_millis(row_count() / 4)
+}
+
+/// A real size spills with the default options.
+fn options() -> Options {
+    let options = if row_count() > 500 * DEFAULT_ROWS { Options::default() } else { spilling() };
+    options.with(&["--version-retention", "3s"])
+}
+
+fn folder_bytes(folder: &Path) -> u64 {
+    let files = folder.read_dir().expect("the folder exists");
+    files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+}
+
+fn data_bytes(node: &Server) -> u64 {
+    folder_bytes(&node.data_directory().join("storage/keyspaces/1/tables"))
+}
+
+/// Waits until the node serves, checks that its table and index hold one round, and returns that.
+async fn only_round(node: &Server, replay: &str) -> String {
+    let query = "select count(*), count(distinct round), min(round),
+                   (select count(*) from t where round = (select round from t where id = 1)) from t";
+    let found = poll_async(limit(), || try_rows(node, query)).await.expect("serves").remove(0);
+    let round = found.split('|').nth(2).expect("four columns").to_owned();
+    assert_eq!(found, format!("{0}|1|{round}|{0}", row_count()), "{replay}");
+    round
+}
+
+async fn wait_until_no_blocks_are_staged(node: &Server, replay: &str) {
+    let is_clean = || async {
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        metric(node, "quorate_large_commits").filter(|open| *open == 0.0)
+    };
+    assert!(poll_async(limit(), is_clean).await.is_some(), "staged blocks are left; {replay}");
+}
+
+/// Restores the archive to `time`, which may be so recent that it is not uploaded yet.
+fn restore(archive: &str, time: &str) -> Server {
+    let mut restored = Server::prepare(options());
+    let arguments = ["restore", "--archive", archive, "--to", time];
+    let run = || command::run(&restored.data_directory(), &arguments);
+    let done = tests::wait::poll(limit(), || (run().code == Some(0)).then_some(()));
+    assert!(done.is_some(), "{:?}", run());
+    restored.restart();
+    restored
+}
+
+/// Copies of the cluster, which must be atomic too.
+#[derive(Default)]
+struct Copies<'a> {
+    standby: Option<Server>,
+    archive: Option<&'a str>,
+}
+
 /// Kills the first node during its commits; the last one checks.
-async fn campaign(mut nodes: Vec<Server>, kills: u64) {
-    let (count, seed) = (setting("LARGE_ROWS", 1_000), setting("SEED", 1));
-    let replay =
-        format!("replay: SEED={seed} cargo test -p tests --test transactions size::crashes");
+async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
+    let (count, seed) = (row_count(), setting("SEED", 1));
+    let replay = format!(
+        "replay: SEED={seed} LARGE_ROWS={count} LARGE_KILLS={kills} cargo test -p tests --test transactions size::crashes"
+    );
     let client = connect(&nodes[0]).await;
     run(
         &client,
@@ -33,6 +99,9 @@ async fn campaign(mut nodes: Vec<Server>, kills: u64) {
     let began = std::time::Instant::now();
     run(&client, "commit").await;
     let (commit_time, mut last) = (began.elapsed(), "0".to_owned());
+    let mut after_kill = Default::default();
+    wait_until_no_blocks_are_staged(&nodes[0], &replay).await;
+    let loaded_bytes = data_bytes(&nodes[0]);
     for round in 1..=kills {
         let client = connect(&nodes[0]).await;
         run(&client, &format!("begin; update t set round = {round}")).await;
@@ -46,48 +115,68 @@ async fn campaign(mut nodes: Vec<Server>, kills: u64) {
             nodes[0].restart();
         }
         let survivor = nodes.last().expect("a node");
-        let client =
-            poll_async(LIMIT, || async { tests::connect::try_connect(survivor).await.ok() })
-                .await
-                .expect("serves");
-        let by_index = format!("select count(*) from t where round = {round}");
-        let whole =
-            format!("select count(*), count(distinct round), ({by_index}) in (0, {count}) from t");
-        assert_eq!(value(&client, &whole).await, format!("{count}|1|t"), "{replay}");
-        let is_clean = || async {
-            tokio::time::sleep(Duration::from_millis(1_100)).await;
-            metric(survivor, "quorate_large_commits").filter(|open| *open == 0.0)
-        };
-        assert!(poll_async(LIMIT, is_clean).await.is_some(), "staged blocks are left; {replay}");
-        let now = value(&client, "select distinct round from t").await;
+        let seen = only_round(survivor, &replay).await;
+        let clock = poll_async(limit(), || try_rows(survivor, "select now()")).await;
+        after_kill = (clock.expect("serves").remove(0), seen);
+        if let Some(standby) = &copies.standby {
+            only_round(standby, &replay).await;
+        }
+        wait_until_no_blocks_are_staged(survivor, &replay).await;
+        let now = only_round(survivor, &replay).await;
         assert!(
             now == round.to_string() || now == last && !is_acknowledged,
             "{now} in round {round}; {replay}"
         );
+        eprintln!("round {round}: acknowledged {is_acknowledged}, the table has round {now}");
         last = now;
         if nodes.len() > 1 {
             nodes[0].restart();
         }
     }
-    for node in &nodes {
-        assert_eq!(
-            value(&connect(node).await, "select distinct round from t").await,
-            last,
-            "{replay}"
-        );
+    let (time, seen) = after_kill;
+    let restored = copies.archive.map(|archive| restore(archive, &time));
+    if let Some(restored) = &restored {
+        assert!([&seen, &last].contains(&&only_round(restored, &replay).await), "{replay}");
     }
-    tests::command::assert_intact(&nodes[0]);
+    for node in nodes.iter().chain(&copies.standby) {
+        let is_current = || async { (only_round(node, &replay).await == last).then_some(()) };
+        assert!(poll_async(limit(), is_current).await.is_some(), "{replay}");
+    }
+    for node in nodes.iter().take(1).chain(&restored) {
+        wait_until_no_blocks_are_staged(node, &replay).await;
+        command::assert_intact(node);
+    }
+    // Garbage is collected while something is committed.
+    let client = connect(nodes.last().expect("a node")).await;
+    run(&client, "create table ticks (n int)").await;
+    for node in nodes.iter().chain(&copies.standby) {
+        let is_reclaimed = || async {
+            run(&client, "insert into ticks values (1)").await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            (data_bytes(node) <= loaded_bytes + SLACK_BYTES).then_some(())
+        };
+        let reclaimed = poll_async(limit(), is_reclaimed).await;
+        let (bytes, peak) = (data_bytes(node), node.memory_bytes().1);
+        eprintln!("{bytes} bytes of data files, {loaded_bytes} after the load; peak memory {peak}");
+        assert!(reclaimed.is_some(), "space is not given back; {replay}");
+        assert_eq!(folder_bytes(&node.data_directory().join("spill")), 0, "{replay}");
+    }
 }
 
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_node_has_all_or_nothing_of_its_large_commit() {
-    campaign(vec![Server::start(spilling())], setting("LARGE_KILLS", 5)).await;
+    campaign(vec![Server::start(options())], Copies::default(), setting("LARGE_KILLS", 5)).await;
 }
 
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
 async fn other_nodes_finish_the_large_commit_of_a_dead_one() {
-    let options = spilling().with(&["--large-commit-lease", "4s"]);
-    campaign(forming::nodes(3, &options), setting("LARGE_KILLS", 2)).await;
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let archive = folder.path().join("archive").display().to_string();
+    let lease = format!("{}s", 4 + row_count() / 200_000);
+    let primary = options().with(&["--large-commit-lease", &lease, "--archive", &archive]);
+    let nodes = forming::nodes(3, &primary);
+    let standby = Some(global::standby(&nodes[2], options()));
+    campaign(nodes, Copies { standby, archive: Some(&archive) }, setting("LARGE_KILLS", 2)).await;
 }
