@@ -10,7 +10,7 @@ use crate::transaction::{Inner, Transaction, Undo};
 
 /// The prefix of the fresh table or index that `key` is in.
 fn fresh_prefix<'a>(
-    fresh: &std::collections::HashMap<Vec<u8>, Timestamp>,
+    fresh: &std::collections::BTreeMap<Vec<u8>, Timestamp>,
     key: &'a [u8],
 ) -> Option<&'a [u8]> {
     let prefixes =
@@ -98,8 +98,6 @@ impl Transaction {
 
     /// The prefixes of all fresh tables and indexes, ascending.
     pub fn private_prefixes(&self) -> Vec<Vec<u8>> {
-        let mut prefixes: Vec<Vec<u8>> = self.inner.lock().fresh.keys().cloned().collect();
-        prefixes.sort_unstable();
-        prefixes
+        self.inner.lock().fresh.keys().cloned().collect()
     }
 }

@@ -28,7 +28,7 @@ pub(crate) mod staging;
 pub(crate) mod table_locks;
 mod write_set;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -92,7 +92,7 @@ struct Inner {
     statement_deferred: Vec<DeferredCheck>,
     /// Prefixes of tables (4 bytes) and indexes (6 bytes) that only this transaction can see, with the timestamp of the
     /// last commit ahead.
-    fresh: HashMap<Vec<u8>, Timestamp>,
+    fresh: BTreeMap<Vec<u8>, Timestamp>,
     bytes: usize,
     statement_bytes: usize,
     bulk_bytes: usize,
@@ -228,7 +228,7 @@ impl Transaction {
                 schema: Vec::new(),
                 deferred: Vec::new(),
                 statement_deferred: Vec::new(),
-                fresh: HashMap::new(),
+                fresh: BTreeMap::new(),
                 bytes: 0,
                 statement_bytes: 0,
                 bulk_bytes: 0,

@@ -201,16 +201,20 @@ impl RowCodec {
     }
 
     fn encode(&self, row: &[Datum]) -> SqlResult<Vec<u8>> {
+        // With the header, the offsets and the stamp.
+        let mut expected_bytes = 12 + 3 * row.len();
         for value in row {
             check_nesting(value)?;
-            if value_bytes(value) > MAXIMUM_VALUE_BYTES {
+            let bytes = value_bytes(value);
+            expected_bytes += bytes;
+            if bytes > MAXIMUM_VALUE_BYTES {
                 return Err(SqlError::new(
                     sqlstate::PROGRAM_LIMIT_EXCEEDED,
                     "maximum column size exceeded",
                 ));
             }
         }
-        let mut bytes = Vec::with_capacity(16 + 12 * row.len());
+        let mut bytes = Vec::with_capacity(expected_bytes.min(MAXIMUM_ROW_BYTES));
         encode_row(row, &self.types, &mut bytes)?;
         if bytes.len() > MAXIMUM_ROW_BYTES {
             return Err(SqlError::new(

@@ -74,7 +74,7 @@ impl LineReader {
         }
         let fields = match self.options.format {
             CopyFormat::Csv => csv_fields(line, &self.options, &self.names),
-            _ => text_fields(line, &self.options),
+            _ => text_fields(line, &self.options, self.names.len()),
         };
         self.start = next;
         fields.map(Some)
@@ -90,6 +90,12 @@ impl LineReader {
         let mut quoted = false;
         let mut position = 0;
         while position < rest.len() {
+            if !csv {
+                let Some(plain) = memchr::memchr3(b'\\', b'\n', b'\r', &rest[position..]) else {
+                    break;
+                };
+                position += plain;
+            }
             let byte = rest[position];
             if csv {
                 if quoted
@@ -160,12 +166,15 @@ fn marked(options: &CopyOptions, raw: &[u8]) -> Option<Field> {
 }
 
 /// One line of the text format: delimiters, backslash escapes, `\N`.
-fn text_fields(line: &[u8], options: &CopyOptions) -> SqlResult<Vec<Field>> {
-    let mut fields = Vec::new();
+fn text_fields(line: &[u8], options: &CopyOptions, width: usize) -> SqlResult<Vec<Field>> {
+    let mut fields = Vec::with_capacity(width);
     let mut position = 0;
     loop {
         let begin = position;
-        let mut value = Vec::new();
+        // Most fields have no escape, and are copied at once.
+        position +=
+            memchr::memchr2(options.delimiter, b'\\', &line[begin..]).unwrap_or(line.len() - begin);
+        let mut value = line[begin..position].to_vec();
         while position < line.len() && line[position] != options.delimiter {
             let byte = line[position];
             position += 1;

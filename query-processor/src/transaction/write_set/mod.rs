@@ -234,28 +234,32 @@ impl WriteSet {
     }
 
     /// Removes and returns the values that were put in the newest step `step`, under keys that `is_wanted` chooses and that have no
-    /// other version.
+    /// other version, in key order. After a failure the step must be rolled back.
     pub fn take_new(
         &mut self,
         step: Step,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> SqlResult<Vec<(Bytes, Bytes)>> {
         let first = self.log.partition_point(|(made, _)| *made < step);
-        let mut is_taken = Vec::with_capacity(self.log.len() - first);
-        for (_, key) in &self.log[first..] {
-            let is_new = |all: &Versions| matches!(&all[..], [only] if only.write.value.is_some());
-            let is_new = is_wanted(key) && self.memory.get(key).is_some_and(is_new);
-            is_taken.push(is_new && self.spilled.find(key, |_| true)?.is_none());
+        let keys = || self.log[first..].iter().map(|(_, key)| key);
+        let Some((low, high)) = keys().min().zip(keys().max()) else { return Ok(Vec::new()) };
+        let mut failure = None;
+        let is_new = |key: &Bytes, all: &mut Versions| {
+            matches!(&all[..], [only] if only.step >= step && only.write.value.is_some())
+                && is_wanted(key)
+                && matches!(
+                    self.spilled.find(key, |_| true).map_err(|error| failure = Some(error)),
+                    Ok(None)
+                )
+        };
+        let mut taken = Vec::with_capacity(self.log.len() - first);
+        for (key, mut versions) in self.memory.extract_if(low.clone()..=high.clone(), is_new) {
+            self.sizes.remove(&key, &versions[0]);
+            taken.extend(versions[0].write.value.take().map(|value| (key, value)));
         }
-        let mut taken = Vec::new();
-        for ((made, key), is_taken) in self.log.split_off(first).into_iter().zip(is_taken) {
-            match is_taken.then(|| self.remove(&key)?.value).flatten() {
-                Some(value) => taken.push((key, value)),
-                None => self.log.push((made, key)),
-            }
-        }
-        taken.sort_by(|left, right| left.0.cmp(&right.0));
-        Ok(taken)
+        let recent = self.log.split_off(first);
+        self.log.extend(recent.into_iter().filter(|(_, key)| self.memory.contains_key(key)));
+        failure.map_or(Ok(taken), Err)
     }
 
     /// The combined write of each system key.

@@ -23,6 +23,8 @@ use crate::transaction::write_set::{Step, Version};
 
 /// So many runs of one level are merged into one of the next.
 const FAN_IN: usize = 8;
+/// What precedes the value of a stored version.
+const HEADER_BYTES: usize = 22;
 
 #[derive(Clone)]
 struct Spill {
@@ -49,6 +51,7 @@ fn encode(version: &Version, bytes: &mut Vec<u8>) {
         Some(ConflictClass::Delta) => Some(ConflictClass::NonKeyUpdate),
         class => class,
     };
+    bytes.reserve(HEADER_BYTES + version.write.value.as_ref().map_or(0, Bytes::len));
     bytes.put_u64_le(version.step);
     bytes.put_u32_le(version.depth);
     claim::encode(&[], class, Some(version.write.value.as_deref()), bytes);

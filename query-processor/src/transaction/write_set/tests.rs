@@ -33,17 +33,34 @@ fn compare(set: &WriteSet, model: &[(Bytes, Version)], random: &mut StdRng, step
 
 fn run(seed: u64) {
     let (mut random, directory) = (StdRng::seed_from_u64(seed), std::env::temp_dir());
-    let (mut set, mut model, mut step) = (WriteSet::default(), Vec::new(), 0);
+    let (mut set, mut model, mut step) = (WriteSet::default(), Vec::<(Bytes, Version)>::new(), 0);
     for round in 0..1_500u32 {
         match random.next_u32() % 40 {
             0..=2 => set.spill(&directory).expect("writable"),
             3 => {
                 let mark = step - random.next_u64() % (step + 1).min(4);
                 set.roll_back_to(mark);
-                model.retain(|(_, version): &(Bytes, Version)| version.step < mark);
+                model.retain(|(_, version)| version.step < mark);
                 step += 1;
             }
             4..=9 => step += 1,
+            14 => {
+                let is_wanted = |key: &[u8]| key[key.len() - 1] % 3 > 0;
+                let mut newest = BTreeMap::new();
+                let earlier =
+                    |key: &Bytes| model.iter().any(|one| one.0 == key && one.1.step < step);
+                for (key, version) in model.iter().filter(|one| is_wanted(&one.0)) {
+                    let value = version.write.value.clone();
+                    newest.insert(key.clone(), value.filter(|_| !earlier(key)));
+                }
+                let taken = set.take_new(step, is_wanted).expect("readable");
+                assert!(
+                    taken.is_sorted()
+                        && taken.iter().all(|one| newest[&one.0].as_ref() == Some(&one.1))
+                );
+                assert!(set.has_spilled() || taken.len() == newest.values().flatten().count());
+                model.retain(|one| taken.iter().all(|(key, _)| *key != one.0));
+            }
             10..=13 => compare(&set, &model, &mut random, step),
             choice => {
                 let value = (choice > 17).then(|| round.to_string().repeat(100).into());
