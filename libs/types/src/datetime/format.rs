@@ -23,24 +23,35 @@ fn write_bc(bc: bool, out: &mut String) {
     }
 }
 
+/// As `{number:0WIDTH$}`, which takes several times as long.
+fn write_padded<const WIDTH: usize>(number: i64, out: &mut String) {
+    let (mut digits, mut rest) = (['0'; WIDTH], number.unsigned_abs());
+    for digit in digits.iter_mut().rev() {
+        *digit = char::from(b'0' + (rest % 10) as u8);
+        rest /= 10;
+    }
+    if number >= 0 && rest == 0 {
+        return out.extend(digits);
+    }
+    // Writing to a string cannot fail, here and below.
+    let _ = write!(out, "{number:0WIDTH$}");
+}
+
 /// `hh:mm:ss` and the fraction without trailing zeros.
 pub fn format_time(time: i64, out: &mut String) {
-    // Writing to a string cannot fail, here and below.
-    let _ = write!(
-        out,
-        "{:02}:{:02}:{:02}",
-        time / HOUR_MICROSECONDS,
-        time / MINUTE_MICROSECONDS % 60,
-        time / SECOND_MICROSECONDS % 60
-    );
+    write_padded::<2>(time / HOUR_MICROSECONDS, out);
+    for unit in [MINUTE_MICROSECONDS, SECOND_MICROSECONDS] {
+        out.push(':');
+        write_padded::<2>(time / unit % 60, out);
+    }
     write_fraction(time % SECOND_MICROSECONDS, out);
 }
 
 pub(super) fn write_fraction(microseconds: i64, out: &mut String) {
     if microseconds != 0 {
-        let digits = format!("{:06}", microseconds.unsigned_abs());
         out.push('.');
-        out.push_str(digits.trim_end_matches('0'));
+        write_padded::<6>(microseconds.abs(), out);
+        out.truncate(out.trim_end_matches('0').len());
     }
 }
 
@@ -48,7 +59,7 @@ pub(super) fn write_fraction(microseconds: i64, out: &mut String) {
 pub(super) fn write_offset(seconds_east: i32, out: &mut String) {
     let size = seconds_east.unsigned_abs();
     out.push(if seconds_east < 0 { '-' } else { '+' });
-    let _ = write!(out, "{:02}", size / 3600);
+    write_padded::<2>((size / 3600).into(), out);
     if !size.is_multiple_of(3600) {
         let _ = write!(out, ":{:02}", size / 60 % 60);
     }
@@ -67,7 +78,14 @@ fn write_date(date: i32, formats: &Formats, out: &mut String) -> bool {
     let (year, bc) = display_year(year);
     let day_first = formats.date_order == DateOrder::DayMonthYear;
     let _ = match formats.date_format {
-        DateFormat::Iso => write!(out, "{year:04}-{month:02}-{day:02}"),
+        DateFormat::Iso => {
+            write_padded::<4>(year.into(), out);
+            for part in [month, day] {
+                out.push('-');
+                write_padded::<2>(part.into(), out);
+            }
+            Ok(())
+        }
         DateFormat::German => write!(out, "{day:02}.{month:02}.{year:04}"),
         DateFormat::Sql if day_first => write!(out, "{day:02}/{month:02}/{year:04}"),
         DateFormat::Sql => write!(out, "{month:02}/{day:02}/{year:04}"),
@@ -115,6 +133,7 @@ fn write_timestamp(
         i64::MAX => return out.push_str("infinity"),
         _ => {}
     }
+    out.reserve("2000-01-01 00:00:00.000001+01:30".len());
     let (date, time) = split_timestamp(local);
     debug_assert!(time < DAY_MICROSECONDS, "a time of day");
     let bc = if formats.date_format == DateFormat::Postgres {
