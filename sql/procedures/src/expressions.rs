@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use types::{Datum, SqlResult, SqlType};
 
 use crate::host::Expression;
-use crate::interpreter::Interpreter;
+use crate::interpreter::{Interpreter, Variable};
+use crate::tree::Part;
 use crate::variables::Slot;
 
 /// By the address of the expression's text in the body, which also fixes the variables in scope. `None` for one that needs a
@@ -16,9 +17,12 @@ pub(crate) struct PreparedExpressions<'a>(RefCell<BTreeMap<usize, Option<Prepare
 
 struct Prepared<'a> {
     expression: Box<dyn Expression + 'a>,
+    result_type: SqlType,
     inputs: Vec<Input>,
     /// NULL between evaluations.
     values: Vec<Datum>,
+    /// The variable that it is assigned to, if that is no record and may be NULL.
+    target: Option<usize>,
 }
 
 /// A variable or field that an expression reads, as it was at preparation. A record changes its fields when it is assigned.
@@ -49,6 +53,34 @@ impl<'a> Interpreter<'a> {
         }
     }
 
+    /// Runs an assignment. From its second run on, one to a plain variable needs no lookup by name.
+    pub(crate) fn assign_in_body(
+        &mut self,
+        path: &[String],
+        parts: &[Part],
+        text: &str,
+    ) -> SqlResult<()> {
+        let (address, mut known) = (text.as_ptr().addr(), self.prepared.0.borrow_mut());
+        if let Some(Some(prepared)) = known.get_mut(&address)
+            && let Some(index) = prepared.target
+            && self.variables[index].ty == SqlType::new(prepared.result_type.oid)
+            && self.is_valid(prepared)
+        {
+            self.variables[index].value = self.value_of(prepared)?;
+            return Ok(());
+        }
+        drop(known);
+        let (value, ty) = self.evaluate_in_body(text)?;
+        self.assign_part(path, parts, value, ty)?;
+        let whole = self.find(path).filter(|(_, fields)| fields.is_empty() && parts.is_empty());
+        if let Some(Some(prepared)) = self.prepared.0.get_mut().get_mut(&address) {
+            let is_plain = |variable: &Variable| !variable.is_record && !variable.not_null;
+            prepared.target =
+                whole.map(|(index, _)| index).filter(|index| is_plain(&self.variables[*index]));
+        }
+        Ok(())
+    }
+
     fn prepare(&self, text: &str) -> SqlResult<Option<Prepared<'a>>> {
         let (slots, bindings) = (self.slots(), self.bindings());
         let Some(expression) = self.host.prepare(&format!("SELECT {text}"), &bindings)? else {
@@ -59,7 +91,14 @@ impl<'a> Interpreter<'a> {
             Input { position, slot: slots[position], name, ty }
         };
         let inputs = expression.inputs().into_iter().map(input).collect();
-        Ok(Some(Prepared { expression, inputs, values: vec![Datum::Null; slots.len()] }))
+        let result_type = expression.result_type();
+        Ok(Some(Prepared {
+            expression,
+            result_type,
+            inputs,
+            values: vec![Datum::Null; slots.len()],
+            target: None,
+        }))
     }
 
     fn is_valid(&self, prepared: &Prepared<'_>) -> bool {
@@ -75,6 +114,11 @@ impl<'a> Interpreter<'a> {
     }
 
     fn evaluate_with(&self, prepared: &mut Prepared<'_>) -> SqlResult<(Datum, SqlType)> {
+        Ok((self.value_of(prepared)?, prepared.result_type))
+    }
+
+    #[inline]
+    fn value_of(&self, prepared: &mut Prepared<'_>) -> SqlResult<Datum> {
         for input in &prepared.inputs {
             prepared.values[input.position] = self.value_in(input.slot);
         }
@@ -82,6 +126,6 @@ impl<'a> Interpreter<'a> {
         for input in &prepared.inputs {
             prepared.values[input.position] = Datum::Null;
         }
-        Ok((value?, prepared.expression.result_type()))
+        value
     }
 }

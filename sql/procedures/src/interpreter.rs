@@ -275,7 +275,10 @@ impl<'a> Interpreter<'a> {
 
     fn condition(&self, text: &str) -> SqlResult<bool> {
         let (value, given) = self.evaluate_in_body(text)?;
-        let value = self.host.coerce(value, given.oid, SqlType::new(oid::BOOL))?;
+        let value = match given.oid {
+            oid::BOOL => value,
+            other => self.host.coerce(value, other, SqlType::new(oid::BOOL))?,
+        };
         Ok(matches!(value, Datum::Bool(true)))
     }
 
@@ -306,17 +309,14 @@ impl<'a> Interpreter<'a> {
 
     fn statement(&mut self, statement: &Statement) -> SqlResult<Flow> {
         limits::check();
-        if statement.kind == Kind::Null {
+        if matches!(statement.kind, Kind::Null) {
             return Ok(Flow::Next);
         }
         self.signature.frame.move_to(statement.line, described(&statement.kind));
         match &statement.kind {
             Kind::Null => {}
             Kind::Block(block) => return self.block(block),
-            Kind::Assign { target, parts, value } => {
-                let (value, ty) = self.evaluate_in_body(value)?;
-                self.assign_part(target, parts, value, ty)?;
-            }
+            Kind::Assign { target, parts, value } => self.assign_in_body(target, parts, value)?,
             Kind::If { branches, otherwise } => {
                 for (condition, body) in branches {
                     if self.condition(condition)? {

@@ -31,3 +31,8 @@ create function nothing() returns void language plpgsql as $$ begin end $$;
 select no_line(), rounded_line(), paid(1), nothing();
 select paid(0);
 select currency::text, amount + 0 from no_line();
+-- An assignment converts and checks its value in every iteration, not only in the first.
+--! let target = int // bigint // int not null // positive // numeric(3,1) // varchar(1) // text
+--! let step = 3 - i // nullif(3 - i, 0) // (i * 4.25)::numeric // (i * 4)::text
+do $$ declare v @target@ := 1; begin for i in 1..4 loop v := @step@; raise notice '%', v; end loop; end $$;
+do $$ declare r record; a int; b alias for a; begin for i in 1..3 loop b := i; r := row(a); r := row(a, 'x'); raise notice '%', r; end loop; end $$;
