@@ -45,7 +45,7 @@ fn run(seed: u64) {
             }
             4..=9 => step += 1,
             14 => {
-                let is_wanted = |key: &[u8]| key[key.len() - 1] % 3 > 0;
+                let is_wanted = |key: &[u8]| !key[key.len() - 1].is_multiple_of(3);
                 let mut newest = BTreeMap::new();
                 let earlier =
                     |key: &Bytes| model.iter().any(|one| one.0 == key && one.1.step < step);
