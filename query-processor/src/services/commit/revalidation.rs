@@ -113,9 +113,10 @@ impl<'a> Validator<'a> {
         self.others.push(BlockReader::new(self.storage, state, tau));
     }
 
-    /// Locks and definitions are logged only on the primary, so this cluster must have been that throughout.
+    /// Locks and definitions are logged only on the primary, so this cluster must have been that throughout. Each change of role
+    /// leaves a different `state` row; the other rows of its table change with the standbys' nodes and settings.
     pub fn check_stayed_primary(&self) -> Result<(), Invalid> {
-        let role = prefix(REPLICATION_TABLE, PRIMARY_INDEX).to_vec();
+        let role = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
         let end = prefix_end(&role).expect("not the last key").into();
         self.check_range(&RangeCheck { start: role.into(), end })
     }

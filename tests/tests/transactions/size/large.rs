@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
 use tests::server::metric;
-use tests::{Server, forming};
+use tests::{Server, forming, global};
 use tokio_postgres::Client;
 
 use super::{isolated, run, spilling, value, wait_for_metric};
@@ -216,4 +216,22 @@ async fn temporary_rows_are_not_staged_but_commit_and_abort_with_the_rest() {
         run(&client, both).await;
         assert_eq!(value(&client, totals).await, "5000|1000|1000|11");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_transaction_outlasts_a_new_standby_but_not_a_change_of_role() {
+    let primary = Server::start(spilling());
+    let (standby, client) = (global::standby(&primary, spilling()), connect(&primary).await);
+    run(&client, TABLES).await;
+    run(&client, &format!("begin; {}", insert(1, 900))).await;
+    let second = global::standby(&primary, spilling());
+    run(&client, "commit").await;
+    assert_eq!(global::converge(&primary, &second, "select count(*) from t").await, ["900"]);
+
+    run(&client, &format!("begin; {}", insert(1_001, 1_900))).await;
+    global::switchover(&standby);
+    global::wait_role(&primary, "standby", 2);
+    global::switchover(&primary);
+    assert_eq!(failure(&client, "commit").await, "40001");
+    assert_eq!(value(&client, "select count(*) from t").await, "900");
 }
