@@ -3,12 +3,12 @@
 //! `LARGE_ROWS` and `LARGE_KILLS` set the size, and `SEED` the points.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tests::connect::connect;
 use tests::global::try_rows;
-use tests::server::metric;
-use tests::wait::poll_async;
+use tests::server::{http_get, metric};
+use tests::wait::{poll, poll_async};
 use tests::{Options, Server, command, forming, global};
 
 use super::{LIMIT, run, spilling};
@@ -62,12 +62,22 @@ async fn wait_until_no_blocks_are_staged(node: &Server, replay: &str) {
     assert!(poll_async(limit(), is_clean).await.is_some(), "staged blocks are left; {replay}");
 }
 
+/// The node is ready when it has applied what it missed, which takes longer with more rows.
+fn restart(node: &mut Server) {
+    let began = Instant::now();
+    node.spawn();
+    let is_ready =
+        || matches!(http_get(node.http_address(), "/readyz"), Ok((200, _))).then_some(());
+    assert!(poll(limit(), is_ready).is_some(), "not ready: {:#}", forming::status(node));
+    eprintln!("ready after {:?}", began.elapsed());
+}
+
 /// Restores the archive to `time`, which may be so recent that it is not uploaded yet.
 fn restore(archive: &str, time: &str) -> Server {
     let mut restored = Server::prepare(options());
     let arguments = ["restore", "--archive", archive, "--to", time];
     let run = || command::run(&restored.data_directory(), &arguments);
-    let done = tests::wait::poll(limit(), || (run().code == Some(0)).then_some(()));
+    let done = poll(limit(), || (run().code == Some(0)).then_some(()));
     assert!(done.is_some(), "{:?}", run());
     restored.restart();
     restored
@@ -96,7 +106,7 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         "insert into t select g, 0, repeat('x', 2000000 / {count}) from generate_series(1, {count}) g"
     );
     run(&client, &format!("begin; {load}")).await;
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     run(&client, "commit").await;
     let (commit_time, mut last) = (began.elapsed(), "0".to_owned());
     let mut after_kill = Default::default();
@@ -112,7 +122,7 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         nodes[0].kill();
         let is_acknowledged = committing.await.expect("no panic");
         if nodes.len() == 1 {
-            nodes[0].restart();
+            restart(&mut nodes[0]);
         }
         let survivor = nodes.last().expect("a node");
         let seen = only_round(survivor, &replay).await;
@@ -130,7 +140,7 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         eprintln!("round {round}: acknowledged {is_acknowledged}, the table has round {now}");
         last = now;
         if nodes.len() > 1 {
-            nodes[0].restart();
+            restart(&mut nodes[0]);
         }
     }
     let (time, seen) = after_kill;
