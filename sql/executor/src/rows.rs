@@ -214,7 +214,8 @@ impl RowCodec {
                 ));
             }
         }
-        let mut bytes = Vec::with_capacity(expected_bytes.min(MAXIMUM_ROW_BYTES));
+        // The estimate can be several times too high for an array.
+        let mut bytes = Vec::with_capacity(expected_bytes.min(1 << 10));
         encode_row(row, &self.types, &mut bytes)?;
         if bytes.len() > MAXIMUM_ROW_BYTES {
             return Err(SqlError::new(
