@@ -2,10 +2,11 @@
 
 use futures::future::join_all;
 use tests::connect::{connect, rows, sqlstate};
+use tests::wait::poll;
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
-use super::{locking, run, value, with_stable_leaders};
+use super::{TIMEOUT, locking, run, value, with_stable_leaders};
 
 const CLIENTS: usize = 6;
 const ROUNDS: usize = 4;
@@ -151,6 +152,11 @@ async fn a_commit_outlasts_the_elections_of_all_shards() {
     run(&client, "create table t (id int primary key)").await;
     run(&client, "begin; insert into t select generate_series(1, 500000, 5000)").await;
     servers[leader].kill();
+    // A request that is sent before the node notices would have an unknown outcome.
+    let has_noticed = || {
+        forming::leaders(&servers[(leader + 1) % 3]).iter().any(|node| *node as usize != leader + 1)
+    };
+    assert!(poll(TIMEOUT, || has_noticed().then_some(())).is_some());
     run(&client, "commit").await;
     assert_eq!(value(&client, "select count(*) from t").await, "100");
 }
