@@ -9,11 +9,10 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import psycopg
 
@@ -24,7 +23,6 @@ from nodes import Node, wait_for
 HERE = Path(__file__).resolve().parent
 TIMEOUT_SECONDS = 900
 OUTPUT_LINES_SHOWN = 40
-ATTEMPTS = 3
 TABLE_HEAD = (
     "| program | version | use | Quorate | PostgreSQL 16 |\n| --- | --- | --- | --- | --- |\n"
 )
@@ -82,20 +80,13 @@ def url(port: int, database: str) -> str:
     return f"postgresql://admin@127.0.0.1:{port}/{database}"
 
 
-def journals(node: Node) -> list[dict[str, Any]]:
-    return list(json.loads(node.get("/api/v1/status") or "{}").get("journals", []))
-
-
 def has_three_voters(node: Node) -> bool:
-    return {(len(one["voters"]), one["is_changing"]) for one in journals(node)} == {(3, False)}
-
-
-def terms(nodes: Sequence[Node]) -> list[int]:
-    return [journal["term"] for node in nodes for journal in journals(node)]
+    journals = json.loads(node.get("/api/v1/status") or "{}").get("journals", [])
+    return {(len(one["voters"]), one["is_changing"]) for one in journals} == {(3, False)}
 
 
 @contextmanager
-def three_nodes() -> Iterator[list[Node]]:
+def three_nodes() -> Iterator[list[int]]:
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         nodes: list[Node] = []
         for zone in "abc":
@@ -105,7 +96,7 @@ def three_nodes() -> Iterator[list[Node]]:
             stack.callback(nodes[-1].close)
             nodes[-1].wait_ready()
         wait_for(lambda: has_three_voters(nodes[0]), "three voters")
-        yield nodes
+        yield [node.port for node in nodes]
 
 
 def run_script(application: Application, database_url: str) -> tuple[str, int | None]:
@@ -161,19 +152,6 @@ def run(application: Application, server_name: str, ports: list[int]) -> Result:
     return result
 
 
-def run_with_stable_leaders(
-    application: Application, ports: list[int], nodes: Sequence[Node]
-) -> Result:
-    """A new leader has no locks, so a run that gets only 40001 beside an election is repeated."""
-    for _ in range(ATTEMPTS - 1):
-        before = terms(nodes)
-        result = run(application, "Quorate", ports)
-        if {error.sqlstate for error in result.unexpected} != {"40001"} or terms(nodes) == before:
-            return result
-        print("        a leader changed during that run; repeating it", flush=True)
-    return run(application, "Quorate", ports)
-
-
 def write_row(page: Path, result: Result, control: Result) -> None:
     """Replaces one application's row of the page's table, and keeps the others."""
     before, marker, rest = page.read_text().partition(TABLE_HEAD)
@@ -209,10 +187,9 @@ def main() -> int:
 
     results = []
     with ExitStack() as stack:
-        nodes = [] if arguments.ports else stack.enter_context(three_nodes())
-        ports = arguments.ports or [node.port for node in nodes]
+        ports = arguments.ports or stack.enter_context(three_nodes())
         for application in applications:
-            results.append(run_with_stable_leaders(application, ports, nodes))
+            results.append(run(application, "Quorate", ports))
             if arguments.control_port:
                 results.append(run(application, "PostgreSQL", [arguments.control_port]))
             if arguments.page:
