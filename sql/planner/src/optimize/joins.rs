@@ -8,6 +8,7 @@ use super::join_order::{self, free_columns};
 use super::physical::{Need, Physical, Planner};
 use super::push::substituted;
 use super::selectivity::{Comparison, comparison};
+use super::semi_join;
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Join, Logical, Table};
 use crate::plan::{Estimate, HashJoin, IndexJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
@@ -15,7 +16,8 @@ use crate::walk::{self, type_of};
 
 pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
     if join.kind != JoinKind::Inner && !filters_cluster(&join) {
-        return plan_pair(planner, join, need);
+        let plan = if join.kind == JoinKind::Semi { semi_join::plan } else { plan_pair };
+        return plan(planner, join, need);
     }
     let mut cluster = Cluster::default();
     cluster.gather(Logical::Join(Box::new(join)));
@@ -180,7 +182,7 @@ fn substitute_within(node: &mut Logical, items: &[(ColumnId, Expr)]) {
 }
 
 /// A join of two inputs whose order is settled.
-fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
+pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
     let Join { mut kind, mut left, mut right, on } = join;
     let both = need.clone().with(&on);
     let mut free = Vec::new();
@@ -445,7 +447,7 @@ fn finish_condition(
     Ok(condition)
 }
 
-fn side_need(both: &Need, side: &Logical) -> Need {
+pub(super) fn side_need(both: &Need, side: &Logical) -> Need {
     let columns: Vec<ColumnId> =
         both.columns.iter().copied().filter(|id| side.makes(*id)).collect();
     Need::of(&columns)
@@ -456,7 +458,7 @@ fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
 }
 
 /// `left expression = right expression` of one type.
-fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Option<(Expr, Expr)> {
+pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Option<(Expr, Expr)> {
     let (a, kind, b) = comparison(term)?;
     let (a, b) = &same_type(a, b)?;
     if kind != Comparison::Equal || walk::is_volatile(term) || walk::has_subplan(term) {
@@ -508,7 +510,7 @@ fn same_type(a: &Expr, b: &Expr) -> Option<(Expr, Expr)> {
 }
 
 /// An index of the right table that the join's equalities look rows up by, and the terms it does not cover.
-fn lookup(
+pub(super) fn lookup(
     planner: &Planner<'_>,
     table: &Table,
     left: &Logical,
@@ -554,7 +556,7 @@ fn lookup(
 }
 
 #[allow(clippy::too_many_arguments)]
-fn index_join(
+pub(super) fn index_join(
     planner: &mut Planner<'_>,
     kind: JoinKind,
     left: Physical,

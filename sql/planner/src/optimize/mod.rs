@@ -23,5 +23,6 @@ pub mod patterns;
 pub mod physical;
 pub mod push;
 pub mod selectivity;
+mod semi_join;
 pub mod shaping;
 pub mod sublinks;

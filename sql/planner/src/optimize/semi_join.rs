@@ -1,0 +1,75 @@
+//! `key IN (SELECT …)` with a small subquery: looks up its distinct values instead of scanning the table.
+
+use types::{SqlResult, oid};
+
+use super::access::Access;
+use super::join_order::{free_columns, lookup_cost, size};
+use super::joins::{equal_sides, index_join, lookup, plan_pair, side_need};
+use super::physical::{Need, Physical, Planner};
+use super::selectivity::{as_column, comparison};
+use crate::expression::Expr;
+use crate::logical::{ColumnId, Join, Logical};
+use crate::plan::JoinKind;
+use crate::walk::type_of;
+
+/// A full scan is taken to cost at least this much. A queue table may have been analyzed while it was empty, and a scan also
+/// reads its tombstones.
+const SCAN_COST_MIN: f64 = 64.0;
+/// Rows assumed for a LIMIT that is not a constant.
+const UNKNOWN_LIMIT_ROWS: f64 = 100.0;
+
+pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult<Physical> {
+    let mut free = Vec::new();
+    free_columns(&mut join.right, &mut free);
+    let keys: Option<Vec<ColumnId>> =
+        join.on.iter().map(|term| right_key(planner, term, &join)).collect();
+    let (Logical::Table(table), Some(mut keys), true) = (&join.left, keys, free.is_empty()) else {
+        return plan_pair(planner, join, need);
+    };
+    let table_need = side_need(&need.clone().with(&join.on), &join.left);
+    let is_allowed = planner.settings.nested_loop && !table.relation.is_virtual();
+    let found = is_allowed.then(|| lookup(planner, table, &join.right, &join.on, &table_need));
+    let Some((access, residual)) = found.flatten() else { return plan_pair(planner, join, need) };
+    let holds_row =
+        access.index_only || access.index.is_none_or(|at| table.relation.indexes[at].primary);
+    let per_row = lookup_cost(access.unique, holds_row, access.read);
+    let cost_alone = |access: Access| match access.range {
+        Some(_) => access.estimate.total_cost,
+        None => access.estimate.total_cost.max(SCAN_COST_MIN),
+    };
+    let alone = planner.accesses(table, &[], &|id| table_need.has(id)).into_iter().map(cost_alone);
+    if subquery_rows(planner, &join.right) * per_row >= alone.fold(f64::INFINITY, f64::min) {
+        return plan_pair(planner, join, need);
+    }
+    keys.sort_unstable();
+    keys.dedup();
+    let wanted = Need::of(&keys);
+    let values =
+        planner.plan(Logical::Distinct { input: Box::new(join.right), columns: keys }, &wanted)?;
+    let estimate = values.plan.estimate;
+    let cost = estimate.total_cost + planner.settings.round_trip + estimate.rows * per_row;
+    index_join(planner, JoinKind::Inner, values, table, access, residual, &table_need, cost, 1.0)
+}
+
+/// The subquery's column in an equality, if values that DISTINCT keeps apart cannot match the same row, nor the reverse.
+fn right_key(planner: &Planner<'_>, term: &Expr, join: &Join) -> Option<ColumnId> {
+    equal_sides(term, &join.left, &join.right)?;
+    let (first, _, second) = comparison(term)?;
+    [first, second].into_iter().find_map(|operand| {
+        let column = as_column(operand).filter(|id| join.right.makes(*id))?;
+        let (own, compared) = (planner.columns.facts[column].ty.oid, type_of(operand).oid);
+        (own == compared || (own, compared) == (oid::VARCHAR, oid::TEXT)).then_some(column)
+    })
+}
+
+fn subquery_rows(planner: &Planner<'_>, node: &Logical) -> f64 {
+    match node {
+        Logical::Project { input, .. } | Logical::Lock { input, .. } => {
+            subquery_rows(planner, input)
+        }
+        Logical::Limit(limit) if !matches!(limit.limit, None | Some(Expr::Constant { .. })) => {
+            size(planner, node).0.min(UNKNOWN_LIMIT_ROWS)
+        }
+        other => size(planner, other).0,
+    }
+}
