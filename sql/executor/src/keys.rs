@@ -161,22 +161,34 @@ pub fn denormalize(value: &Datum, ty: SqlType) -> Datum {
 /// The values of key expressions over a row, not copied where they are its columns.
 pub type BorrowedKeys<'a> = SmallVec<[Cow<'a, Datum>; 4]>;
 
+#[inline(always)]
 pub fn borrowed_keys<'a>(
     expressions: &'a [Expr],
     row: &'a [Datum],
     scope: &Scope<'a>,
 ) -> SqlResult<BorrowedKeys<'a>> {
-    let mut values = BorrowedKeys::with_capacity(expressions.len());
+    let mut values = BorrowedKeys::new();
     for expression in expressions {
-        let value = evaluate_borrowed(expression, row, scope)?;
-        let is_padded = matches!(&*value, Datum::Text(text) if text.ends_with(' '));
-        values.push(if is_padded {
-            Cow::Owned(normalize(value.into_owned(), expression_type(expression).oid))
-        } else {
-            value
-        });
+        match expression {
+            Expr::Column { index, ty } if ty.oid != oid::BPCHAR && *index < row.len() => {
+                values.push(Cow::Borrowed(&row[*index]));
+            }
+            _ => values.push(computed_key(expression, row, scope)?),
+        }
     }
     Ok(values)
+}
+
+fn computed_key<'a>(
+    expression: &'a Expr,
+    row: &'a [Datum],
+    scope: &Scope<'a>,
+) -> SqlResult<Cow<'a, Datum>> {
+    let value = evaluate_borrowed(expression, row, scope)?;
+    Ok(match matches!(&*value, Datum::Text(text) if text.ends_with(' ')) {
+        true => Cow::Owned(normalize(value.into_owned(), expression_type(expression).oid)),
+        false => value,
+    })
 }
 
 /// The columns that key expressions name, if they are columns whose values need not be normalized.

@@ -234,10 +234,15 @@ impl RowCodec {
     /// All columns of a stored row.
     pub fn decode(&self, value: &[u8]) -> SqlResult<Row> {
         let view = RowView::new(value)?;
-        (0..self.types.len()).map(|column| self.column(&view, column)).collect()
+        let mut row = Row::with_capacity(self.types.len());
+        for column in 0..self.types.len() {
+            row.push(self.column(&view, column)?);
+        }
+        Ok(row)
     }
 
     /// One column of a stored row.
+    #[inline]
     pub fn column(&self, view: &RowView<'_>, column: usize) -> SqlResult<Datum> {
         if self.has_missing && !view.has(column) {
             return Ok(self.missing.get(column).cloned().unwrap_or_default());

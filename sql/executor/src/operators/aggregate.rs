@@ -183,6 +183,8 @@ struct Table {
     /// Positions in `groups`.
     places: HashTable<usize>,
     groups: Vec<Group>,
+    /// The group of the previous row, which is tried before the hash table.
+    last: usize,
     reservation: Reservation,
     overflow: Option<Partitions>,
     depth: u32,
@@ -193,6 +195,7 @@ impl Table {
         Table {
             places: HashTable::new(),
             groups: Vec::new(),
+            last: 0,
             reservation: Reservation::new(context.memory()),
             overflow: None,
             depth,
@@ -235,10 +238,19 @@ impl Table {
         context: &Context,
     ) -> SqlResult<()> {
         let in_set = grouping.set(set);
-        let hash = hash_of(set, in_set, keys);
         let same_keys = |of: &Row| in_set.iter().all(|&key| same(&of[key], &keys[key]));
+        let last =
+            self.groups.get(self.last).filter(|last| last.set == set && same_keys(&last.keys));
+        let (place, hash) = match last {
+            Some(last) => (Some(self.last), last.hash),
+            None => {
+                let hash = hash_of(set, in_set, keys);
+                (self.find(set, hash, same_keys), hash)
+            }
+        };
         let scope = context.scope();
-        if let Some(place) = self.find(set, hash, same_keys) {
+        if let Some(place) = place {
+            self.last = place;
             let grown = self.groups[place].add(grouping, row, &scope)?;
             return grow(&mut self.groups, &mut self.reservation, grown, grouping, context);
         }

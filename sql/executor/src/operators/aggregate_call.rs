@@ -88,6 +88,11 @@ impl AggregateCall {
             self.accumulator.add(session, std::slice::from_ref(&*value))?;
             return Ok(self.grown());
         }
+        if let ([], None, None) = (aggregate.arguments.as_slice(), &self.distinct, &self.collected)
+        {
+            self.accumulator.add(session, &[])?;
+            return Ok(self.grown());
+        }
         let mut arguments: smallvec::SmallVec<[Datum; 2]> = smallvec::SmallVec::new();
         for argument in &aggregate.arguments {
             arguments.push(evaluate(argument, row, scope)?);

@@ -207,6 +207,10 @@ impl HashJoinState {
     pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {
         let mut output = Vec::new();
         loop {
+            if output.is_empty() && self.pending.len() == BATCH_ROWS {
+                // Collecting an untouched vector reuses its buffer.
+                return Ok(Some(std::mem::take(&mut self.pending).collect()));
+            }
             output.extend(self.pending.by_ref().take(BATCH_ROWS - output.len()));
             if output.len() >= BATCH_ROWS {
                 return Ok(Some(output));
@@ -363,7 +367,7 @@ impl HashJoinState {
     /// Takes some left rows and leaves what they yield in `pending`.
     fn probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let scope = context.scope();
-        let mut output = Vec::new();
+        let mut output = Vec::with_capacity(BATCH_ROWS.min(join.left.estimate.rows as usize));
         let mut candidate = Candidate::new(join);
         for _ in 0..BATCH_ROWS {
             if output.len() >= BATCH_ROWS {

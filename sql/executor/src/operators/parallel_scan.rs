@@ -23,7 +23,7 @@ use crate::memory::Reservation;
 use crate::node::Batch;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
-use crate::operators::scan::column_of;
+use crate::operators::scan::columns_of;
 use crate::rows::RowCodec;
 
 /// Parts for each thread: enough that all have work to the end although parts differ in size.
@@ -69,6 +69,7 @@ struct Read {
 
 impl RowReader {
     /// A row's columns, unless a join above would drop it.
+    #[inline]
     pub fn row(&self, key: &[u8], value: &[u8]) -> SqlResult<Option<Row>> {
         let view = RowView::new(value)?;
         for filter in &*self.key_filters {
@@ -76,8 +77,7 @@ impl RowReader {
                 return Ok(None);
             }
         }
-        let column = |&column| column_of(column, &self.codec, &view, key);
-        self.columns.iter().map(column).collect::<SqlResult<Row>>().map(Some)
+        columns_of(&self.columns, &self.codec, &view, key).map(Some)
     }
 
     /// The next rows of a cursor.

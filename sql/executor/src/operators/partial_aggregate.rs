@@ -86,17 +86,24 @@ impl PartialProgram {
         let scope = Scope::detached(&*self.env, &self.parameters, &self.exec);
         let mut places: HashTable<usize> = HashTable::new();
         let mut groups: Vec<(usize, u64, Row, Vec<AggregateCall>)> = Vec::new();
+        let mut last = None;
         for row in rows {
             let keys = borrowed_keys(grouping.keys, row, &scope)?;
             for (set, in_set) in grouping.sets.iter().enumerate() {
-                let hash = hash_of(set, in_set, &keys);
-                let place = places.find(hash, |&place| {
-                    let group = &groups[place];
-                    let same_keys = || in_set.iter().all(|&key| same(&group.2[key], &keys[key]));
-                    group.1 == hash && group.0 == set && same_keys()
-                });
+                let is_its = |place: &usize| {
+                    let group = &groups[*place];
+                    group.0 == set && in_set.iter().all(|&key| same(&group.2[key], &keys[key]))
+                };
+                // Neighbouring rows are often of one group.
+                let (place, hash) = match last.filter(is_its) {
+                    Some(place) => (Some(place), groups[place].1),
+                    None => {
+                        let hash = hash_of(set, in_set, &keys);
+                        (places.find(hash, is_its).copied(), hash)
+                    }
+                };
                 let place = match place {
-                    Some(&place) => place,
+                    Some(place) => place,
                     None if groups.len() >= groups_max => {
                         self.useless.store(true, Ordering::Relaxed);
                         return Ok(None);
@@ -109,6 +116,7 @@ impl PartialProgram {
                         place
                     }
                 };
+                last = Some(place);
                 for (call, aggregate) in groups[place].3.iter_mut().zip(grouping.aggregates) {
                     call.add(aggregate, row, &scope)?;
                 }

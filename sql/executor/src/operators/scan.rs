@@ -437,9 +437,24 @@ pub(crate) fn stored_row(
     value: &[u8],
 ) -> SqlResult<Row> {
     let view = RowView::new(value)?;
-    scan.columns.iter().map(|&column| column_of(column, codec, &view, key)).collect()
+    columns_of(&scan.columns, codec, &view, key)
 }
 
+#[inline]
+pub(crate) fn columns_of(
+    columns: &[ScanColumn],
+    codec: &RowCodec,
+    view: &RowView<'_>,
+    key: &[u8],
+) -> SqlResult<Row> {
+    let mut row = Row::with_capacity(columns.len());
+    for &column in columns {
+        row.push(column_of(column, codec, view, key)?);
+    }
+    Ok(row)
+}
+
+#[inline]
 pub(crate) fn column_of(
     column: ScanColumn,
     codec: &RowCodec,
