@@ -34,6 +34,7 @@ use crate::layout::{
     history_key, kind_of, latest_header, outcome_key, timed_key,
 };
 use crate::range_deletions::{DeletionSet, RangeDeletion};
+use crate::row_cache::RowCache;
 use crate::sorted_reads::SCAN_KEYS_MIN;
 
 /// Size at which a `Garbage` record is closed, so that collecting goes in small steps.
@@ -46,6 +47,7 @@ const APPLIED_BYTES: usize = 128;
 /// A batch in the making.
 pub struct BatchBuilder<'a> {
     engine: &'a dyn KvEngine,
+    cache: &'a RowCache,
     batch: WriteBatch,
     newest: NewestVersions<'a>,
     deletions: Option<Arc<DeletionSet>>,
@@ -64,9 +66,14 @@ pub struct BatchBuilder<'a> {
 }
 
 impl<'a> BatchBuilder<'a> {
-    pub fn new(engine: &'a dyn KvEngine, deletions: Option<Arc<DeletionSet>>) -> BatchBuilder<'a> {
+    pub fn new(
+        engine: &'a dyn KvEngine,
+        cache: &'a RowCache,
+        deletions: Option<Arc<DeletionSet>>,
+    ) -> BatchBuilder<'a> {
         BatchBuilder {
             engine,
+            cache,
             batch: WriteBatch::new(),
             newest: NewestVersions::default(),
             deletions,
@@ -227,7 +234,7 @@ impl<'a> BatchBuilder<'a> {
     /// The place of the newest version of a key that is written at `tau`. If a range tombstone has deleted that version, it is
     /// an ordinary tombstone from here on.
     fn newest(&mut self, key: &'a [u8], tau: Timestamp) -> Result<usize, EngineError> {
-        let place = self.newest.place_of(self.engine, key)?;
+        let place = self.newest.place_of(key, || self.cache.peek(self.engine, key))?;
         let Some(set) = &self.deletions else { return Ok(place) };
         for deletion in set.over(key) {
             deletion.note_write();

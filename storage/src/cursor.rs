@@ -400,6 +400,7 @@ impl Cursor {
                     let find_older = |view: &dyn KvView, key: &[u8], tau| match instant.deletions()
                     {
                         Some(deletions) => as_of_under(deletions, view, key, tau),
+                        None if span.sequence() <= instant.sequence() => superseded(view, key, tau),
                         None => as_of(view, key, tau),
                     };
                     match show(instant, find_older, key, stored, filter, visitor) {
@@ -459,7 +460,7 @@ impl Cursor {
 }
 
 /// Shows the version of a row as of the instant's `tau` if there is one and the filter wants it. `find_older` is [`as_of`],
-/// or [`superseded`] if `stored` comes from the instant's view.
+/// or [`superseded`] if the instant's view is at least as new as `stored`.
 fn show(
     instant: &Instant,
     find_older: impl Fn(&dyn KvView, &[u8], Timestamp) -> Result<Option<Bytes>, EngineError>,

@@ -216,9 +216,14 @@ pub trait KvEngine: Send + Sync + 'static {
         false
     }
 
-    /// Starts compactions that were put off, and may give back the space of `removed_bytes` of bulk deletions since the last call.
-    /// Returns whether it should be called again soon. It may take long, and does not count as the writer.
-    fn compact(&self, _removed_bytes: u64) -> Result<bool, EngineError> {
+    /// Starts compactions that were put off. Returns whether it should be called again soon. It does not count as the writer.
+    fn compact(&self) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
+    /// Gives back the space of removed pairs if `garbage_bytes` of them are worth a full compaction, and returns whether it
+    /// did. It may take long, and does not count as the writer.
+    fn reclaim(&self, _garbage_bytes: u64) -> Result<bool, EngineError> {
         Ok(false)
     }
 

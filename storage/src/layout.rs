@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | `Meta` | `applied` | format, watermark, last change of the catalog, position of each journal |
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
+//! | `Meta` | `garbage` | bytes of bulk garbage since the last full compaction (8), timestamp of the last bulk change (8) |
 //! | `Meta` | `loaded` | in a restored cluster or clone, the timestamp it began at |
 //! | `Meta` | `base` | in a clone, the name of its base |
 //! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone: whether the range was written since (1) |
@@ -31,6 +32,7 @@ pub const APPLIED_KEY: &[u8] = b"applied";
 pub const LOADED_KEY: &[u8] = b"loaded";
 pub const HORIZON_KEY: &[u8] = b"horizon";
 pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
+pub const BULK_GARBAGE_KEY: &[u8] = b"garbage";
 pub const SNAPSHOT_POSITION_KEY: &[u8] = b"snapshot position";
 
 /// The layout's version; an engine written by another is refused.

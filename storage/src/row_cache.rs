@@ -32,6 +32,7 @@
 //! The idea of a cache of rows that knows between which of them there is nothing else is ScyllaDB's ("continuity").
 
 mod deleted;
+mod recent;
 mod rows;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -46,9 +47,10 @@ use protocol::Timestamp;
 use protocol::key::{PREFIX_BYTES, STAGED_TABLE, prefix_end, table_of};
 use protocol::storage::Direction;
 
-use crate::engine::{EngineError, Space, WriteBatch};
+use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::instant::Instant;
 use deleted::DeletedRanges;
+use recent::{RecentPairs, Replacements};
 use rows::Rows;
 
 /// Indexes whose misses are counted apart; others share a count.
@@ -99,6 +101,8 @@ pub struct Span {
     start: Bytes,
     end: Bytes,
     rows: Rows,
+    /// The sequence of the view that it was copied from.
+    sequence: u64,
     used: AtomicBool,
 }
 
@@ -109,6 +113,10 @@ impl Span {
 
     pub fn end(&self) -> &Bytes {
         &self.end
+    }
+
+    pub fn sequence(&self) -> u64 {
+        self.sequence
     }
 
     /// What `Latest` has under `key`, which lies within.
@@ -171,15 +179,26 @@ pub struct RowCache {
     spans: AtomicU64,
     misses: [AtomicI32; COUNTERS],
     state: RwLock<State>,
+    recent: RecentPairs,
     measure: Measure,
 }
 
 /// The batch that is being written; dropped when it has been.
-pub struct Writing<'a>(&'a RowCache);
+pub struct Writing<'a> {
+    cache: &'a RowCache,
+    replacements: Replacements<'a>,
+}
+
+impl Writing<'_> {
+    /// The write has succeeded.
+    pub fn finish(mut self) {
+        self.cache.recent.replace(std::mem::take(&mut self.replacements));
+    }
+}
 
 impl Drop for Writing<'_> {
     fn drop(&mut self) {
-        self.0.sequence.fetch_add(1, Ordering::SeqCst);
+        self.cache.sequence.fetch_add(1, Ordering::SeqCst);
     }
 }
 
@@ -195,6 +214,7 @@ impl RowCache {
             "Key ranges dropped from the row cache"
         );
         RowCache {
+            recent: RecentPairs::new(options.bytes),
             options,
             sequence: AtomicU64::new(0),
             spans: AtomicU64::new(0),
@@ -222,7 +242,7 @@ impl RowCache {
     }
 
     /// To be called before a batch is written, and held until it has been.
-    pub fn write(&self, batch: &WriteBatch) -> Writing<'_> {
+    pub fn write<'a>(&'a self, batch: &'a WriteBatch) -> Writing<'a> {
         let sequence = self.sequence.fetch_add(1, Ordering::SeqCst) + 1;
         if self.options.bytes > 0 {
             let mut state = self.state.write();
@@ -249,13 +269,32 @@ impl RowCache {
             }
             self.count(&state);
         }
-        Writing(self)
+        Writing { cache: self, replacements: self.recent.invalidate(batch) }
+    }
+
+    /// As [`RowCache::read`], without caching the pair. A replica that nobody reads would cache every write in vain.
+    pub fn peek(&self, engine: &dyn KvEngine, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.recent.get(key).map_or_else(|| engine.get(Space::Latest, key), Ok)
+    }
+
+    /// What `Latest` has under `key`, which is in no span.
+    pub fn read(&self, engine: &dyn KvEngine, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if let Some(stored) = self.recent.get(key) {
+            return Ok(stored);
+        }
+        let before = self.sequence();
+        let stored = engine.get(Space::Latest, key)?;
+        if before.is_multiple_of(2) {
+            self.recent.insert(key, stored.as_deref(), || self.sequence() == before);
+        }
+        Ok(stored)
     }
 
     /// To be called by the writer when the pairs from `start` to `end` have been removed without [`RowCache::write`].
     pub fn forget(&self, start: &Bytes, end: &Bytes) {
         let mut state = self.state.write();
         state.purged = self.sequence.fetch_add(2, Ordering::SeqCst) + 2;
+        self.recent.clear();
         let within = state.spans.range(start.clone()..end.clone());
         let starts: Vec<Bytes> = within.map(|(start, _)| start.clone()).collect();
         starts.iter().for_each(|start| state.remove(start));
@@ -280,7 +319,10 @@ impl RowCache {
             return None;
         }
         let span = self.state.read().holding(key)?.clone();
-        span.used.store(true, Ordering::Relaxed);
+        // A store would take the cache line from the other readers.
+        if !span.used.load(Ordering::Relaxed) {
+            span.used.store(true, Ordering::Relaxed);
+        }
         Some(span)
     }
 
@@ -443,8 +485,8 @@ impl RowCache {
         })
     }
 
-    fn install(&self, span: Span, seen: u64, from: u64) -> bool {
-        let mut state = self.state.write();
+    fn install(&self, span: Span, from: u64) -> bool {
+        let (mut state, seen) = (self.state.write(), span.sequence);
         let is_within = |key: &[u8]| &span.start[..] <= key && key < &span.end[..];
         // Noted before this copy began are batches that its view has, and one that it may not have.
         let is_written = state.forgotten > from
@@ -567,8 +609,14 @@ impl Copy {
             return;
         }
         rows.finish();
-        let span = Span { start, end: end.clone(), rows, used: AtomicBool::new(true) };
-        if !self.cache.install(span, self.seen, self.from) {
+        let span = Span {
+            start,
+            end: end.clone(),
+            rows,
+            sequence: self.seen,
+            used: AtomicBool::new(true),
+        };
+        if !self.cache.install(span, self.from) {
             self.paused_rows = PAUSED_SPANS * self.cache.options.span_rows;
         }
     }

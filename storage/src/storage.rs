@@ -1,5 +1,6 @@
 //! A storage replica: applies deliveries, answers reads.
 
+mod bulk_garbage;
 mod collection;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +16,7 @@ use protocol::storage::{
 use protocol::{Timestamp, TransactionId};
 use runtime::mischief::{Mark, Site, fires, reached};
 
+use self::bulk_garbage::BulkGarbage;
 use crate::apply::BatchBuilder;
 use crate::collect::Queue;
 use crate::config::StorageOptions;
@@ -46,7 +48,7 @@ struct Writer {
     outcomes: Queue,
     /// The range tombstone whose rows are being removed, and the next key.
     purging: Option<(Arc<RangeDeletion>, Bytes)>,
-    bulk_garbage: collection::BulkGarbage,
+    bulk_garbage: BulkGarbage,
 }
 
 /// Whether storage can take writes.
@@ -107,6 +109,7 @@ impl Storage {
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
             "storage opened"
         );
+        let bulk_garbage = BulkGarbage::load(engine.as_ref())?;
         Ok(Arc::new(Storage {
             deletions: RangeDeletions::load(engine.as_ref())?,
             engine,
@@ -127,7 +130,7 @@ impl Storage {
                 versions: Queue::new(Space::Garbage),
                 outcomes: Queue::new(Space::OutcomeTimes),
                 purging: None,
-                bulk_garbage: Default::default(),
+                bulk_garbage,
             }),
             reach: OnceLock::new(),
             dirt: Dirt::default(),
@@ -249,7 +252,7 @@ impl Storage {
         if self.row_cache.missed(key) {
             self.row_cache.load(&self.instant_at(tau, None), key)?;
         }
-        self.engine.get(Space::Latest, key)
+        self.row_cache.read(self.engine.as_ref(), key)
     }
 
     /// The value at `tau` of a key for which `Latest` has `stored`.
@@ -284,7 +287,7 @@ impl Storage {
     }
 
     fn builder(&self) -> BatchBuilder<'_> {
-        BatchBuilder::new(self.engine.as_ref(), self.deletions.current())
+        BatchBuilder::new(self.engine.as_ref(), &self.row_cache, self.deletions.current())
     }
 
     fn write_batch(
@@ -297,11 +300,12 @@ impl Storage {
         let (last, staged_changed_at) = (builder.last_tau(), builder.staged_changed_at());
         self.locks_logged_at.fetch_max(builder.locks_logged_at().0, Ordering::Release);
         if transactions > 0 {
-            writer.bulk_garbage.note_batch(builder.superseded_bytes(), last);
-            let (batch, deletions) = builder.finish(&mut applied);
+            let superseded_bytes = builder.superseded_bytes();
+            let (mut batch, deletions) = builder.finish(&mut applied);
+            writer.bulk_garbage.note_batch(superseded_bytes, last, &mut batch);
             let writing = self.row_cache.write(&batch);
             self.engine.write(&batch)?;
-            drop(writing);
+            writing.finish();
             deletions.into_iter().for_each(|set| self.deletions.replace(set));
             self.dirt.mark();
             writer.stored = applied.clone();

@@ -8,7 +8,7 @@ use hashbrown::HashTable;
 use protocol::Timestamp;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::engine::{EngineError, KvEngine, Space};
+use crate::engine::{EngineError, KvEngine};
 use crate::layout::split_latest;
 use crate::sorted_reads;
 
@@ -72,11 +72,15 @@ impl<'a> NewestVersions<'a> {
         Ok(())
     }
 
-    pub fn place_of(&mut self, engine: &dyn KvEngine, key: &'a [u8]) -> Result<usize, EngineError> {
+    pub fn place_of(
+        &mut self,
+        key: &'a [u8],
+        read: impl FnOnce() -> Result<Option<Bytes>, EngineError>,
+    ) -> Result<usize, EngineError> {
         let is_next = self.versions.get(self.next).is_some_and(|(next, _)| *next == key);
         let place = match is_next.then_some(self.next).or_else(|| self.find(key)) {
             Some(place) => place,
-            None => self.push(key, engine.get(Space::Latest, key)?)?,
+            None => self.push(key, read()?)?,
         };
         self.next = place + 1;
         Ok(place)

@@ -103,8 +103,6 @@ pub struct DiskEngine {
     is_loading: AtomicBool,
     /// A batch was ingested since compaction was last requested.
     needs_compaction: AtomicBool,
-    /// Reported to `compact` since the last full compaction.
-    garbage_bytes: AtomicU64,
     written_since_check: AtomicU64,
     full: AtomicBool,
     /// Journal files of fjall that have their room.
@@ -154,7 +152,6 @@ impl DiskEngine {
                 journal_bytes: AtomicU64::new(0),
                 is_loading: AtomicBool::new(false),
                 needs_compaction: AtomicBool::new(false),
-                garbage_bytes: AtomicU64::new(0),
                 written_since_check: AtomicU64::new(CHECK_SPACE_EVERY_BYTES),
                 full: AtomicBool::new(false),
                 roomy: Mutex::default(),
@@ -413,16 +410,19 @@ impl KvEngine for DiskEngine {
         tree.l0_run_count() >= ingest::CONGESTED_RUNS || tree.sealed_memtable_count() >= 2
     }
 
-    fn compact(&self, removed_bytes: u64) -> Result<bool, EngineError> {
+    fn compact(&self) -> Result<bool, EngineError> {
         self.check_space(0)?;
         guarded(|| {
             self.load_compaction.check()?;
-            if removed_bytes > 0 {
-                self.reclaim(removed_bytes).map_err(translate)?;
-            }
             self.compact_after_load().map_err(translate)
         })
         .map_err(|error| self.diagnose(error))
+    }
+
+    fn reclaim(&self, garbage_bytes: u64) -> Result<bool, EngineError> {
+        self.check_space(0)?;
+        guarded(|| self.compact_fully(garbage_bytes).map_err(translate))
+            .map_err(|error| self.diagnose(error))
     }
 
     fn approximate_bytes(&self) -> u64 {

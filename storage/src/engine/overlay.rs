@@ -119,8 +119,12 @@ impl KvEngine for OverlayEngine {
         self.local.is_congested()
     }
 
-    fn compact(&self, removed_bytes: u64) -> Result<bool, EngineError> {
-        self.local.compact(removed_bytes)
+    fn compact(&self) -> Result<bool, EngineError> {
+        self.local.compact()
+    }
+
+    fn reclaim(&self, garbage_bytes: u64) -> Result<bool, EngineError> {
+        self.local.reclaim(garbage_bytes)
     }
 
     fn approximate_bytes(&self) -> u64 {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
-use protocol::Timestamp;
 use runtime::mischief::{Mark, reached};
 
 use super::Storage;
@@ -11,25 +10,6 @@ use crate::collect::{collect_outcomes, collect_versions};
 use crate::engine::{EngineError, Space, WriteBatch};
 use crate::layout::{HORIZON_KEY, encode_timestamp};
 use crate::range_deletions::RangeDeletion;
-
-/// A batch that supersedes this much is a bulk change. Compaction keeps up with the garbage of smaller ones by itself.
-const BULK_BYTES: u64 = 128 << 10;
-
-/// The garbage of bulk changes and purges that the engine has not been told of.
-#[derive(Default)]
-pub(super) struct BulkGarbage {
-    bytes: u64,
-    /// All of it is collected when the horizon has come here.
-    due_at: Timestamp,
-}
-
-impl BulkGarbage {
-    pub(super) fn note_batch(&mut self, superseded_bytes: u64, tau: Timestamp) {
-        if superseded_bytes >= BULK_BYTES {
-            (self.bytes, self.due_at) = (self.bytes + superseded_bytes, tau);
-        }
-    }
-}
 
 impl Storage {
     /// Collects what has become due, until nothing is left or `most` pieces are removed. Returns how many were.
@@ -62,15 +42,16 @@ impl Storage {
         } else if let Some((deletion, from)) = writer.purging.clone() {
             let mut batch = WriteBatch::new();
             let (next, bytes) = deletion.purge_step(engine, &from, &mut batch)?;
+            let removed = batch.len() as u64;
+            // Dropped files are deleted only by the next compaction, even if no pair was left.
+            writer.bulk_garbage.note_purge(bytes.max(1) as u64, &mut batch);
             engine.write(&batch)?;
             if next.is_none() {
                 self.row_cache.forget(&deletion.start, &deletion.end);
                 self.deletions.remove(&deletion);
             }
-            // Dropped files are deleted only by the next compaction, even if no pair was left.
-            writer.bulk_garbage.bytes += bytes.max(1) as u64;
             writer.purging = next.map(|next| (deletion, next));
-            batch.len() as u64
+            removed
         } else if let Some(deletion) = self.deletions.due(horizon) {
             let mut batch = WriteBatch::new();
             batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(horizon)]);
@@ -95,11 +76,21 @@ impl Storage {
 
     /// Lets the engine compact, when [`Storage::collect`] has left nothing. Returns whether it should be called again soon.
     pub fn compact(&self) -> Result<bool, EngineError> {
+        self.reclaim().and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
+    }
+
+    fn reclaim(&self) -> Result<(), EngineError> {
+        let due = self.writer.lock().bulk_garbage.due(self.horizon.get());
+        let Some(bytes) = due else { return Ok(()) };
+        let is_reclaimed = self.engine.reclaim(bytes)?;
         let mut writer = self.writer.lock();
-        let is_collected = writer.bulk_garbage.due_at <= self.horizon.get();
-        let bytes = if is_collected { std::mem::take(&mut writer.bulk_garbage.bytes) } else { 0 };
-        drop(writer);
-        self.engine.compact(bytes).inspect_err(|error| self.note(error))
+        if is_reclaimed {
+            let mut batch = WriteBatch::new();
+            writer.bulk_garbage.note_reclaimed(bytes, &mut batch);
+            return self.engine.write(&batch);
+        }
+        writer.bulk_garbage.note_declined(bytes);
+        Ok(())
     }
 
     /// See [`KvEngine::is_congested`](crate::KvEngine::is_congested).

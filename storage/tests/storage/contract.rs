@@ -319,6 +319,54 @@ fn collection_leaves_what_a_hold_needs_and_removes_the_rest() {
 }
 
 #[test]
+fn a_read_of_a_hot_row_never_returns_an_older_version() {
+    on_both(|engine| {
+        let storage = open(engine);
+        let write_at = |tau: u64| put(&storage, tau, vec![write(b"hot", Some(&tau.to_be_bytes()))]);
+        write_at(1);
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| (2..5_000).for_each(write_at));
+            while !writer.is_finished() {
+                let tau = ReadStorage::watermark(&*storage).0;
+                assert_eq!(value(&storage, b"hot", tau).as_deref(), Some(&tau.to_be_bytes()[..]));
+            }
+        });
+    });
+}
+
+#[test]
+fn the_space_of_a_bulk_delete_is_given_back_after_a_restart() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let open_disk = || {
+        let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
+        open(Arc::new(DiskEngine::open(folder.path(), &options).expect("opens")))
+    };
+    let table_bytes = || -> u64 {
+        let files = folder.path().join("keyspaces/1/tables").read_dir().expect("exists");
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    };
+    let rows =
+        |value: Option<&[u8]>| (0..2_000_u32).map(|key| write(&key.to_be_bytes(), value)).collect();
+    let storage = open_disk();
+    put(&storage, 10, rows(Some(&[7; 4 << 10])));
+    put(&storage, 20, rows(None));
+    storage.persist().expect("persists");
+    drop(storage);
+    assert!(table_bytes() > 8 << 20);
+
+    let storage = open_disk();
+    put(&storage, 1_000_000, vec![write(b"later", Some(b"v"))]);
+    storage.collect(u64::MAX).expect("collects");
+    // The engine deletes replaced files in the background.
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
+    while table_bytes() > 1 << 20 {
+        storage.compact().expect("compacts");
+        assert!(std::time::Instant::now() < deadline, "{} bytes are left", table_bytes());
+        std::thread::yield_now();
+    }
+}
+
+#[test]
 fn changes_of_the_catalog_are_dated_also_after_a_restart() {
     on_both(|engine| {
         let storage = open(engine.clone());

@@ -41,7 +41,8 @@ impl DiskEngine {
         Ok(is_loading || is_congested)
     }
 
-    pub(super) fn reclaim(&self, more_garbage: u64) -> Result<(), fjall::Error> {
+    /// Returns `false` if that is not worth it or not possible. Replaced and dropped files are deleted in any case.
+    pub(super) fn compact_fully(&self, garbage: u64) -> Result<bool, fjall::Error> {
         let tree = &self.tree.tree;
         let flush = || {
             let writing = self.write_lock.lock();
@@ -52,17 +53,15 @@ impl DiskEngine {
         };
         flush()?;
         let bytes = tree.disk_space();
-        let garbage = self.garbage_bytes.fetch_add(more_garbage, Ordering::Relaxed) + more_garbage;
-        if bytes <= FULL_COMPACTION_BYTES_MAX
+        let is_due = bytes <= FULL_COMPACTION_BYTES_MAX
             && garbage >= GARBAGE_BYTES_MIN.max(bytes / BYTES_PER_GARBAGE_BYTE)
-            && self.free_bytes().is_none_or(|free| free > bytes + self.reserve_bytes)
-        {
+            && self.free_bytes().is_none_or(|free| free > bytes + self.reserve_bytes);
+        if is_due {
             // Compaction keeps what snapshots from before the last sealing could read.
             flush()?;
             self.tree.major_compact()?;
-            self.garbage_bytes.store(0, Ordering::Relaxed);
         }
         // The first sealing makes the replaced files unreachable, and the second deletes them.
-        flush().and_then(|_| flush()).map(drop)
+        flush().and_then(|_| flush()).map(|_| is_due)
     }
 }

@@ -63,7 +63,15 @@ impl DiskView {
             Source::Detached(open) => open(&bounds),
         };
         let corruption = Arc::clone(&self.corruption);
-        Box::new(DiskPairs { stored, direction, current: None, failed: false, corruption })
+        Box::new(DiskPairs {
+            stored,
+            direction,
+            ahead: Vec::new(),
+            shown: 0,
+            total: 0,
+            end: None,
+            corruption,
+        })
     }
 }
 
@@ -128,30 +136,59 @@ fn is_empty_range(bounds: &Bounds) -> bool {
     }
 }
 
+/// A stream reads ahead one pair for every so many that it has shown, so a short one reads nothing in vain.
+const SHOWN_PER_PAIR_AHEAD: usize = 16;
+const AHEAD_PAIRS: usize = 64;
+const AHEAD_BYTES: usize = 64 << 10;
+
 struct DiskPairs {
     stored: StoredPairs,
     direction: Direction,
-    /// The pair shown last; it shares the block it was read from.
-    current: Option<KvPair>,
-    failed: bool,
+    /// They share the blocks that they were read from.
+    ahead: Vec<KvPair>,
+    /// Of `ahead`.
+    shown: usize,
+    total: usize,
+    /// What follows `ahead`, if it is not another pair.
+    end: Option<Result<(), EngineError>>,
     corruption: Arc<CorruptionLatch>,
+}
+
+impl DiskPairs {
+    fn read_ahead(&mut self) {
+        let wanted = (self.total / SHOWN_PER_PAIR_AHEAD).clamp(1, AHEAD_PAIRS);
+        self.shown = 0;
+        let has_more = guarded(|| {
+            self.ahead.clear();
+            let mut bytes = 0;
+            while self.ahead.len() < wanted && bytes < AHEAD_BYTES {
+                let pair = match self.direction {
+                    Direction::Ascending => self.stored.next(),
+                    Direction::Descending => self.stored.next_back(),
+                };
+                let Some(pair) = pair else { return Ok(false) };
+                let pair = pair.map_err(|error| translate(error.into()))?;
+                bytes += pair.0.len() + pair.1.len();
+                self.ahead.push(pair);
+            }
+            Ok(true)
+        });
+        self.total += self.ahead.len();
+        if has_more != Ok(true) {
+            self.end = Some(has_more.map(drop).inspect_err(|error| self.corruption.observe(error)));
+        }
+    }
 }
 
 impl PairStream for DiskPairs {
     fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
-        if self.failed {
-            return Ok(None);
+        if self.shown == self.ahead.len() && self.end.is_none() {
+            self.read_ahead();
         }
-        let advanced = guarded(|| {
-            let pair = match self.direction {
-                Direction::Ascending => self.stored.next(),
-                Direction::Descending => self.stored.next_back(),
-            };
-            self.current = pair.transpose().map_err(|error| translate(error.into()))?;
-            Ok(())
-        });
-        self.failed = advanced.is_err();
-        advanced.inspect_err(|error| self.corruption.observe(error))?;
-        Ok(self.current.as_ref().map(|(key, value)| (&key[1..], &value[..])))
+        let Some((key, value)) = self.ahead.get(self.shown) else {
+            return self.end.replace(Ok(())).transpose().map(|_| None);
+        };
+        self.shown += 1;
+        Ok(Some((&key[1..], &value[..])))
     }
 }

@@ -1,0 +1,87 @@
+//! Caches single pairs of `Latest` that were read lately, for rows that change too often to be in a span.
+//!
+//! A transaction reads a row, its commit reads it again to supersede it, and a hot row is read by the next transaction too.
+//! Each key has one slot. A slot is emptied before its key is written, and gets the new version afterwards. A reader fills
+//! a slot only if no batch has begun since before its read.
+//!
+//! A cached tombstone may have been collected in the engine. No read at or above the horizon can tell the difference.
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::engine::{Space, WriteBatch};
+
+/// Larger pairs are not cached.
+const PAIR_BYTES_MAX: usize = 1 << 10;
+/// Bytes of the row cache for each slot, so full slots add at most a sixteenth to it.
+const CACHE_BYTES_PER_SLOT: usize = 16 * PAIR_BYTES_MAX;
+const SLOTS_MIN: usize = 16;
+const SLOTS_MAX: usize = 1 << 16;
+
+/// What `Latest` has under a key; `None` if it has nothing.
+pub type Stored = Option<Bytes>;
+
+type Slot = Mutex<Option<(Box<[u8]>, Stored)>>;
+
+pub struct RecentPairs {
+    slots: Box<[Slot]>,
+}
+
+/// The keys of a batch that were cached, and their new versions.
+#[derive(Default)]
+pub struct Replacements<'a>(Vec<(&'a [u8], Option<&'a [u8]>)>);
+
+impl RecentPairs {
+    pub fn new(cache_bytes: usize) -> RecentPairs {
+        let slots = match cache_bytes {
+            0 => 0,
+            bytes => (bytes / CACHE_BYTES_PER_SLOT).clamp(SLOTS_MIN, SLOTS_MAX),
+        };
+        RecentPairs { slots: (0..slots).map(|_| Mutex::default()).collect() }
+    }
+
+    fn slot(&self, key: &[u8]) -> Option<&Slot> {
+        self.slots.get((xxh3_64(key) as usize).checked_rem(self.slots.len())?)
+    }
+
+    pub fn get(&self, key: &[u8]) -> Option<Stored> {
+        let slot = self.slot(key)?.lock();
+        slot.as_ref().filter(|(known, _)| **known == *key).map(|(_, stored)| stored.clone())
+    }
+
+    /// `is_current` is called under the slot's lock.
+    pub fn insert(&self, key: &[u8], stored: Option<&[u8]>, is_current: impl FnOnce() -> bool) {
+        let is_small = key.len() + stored.map_or(0, <[u8]>::len) <= PAIR_BYTES_MAX;
+        let Some(slot) = self.slot(key).filter(|_| is_small) else { return };
+        limits::uncharged(|| {
+            let mut slot = slot.lock();
+            if is_current() {
+                *slot = Some((key.into(), stored.map(Bytes::copy_from_slice)));
+            }
+        });
+    }
+
+    /// Empties the slots of the keys that `batch` writes.
+    pub fn invalidate<'a>(&self, batch: &'a WriteBatch) -> Replacements<'a> {
+        let mut cached = Vec::new();
+        for write in batch.writes().filter(|write| write.space == Space::Latest) {
+            let Some(slot) = self.slot(write.key) else { break };
+            if slot.lock().take_if(|(known, _)| **known == *write.key).is_some() {
+                cached.push((write.key, write.value));
+            }
+        }
+        Replacements(cached)
+    }
+
+    /// The batch has been written. It wrote each key once.
+    pub fn replace(&self, replacements: Replacements<'_>) {
+        for (key, stored) in replacements.0 {
+            self.insert(key, stored, || true);
+        }
+    }
+
+    pub fn clear(&self) {
+        self.slots.iter().for_each(|slot| *slot.lock() = None);
+    }
+}

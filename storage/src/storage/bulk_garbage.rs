@@ -1,0 +1,67 @@
+//! Counts the garbage of bulk changes since the last full compaction. The count is stored, so a restart does not lose it.
+
+use protocol::Timestamp;
+
+use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
+use crate::layout::{BULK_GARBAGE_KEY, decode_timestamp, encode_timestamp};
+
+/// A batch that supersedes this much is a bulk change. Compaction keeps up with the garbage of smaller ones by itself.
+const BULK_BYTES: u64 = 128 << 10;
+
+#[derive(Default)]
+pub(super) struct BulkGarbage {
+    bytes: u64,
+    /// All of it is collected when the horizon has come here.
+    due_at: Timestamp,
+    /// The count that the engine last found too small for a full compaction.
+    declined_bytes: u64,
+}
+
+impl BulkGarbage {
+    pub(super) fn load(engine: &dyn KvEngine) -> Result<BulkGarbage, EngineError> {
+        let Some(stored) = engine.get(Space::Meta, BULK_GARBAGE_KEY)? else {
+            return Ok(BulkGarbage::default());
+        };
+        let invalid = || EngineError::Corrupt("invalid garbage count".to_owned());
+        let (bytes, due_at) = stored.split_first_chunk().ok_or_else(invalid)?;
+        let (bytes, due_at) = (u64::from_be_bytes(*bytes), decode_timestamp(due_at)?);
+        Ok(BulkGarbage { bytes, due_at, declined_bytes: 0 })
+    }
+
+    fn store(&self, batch: &mut WriteBatch) {
+        let (bytes, due_at) = (self.bytes.to_be_bytes(), encode_timestamp(self.due_at));
+        batch.put(Space::Meta, BULK_GARBAGE_KEY, &[&bytes, &due_at]);
+    }
+
+    /// `batch` moves versions of `superseded_bytes` to the history, up to `tau`.
+    pub(super) fn note_batch(
+        &mut self,
+        superseded_bytes: u64,
+        tau: Timestamp,
+        batch: &mut WriteBatch,
+    ) {
+        if superseded_bytes >= BULK_BYTES {
+            (self.bytes, self.due_at) = (self.bytes + superseded_bytes, tau);
+            self.store(batch);
+        }
+    }
+
+    pub(super) fn note_purge(&mut self, bytes: u64, batch: &mut WriteBatch) {
+        self.bytes += bytes;
+        self.store(batch);
+    }
+
+    /// The count, if it has grown and all of that garbage is below `horizon`.
+    pub(super) fn due(&self, horizon: Timestamp) -> Option<u64> {
+        (self.bytes > self.declined_bytes && self.due_at <= horizon).then_some(self.bytes)
+    }
+
+    pub(super) fn note_declined(&mut self, bytes: u64) {
+        self.declined_bytes = bytes;
+    }
+
+    pub(super) fn note_reclaimed(&mut self, bytes: u64, batch: &mut WriteBatch) {
+        (self.bytes, self.declined_bytes) = (self.bytes.saturating_sub(bytes), 0);
+        self.store(batch);
+    }
+}
