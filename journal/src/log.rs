@@ -39,6 +39,7 @@ pub mod space;
 mod state;
 mod task;
 mod writer;
+mod writer_metrics;
 
 #[cfg(test)]
 mod crash_tests;
@@ -231,6 +232,7 @@ impl Log {
             segments: written,
             metadata,
             batch: Default::default(),
+            metrics: Default::default(),
         };
         writer.adopt_first(spare.file, path.clone(), header.sequence);
         writer.write_checkpoint_now().map_err(|failure| match failure {

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use metrics::{counter, histogram};
 use runtime::files::File;
 use runtime::mischief::{Mark, Site, fires, reached};
 
@@ -23,6 +22,7 @@ use super::segment::{Spare, activate};
 use super::state::{
     Completion, EntryId, GroupMetadata, LiveSegment, LogEntry, Placed, Request, StoredVote,
 };
+use super::writer_metrics::WriterMetrics;
 use crate::error::LogFailure;
 
 /// A batch is closed when it has this many bytes.
@@ -54,6 +54,7 @@ pub(crate) struct Writer {
     pub metadata: BTreeMap<u32, GroupMetadata>,
     /// Empty between batches; its memory is used again.
     pub batch: Batch,
+    pub metrics: WriterMetrics,
 }
 
 /// A record that is to be written.
@@ -323,11 +324,7 @@ impl Writer {
             self.write_slices(batch)?;
             let started = Instant::now();
             self.file.sync_data().map_err(|error| self.failure("sync", error))?;
-            histogram!("quorate_journal_fsync_seconds").record(started.elapsed().as_secs_f64());
-            counter!("quorate_journal_fsyncs_total").increment(1);
-            counter!("quorate_journal_written_bytes_total").increment(batch.bytes);
-            histogram!("quorate_journal_batch_bytes").record(batch.bytes as f64);
-            histogram!("quorate_journal_batch_records").record(batch.records as f64);
+            self.metrics.record_sync(started.elapsed(), batch.bytes, batch.records);
         }
         self.end += batch.bytes;
         let sequence = self.sequence();

@@ -23,6 +23,11 @@ use crate::transaction::{Transaction, notify};
 static READ_ONLY_COMMITTED: LazyLock<metrics::Counter> = LazyLock::new(
     || metrics::counter!("quorate_txn_total", "type" => "ro", "outcome" => "committed"),
 );
+static READ_WRITE_COMMITTED: LazyLock<metrics::Counter> = LazyLock::new(
+    || metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "committed"),
+);
+static COMMIT_SECONDS: LazyLock<metrics::Histogram> =
+    LazyLock::new(|| metrics::histogram!("quorate_txn_commit_seconds"));
 
 impl Session {
     /// Ends an implicit block; explicit ones stay open.
@@ -213,13 +218,12 @@ impl Session {
             true => interruptible::commit(acknowledgement, || governor.check()).await,
             false => acknowledgement.await,
         };
-        metrics::histogram!("quorate_txn_commit_seconds").record(started.elapsed().as_secs_f64());
+        COMMIT_SECONDS.record(started.elapsed());
         self.note_commit(&transaction, &result);
         match result {
             Ok(tau) => {
                 self.state.last_commit = self.state.last_commit.max(tau);
-                metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "committed")
-                    .increment(1);
+                READ_WRITE_COMMITTED.increment(1);
                 if let Some(staged) = staged {
                     Box::pin(self.resolve(staged, tau)).await;
                 }
