@@ -175,15 +175,12 @@ impl NodeView for View {
         };
         let Ok(mut cursor) = self.storage.scan(request) else { return 0 };
         let mut bytes = 0u64;
-        let mut rows = Vec::new();
-        loop {
-            let more = cursor.next_batch(&mut rows, SAMPLED_ROWS).unwrap_or(false);
-            bytes += rows.iter().map(|row| (row.key.len() + row.value.len()) as u64).sum::<u64>();
-            rows.clear();
-            if !more {
-                return bytes;
-            }
-        }
+        let mut count = |key: &[u8], value: &[u8]| {
+            bytes += (key.len() + value.len()) as u64;
+            Ok(())
+        };
+        while cursor.visit(SAMPLED_ROWS, &mut count).is_ok_and(|visited| visited.more) {}
+        bytes
     }
 
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {

@@ -89,7 +89,8 @@ impl SystemContext for StatementEnvironment {
         // The node stops counting in a large table, whose size ANALYZE knows.
         let relation = self.catalog.relation_of_table(table).filter(|_| index.is_none());
         let analyzed = relation.and_then(|relation| self.analyzed(relation.oid));
-        match self.services.node.stored_bytes(table, index) {
+        let estimate = || self.services.node.stored_bytes(table, index);
+        match self.services.usage.estimates().get((table, index), estimate) {
             0 => 0,
             counted => counted.max(analyzed.map_or(0, |found| found.statistics.size_bytes as u64)),
         }

@@ -1,4 +1,4 @@
-//! Remembers the sizes of large tables for `pg_database_size`, which monitoring tools call at every scrape.
+//! Remembers the sizes of large tables for `pg_class`, and for `pg_database_size`, which monitoring tools call at every scrape.
 //!
 //! Measuring a table reads all of it. A slow measurement is reused for a hundred times as long as it took, so polling costs
 //! about 1% of a core per large table. Small tables are always measured.
@@ -11,6 +11,10 @@ use types::SqlResult;
 
 const SLOW: Duration = Duration::from_millis(100);
 const REUSE_FACTOR: u32 = 100;
+
+/// Estimates from this size on are reused, for so long.
+const LARGE_BYTES: u64 = 1 << 20;
+const ESTIMATE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// A table, and one of its indexes or its rows.
 type Key = (TableId, Option<u16>);
@@ -34,9 +38,38 @@ impl RecentSizes {
     }
 }
 
+/// The estimates behind `pg_class.relpages`. Each reads many rows, and every scan of `pg_class` asks for all of them.
+#[derive(Default)]
+pub struct RecentEstimates(DashMap<Key, (u64, Instant)>);
+
+impl RecentEstimates {
+    pub fn get(&self, key: Key, estimate: impl FnOnce() -> u64) -> u64 {
+        let now = Instant::now();
+        if let Some(known) = self.0.get(&key).filter(|known| now < known.1) {
+            return known.0;
+        }
+        let bytes = estimate();
+        if bytes >= LARGE_BYTES {
+            self.0.retain(|_, (_, expiry)| now < *expiry);
+            self.0.insert(key, (bytes, now + ESTIMATE_LIFETIME));
+        }
+        bytes
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_large_estimate_is_reused() {
+        let (estimates, key) = (RecentEstimates::default(), (TableId(100), None));
+        assert_eq!(estimates.get(key, || 1), 1);
+        assert_eq!(estimates.get(key, || LARGE_BYTES), LARGE_BYTES);
+        assert_eq!(estimates.get(key, || 2), LARGE_BYTES);
+        estimates.0.insert(key, (LARGE_BYTES, Instant::now()));
+        assert_eq!(estimates.get(key, || 3), 3);
+    }
 
     #[test]
     fn a_slow_measurement_is_reused_until_it_expires() {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, Row};
 
 use super::database::{Counts, DatabaseCounters};
-use super::sizes::RecentSizes;
+use super::sizes::{RecentEstimates, RecentSizes};
 
 /// Statements that are told apart, as PostgreSQL's `pg_stat_statements.max`. When there are more, the rarest are forgotten.
 const MAXIMUM_STATEMENTS: usize = 5_000;
@@ -113,6 +113,7 @@ pub struct Usage {
     /// When `pg_stat_reset` last ran; 0 is never.
     databases_reset_at: AtomicI64,
     sizes: RecentSizes,
+    estimates: RecentEstimates,
     /// Grows when statements are forgotten: who holds counters asks for them again.
     epoch: AtomicU64,
     forgotten: AtomicU64,
@@ -204,6 +205,10 @@ impl Usage {
         for counts in &self.databases {
             counts.take();
         }
+    }
+
+    pub fn estimates(&self) -> &RecentEstimates {
+        &self.estimates
     }
 
     pub fn sizes(&self) -> &RecentSizes {
