@@ -14,8 +14,10 @@ use tests::{Options, Server, command, forming, global};
 use super::{LIMIT, run, spilling};
 
 const DEFAULT_ROWS: u64 = 1_000;
-/// Outcomes, the catalog, and garbage that is too little to start a compaction.
+/// Outcomes, the catalog, the padding of the rows, and garbage that is too little to start a compaction.
 const SLACK_BYTES: u64 = 16 << 20;
+/// A row and its index entry compress to three quarters of this. One more version of each row exceeds it.
+const BYTES_PER_ROW: u64 = 30;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
@@ -111,14 +113,14 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
     let (commit_time, mut last) = (began.elapsed(), "0".to_owned());
     let mut after_kill = Default::default();
     wait_until_no_blocks_are_staged(&nodes[0], &replay).await;
-    let loaded_bytes = data_bytes(&nodes[0]);
     for round in 1..=kills {
         let client = connect(&nodes[0]).await;
         run(&client, &format!("begin; update t set round = {round}")).await;
         let committing = tokio::spawn(async move { client.batch_execute("commit").await.is_ok() });
-        // The kills are spread over the time of a commit, each at a random point of its part.
+        // Each kill is at a random point of its part of the commit. The parts grow, because the commit point comes early.
         let jitter = (seed + round).wrapping_mul(0x9E37_79B9_7F4A_7C15) as f64 / u64::MAX as f64;
-        tokio::time::sleep(commit_time.mul_f64(1.2 * (round as f64 - jitter) / kills as f64)).await;
+        let delay = commit_time.mul_f64(1.2 * ((round as f64 - jitter) / kills as f64).powi(2));
+        tokio::time::sleep(delay).await;
         nodes[0].kill();
         let is_acknowledged = committing.await.expect("no panic");
         if nodes.len() == 1 {
@@ -137,7 +139,9 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
             now == round.to_string() || now == last && !is_acknowledged,
             "{now} in round {round}; {replay}"
         );
-        eprintln!("round {round}: acknowledged {is_acknowledged}, the table has round {now}");
+        eprintln!(
+            "round {round}: killed after {delay:?}, acknowledged {is_acknowledged}, the table has round {now}"
+        );
         last = now;
         if nodes.len() > 1 {
             restart(&mut nodes[0]);
@@ -163,11 +167,11 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         let is_reclaimed = || async {
             run(&client, "insert into ticks values (1)").await;
             tokio::time::sleep(Duration::from_millis(100)).await;
-            (data_bytes(node) <= loaded_bytes + SLACK_BYTES).then_some(())
+            (data_bytes(node) <= count * BYTES_PER_ROW + SLACK_BYTES).then_some(())
         };
         let reclaimed = poll_async(limit(), is_reclaimed).await;
         let (bytes, peak) = (data_bytes(node), node.memory_bytes().1);
-        eprintln!("{bytes} bytes of data files, {loaded_bytes} after the load; peak memory {peak}");
+        eprintln!("{bytes} bytes of data files; peak memory {peak}");
         assert!(reclaimed.is_some(), "space is not given back; {replay}");
         assert_eq!(folder_bytes(&node.data_directory().join("spill")), 0, "{replay}");
     }
