@@ -109,7 +109,7 @@ fn server_settings(server: ServerFacts) -> [(String, String); 6] {
 /// what the client asked for before both. What does not hold is a warning.
 fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlError> {
     state.reset_settings.extend(state.server.into_iter().flat_map(server_settings));
-    let Ok(catalog) = services.catalog_at(services.storage.watermark()) else { return Vec::new() };
+    let Ok(catalog) = services.latest_shared_catalog() else { return Vec::new() };
     let database = catalog.database_by_name(&state.database);
     let role = catalog.role(state.session_user_oid);
     let of_database = database.into_iter().flat_map(|database| &database.settings);
@@ -144,7 +144,7 @@ pub async fn serve(
     reporter: Option<StateReporter>,
 ) -> Served {
     let superuser = services
-        .catalog_at(services.storage.watermark())
+        .latest_shared_catalog()
         .ok()
         .and_then(|catalog| catalog.role(state.session_user_oid).map(|role| role.superuser))
         .unwrap_or(false);

@@ -81,7 +81,7 @@ fn check_database(
 }
 
 fn is_dropped(services: &Services, database: Oid) -> bool {
-    let catalog = services.catalog_at(services.storage.watermark());
+    let catalog = services.latest_shared_catalog();
     catalog.is_ok_and(|catalog| catalog.databases().all(|known| known.oid != database))
 }
 

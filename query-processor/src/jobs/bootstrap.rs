@@ -12,7 +12,7 @@ use crate::services::{Services, scram};
 
 /// Whether the catalog exists. A catalog from before the template databases gets them now.
 pub async fn is_initialized(services: &Arc<Services>) -> SqlResult<bool> {
-    let catalog = services.catalog_at(services.storage.watermark())?;
+    let catalog = services.latest_shared_catalog()?;
     let exists = catalog.roles().next().is_some();
     if exists && !has_templates(&catalog) {
         ensure_templates(services).await;

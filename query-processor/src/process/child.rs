@@ -75,9 +75,7 @@ pub fn run(runtime: &Handle) -> io::Result<()> {
         )
     };
     // The first session shall not wait for it.
-    services
-        .catalog_at(services.storage.watermark())
-        .map_err(|error| io::Error::other(error.to_string()))?;
+    services.latest_shared_catalog().map_err(|error| io::Error::other(error.to_string()))?;
     let buffer = MetricsBuffer::default();
     metrics::set_global_recorder(buffer.clone()).map_err(io::Error::other)?;
     runtime.spawn(buffer.send(Arc::clone(&rpc), Arc::clone(&services.usage)));

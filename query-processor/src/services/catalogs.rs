@@ -56,6 +56,23 @@ impl Services {
         self.catalog_of(BOOTSTRAP_DATABASE, tau)
     }
 
+    /// As [`Services::latest_catalog`], for what all databases share.
+    pub fn latest_shared_catalog(&self) -> SqlResult<Arc<Catalog>> {
+        self.latest_catalog(BOOTSTRAP_DATABASE)
+    }
+
+    /// The catalog of a database as of the watermark. While a node catches up, its watermark may advance by more than the
+    /// version retention during the read, which is then repeated with a pin.
+    pub fn latest_catalog(&self, database: Oid) -> SqlResult<Arc<Catalog>> {
+        let tau = self.storage.watermark();
+        let loaded = self.catalog_of(database, tau);
+        if loaded.is_ok() || self.still_kept(tau).is_ok() {
+            return loaded;
+        }
+        let _pin = self.storage.hold(tau);
+        self.catalog_of(database, self.storage.watermark())
+    }
+
     /// The catalog of a database as of `tau`, which storage has reached.
     pub fn catalog_of(&self, database: Oid, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
         let changed = self.storage.catalog_changed_at();

@@ -44,7 +44,7 @@ impl Directory for CatalogDirectory {
     }
 
     fn role(&self, name: &str) -> BoxFuture<Result<Option<RoleCredentials>, SqlError>> {
-        let found = self.services.catalog_at(self.services.storage.watermark()).map(|catalog| {
+        let found = self.services.latest_shared_catalog().map(|catalog| {
             catalog.role_by_name(name).map(|role| RoleCredentials {
                 oid: role.oid,
                 login: role.login,
@@ -67,7 +67,7 @@ impl Directory for CatalogDirectory {
         name: &str,
         role: Oid,
     ) -> BoxFuture<Result<Option<DatabaseTerms>, SqlError>> {
-        let found = self.services.catalog_at(self.services.storage.watermark()).map(|catalog| {
+        let found = self.services.latest_shared_catalog().map(|catalog| {
             catalog.database_by_name(name).map(|database| DatabaseTerms {
                 oid: database.oid,
                 accepts_connections: !database.refuses_connections,

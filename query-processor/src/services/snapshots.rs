@@ -76,7 +76,7 @@ impl Services {
     /// Brings the privileges in the catalog of a read of the past up to date.
     pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>) -> SqlResult<()> {
         if self.storage.catalog_changed_at() > catalog.access_version() {
-            let present = self.catalog_of(catalog.database, self.storage.watermark())?;
+            let present = self.latest_catalog(catalog.database)?;
             *catalog = Arc::new(catalog.with_access_of(&present));
         }
         Ok(())

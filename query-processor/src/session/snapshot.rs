@@ -161,7 +161,7 @@ impl Session {
             Some(catalog) => Ok(catalog),
             None => {
                 let (services, database) = (&self.services, self.cell.database_oid());
-                let shared = services.catalog_of(database, services.storage.watermark())?;
+                let shared = services.latest_catalog(database)?;
                 Ok(self.cell.temporary.over(shared))
             }
         }

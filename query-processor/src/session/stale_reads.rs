@@ -73,9 +73,7 @@ impl Session {
             return false;
         };
         let Some(after) = &block.catalog else { return false };
-        let Ok(before) =
-            self.services.catalog_of(after.database, self.services.storage.watermark())
-        else {
+        let Ok(before) = self.services.latest_catalog(after.database) else {
             return true;
         };
         block.sequences_changed.iter().any(|oid| {

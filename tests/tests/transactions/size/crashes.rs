@@ -68,8 +68,10 @@ async fn wait_until_no_blocks_are_staged(node: &Server, replay: &str) {
 fn restart(node: &mut Server) {
     let began = Instant::now();
     node.spawn();
-    let is_ready =
-        || matches!(http_get(node.http_address(), "/readyz"), Ok((200, _))).then_some(());
+    let is_ready = || {
+        assert!(node.is_running(), "the node has exited:\n{}", node.log());
+        matches!(http_get(node.http_address(), "/readyz"), Ok((200, _))).then_some(())
+    };
     assert!(poll(limit(), is_ready).is_some(), "not ready: {:#}", forming::status(node));
     eprintln!("ready after {:?}", began.elapsed());
 }
