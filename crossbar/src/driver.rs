@@ -28,7 +28,7 @@ const LAST_PAUSE: Duration = Duration::from_millis(100);
 
 /// On a node where nobody has read for [`UNREAD_AFTER`], deliveries gather for so long: each round costs a promise of every leader
 /// and a write to storage, however little it brings. The first reader ends that at once.
-const GATHER: Duration = Duration::from_millis(30);
+const GATHER: Duration = Duration::from_millis(10);
 const UNREAD_AFTER: Duration = Duration::from_millis(500);
 
 /// Wakes the driver's thread when a bump is answered.
