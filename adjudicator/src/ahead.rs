@@ -72,6 +72,8 @@ pub struct Ahead {
     followed: Notify,
     /// Whether one of them is so far away that it needs a lead.
     is_far: watch::Sender<bool>,
+    /// The other nodes among them.
+    reading_nodes: watch::Sender<BTreeSet<u64>>,
     /// How late promises of other nodes come here.
     lateness: Mutex<BTreeMap<u64, Quantile>>,
     /// A transaction has begun since this was looked at last.
@@ -83,13 +85,15 @@ pub struct Ahead {
 }
 
 impl Ahead {
-    /// Promises of others go to `sink`; `is_far` hears whether somebody far away reads. To be called in a runtime; register the result as [`AHEAD_SERVICE`].
+    /// Promises of others go to `sink`; `is_far` hears whether somebody far away reads, and `reading_nodes` which other nodes
+    /// have readers. To be called in a runtime; register the result as [`AHEAD_SERVICE`].
     pub fn start(
         cluster: Cluster,
         wire: Arc<dyn Transport>,
         clock: Arc<dyn Clock>,
         sink: Arc<dyn PromiseSink>,
         is_far: watch::Sender<bool>,
+        reading_nodes: watch::Sender<BTreeSet<u64>>,
     ) -> Arc<Ahead> {
         let ahead = Arc::new(Ahead {
             cluster,
@@ -99,6 +103,7 @@ impl Ahead {
             followers: Mutex::default(),
             followed: Notify::new(),
             is_far,
+            reading_nodes,
             lateness: Mutex::default(),
             is_read: AtomicBool::new(false),
             reading: Notify::new(),
@@ -190,6 +195,13 @@ impl Ahead {
                 };
                 let is_far = followers.farthest().is_some();
                 self.is_far.send_if_modified(|known| std::mem::replace(known, is_far) != is_far);
+                self.reading_nodes.send_if_modified(|known| {
+                    let has_changed = !known.iter().eq(&nodes);
+                    if has_changed {
+                        *known = nodes.iter().copied().collect();
+                    }
+                    has_changed
+                });
                 let made = self.clock.now().earliest;
                 // Without followers the lead is over, which the adjudicators have to hear as well.
                 let promises = self.cluster.promise_ahead(&followers).await;

@@ -55,6 +55,8 @@ pub struct JournalConfig {
     pub trim_stride: u64,
     /// Whether somebody far away reads: then followers deliver entries as soon as they can know that a quorum has them.
     pub far_readers: Option<watch::Receiver<bool>>,
+    /// The other nodes that have readers. The rest learn of commits a little later, with fewer messages. `None` means all.
+    pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     /// The log is written by a task at this pace instead of threads: for simulations on one thread.
     pub in_task: Option<Pace>,
 }
@@ -76,6 +78,7 @@ impl JournalConfig {
             candidacy: Candidacy::InTurn,
             trim_stride: 64,
             far_readers: None,
+            reading_nodes: None,
             in_task: None,
         }
     }
@@ -171,7 +174,12 @@ impl Node {
         let raft_config =
             raft_config(config).validate().map_err(|error| consensus(error.to_string()))?;
         let loss = Loss::default();
-        let network = GroupNetwork { transport: transport.clone(), journal, loss: loss.clone() };
+        let network = GroupNetwork {
+            transport: transport.clone(),
+            journal,
+            loss: loss.clone(),
+            reading_nodes: config.reading_nodes.clone(),
+        };
         let raft = Raft::new(config.node, Arc::new(raft_config), network, storage, machine)
             .await
             .map_err(|error| consensus(error.to_string()))?;

@@ -1,6 +1,6 @@
 //! Three nodes over real sockets with TLS: founding, membership, failures, catching up, partitions, strangers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use protocol::{JournalId, Timestamp};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use runtime::files::SimulatedFiles;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use transport::{
     CertificateFiles, CertificateStore, Class, Network, Security, Services, TransportConfig,
     node_name,
@@ -63,6 +64,8 @@ struct Cluster {
     disks: BTreeMap<u64, SimulatedFiles>,
     members: BTreeMap<u64, Member>,
     election_ms: u64,
+    /// Commit updates to the other nodes are delayed.
+    reading_nodes: watch::Sender<BTreeSet<u64>>,
 }
 
 fn ceiling(number: u64) -> Arc<JournalEntry> {
@@ -89,7 +92,13 @@ impl Cluster {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.self_signed(&key).expect("signed").pem();
         let authority = Authority { issuer: Issuer::new(params, key), pem };
-        Cluster { authority, disks: BTreeMap::new(), members: BTreeMap::new(), election_ms: 300 }
+        Cluster {
+            authority,
+            disks: BTreeMap::new(),
+            members: BTreeMap::new(),
+            election_ms: 300,
+            reading_nodes: watch::Sender::new(BTreeSet::from([2])),
+        }
     }
 
     fn certificates(&self, node: u64) -> Arc<CertificateStore> {
@@ -133,6 +142,7 @@ impl Cluster {
             heartbeat_ms: 60,
             election_ms: self.election_ms,
             trim_stride: 1,
+            reading_nodes: Some(self.reading_nodes.subscribe()),
             ..JournalConfig::single("/log")
         };
         let files = self.disks.entry(number).or_default().clone();

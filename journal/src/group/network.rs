@@ -3,7 +3,7 @@
 //! [`Transport`] is the seam: it takes a message for one group on another node and returns the answer. The one here,
 //! [`InProcessTransport`], calls the other node's groups directly; one over TCP encodes the same messages with serde.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,10 @@ use parking_lot::Mutex;
 use protocol::JournalId;
 use protocol::journal::BoxFuture;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use transport::{StreamReceiver, StreamSender};
 
+use super::commit_updates::CoalescedAppends;
 use super::early::{Early, Synced};
 use super::heartbeats::{ANSWER_LIMIT, Heartbeats};
 use super::loss::Loss;
@@ -103,7 +105,7 @@ pub trait Transport: Send + Sync {
     }
 }
 
-/// Appends out, their answers in, in the same order.
+/// Appends out, their answers in, in the same order. An answer acknowledges all earlier appends too.
 pub struct AppendStream {
     pub(crate) sender: StreamSender,
     pub(crate) receiver: StreamReceiver,
@@ -237,6 +239,7 @@ pub(crate) struct GroupNetwork {
     pub transport: Arc<dyn Transport>,
     pub journal: JournalId,
     pub loss: Loss,
+    pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
 }
 
 /// The same towards one node.
@@ -265,7 +268,7 @@ impl GroupPeer {
         request: GroupRequest,
         option: &RPCOption,
     ) -> Result<GroupResponse, Unreachable<JournalTypes>> {
-        let GroupNetwork { transport, journal, loss } = &self.network;
+        let GroupNetwork { transport, journal, loss, .. } = &self.network;
         let answer = match &self.heartbeats {
             _ if loss.includes(self.target) => loss.answer(self.target, &request).await,
             Some(heartbeats) => {
@@ -363,10 +366,11 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
     where
         S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
     {
-        let GroupNetwork { transport, journal, loss } = &self.network;
+        let GroupNetwork { transport, journal, loss, reading_nodes } = &self.network;
         if self.heartbeats.is_some() || loss.includes(self.target) {
             return stream_append_sequential(self, input, option);
         }
+        let reading_nodes = reading_nodes.clone();
         match transport.open_appends(self.target, *journal, option.soft_ttl()) {
             None => stream_append_sequential(self, input, option),
             Some(opening) => Box::pin(async move {
@@ -378,6 +382,7 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
                         return Err(Unreachable::from_string(error.reason).into());
                     }
                 };
+                let input = CoalescedAppends::new(input, self.target, reading_nodes);
                 Ok(super::wire::pipeline(opened, input))
             }),
         }

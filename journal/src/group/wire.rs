@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! request   u8 version │ u32 journal │ postcard GroupRequest      answer: postcard GroupResponse
-//! appends   opened with u8 version │ u32 journal; then one postcard append per message, one answer per message
+//! appends   opened with u8 version │ u32 journal; then one postcard append per message, and postcard answers
 //! notice    u8 version │ u32 journal │ postcard Synced
 //! ```
 //!
@@ -10,6 +10,9 @@
 //! they do not wait behind entries; appends with entries go over a stream of the journal class, one per group, without
 //! waiting for answers; snapshots with the bulk class. A snapshot is a few hundred bytes (it holds no rows), so it is
 //! one request.
+//!
+//! openraft treats the answers of a stream as cumulative. So a follower omits one that would repeat the previous one, which is the
+//! case for an append that carries only the commit index.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +28,7 @@ use protocol::journal::BoxFuture;
 use serde::Serialize;
 use transport::{Caller, Class, Route, Service, Stream as WireStream, Transport as Wire};
 
+use super::commit_updates::CoalescedAppends;
 use super::early::Synced;
 use super::network::{
     AppendStream, GroupRequest, GroupResponse, Receiver, Transport, TransportError,
@@ -144,7 +148,7 @@ impl Drop for Sending {
 /// Sends appends as they come and gives their answers as those come.
 pub(crate) fn pipeline<S>(
     appends: AppendStream,
-    mut input: S,
+    mut input: CoalescedAppends<S>,
 ) -> BoxStream<'static, Result<StreamAppendResult<JournalTypes>, RPCError<JournalTypes>>>
 where
     S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
@@ -251,9 +255,15 @@ async fn take_appends(
         Some((append, (messages, receiver)))
     });
     let mut answers = std::pin::pin!(raft.stream_append(appends).ready_chunks(APPENDS_AHEAD));
+    let mut acknowledged = None;
     while let Some(ready) = answers.next().await {
         for answer in ready {
             let answer = answer.map_err(|error| error.to_string())?;
+            if let Ok(last) = answer
+                && acknowledged.replace(last) == Some(last)
+            {
+                continue;
+            }
             sender.send(encode(&answer)?).await.map_err(|ended| ended.reason)?;
             if let Ok(Some(last)) = answer {
                 early.synced_here(journal, &raft, last).await;

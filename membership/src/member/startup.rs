@@ -3,7 +3,7 @@
 //! The order is the reverse of the data flow: storage reports what it has applied, the crossbar merges from there, the
 //! journals replay from there, and the adjudicators append to the journals.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +64,7 @@ pub(super) struct Startup {
     heartbeats: Arc<Heartbeats>,
     adjudicators: Arc<DeferredAdjudicators>,
     has_remote_readers: watch::Sender<bool>,
+    reading_nodes: watch::Sender<BTreeSet<u64>>,
     failure: FailureSignal,
 }
 
@@ -118,6 +119,7 @@ impl Startup {
             heartbeats,
             adjudicators: Arc::default(),
             has_remote_readers: watch::Sender::new(false),
+            reading_nodes: watch::Sender::default(),
             failure: FailureSignal::default(),
         })
     }
@@ -187,6 +189,7 @@ impl Startup {
         let (files, directory) = platform.journal_files();
         let config = hooks.journal_config(JournalConfig {
             far_readers: Some(self.has_remote_readers.subscribe()),
+            reading_nodes: Some(self.reading_nodes.subscribe()),
             ..journal_config(directory, identity, round_trip)
         });
         let sink = GapGuard::new(hooks.journal_sink(crossbar.clone()), self.failure.clone());
@@ -230,6 +233,7 @@ impl Startup {
             clock.clone(),
             crossbar.clone(),
             self.has_remote_readers.clone(),
+            self.reading_nodes.clone(),
         );
         self.adjudicators.0.get_or_init(|| adjudicators.clone());
         let commits =

@@ -1,0 +1,165 @@
+//! Lets the commit index travel with the next entries, if the follower does not need it sooner.
+//!
+//! When an entry commits, openraft sends each follower an append without entries. That doubles the messages of a busy journal.
+//! The leader therefore holds such a *commit update* back, and drops it when the next append replaces it:
+//!
+//! | condition | a commit update is sent |
+//! | --- | --- |
+//! | the follower has readers, or the journal is not busy | immediately |
+//! | otherwise | when the follower gets a reader, or after [`DELAY_MAX`] |
+//!
+//! This affects only latency: a reader waits for the entries that its snapshot needs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::stream::Fuse;
+use futures::{Stream, StreamExt};
+use openraft::raft::AppendEntriesRequest;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::types::JournalTypes;
+
+/// The longest delay. A journal is busy while its entries are closer together than this.
+const DELAY_MAX: Duration = Duration::from_millis(20);
+
+type Append = AppendEntriesRequest<JournalTypes>;
+
+/// The appends to one follower, without the commit updates that later appends replace.
+pub(crate) struct CoalescedAppends<S> {
+    input: Fuse<S>,
+    follower: u64,
+    reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
+    entries_sent_at: Option<Instant>,
+    is_busy: bool,
+}
+
+impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
+    /// Without `reading_nodes`, nothing is delayed.
+    pub fn new(
+        input: S,
+        follower: u64,
+        reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
+    ) -> CoalescedAppends<S> {
+        let input = input.fuse();
+        CoalescedAppends { input, follower, reading_nodes, entries_sent_at: None, is_busy: false }
+    }
+
+    pub async fn next(&mut self) -> Option<Append> {
+        let mut append = self.input.next().await?;
+        if append.entries.is_empty() && self.is_busy {
+            append = self.delay(append).await;
+        }
+        if !append.entries.is_empty() {
+            let now = Instant::now();
+            self.is_busy = self.entries_sent_at.replace(now).is_some_and(|at| now < at + DELAY_MAX);
+        }
+        Some(append)
+    }
+
+    /// Returns the next append with entries, or the latest commit update when that is due.
+    async fn delay(&mut self, mut append: Append) -> Append {
+        let Some(reading_nodes) = &mut self.reading_nodes else { return append };
+        let has_readers = reading_nodes.wait_for(|nodes| nodes.contains(&self.follower));
+        let mut due = std::pin::pin!(tokio::time::timeout(DELAY_MAX, has_readers));
+        while append.entries.is_empty() {
+            let next = tokio::select! {
+                biased;
+                _ = &mut due => None,
+                next = self.input.next() => next,
+            };
+            let Some(next) = next else { break };
+            append = next;
+        }
+        append
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+    use openraft::EntryPayload;
+
+    use super::*;
+    use crate::group::types::{Entry, LogId, vote};
+    use crate::log::StoredVote;
+
+    const FOLLOWER: u64 = 2;
+
+    struct Leader {
+        input: UnboundedSender<Append>,
+        reading_nodes: watch::Sender<BTreeSet<u64>>,
+    }
+
+    impl Leader {
+        fn send(&self, entries: usize, committed: u64) {
+            let id = LogId::new_term_index(1, committed);
+            let append = Append {
+                vote: vote(StoredVote { term: 1, node: 1, committed: true }),
+                prev_log_id: Some(id),
+                entries: vec![Entry { log_id: id, payload: EntryPayload::Blank }; entries],
+                leader_commit: Some(id),
+            };
+            self.input.unbounded_send(append).expect("the stream is open");
+        }
+    }
+
+    type Output = CoalescedAppends<UnboundedReceiver<Append>>;
+
+    /// The number of entries, the commit index and the delay of the next append.
+    async fn next(output: &mut Output) -> (usize, u64, Duration) {
+        let begun = Instant::now();
+        let append = output.next().await.expect("an append");
+        (append.entries.len(), append.leader_commit.expect("set").index, begun.elapsed())
+    }
+
+    /// A stream that has sent two entries, `gap` apart.
+    async fn after_entries(gap: Duration) -> (Leader, Output) {
+        let (input, receiver) = unbounded();
+        let leader = Leader { input, reading_nodes: watch::Sender::new(BTreeSet::from([3])) };
+        let mut output = Output::new(receiver, FOLLOWER, Some(leader.reading_nodes.subscribe()));
+        for _ in 0..2 {
+            tokio::time::sleep(gap).await;
+            leader.send(1, 0);
+            assert_eq!(next(&mut output).await, (1, 0, Duration::ZERO));
+        }
+        (leader, output)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_replace_commit_updates_and_the_last_update_is_sent_after_the_delay() {
+        let (leader, mut output) = after_entries(DELAY_MAX / 2).await;
+        for (entries, committed) in [(0, 1), (0, 2), (1, 2), (0, 3), (0, 4)] {
+            leader.send(entries, committed);
+        }
+        assert_eq!(next(&mut output).await, (1, 2, Duration::ZERO));
+        assert_eq!(next(&mut output).await, (0, 4, DELAY_MAX));
+        leader.send(0, 5);
+        leader.input.close_channel();
+        assert_eq!(next(&mut output).await, (0, 5, Duration::ZERO));
+        assert!(output.next().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_journal_delays_nothing() {
+        let (leader, mut output) = after_entries(DELAY_MAX).await;
+        leader.send(0, 1);
+        assert_eq!(next(&mut output).await, (0, 1, Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_on_the_follower_ends_the_delay() {
+        let (leader, mut output) = after_entries(Duration::ZERO).await;
+        leader.send(0, 1);
+        {
+            let mut delayed = std::pin::pin!(next(&mut output));
+            assert_eq!(delayed.as_mut().now_or_never(), None);
+            leader.reading_nodes.send_replace(BTreeSet::from([FOLLOWER]));
+            assert_eq!(delayed.await, (0, 1, Duration::ZERO));
+        }
+        leader.send(0, 2);
+        assert_eq!(next(&mut output).await, (0, 2, Duration::ZERO));
+    }
+}
