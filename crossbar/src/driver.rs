@@ -64,6 +64,8 @@ pub struct Driver {
     resting: BTreeSet<JournalId>,
     /// Adjudicators do not promise more than this now; who waits for more waits out the pause.
     cap: Option<Timestamp>,
+    /// Entries have gathered, and no reader has come meanwhile.
+    has_gathered: bool,
     waker: Waker,
     measure: Measure,
 }
@@ -86,6 +88,7 @@ impl Driver {
             pause: None,
             resting: BTreeSet::new(),
             cap: None,
+            has_gathered: false,
             waker,
             measure: Measure::new(),
         }
@@ -126,13 +129,14 @@ impl Driver {
         self.shared.is_wanted.swap(false, Ordering::SeqCst) || waits
     }
 
-    fn gather(&self) {
+    fn gather(&mut self) {
         let until = Instant::now() + GATHER;
         while let Some(left) = until.checked_duration_since(Instant::now())
             && !self.shared.is_wanted.load(Ordering::SeqCst)
         {
             std::thread::park_timeout(left);
         }
+        self.has_gathered = !self.shared.is_wanted.load(Ordering::SeqCst);
     }
 
     /// The same in a task instead of a thread; `sleep` waits for the time given. Subscribers are called in the task.
@@ -227,6 +231,10 @@ impl Driver {
     fn advance(&mut self) -> Result<bool, String> {
         let wanted = self.take_inbox().map_err(|error| error.to_string())?;
         let mut progress = self.take_answers().map_err(|error| error.to_string())?;
+        // While all journals are busy, their entries advance the watermark without closed timestamps.
+        if std::mem::take(&mut self.has_gathered) && self.undelivered.is_none() {
+            self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
+        }
         if self.undelivered.is_none() {
             progress |= self.ask(wanted).map_err(|error| error.to_string())?;
             self.undelivered = self.merge.release().map(|delivery| (delivery, 0));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{JoinHandle, Thread};
+use std::time::{Duration, Instant};
 
 use crossbar::Crossbar;
 use parking_lot::Mutex;
@@ -150,6 +151,24 @@ fn a_commit_becomes_visible_after_one_bump_to_each_other_journal() {
     world.reach(140).expect("reached");
     assert_eq!(*world.adjudicators.asked.lock(), expected);
     assert_eq!(world.crossbar.backlog_bytes(), 0);
+    world.stop().expect("ends well");
+}
+
+#[test]
+fn without_readers_the_watermark_still_reaches_the_last_commit() {
+    let world = world(2);
+    // Long enough for the driver to start gathering deliveries.
+    let (begun, mut last) = (Instant::now(), 0_u64);
+    while begun.elapsed() < Duration::from_millis(600) {
+        last += 1;
+        world.commit(last as u32 % 2, last.div_ceil(2), 100 + last);
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    while world.crossbar.watermark() < Timestamp(100 + last) {
+        assert!(begun.elapsed() < Duration::from_secs(30), "{}", world.crossbar.watermark());
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert_eq!(*world.sink.taus.lock(), (101..=100 + last).collect::<Vec<_>>());
     world.stop().expect("ends well");
 }
 
