@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coordinator::{Action, Coordinator, Event, Route};
+use coordinator::{Action, Coordinator, Event};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -42,6 +42,9 @@ const REPLACED_POLL: Duration = Duration::from_millis(50);
 /// Contract: a message arrives at most once, in any order, or never.
 pub trait Peers: Send + Sync {
     fn send(&self, from: ShardId, to: ShardId, message: ShardMessage);
+
+    /// Asks the other shards that this node leads to close `tau`, without waiting for their answers.
+    fn close_others(&self, from: ShardId, tau: Timestamp);
 }
 
 /// A message to a shard of this process is put into its inbox. One that finds it full is lost, which the protocol
@@ -64,6 +67,17 @@ impl Peers for Inboxes {
         if let Some(inbox) = inbox {
             // Full or closed: lost, see above.
             let _ = inbox.try_send(Request::Message(message));
+        }
+    }
+
+    fn close_others(&self, from: ShardId, tau: Timestamp) {
+        for (shard, inbox) in (0..).map(ShardId).zip(&self.here) {
+            let is_here = self.elsewhere.as_ref().is_none_or(|all| all.owner(shard) == Owner::Here);
+            if let Some(inbox) = inbox.upgrade().filter(|_| is_here && shard != from) {
+                // If this is lost, the crossbar asks again.
+                let _ =
+                    inbox.try_send(Request::Bump { at_least: tau, reply: oneshot::channel().0 });
+            }
         }
     }
 }
@@ -358,10 +372,9 @@ impl Cluster {
         })
     }
 
-    /// What [`Cluster::settle`] needs of a commit; `None` if there is nothing to decide.
-    pub fn unsettled(&self, request: &CommitRequest) -> Option<Unsettled> {
-        let leader = Route::new(request, &self.shared.map, None)?.leader;
-        Some(Unsettled { id: request.id, tau_start: request.tau_start, leader })
+    /// Routes a commit to its shards, without sending anything yet.
+    pub fn route(&self, request: CommitRequest) -> Commitment {
+        Commitment::new(self.shared.clone(), request)
     }
 }
 
@@ -395,9 +408,8 @@ impl Promises for Cluster {
 
 impl Commit for Cluster {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
-        let shared = self.shared.clone();
         // A task of its own: dropping the future does not stop the commit.
-        let task = tokio::spawn(async move { Commitment::new(shared, request).run().await });
+        let task = tokio::spawn(self.route(request).run());
         Box::pin(async move {
             task.await.unwrap_or_else(|_| Outcome::Unknown {
                 reason: "the commit coordinator has stopped".to_owned(),
@@ -581,9 +593,10 @@ impl Shared {
 }
 
 /// One commit under way.
-struct Commitment {
+pub struct Commitment {
     shared: Arc<Shared>,
     id: TransactionId,
+    tau_start: Timestamp,
     coordinator: Coordinator,
     answers: FuturesUnordered<BoxFuture<Event>>,
     wait: Duration,
@@ -591,18 +604,26 @@ struct Commitment {
 
 impl Commitment {
     fn new(shared: Arc<Shared>, request: CommitRequest) -> Commitment {
-        let id = request.id;
+        let (id, tau_start) = (request.id, request.tau_start);
         let coordinator = Coordinator::new(request, &shared.map, None);
         Commitment {
             shared,
             id,
+            tau_start,
             coordinator,
             answers: FuturesUnordered::new(),
             wait: Duration::MAX,
         }
     }
 
-    async fn run(mut self) -> Outcome {
+    /// What [`Cluster::settle`] needs of the commit; `None` if there is nothing to decide.
+    pub fn unsettled(&self) -> Option<Unsettled> {
+        let leader = self.coordinator.leader()?;
+        Some(Unsettled { id: self.id, tau_start: self.tau_start, leader })
+    }
+
+    /// Coordinates the commit in the caller's task. If the future is dropped, the shards decide what they have received.
+    pub async fn run(mut self) -> Outcome {
         let mut actions = Vec::new();
         self.coordinator.start(&mut actions);
         loop {

@@ -13,7 +13,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use protocol::adjudication::{BumpError, Promise, PromiseAhead, ShardMessage, ShardStatus};
-use protocol::journal::{BoxFuture, Journal, JournalError, Leadership, Position};
+use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
 use protocol::transaction::Outcome;
 use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::Clock;
@@ -36,6 +36,8 @@ const LEAD_RETRY: Duration = Duration::from_millis(100);
 const RELEAD_PAUSE: Duration = Duration::from_millis(20);
 /// A wait for a timestamp reads the clock again this often, because the clock may step forward.
 const CLOCK_RECHECK: Duration = Duration::from_millis(250);
+/// A timestamp further ahead is not closed early: the commits of other shards would have to wait until it has passed.
+const CLOSE_EARLY_NANOS: u64 = 2_000_000;
 /// Of an outcome that is late on purpose.
 const LATE: Duration = Duration::from_millis(50);
 
@@ -302,6 +304,7 @@ impl Service {
         match output {
             Output::Append { number, entry } => {
                 self.measure.entry();
+                self.close_early(&entry);
                 let append = self.journal.append(entry);
                 let begun = tokio::time::Instant::now();
                 self.appends.push(Box::pin(async move {
@@ -336,6 +339,18 @@ impl Service {
             }
             Output::Relead if self.deposed => self.lead_after(RELEAD_PAUSE),
             Output::Relead => self.leading = Some(self.journal.lead()),
+        }
+    }
+
+    /// A commit becomes visible when all journals have closed its timestamp. For a lone commit, the other shards of this node do
+    /// that during the append, so that the crossbar finds their answers ready. Under load, its own requests serve many commits.
+    fn close_early(&self, entry: &JournalEntry) {
+        if let JournalEntry::Transactions(all) = entry
+            && let [only] = &all[..]
+            && self.appends.is_empty()
+            && only.tau_commit <= self.clock.now().latest.plus_nanos(CLOSE_EARLY_NANOS)
+        {
+            self.peers.close_others(self.shard, only.tau_commit);
         }
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adjudicator::Cluster;
-use adjudicator::cluster::Unsettled;
+use adjudicator::cluster::{Commitment, Unsettled};
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::storage::ReadStorage;
@@ -38,6 +38,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lists all ids under which the caller may have submitted one transaction.
 pub type AttemptIds = fn(TransactionId) -> Vec<TransactionId>;
 
+#[derive(Clone)]
 pub(crate) struct CommitService {
     context: Arc<Context>,
     adjudicators: Cluster,
@@ -52,6 +53,48 @@ impl CommitService {
         attempt_ids: AttemptIds,
     ) -> CommitService {
         CommitService { context, adjudicators, batcher: Arc::default(), attempt_ids }
+    }
+
+    /// Commits on a node that has peers.
+    async fn decide(self, commitment: Commitment, unsettled: Option<Unsettled>) -> Outcome {
+        let deciding = async {
+            let in_flight = self.batcher.clone().join().await;
+            let outcome = commitment.run().await;
+            drop(in_flight);
+            match outcome {
+                Outcome::Committed { .. } => outcome,
+                _ => Box::pin(self.after_failure(outcome, unsettled)).await,
+            }
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = deciding => outcome,
+            () = isolated(&self.context) => Outcome::Unknown { reason: "this node cannot reach a majority".to_owned() },
+        };
+        // A status query relies on the snapshot being in the past.
+        if let (Outcome::Unknown { .. }, Some(unsettled)) = (&outcome, unsettled) {
+            self.adjudicators.until_past(unsettled.tau_start).await;
+        }
+        outcome
+    }
+
+    /// Resolves an in-doubt commit, or delays a refusal until a retry can succeed.
+    async fn after_failure(&self, outcome: Outcome, unsettled: Option<Unsettled>) -> Outcome {
+        let Context { hooks, storage, .. } = &*self.context;
+        match (outcome, unsettled) {
+            (Outcome::Unknown { reason }, Some(unsettled)) => {
+                hooks.observe(Event::CommitInDoubt);
+                let settled = settle(&self.adjudicators, storage, unsettled).await;
+                let settled = settled.inspect(|_| hooks.observe(Event::DoubtResolved));
+                settled.unwrap_or(Outcome::Unknown { reason })
+            }
+            (Outcome::Refused(Refusal::TooOld { floor }), _) => {
+                // On timeout the retry is refused again.
+                let _ = tokio::time::timeout(FLOOR_TIMEOUT, storage.wait_for(floor)).await;
+                Outcome::Refused(Refusal::TooOld { floor })
+            }
+            (outcome, _) => outcome,
+        }
     }
 }
 
@@ -84,8 +127,8 @@ async fn settle(
 }
 
 /// Resolves when this node reaches no majority and its watermark has stalled.
-async fn isolated(context: Arc<Context>) {
-    let Context { heartbeats, storage, clock, .. } = &*context;
+async fn isolated(context: &Context) {
+    let Context { heartbeats, storage, clock, .. } = context;
     loop {
         tokio::time::sleep(ISOLATION_POLL).await;
         let present = storage.wait_for(clock.now().latest);
@@ -118,50 +161,15 @@ impl Commit for CommitService {
             let refused = Outcome::Refused(Refusal::DiskFull);
             return Box::pin(std::future::ready(refused));
         }
+        let commitment = self.adjudicators.route(request);
         if !self.context.membership.is_multi_node() {
-            return self.adjudicators.commit(request);
+            return Box::pin(commitment.run());
         }
-        let unsettled = self.adjudicators.unsettled(&request);
+        let unsettled = commitment.unsettled();
         if unsettled.is_some_and(|one| self.context.shards.home_of_shard(one.leader).is_none()) {
             self.context.heartbeats.count_commit();
         }
-        let adjudicators = self.adjudicators.clone();
-        let context = self.context.clone();
-        let batcher = self.batcher.clone();
-        let isolated = isolated(context.clone());
-        let deciding = async move {
-            let in_flight = batcher.join().await;
-            let outcome = adjudicators.commit(request).await;
-            drop(in_flight);
-            match (outcome, unsettled) {
-                (Outcome::Unknown { reason }, Some(unsettled)) => {
-                    context.hooks.observe(Event::CommitInDoubt);
-                    let settled = settle(&adjudicators, &context.storage, unsettled).await;
-                    let settled = settled.inspect(|_| context.hooks.observe(Event::DoubtResolved));
-                    settled.unwrap_or(Outcome::Unknown { reason })
-                }
-                (Outcome::Refused(Refusal::TooOld { floor }), _) => {
-                    // On timeout the retry is refused again.
-                    let _ =
-                        tokio::time::timeout(FLOOR_TIMEOUT, context.storage.wait_for(floor)).await;
-                    Outcome::Refused(Refusal::TooOld { floor })
-                }
-                (outcome, _) => outcome,
-            }
-        };
-        let adjudicators = self.adjudicators.clone();
-        Box::pin(async move {
-            let outcome = tokio::select! {
-                biased;
-                outcome = deciding => outcome,
-                () = isolated => Outcome::Unknown { reason: "this node cannot reach a majority".to_owned() },
-            };
-            // A status query relies on the snapshot being in the past.
-            if let (Outcome::Unknown { .. }, Some(unsettled)) = (&outcome, unsettled) {
-                adjudicators.until_past(unsettled.tau_start).await;
-            }
-            outcome
-        })
+        Box::pin(self.clone().decide(commitment, unsettled))
     }
 
     fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus> {

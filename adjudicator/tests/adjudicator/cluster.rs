@@ -5,6 +5,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::Poll;
+use std::time::Duration;
 
 use adjudicator::Cluster;
 use adjudicator::elsewhere::{Answer, Elsewhere, NoAnswer, Owner, Question};
@@ -245,6 +247,26 @@ async fn promise_waits_for_entries_below_it_and_then_holds() {
 }
 
 #[tokio::test]
+async fn other_shards_close_the_timestamp_of_a_lone_commit_during_its_append() {
+    let setting = setting(2);
+    setting.journals[0].held_up.store(true, Ordering::SeqCst);
+    let commit = setting.cluster.commit(setting.request(&[setting.key(0, 0)]));
+    // Closing needs a ceiling, which the idle shard appends only on request.
+    let raised = async {
+        while setting.journals[1].entries.lock().is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), raised).await.expect("shard 1 was asked");
+    setting.cluster.standing(ShardId(1)).await.expect("the shard runs");
+    let tau_commit = setting.journals[0].transactions()[0].tau_commit;
+    let closed = futures::poll!(setting.cluster.bump(JournalId(1), tau_commit));
+    assert!(matches!(closed, Poll::Ready(Ok(promise)) if promise.up_to >= tau_commit));
+    setting.journals[0].release();
+    assert_eq!(committed(&commit.await), tau_commit);
+}
+
+#[tokio::test]
 async fn bumps_far_ahead_and_of_unknown_journals_are_refused() {
     let setting = setting(1);
     let far = setting.clock.now().latest.plus_nanos(3_600_000_000_000);
@@ -351,7 +373,7 @@ async fn a_lost_commit_is_settled_by_what_was_delivered() {
         *setting.journals[0].fail.lock() = Some(JournalError::Unknown { reason });
         let outcome = setting.cluster.commit(request.clone()).await;
         assert!(matches!(outcome, Outcome::Unknown { .. }), "{outcome:?}");
-        setting.cluster.unsettled(&request).expect("there is something to decide")
+        setting.cluster.route(request).unsettled().expect("there is something to decide")
     };
     let early = lose().await;
     let unasked = |_| async { panic!("the owner would still take it in") };
