@@ -142,12 +142,11 @@ impl Usage {
     /// The counters of a statement. `text` is as the client sent it.
     pub fn counters(&self, user: Oid, database: Oid, text: &str) -> Arc<Counters> {
         let text = text.trim_matches(|c: char| c.is_whitespace() || c == ';');
-        let cut = text.floor_char_boundary(MAXIMUM_TEXT_BYTES);
-        self.counters_of(Statement {
-            user,
-            database,
-            text: syntax::normalize::normalize(&text[..cut]),
-        })
+        let text = &text[..text.floor_char_boundary(MAXIMUM_TEXT_BYTES)];
+        // BEGIN and COMMIT are frequent, and have no constants to replace.
+        let is_one_word = text.bytes().all(|byte| byte.is_ascii_alphabetic());
+        let text = if is_one_word { text.to_owned() } else { syntax::normalize::normalize(text) };
+        self.counters_of(Statement { user, database, text })
     }
 
     fn counters_of(&self, statement: Statement) -> Arc<Counters> {
