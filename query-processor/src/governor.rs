@@ -3,6 +3,7 @@
 //! Parsing, planning and short statements run on the connection's thread, because moving them costs more than they do. When
 //! one turns out to be long, it keeps that thread and the other connections move to a new one.
 
+use std::cell::Cell;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,6 +25,31 @@ use crate::errors;
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 /// Threads that one session may occupy. A function that runs DDL or fetches from a cursor waits on one for the next.
 const MAXIMUM_THREADS: usize = 64;
+
+thread_local! {
+    static IS_IN_SESSION_TASK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the caller runs on a session's own task, which can do nothing else until the caller returns.
+pub fn is_in_session_task() -> bool {
+    IS_IN_SESSION_TASK.get()
+}
+
+/// Marks the thread during one poll of a session's task.
+struct SessionPoll;
+
+impl SessionPoll {
+    fn begin() -> SessionPoll {
+        IS_IN_SESSION_TASK.set(true);
+        SessionPoll
+    }
+}
+
+impl Drop for SessionPoll {
+    fn drop(&mut self) {
+        IS_IN_SESSION_TASK.set(false);
+    }
+}
 
 /// When a statement has to stop.
 #[derive(Clone, Copy, Default)]
@@ -105,6 +131,7 @@ impl Governor {
     /// Runs the session's task under these limits.
     pub async fn govern<T>(&self, mut task: std::pin::Pin<&mut impl Future<Output = T>>) -> T {
         std::future::poll_fn(|context| {
+            let _polling = SessionPoll::begin();
             self.account.enter(ThreadKind::Shared, || task.as_mut().poll(context))
         })
         .await

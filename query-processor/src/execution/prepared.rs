@@ -31,6 +31,8 @@ pub struct Prepared {
     pub columns: Option<Arc<[OutputColumn]>>,
     pub from_sql: bool,
     pub prepared_at: i64,
+    /// Whether its last execution was quick enough for the connection's own thread.
+    pub was_short: Arc<AtomicBool>,
     without_parameters: bool,
     plan: Mutex<Option<CachedPlan>>,
     /// The plan was made for fixed parameter types, which a new Parse might infer differently.
@@ -73,6 +75,7 @@ impl Prepared {
             columns: None,
             from_sql,
             prepared_at,
+            was_short: Arc::default(),
             without_parameters: false,
             plan: Mutex::new(None),
             replanned: AtomicBool::new(false),

@@ -11,6 +11,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
 use crate::execution::transaction_modes::check_read_only;
+use crate::session::placement::Placement;
 use crate::session::portal::{Running, Source, Step};
 use crate::session::{READ_AHEAD_BYTES, Session};
 use crate::wire;
@@ -23,6 +24,7 @@ pub struct Ready {
     columns: Arc<[planner::plan::OutputColumn]>,
     formats: Vec<wire::Format>,
     pub environment: Arc<StatementEnvironment>,
+    placement: Placement,
 }
 
 impl Ready {
@@ -40,7 +42,8 @@ impl Ready {
         let mut formats = self.formats;
         formats.resize(columns.len(), formats.first().copied().unwrap_or(wire::Format::Text));
         environment.transaction.tables.note_plan(&plan);
-        Ok(Ready { plan, columns, formats, environment, parameters: self.parameters })
+        let (parameters, placement) = (self.parameters, Placement::default());
+        Ok(Ready { plan, parameters, columns, formats, environment, placement })
     }
 }
 
@@ -104,7 +107,7 @@ impl Session {
         limit: usize,
         sent: u64,
     ) -> SqlResult<(Box<Running>, Step)> {
-        if running.source.is_trivial() {
+        if running.source.is_inline() {
             let step = guarded(|| running.source.step(limit, sent))?;
             return Ok((running, step));
         }
@@ -175,7 +178,14 @@ impl Session {
         if plan.relations.is_empty() {
             self.unpin_catalog(&environment);
         }
-        let ready = Ready { plan, parameters, columns, formats, environment };
+        let may_wait = !plan.is_self_contained
+            || environment.transaction.is_locking()
+            || self.services.storage.is_remote();
+        let placement = match plan.is_trivial || may_wait {
+            true => Placement::default(),
+            false => Placement::by_history(&prepared.was_short),
+        };
+        let ready = Ready { plan, parameters, columns, formats, environment, placement };
         if ready.environment.transaction.is_locking() {
             return Box::pin(self.run_locking(prepared, ready)).await;
         }
@@ -186,7 +196,7 @@ impl Session {
     }
 
     pub async fn run_ready(&mut self, ready: Ready) -> SqlResult<Box<Running>> {
-        let Ready { plan, parameters, columns, formats, environment } = ready;
+        let Ready { plan, parameters, columns, formats, environment, placement } = ready;
         let kind = plan.kind;
         let context: Arc<dyn executor::Environment> = Arc::clone(&environment) as Arc<_>;
         if plan.is_trivial {
@@ -204,7 +214,7 @@ impl Session {
             columns,
             formats,
             environment,
-            source: Source::Plan { execution: Box::new(Mutex::new(execution)), kind },
+            source: Source::Plan { execution: Box::new(Mutex::new(execution)), kind, placement },
         });
         if kind == planner::plan::StatementKind::Select {
             return Ok(running);

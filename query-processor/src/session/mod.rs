@@ -12,6 +12,7 @@ mod hot_keys;
 mod large_commit;
 mod locking;
 mod output;
+mod placement;
 mod plan_cache;
 pub(crate) mod portal;
 mod prepared;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Instant;
 
 use executor::Execution;
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use types::{Datum, Oid, Row, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
+use crate::session::placement::Placement;
 use crate::wire::Format;
 
 /// A bound statement.
@@ -164,7 +166,7 @@ pub struct Running {
 /// Where rows come from.
 pub enum Source {
     /// The mutex is never locked: it lets a reference to a portal cross threads while the execution itself has one owner.
-    Plan { execution: Box<Mutex<Execution>>, kind: StatementKind },
+    Plan { execution: Box<Mutex<Execution>>, kind: StatementKind, placement: Placement },
     /// Computed at once: SHOW, EXPLAIN, RETURNING through a portal.
     Rows { rows: VecDeque<Row>, tag: String, counts: bool },
 }
@@ -190,18 +192,20 @@ impl Source {
     /// Runs up to `limit` rows further, at least one. After the step that gave the tag there is no other.
     pub fn step(&mut self, limit: usize, sent: u64) -> SqlResult<Step> {
         match self {
-            Source::Plan { execution, kind } => match execution.get_mut().next_batch(limit)? {
-                Some(rows) => Ok(Step { rows, tag: None }),
-                None => {
-                    let execution = execution.get_mut();
-                    execution.finish()?;
-                    let rows = match kind {
-                        StatementKind::Select => sent,
-                        _ => execution.affected_rows(),
-                    };
-                    Ok(Step { rows: Vec::new(), tag: Some(prepared::tag(*kind, rows)) })
+            Source::Plan { execution, kind, placement } => {
+                let (execution, began) = (execution.get_mut(), Instant::now());
+                let batch = execution.next_batch(limit);
+                placement.record_batch(began.elapsed(), matches!(batch, Ok(None)));
+                if let Some(rows) = batch? {
+                    return Ok(Step { rows, tag: None });
                 }
-            },
+                execution.finish()?;
+                let rows = match kind {
+                    StatementKind::Select => sent,
+                    _ => execution.affected_rows(),
+                };
+                Ok(Step { rows: Vec::new(), tag: Some(prepared::tag(*kind, rows)) })
+            }
             Source::Rows { rows, tag, counts } => {
                 if rows.len() >= limit {
                     return Ok(Step { rows: rows.drain(..limit).collect(), tag: None });
@@ -214,8 +218,11 @@ impl Source {
         }
     }
 
-    /// Nothing is left to compute: the connection's own task may go on.
-    pub fn is_trivial(&self) -> bool {
-        matches!(self, Source::Rows { .. })
+    /// Whether the next step runs on the connection's own task.
+    pub fn is_inline(&self) -> bool {
+        match self {
+            Source::Plan { placement, .. } => placement.is_inline(),
+            Source::Rows { .. } => true,
+        }
     }
 }

@@ -68,7 +68,7 @@ pub fn plan_statement(
         let mut planned = optimize::modify::plan_statement(binder, bound)?;
         if matches!(statement, syntax::ast::Statement::Call(_)) {
             planned.kind = plan::StatementKind::Call;
-            planned.is_trivial = false;
+            (planned.is_trivial, planned.is_self_contained) = (false, false);
         }
         Ok(planned)
     })

@@ -175,6 +175,8 @@ pub struct Statement {
     pub routines: Vec<Oid>,
     /// Small, bounded work (point look-ups, short VALUES): may run on the connection's own task.
     pub is_trivial: bool,
+    /// It never waits and calls no user-defined function, so it may run there too, as long as it is quick.
+    pub is_self_contained: bool,
 }
 
 pub struct Cte {

@@ -370,3 +370,16 @@ async fn endless_triggers_end() {
     assert_eq!(failure(&client, "insert into t values (1)").await, "54001");
     assert_eq!(rows(&client, "select count(*) from t").await, ["0"]);
 }
+
+#[tokio::test]
+async fn a_function_that_needs_the_session_during_type_input_fails_instead_of_hanging() {
+    let (_server, client) = start(
+        "set statement_timeout = '30s';
+         create function with_cursor() returns bool language plpgsql as $$
+             declare c refcursor; begin open c for select 1; close c; return true; end $$;
+         create domain checked as int check (with_cursor())",
+    )
+    .await;
+    assert_eq!(rows(&client, "select 1::checked").await, ["1"]);
+    assert_eq!(failure(&client, "select '{1}'::checked[]").await, "0A000");
+}

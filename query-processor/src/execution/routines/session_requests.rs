@@ -72,6 +72,13 @@ pub fn ask(environment: &StatementEnvironment, operation: Operation) -> SqlResul
     let gone = || {
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
     };
+    // The planner cannot see every call, such as that of a domain's CHECK when an array is read from text.
+    if crate::governor::is_in_session_task() {
+        return Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "a function that is called during type input cannot run utility statements or use cursors",
+        ));
+    }
     let (reply, answer): (_, Receiver<SqlResult<Rows>>) = sync_channel(1);
     let requester = environment.session.requester().ok_or_else(gone)?;
     let mut request = Request { operation, reply };

@@ -166,6 +166,7 @@ fn with_ctes(root: Plan, ctes: Vec<Cte>) -> Arc<Statement> {
         relations: Vec::new(),
         routines: Vec::new(),
         is_trivial: false,
+        is_self_contained: false,
     })
 }
 

@@ -5,6 +5,7 @@ pub mod bitmap;
 pub mod cost;
 pub mod decorrelate;
 pub mod disjunctions;
+mod effort;
 mod expression_statistics;
 pub mod extended;
 pub mod finish;

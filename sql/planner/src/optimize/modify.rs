@@ -2,8 +2,9 @@
 
 use std::cell::RefCell;
 
-use types::{Datum, SqlResult, SqlType};
+use types::{SqlResult, SqlType};
 
+use super::effort::{self, Effort};
 use super::fold;
 use super::inline_ctes::inline_ctes;
 use super::physical::{Need, Physical, Planner};
@@ -11,9 +12,8 @@ use crate::bind::Binder;
 use crate::expression::Expr;
 use crate::logical::{Bound, BoundMergeAction, ColumnId, Columns, Logical, system_columns};
 use crate::plan::{
-    Access, Check, ConflictAction, Cte, Delete, EqualTo, Estimate, Insert, Merge, MergeAction,
-    MergeKind, OnConflict, Operator, OutputColumn, Plan, PolicyCheck, Statement, StatementKind,
-    Update,
+    Access, ConflictAction, Cte, Delete, Estimate, Insert, Merge, MergeAction, MergeKind,
+    OnConflict, Operator, OutputColumn, Plan, PolicyCheck, Statement, StatementKind, Update,
 };
 
 /// Plans a bound statement.
@@ -48,8 +48,10 @@ pub fn plan_statement(binder: Binder<'_>, bound: Bound) -> SqlResult<Statement> 
     // A target of which no column is read need not be readable.
     let mut relations = planner.columns.relations;
     relations.retain(|used| used.access != Access::Select || !used.columns.is_empty());
+    let effort = if ctes.is_empty() { effort::of_plan(&root) } else { Effort::General };
     Ok(Statement {
-        is_trivial: ctes.is_empty() && is_trivial(&root),
+        is_trivial: effort == Effort::Trivial,
+        is_self_contained: effort <= Effort::SelfContained,
         root,
         ctes,
         exec_parameters: planner.columns.exec_parameters,
@@ -307,99 +309,4 @@ impl Planner<'_> {
 fn finished(operator: Operator, columns: Vec<OutputColumn>, input: Estimate) -> Plan {
     let rows = if columns.is_empty() { 0.0 } else { input.rows };
     Plan { operator, columns: columns.into(), estimate: Estimate { rows, ..input } }
-}
-
-/// Bounded work: a look-up by a unique key, a few rows of values.
-/// Volatile functions that never wait long.
-const QUICK: &[&str] = &[
-    "nextval",
-    "currval",
-    "lastval",
-    "random",
-    "gen_random_uuid",
-    "uuid_generate_v4",
-    "uuidv7",
-    "clock_timestamp",
-];
-
-/// Nothing else happens when rows of the table change.
-fn is_quiet(target: &crate::plan::Target) -> bool {
-    target.incoming.is_empty() && target.relation.triggers.is_empty() && target.partitions.is_none()
-}
-
-/// Nothing in the expression waits or reads rows: `pg_sleep` must not hold up a thread that others need.
-fn is_short(expr: &Expr) -> bool {
-    !crate::walk::any(expr, &|expr| match expr {
-        Expr::SubPlan(_) => true,
-        Expr::Call(call) => {
-            matches!(call.function.body, functions::FunctionBody::Routine { .. })
-                || std::ptr::eq(call.function, &crate::intrinsics::RESOLVE_TID)
-                || call.function.volatility == functions::Volatility::Volatile
-                    && !QUICK.contains(&call.function.name)
-        }
-        _ => false,
-    })
-}
-
-/// The largest LIMIT of a trivial scan.
-const TRIVIAL_ROWS: i64 = 64;
-
-fn are_short(of_views: &[Check], of_policies: &[PolicyCheck]) -> bool {
-    of_views.iter().all(|check| is_short(&check.condition))
-        && of_policies.iter().all(|check| is_short(&check.condition))
-}
-
-/// Whether each row that the plan reads is also yielded, unless it is locked.
-fn is_unfiltered(plan: &Plan) -> bool {
-    match &plan.operator {
-        Operator::Scan(scan) => {
-            scan.filter.is_none() && scan.bitmap.is_none() && scan.nearest.is_none()
-        }
-        Operator::Project { input, expressions } => {
-            expressions.iter().all(is_short) && is_unfiltered(input)
-        }
-        Operator::LockRows { input, .. } => is_unfiltered(input),
-        _ => false,
-    }
-}
-
-fn is_trivial(plan: &Plan) -> bool {
-    match &plan.operator {
-        Operator::Limit {
-            input,
-            limit: Some(Expr::Constant { value: Datum::Int8(..=TRIVIAL_ROWS), .. }),
-            offset: None,
-            with_ties: None,
-        } if is_unfiltered(input) => true,
-        Operator::Values { rows } => rows.len() <= 16 && rows.iter().flatten().all(is_short),
-        Operator::Scan(scan) => {
-            let Some(index) = scan.index.map(|index| &scan.relation.indexes[index]) else {
-                return false;
-            };
-            index.unique
-                && scan.ranges.iter().all(|range| {
-                    range.equal.len() == index.columns.len()
-                        && range.equal.iter().all(|to| matches!(to, EqualTo::Value(_)))
-                })
-                && !scan.ranges.is_empty()
-                && scan.filter.as_ref().is_none_or(is_short)
-        }
-        Operator::Project { input, expressions } => {
-            expressions.iter().all(is_short) && is_trivial(input)
-        }
-        Operator::Filter { input, condition, .. } => is_short(condition) && is_trivial(input),
-        Operator::Limit { input, .. } | Operator::LockRows { input, .. } => is_trivial(input),
-        Operator::Insert(insert) => {
-            is_quiet(&insert.target)
-                && are_short(&insert.view_checks, &insert.policy_checks)
-                && is_trivial(&insert.input)
-        }
-        Operator::Update(update) => {
-            is_quiet(&update.target)
-                && are_short(&update.view_checks, &update.policy_checks)
-                && is_trivial(&update.input)
-        }
-        Operator::Delete(delete) => is_quiet(&delete.target) && is_trivial(&delete.input),
-        _ => false,
-    }
 }

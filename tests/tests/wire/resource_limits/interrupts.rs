@@ -97,3 +97,35 @@ async fn other_connections_are_served_during_a_long_statement_and_can_cancel_it(
         assert_eq!(rows(&slow, "select 1").await, ["1"]);
     }
 }
+
+#[tokio::test]
+async fn a_join_that_was_short_before_blocks_nobody_when_it_is_long() {
+    let server = Server::start(Options::default());
+    let slow = connect(&server).await;
+    let setup = "create table t as select n from generate_series(1, 2000) n; analyze t";
+    slow.batch_execute(setup).await.expect("created");
+    let pid = rows(&slow, "select pg_backend_pid()").await.concat();
+    let join = "select count(*) from t a, t b, t c where $1 and a.n + b.n <> c.n";
+    let join = slow.prepare(join).await.expect("prepared");
+    for _ in 0..5 {
+        assert_eq!(slow.query_one(&join, &[&false]).await.expect("a row").get::<_, i64>(0), 0);
+    }
+    // Some of them share its thread.
+    let mut others = Vec::new();
+    for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
+        others.push(connect(&server).await);
+    }
+    let meanwhile = async {
+        let active =
+            format!("select 1 from pg_stat_activity where pid = {pid} and state = 'active'");
+        let running = poll_async(PATIENCE, || async { rows(&others[0], &active).await.pop() });
+        running.await.expect("the statement starts");
+        for other in &others {
+            assert_eq!(rows(other, "select 1").await, ["1"]);
+        }
+        rows(&others[0], &format!("select pg_cancel_backend({pid})")).await
+    };
+    let both = async { tokio::join!(slow.query_one(&join, &[&true]), meanwhile) };
+    let error = timeout(PATIENCE, both).await.expect("nobody is blocked").0.expect_err("cancelled");
+    assert_eq!(error.code().map(|code| code.code()), Some("57014"));
+}

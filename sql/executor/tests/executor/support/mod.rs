@@ -414,6 +414,7 @@ pub fn statement(root: Plan, kind: StatementKind) -> Arc<Statement> {
         relations: Vec::new(),
         routines: Vec::new(),
         is_trivial: false,
+        is_self_contained: false,
     })
 }
 

@@ -1,0 +1,62 @@
+//! Chooses the thread for a statement that is not trivial.
+//!
+//! Handing a statement to a worker thread and back costs as much as a short range scan or join. So a self-contained statement
+//! stays on the connection's thread if its previous execution was short. If that guess is wrong, the statement's next batch goes to
+//! a worker, and a batch that runs for long is given its thread by the [governor](crate::governor).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// Unoptimized code is ten times slower.
+const SHORT: Duration = Duration::from_millis(if cfg!(debug_assertions) { 10 } else { 1 });
+
+/// The placement of one execution. By default it runs on a worker thread.
+#[derive(Clone, Default)]
+pub struct Placement {
+    /// Shared by all executions of the statement.
+    was_short: Option<Arc<AtomicBool>>,
+    is_inline: bool,
+    spent: Duration,
+}
+
+impl Placement {
+    pub fn by_history(was_short: &Arc<AtomicBool>) -> Placement {
+        let is_inline = was_short.load(Ordering::Relaxed);
+        Placement { was_short: Some(Arc::clone(was_short)), is_inline, spent: Duration::ZERO }
+    }
+
+    /// Whether the next batch runs on the connection's thread.
+    pub fn is_inline(&self) -> bool {
+        self.is_inline
+    }
+
+    pub fn record_batch(&mut self, took: Duration, is_last: bool) {
+        self.spent += took;
+        let is_short = self.spent < SHORT;
+        self.is_inline &= is_short;
+        if let Some(was_short) = self.was_short.as_ref().filter(|_| is_last || !is_short) {
+            was_short.store(is_short, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_short_execution_makes_the_next_one_inline() {
+        let history = Arc::default();
+        let mut first = Placement::by_history(&history);
+        first.record_batch(SHORT / 4, false);
+        assert!(!first.is_inline() && !Placement::by_history(&history).is_inline());
+        first.record_batch(SHORT / 4, true);
+
+        let mut second = Placement::by_history(&history);
+        second.record_batch(SHORT / 2, false);
+        assert!(second.is_inline());
+        second.record_batch(SHORT / 2, false);
+        assert!(!second.is_inline() && !Placement::by_history(&history).is_inline());
+    }
+}

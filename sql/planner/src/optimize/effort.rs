@@ -1,0 +1,263 @@
+//! Decides which statements may run on their connection's own thread.
+//!
+//! Other connections share that thread, and the session cannot serve a function's SET, DDL or cursor while the thread is busy. So
+//! such a statement must not wait, and must not call a user-defined function anywhere, including in constraints and indexes.
+
+use functions::{FunctionBody, FunctionDef, Volatility};
+use types::Datum;
+
+use crate::expression::{Aggregate, Expr, SortKey, SubPlanKind};
+use crate::plan::{Check, ConflictAction, EqualTo, Operator, Plan, PolicyCheck, Scan, Target};
+use crate::walk;
+
+/// Volatile functions that never wait long.
+const QUICK: &[&str] = &[
+    "nextval",
+    "currval",
+    "lastval",
+    "random",
+    "gen_random_uuid",
+    "uuid_generate_v4",
+    "uuidv7",
+    "clock_timestamp",
+];
+/// The largest LIMIT of a trivial scan.
+const TRIVIAL_ROWS: i64 = 64;
+const TRIVIAL_VALUES: usize = 16;
+
+/// What running a plan involves, in ascending order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effort {
+    /// Small, bounded work: a look-up by a unique key, or a few rows of VALUES.
+    Trivial,
+    /// Any amount of work, but no waiting and no user-defined function.
+    SelfContained,
+    /// Anything else, including operators that are not analyzed.
+    General,
+}
+
+fn of_function(function: &FunctionDef) -> Effort {
+    let may_wait = matches!(function.body, FunctionBody::Routine { .. })
+        || std::ptr::eq(function, &crate::intrinsics::RESOLVE_TID)
+        || function.volatility == Volatility::Volatile && !QUICK.contains(&function.name);
+    if may_wait { Effort::General } else { Effort::Trivial }
+}
+
+fn highest(efforts: impl IntoIterator<Item = Effort>) -> Effort {
+    efforts.into_iter().max().unwrap_or(Effort::Trivial)
+}
+
+fn of_all<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> Effort {
+    highest(expressions.into_iter().map(of_expression))
+}
+
+fn of_expression(expr: &Expr) -> Effort {
+    let mut effort = match expr {
+        Expr::Call(call) => of_function(call.function),
+        Expr::Cast(cast) => highest(cast.path.made_function().map(of_function)),
+        Expr::Distinct { equal: function, .. }
+        | Expr::NullIf { equal: function, .. }
+        | Expr::InList { equal: function, .. }
+        | Expr::AnyAll { function, .. } => of_function(function),
+        Expr::SubPlan(subplan) => {
+            let tests = match &subplan.kind {
+                SubPlanKind::Quantified { tests, .. } => &tests[..],
+                SubPlanKind::Exists | SubPlanKind::Scalar | SubPlanKind::Array { .. } => &[],
+            };
+            let tests = highest(tests.iter().copied().map(of_function));
+            highest([Effort::SelfContained, tests, of_plan(&subplan.plan)])
+        }
+        Expr::Constant { .. }
+        | Expr::Column { .. }
+        | Expr::Parameter { .. }
+        | Expr::ExecParameter { .. }
+        | Expr::And(_)
+        | Expr::Or(_)
+        | Expr::Not(_)
+        | Expr::IsNull { .. }
+        | Expr::BooleanTest { .. }
+        | Expr::Case { .. }
+        | Expr::Coalesce { .. }
+        | Expr::Extreme { .. }
+        | Expr::Array { .. }
+        | Expr::Row { .. }
+        | Expr::Field { .. }
+        | Expr::Subscript(_)
+        | Expr::RowCompare { .. }
+        | Expr::Let { .. }
+        | Expr::DomainCheck(_)
+        | Expr::Assign(_) => Effort::Trivial,
+    };
+    walk::children(expr, &mut |child| effort = effort.max(of_expression(child)));
+    effort
+}
+
+fn of_sort<'k>(keys: impl IntoIterator<Item = &'k SortKey>) -> Effort {
+    of_all(keys.into_iter().map(|key| &key.expression))
+}
+
+fn of_aggregate(call: &Aggregate) -> Effort {
+    if call.function.oid >= types::oid::FIRST_USER_OID {
+        return Effort::General;
+    }
+    let arguments = of_all(call.arguments.iter().chain(&call.direct).chain(&call.filter));
+    arguments.max(of_sort(&call.order_by))
+}
+
+fn of_checks(of_views: &[Check], of_policies: &[PolicyCheck]) -> Effort {
+    let of_views = of_views.iter().map(|check| &check.condition);
+    of_all(of_views.chain(of_policies.iter().map(|check| &check.condition)))
+}
+
+/// What writing a row of the table involves.
+fn of_target(target: &Target) -> Effort {
+    if !target.incoming.is_empty()
+        || !target.relation.triggers.is_empty()
+        || target.partitions.is_some()
+    {
+        return Effort::General;
+    }
+    let indexes = target.indexes.iter().chain(target.exclusions.iter().map(|one| &one.keys));
+    highest([
+        of_checks(&target.checks, &[]),
+        of_all(indexes.flat_map(|index| index.keys.iter().chain(&index.predicate))),
+        of_all(target.generated.iter().map(|(_, value)| value)),
+        of_all(target.exclusions.iter().flat_map(|one| &one.condition)),
+        of_all(target.bounds.iter().flat_map(|bound| &bound.key)),
+    ])
+}
+
+/// Of a scan's expressions, however many rows it reads.
+fn of_scan_expressions(scan: &Scan) -> Effort {
+    if scan.bitmap.is_some() || scan.nearest.is_some() {
+        return Effort::General;
+    }
+    let bounds = scan.ranges.iter().flat_map(|range| {
+        let equal = range.equal.iter().filter_map(|to| match to {
+            EqualTo::Value(value) | EqualTo::AnyOf(value) => Some(value),
+            EqualTo::IsNull => None,
+        });
+        equal.chain(range.low.iter().chain(&range.high).map(|end| &end.value)).chain(&range.row)
+    });
+    of_all(bounds.chain(&scan.filter))
+}
+
+fn is_unique_lookup(scan: &Scan) -> bool {
+    let Some(index) = scan.index.map(|index| &scan.relation.indexes[index]) else { return false };
+    index.unique
+        && !scan.ranges.is_empty()
+        && scan.ranges.iter().all(|range| {
+            range.equal.len() == index.columns.len()
+                && range.equal.iter().all(|to| matches!(to, EqualTo::Value(_)))
+        })
+}
+
+/// The effort for a few rows, if the plan yields each row that it reads, unless that is locked.
+fn of_first_rows(plan: &Plan) -> Option<Effort> {
+    match &plan.operator {
+        Operator::Scan(scan) if scan.filter.is_none() => Some(of_scan_expressions(scan)),
+        Operator::Project { input, expressions } => {
+            Some(of_first_rows(input)?.max(of_all(expressions)))
+        }
+        Operator::LockRows { input, .. } => of_first_rows(input),
+        _ => None,
+    }
+}
+
+pub fn of_plan(plan: &Plan) -> Effort {
+    limits::check();
+    let bounded = |is_bounded| if is_bounded { Effort::Trivial } else { Effort::SelfContained };
+    let unbounded = |efforts: &[Effort]| highest(efforts.iter().copied()).max(bounded(false));
+    match &plan.operator {
+        Operator::Values { rows } => {
+            bounded(rows.len() <= TRIVIAL_VALUES).max(of_all(rows.iter().flatten()))
+        }
+        Operator::Scan(scan) => bounded(is_unique_lookup(scan)).max(of_scan_expressions(scan)),
+        Operator::Project { input, expressions } => of_plan(input).max(of_all(expressions)),
+        Operator::Filter { input, condition, .. } => of_plan(input).max(of_expression(condition)),
+        Operator::LockRows { input, .. } => of_plan(input),
+        Operator::Limit { input, limit, offset, with_ties } => {
+            let takes_few = offset.is_none()
+                && with_ties.is_none()
+                && matches!(
+                    limit,
+                    Some(Expr::Constant { value: Datum::Int8(..=TRIVIAL_ROWS), .. })
+                );
+            highest([
+                takes_few.then(|| of_first_rows(input)).flatten().unwrap_or_else(|| of_plan(input)),
+                of_all(limit.iter().chain(offset)),
+                of_sort(with_ties.iter().flatten()),
+            ])
+        }
+        Operator::Insert(insert) => highest([
+            of_plan(&insert.input),
+            of_target(&insert.target),
+            of_checks(&insert.view_checks, &insert.policy_checks),
+            of_all(insert.returning.iter().flatten()),
+            match insert.on_conflict.as_ref().map(|conflict| &conflict.action) {
+                None | Some(ConflictAction::Nothing) => Effort::Trivial,
+                Some(ConflictAction::Update { assignments, condition }) => {
+                    of_all(assignments.iter().map(|(_, value)| value).chain(condition))
+                }
+            },
+        ]),
+        Operator::Update(update) => highest([
+            of_plan(&update.input),
+            of_target(&update.target),
+            of_checks(&update.view_checks, &update.policy_checks),
+            of_all(update.assignments.iter().map(|(_, value)| value)),
+            of_all(update.returning.iter().flatten()),
+        ]),
+        Operator::Delete(delete) => highest([
+            of_plan(&delete.input),
+            of_target(&delete.target),
+            of_all(delete.returning.iter().flatten()),
+        ]),
+        Operator::Sort { input, keys, .. } => unbounded(&[of_plan(input), of_sort(keys)]),
+        Operator::TopN { input, keys, limit, offset, .. } => {
+            unbounded(&[of_plan(input), of_sort(keys), of_expression(limit), of_all(offset)])
+        }
+        Operator::Distinct { input } | Operator::Materialize { input } => {
+            unbounded(&[of_plan(input)])
+        }
+        Operator::DistinctOn { input, keys } => unbounded(&[of_plan(input), of_all(keys)]),
+        Operator::Aggregate(node) => unbounded(&[
+            of_plan(&node.input),
+            of_all(&node.keys),
+            highest(node.aggregates.iter().map(of_aggregate)),
+        ]),
+        Operator::NestedLoop(join) => unbounded(&[
+            of_plan(&join.left),
+            of_plan(&join.right),
+            of_all(join.parameters.iter().map(|(_, value)| value).chain(&join.condition)),
+        ]),
+        Operator::HashJoin(join) => unbounded(&[
+            of_plan(&join.left),
+            of_plan(&join.right),
+            of_all(join.left_keys.iter().chain(&join.right_keys).chain(&join.condition)),
+        ]),
+        Operator::MergeJoin(join) => unbounded(&[
+            of_plan(&join.left),
+            of_plan(&join.right),
+            of_all(join.left_keys.iter().chain(&join.right_keys).chain(&join.condition)),
+        ]),
+        Operator::IndexJoin(join) => unbounded(&[
+            of_plan(&join.left),
+            of_scan_expressions(&join.scan),
+            of_all(&join.condition),
+        ]),
+        Operator::SetOperation { left, right, .. } => unbounded(&[of_plan(left), of_plan(right)]),
+        Operator::Append { inputs, pruning: None } => {
+            unbounded(&[highest(inputs.iter().map(of_plan))])
+        }
+        Operator::Append { pruning: Some(_), .. }
+        | Operator::VirtualScan { .. }
+        | Operator::ProjectSet { .. }
+        | Operator::FunctionScan { .. }
+        | Operator::Window { .. }
+        | Operator::Recursive { .. }
+        | Operator::WorkingTable { .. }
+        | Operator::CteScan { .. }
+        | Operator::Merge(_) => Effort::General,
+    }
+}
