@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
@@ -41,6 +41,8 @@ const RENEWALS_AFTER: u32 = 4;
 const FOLLOWED_MS: u64 = 3_000;
 /// Sixteenths of the promises that come in time.
 const IN_TIME: usize = 14;
+/// A watermark that is less than this ahead of the clock is about to expire. Renewing it takes about as long on a busy node.
+const EXPIRY_NANOS: u64 = 500_000;
 
 /// What nodes tell each other.
 #[derive(Debug, Serialize, Deserialize)]
@@ -81,6 +83,9 @@ pub struct Ahead {
     reading: Notify,
     /// The lateness of another leader's promises is known for the first time.
     measured: Notify,
+    /// The last watermark that was about to expire.
+    expiring: AtomicU64,
+    renewal: Notify,
     begun: Instant,
 }
 
@@ -108,10 +113,13 @@ impl Ahead {
             is_read: AtomicBool::new(false),
             reading: Notify::new(),
             measured: Notify::new(),
+            expiring: AtomicU64::new(0),
+            renewal: Notify::new(),
             begun: Instant::now(),
         });
         tokio::spawn(Arc::clone(&ahead).lead());
         tokio::spawn(Arc::clone(&ahead).follow());
+        tokio::spawn(Arc::clone(&ahead).renew_locally());
         ahead
     }
 
@@ -121,6 +129,27 @@ impl Ahead {
             self.reading.notify_one();
         }
         self.cluster.known_floor()
+    }
+
+    /// A reader has found this watermark. If the clock is about to pass it, a node that leads all journals closes the next
+    /// timestamps now, so that its readers do not all have to wait for them.
+    pub fn renew_if_expiring(&self, watermark: Timestamp) {
+        let now = self.clock.now().latest;
+        if (now..now.plus_nanos(EXPIRY_NANOS)).contains(&watermark)
+            && self.expiring.fetch_max(watermark.0, Ordering::Relaxed) < watermark.0
+        {
+            self.renewal.notify_one();
+        }
+    }
+
+    async fn renew_locally(self: Arc<Self>) {
+        loop {
+            self.renewal.notified().await;
+            if self.cluster.owners().all(|owner| owner == Owner::Here) {
+                let followers = self.followers.lock().clone();
+                self.sink.promised(self.cluster.promise_ahead(&followers).await);
+            }
+        }
     }
 
     // ----- the reader's side -----

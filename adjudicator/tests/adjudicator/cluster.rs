@@ -9,10 +9,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use adjudicator::Cluster;
+use adjudicator::ahead::Ahead;
 use adjudicator::elsewhere::{Answer, Elsewhere, NoAnswer, Owner, Question};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::adjudication::{BumpError, Commit, ShardMessage};
+use protocol::adjudication::{BumpError, Commit, PromiseAhead, PromiseSink, ShardMessage};
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
 use protocol::key::{PRIMARY_INDEX, ShardMap, prefix};
 use protocol::transaction::{
@@ -20,8 +21,9 @@ use protocol::transaction::{
     TransactionStatus, Write,
 };
 use protocol::{JournalId, ShardId, TableId, Timestamp, TransactionId};
-use runtime::{Clock, SystemClock};
+use runtime::{Clock, ManualClock, SystemClock};
 use tokio::sync::Notify;
+use transport::{InProcess, Services};
 
 /// A journal in memory. Appends wait while it is held up.
 struct MemoryJournal {
@@ -498,4 +500,39 @@ async fn a_commit_that_a_shard_without_followers_refused_is_told_at_once() {
         assert!(matches!(outcome, Outcome::Refused(Refusal::Unavailable { .. })), "{outcome:?}");
         assert_eq!(other.asked.load(Ordering::SeqCst), 1, "shard {deposed} was deposed");
     }
+}
+
+#[derive(Default)]
+struct Renewals(Mutex<Vec<Vec<PromiseAhead>>>);
+
+impl PromiseSink for Renewals {
+    fn promised(&self, promises: Vec<PromiseAhead>) {
+        self.0.lock().push(promises);
+    }
+}
+
+#[tokio::test]
+async fn only_a_watermark_that_is_about_to_expire_is_renewed_and_only_once() {
+    let now = Timestamp(1_000_000_000_000);
+    let (clock, sink) = (Arc::new(ManualClock::new(now)), Arc::new(Renewals::default()));
+    let journals = (0..2).map(|id| Arc::new(Handle(MemoryJournal::new(id))) as Arc<dyn Journal>);
+    let cluster = Cluster::start(ShardMap::new(2), journals.collect(), clock.clone());
+    let wire = Arc::new(InProcess::default().join(1, Services::default()));
+    let (is_far, reading_nodes) = Default::default();
+    let ahead = Ahead::start(cluster, wire, clock, sink.clone(), is_far, reading_nodes);
+    for (watermark, renewals) in [
+        (now.previous(), 0),
+        (now.plus_nanos(10_000_000), 0),
+        (now.plus_nanos(1_000), 1),
+        (now.plus_nanos(1_000), 1),
+        (now.plus_nanos(2_000), 2),
+    ] {
+        ahead.renew_if_expiring(watermark);
+        // All tasks run on this thread, and none waits for a timer.
+        for _ in 0..100 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(sink.0.lock().len(), renewals, "{watermark}");
+    }
+    assert!(sink.0.lock().iter().all(|promises| promises.len() == 2), "one for each journal");
 }

@@ -12,8 +12,8 @@ use crate::transaction::{
 
 /// Decides commits: the query processor's view of all adjudicators together.
 ///
-/// Contract: the same request (same id) may be sent again and has the same outcome. Dropping the future does not stop
-/// a commit. `Outcome::Committed` is durable; it is visible to reads once storage's watermark has reached
+/// Contract: the same request (same id) may be sent again and has the same outcome. Dropping the future leaves that
+/// unknown. `Outcome::Committed` is durable; it is visible to reads once storage's watermark has reached
 /// `tau_commit`, which the caller waits for before it tells its client.
 pub trait Commit: Send + Sync {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome>;

@@ -233,6 +233,7 @@ impl NodeView for View {
     }
 
     fn reader_begins(&self) -> Timestamp {
+        self.ahead.renew_if_expiring(self.storage.watermark());
         self.ahead.reader_begins()
     }
 

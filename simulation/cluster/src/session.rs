@@ -114,6 +114,7 @@ async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Ask) -> Answe
 
 async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Answer, String> {
     let storage = node.member.storage();
+    node.member.ahead().renew_if_expiring(storage.watermark());
     // No adjudicator knows of the rows that a run begins with, and a clock beyond its bound may be before them.
     let least =
         node.member.clock().now().latest.max(node.member.ahead().reader_begins()).max(OPENED);
