@@ -144,7 +144,9 @@ fn clocks_off_by_more_than_nodes_are_told_are_noticed() {
     for _ in 0..NOTICED_TRIES {
         // On a reused cluster a stale read can return the previous run's rows, which is reported as another anomaly.
         let cluster = Cluster::start(Layout::Three, Nemesis::Clock);
-        let plan = plan(Nemesis::Behind, &[Workload::Append]);
+        // During one fault a client of that node completes only a few transactions, so a run spans several faults.
+        let time = Duration::from_secs(4 * SECONDS);
+        let plan = Plan { clients: 9, time, ..plan(Nemesis::Behind, &[Workload::Append]) };
         let (report, _cluster) = run(&plan, cluster);
         if report.all_findings().any(|finding| finding.contains("did not see it")) {
             return;
