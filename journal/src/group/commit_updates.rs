@@ -11,13 +11,14 @@
 //! This affects only latency: a reader waits for the entries that its snapshot needs.
 
 use std::collections::BTreeSet;
+use std::pin::Pin;
 use std::time::Duration;
 
 use futures::stream::Fuse;
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::Sleep;
 
 use super::types::JournalTypes;
 
@@ -31,7 +32,8 @@ pub(crate) struct CoalescedAppends<S> {
     input: Fuse<S>,
     follower: u64,
     reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
-    entries_sent_at: Option<Instant>,
+    /// Started by the last entries.
+    quiet_timer: Option<Pin<Box<Sleep>>>,
     is_busy: bool,
 }
 
@@ -43,7 +45,7 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
         reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     ) -> CoalescedAppends<S> {
         let input = input.fuse();
-        CoalescedAppends { input, follower, reading_nodes, entries_sent_at: None, is_busy: false }
+        CoalescedAppends { input, follower, reading_nodes, quiet_timer: None, is_busy: false }
     }
 
     pub async fn next(&mut self) -> Option<Append> {
@@ -52,8 +54,11 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
             append = self.delay(append).await;
         }
         if !append.entries.is_empty() {
-            let now = Instant::now();
-            self.is_busy = self.entries_sent_at.replace(now).is_some_and(|at| now < at + DELAY_MAX);
+            let mut timer = Box::pin(tokio::time::sleep(DELAY_MAX));
+            // The first poll registers it with the runtime.
+            timer.as_mut().now_or_never();
+            let previous = self.quiet_timer.replace(timer);
+            self.is_busy = previous.is_some_and(|timer| timer.now_or_never().is_none());
         }
         Some(append)
     }
@@ -78,9 +83,9 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
     use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
     use openraft::EntryPayload;
+    use tokio::time::Instant;
 
     use super::*;
     use crate::group::types::{Entry, LogId, vote};
