@@ -90,7 +90,7 @@ pub struct Ahead {
 }
 
 impl Ahead {
-    /// Promises of others go to `sink`; `is_far` hears whether somebody far away reads, and `reading_nodes` which other nodes
+    /// Closed timestamps go to `sink`; `is_far` hears whether somebody far away reads, and `reading_nodes` which other nodes
     /// have readers. To be called in a runtime; register the result as [`AHEAD_SERVICE`].
     pub fn start(
         cluster: Cluster,

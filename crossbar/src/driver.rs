@@ -26,8 +26,8 @@ use crate::merge::{Merge, MergeError};
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LAST_PAUSE: Duration = Duration::from_millis(100);
 
-/// On a node where nobody has read for [`UNREAD_AFTER`], deliveries gather for so long: each round costs a promise of every leader
-/// and a write to storage, however little it brings. The first reader ends that at once.
+/// On a node where nobody has read for [`UNREAD_AFTER`], deliveries gather for so long: each round may ask every leader for a closed
+/// timestamp, and writes to storage however little it brings. The first reader ends that at once.
 const GATHER: Duration = Duration::from_millis(10);
 const UNREAD_AFTER: Duration = Duration::from_millis(500);
 
