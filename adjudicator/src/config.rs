@@ -54,7 +54,7 @@ pub struct Config {
     pub max_bumps: usize,
     /// Makes the places of keys in the hash table unpredictable.
     pub hash_seed: u64,
-    #[cfg(feature = "mutations")]
+    /// A rule to leave out. It takes effect only in builds with debug assertions.
     pub mutation: Option<Mutation>,
 }
 
@@ -78,22 +78,15 @@ impl Default for Config {
             max_batch_bytes: 8 << 20,
             max_bumps: 1_024,
             hash_seed: 0x51_7C_C1_B7_27_22_0A_95,
-            #[cfg(feature = "mutations")]
             mutation: None,
         }
     }
 }
 
 impl Config {
-    #[cfg(feature = "mutations")]
+    #[inline]
     pub(crate) fn broken(&self, mutation: Mutation) -> bool {
-        self.mutation == Some(mutation)
-    }
-
-    #[cfg(not(feature = "mutations"))]
-    #[inline(always)]
-    pub(crate) fn broken(&self, _mutation: Mutation) -> bool {
-        false
+        cfg!(debug_assertions) && self.mutation == Some(mutation)
     }
 }
 

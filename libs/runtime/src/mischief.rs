@@ -3,11 +3,10 @@
 //! A batch of one, a connection that breaks, a promise that is refused: all of it may happen at any time, and none of it
 //! happens often enough to be met together with something else. A simulation makes it happen: code asks at such a
 //! place whether it [`fires`], and says when it has [`reached`] something. Whoever simulates decides
-//! ([`install`]), from its seed. Without the feature `mischief` nothing can be installed, every place costs nothing, and
-//! a release build of the program refuses the feature ([`POSSIBLE`]).
+//! ([`install`]), from its seed. Without debug assertions no fault is injected, and the calls compile to nothing.
 
-/// Whether this build can be made to misbehave.
-pub const POSSIBLE: bool = cfg!(feature = "mischief");
+/// Whether this build can inject faults.
+pub const POSSIBLE: bool = cfg!(debug_assertions);
 
 /// A place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,43 +106,28 @@ impl Mark {
 }
 
 /// Who decides, and hears what was reached. Called from any thread, often, and never for long.
-#[cfg(feature = "mischief")]
 pub trait Mischief: Send + Sync {
     fn fires(&self, site: Site) -> bool;
     fn reached(&self, mark: Mark);
 }
 
-#[cfg(feature = "mischief")]
 static INSTALLED: std::sync::OnceLock<Box<dyn Mischief>> = std::sync::OnceLock::new();
 
 /// For the rest of the process; `false` if somebody was installed before.
-#[cfg(feature = "mischief")]
 pub fn install(mischief: Box<dyn Mischief>) -> bool {
     INSTALLED.set(mischief).is_ok()
 }
 
 /// Whether it happens here and now.
-#[cfg(feature = "mischief")]
+#[inline]
 pub fn fires(site: Site) -> bool {
-    INSTALLED.get().is_some_and(|mischief| mischief.fires(site))
+    POSSIBLE && INSTALLED.get().is_some_and(|mischief| mischief.fires(site))
 }
 
 /// It has happened.
-#[cfg(feature = "mischief")]
+#[inline]
 pub fn reached(mark: Mark) {
-    if let Some(mischief) = INSTALLED.get() {
+    if POSSIBLE && let Some(mischief) = INSTALLED.get() {
         mischief.reached(mark);
     }
 }
-
-/// Whether it happens here and now: never in this build.
-#[cfg(not(feature = "mischief"))]
-#[inline(always)]
-pub fn fires(_: Site) -> bool {
-    false
-}
-
-/// It has happened; nobody hears of it in this build.
-#[cfg(not(feature = "mischief"))]
-#[inline(always)]
-pub fn reached(_: Mark) {}

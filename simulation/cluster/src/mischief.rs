@@ -45,6 +45,9 @@ fn per_mille(site: Site) -> u64 {
 
 /// For the rest of the process.
 pub fn install(plan: &Plan, trace: Trace) {
+    if !mischief::POSSIBLE {
+        panic!("fault injection needs debug assertions: build with `--profile simulation`");
+    }
     let mut random = Random::new(plan.seed ^ 0x6D69_7363_6869_6566);
     let may = plan.mix != "calm";
     let on = Site::ALL.map(|_| random.per_mille(250) && may);

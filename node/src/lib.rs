@@ -1,0 +1,58 @@
+//! The `quorate` program. It only wires the other crates together.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`cli`] | options, and the commands that talk to a running node |
+//! | [`server`] | `quorate start`: startup, serving and shutdown |
+//! | [`http`] | health, status, metrics and admin routes |
+//! | [`sql`] | the connection between query processors and the node |
+//! | [`security`] | certificates and `pg_hba.conf` |
+
+use std::process::ExitCode;
+
+mod cli;
+mod data_directory;
+mod exit;
+mod http;
+mod logging;
+mod origin;
+mod security;
+mod server;
+mod sql;
+
+/// Threads for statements that may take long, all sessions together.
+const BLOCKING_THREADS: usize = 512;
+
+/// Runs the command that the process's arguments name.
+pub fn run() -> ExitCode {
+    let command_line = match cli::config::parse() {
+        Ok(Some(command_line)) => command_line,
+        Ok(None) => return ExitCode::SUCCESS,
+        Err(exit) => return failed(&exit),
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_stack_size(limits::STACK_BYTES)
+        .max_blocking_threads(BLOCKING_THREADS)
+        .build();
+    let runtime = match runtime {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            return failed(&exit::Exit::failure(format!("could not start the runtime: {error}")));
+        }
+    };
+    let result = runtime.block_on(cli::run(command_line));
+    // Statements that still run are not waited for: the journal has all that was acknowledged.
+    runtime.shutdown_background();
+    match result {
+        Ok(code) => code,
+        Err(exit) if exit.code == exit::Code::Restart => failed(&server::restart::exec(&exit)),
+        Err(exit) => failed(&exit),
+    }
+}
+
+#[expect(clippy::print_stderr, reason = "the last word of a program that fails")]
+fn failed(exit: &exit::Exit) -> ExitCode {
+    eprintln!("quorate: {exit}");
+    ExitCode::from(exit.code as u8)
+}
