@@ -14,6 +14,15 @@ pub struct Timing {
     pub election_ms: u64,
 }
 
+impl Timing {
+    /// Heartbeats keep their pace, because followers with a shorter timeout depend on it, and so does the election after
+    /// a leader's process has ended.
+    pub fn with_min_election_timeout(self, minimum: Duration) -> Timing {
+        let minimum_ms = u32::try_from(minimum.as_millis()).unwrap_or(u32::MAX);
+        Timing { election_ms: self.election_ms.max(minimum_ms.into()), ..self }
+    }
+}
+
 /// For voters whose longest round trip is the given one. An election must be rarer than lost heartbeats and several
 /// round trips long, or candidates never hear of their votes before others stand.
 pub fn for_round_trip(longest: Duration) -> Timing {
@@ -26,6 +35,14 @@ pub fn for_round_trip(longest: Duration) -> Timing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_minimum_election_timeout_only_raises_the_timeout_and_keeps_heartbeats() {
+        let derived = for_round_trip(Duration::from_millis(60));
+        let with_minimum = |ms| derived.with_min_election_timeout(Duration::from_millis(ms));
+        assert_eq!(with_minimum(300), derived);
+        assert_eq!(with_minimum(9_000), Timing { election_ms: 9_000, ..derived });
+    }
 
     #[test]
     fn elections_follow_the_distance_within_bounds() {

@@ -75,6 +75,8 @@ pub struct MemberConfig {
     pub clock: ClockSource,
     /// The storage shard is taken from `identity`.
     pub storage: StorageOptions,
+    /// Raises the election timeout that is derived from round trips.
+    pub min_election_timeout: Duration,
     pub finalize_after: Option<Duration>,
     pub max_journal_retention: Option<u64>,
     pub attempt_ids: AttemptIds,

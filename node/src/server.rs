@@ -122,6 +122,7 @@ impl Server {
             node_addr: description.node_addr.clone(),
             clock: ClockSource::System { max_offset: options.max_clock_offset },
             storage: storage_options(&options),
+            min_election_timeout: options.min_election_timeout,
             finalize_after: options.finalize_after,
             max_journal_retention: options.max_journal_retention,
             attempt_ids: |id| query_processor::attempt_ids(id).collect(),
@@ -176,7 +177,7 @@ impl Server {
         let token = admin::new_token();
         let checks = CheckService::new(status.clone(), role, token.clone());
         let server = Server {
-            locks: crate::sql::lock_network::start(&member, &rpc),
+            locks: crate::sql::lock_network::start(&member, &rpc, options.transactions.lock_lease),
             options,
             description,
             directory,

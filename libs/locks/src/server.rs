@@ -38,10 +38,14 @@ impl State {
 }
 
 impl Server {
+    /// `lease` is rounded up to whole ticks.
+    ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub fn start(clock: Arc<dyn Clock>) -> Arc<Server> {
-        let state = State { table: LockTable::new(MAXIMUM_BYTES), wakers: HashMap::new() };
+    pub fn start(clock: Arc<dyn Clock>, lease: Duration) -> Arc<Server> {
+        let ticks = u64::try_from(lease.as_nanos().div_ceil(TICK.as_nanos())).unwrap_or(u64::MAX);
+        let table = LockTable::new(MAXIMUM_BYTES).with_lease_ticks(ticks);
+        let state = State { table, wakers: HashMap::new() };
         let server = Arc::new(Server(Mutex::new(state)));
         let weak = Arc::downgrade(&server);
         tokio::spawn(async move {

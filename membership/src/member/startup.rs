@@ -190,7 +190,7 @@ impl Startup {
         let config = hooks.journal_config(JournalConfig {
             far_readers: Some(self.has_remote_readers.subscribe()),
             reading_nodes: Some(self.reading_nodes.subscribe()),
-            ..journal_config(directory, identity, round_trip)
+            ..journal_config(directory, identity, round_trip, self.config.min_election_timeout)
         });
         let sink = GapGuard::new(hooks.journal_sink(crossbar.clone()), self.failure.clone());
         let transport = Arc::new(WireTransport::new(Arc::new(network.clone())));
@@ -326,8 +326,10 @@ fn journal_config(
     directory: PathBuf,
     identity: &Identity,
     longest_round_trip: Duration,
+    min_election_timeout: Duration,
 ) -> JournalConfig {
-    let timing = journal::timing::for_round_trip(longest_round_trip);
+    let timing = journal::timing::for_round_trip(longest_round_trip)
+        .with_min_election_timeout(min_election_timeout);
     // A witness campaigns last, because it would have to transfer leadership at once. With a much longer timeout
     // its leader lease would make it reject other candidates.
     let (election_ms, candidacy) = match identity.role {

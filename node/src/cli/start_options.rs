@@ -103,6 +103,10 @@ pub struct StartOptions {
     /// if the clock is further off [default: nodes measure their offsets].
     #[arg(long, env = "QUORATE_MAX_CLOCK_OFFSET", value_parser = parse_duration, value_name = "TIME", help_heading = "Cluster")]
     pub max_clock_offset: Option<Duration>,
+    /// Least time without word from a leader before this node starts or joins an election, 300ms to 1min. Longer times
+    /// tolerate longer stalls, and delay the failover from a silent machine.
+    #[arg(long, env = "QUORATE_MIN_ELECTION_TIMEOUT", default_value = "300ms", value_parser = time_between("300ms", "1min"), value_name = "TIME", help_heading = "Cluster")]
+    pub min_election_timeout: Duration,
     /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary for TIME; or "never"
     /// [default: 1min; 1h for a lone node].
     #[arg(long, env = "QUORATE_FINALIZE_AFTER", value_parser = parse_delay, value_name = "TIME", help_heading = "Cluster")]
@@ -236,6 +240,21 @@ fn parse_delay(text: &str) -> Result<Duration, units::ParseError> {
     if text == "never" { Ok(Duration::MAX) } else { parse_duration(text) }
 }
 
+/// A parser of durations within inclusive bounds.
+fn time_between(
+    shortest: &'static str,
+    longest: &'static str,
+) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {
+    move |text: &str| {
+        let parse = |text: &str| parse_duration(text).map_err(|error| error.to_string());
+        let time = parse(text)?;
+        (parse(shortest)?..=parse(longest)?)
+            .contains(&time)
+            .then_some(time)
+            .ok_or_else(|| format!("expected {shortest} to {longest}"))
+    }
+}
+
 /// A region's name, as `--locality` has it, or a tag.
 pub fn region(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
@@ -273,6 +292,16 @@ fn address_override(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn time_bounds_are_inclusive_and_named_in_the_error() {
+        let parse = time_between("300ms", "1min");
+        assert_eq!(parse("300ms"), Ok(Duration::from_millis(300)));
+        assert_eq!(parse("60"), Ok(Duration::from_secs(60)));
+        for outside in ["299ms", "61s"] {
+            assert_eq!(parse(outside), Err("expected 300ms to 1min".to_owned()));
+        }
+    }
 
     #[test]
     fn an_address_override_needs_two_addresses() {

@@ -84,6 +84,8 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         transaction_age: transactions.max_transaction_age,
         version_retention: transactions.version_retention,
         staged_commit_lease: transactions.large_commit_lease,
+        table_lock_lease: transactions.ddl_lease,
+        advisory_lock_lease: transactions.advisory_lock_lease,
         query_memory: bytes(options.query_memory),
         spill_directory,
     };

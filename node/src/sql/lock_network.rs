@@ -20,8 +20,8 @@ const LOCK_SERVICE: u16 = 31;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Every node has a lock table, because any voter may lead a journal.
-pub fn start(member: &Member, rpc: &transport::Services) -> Arc<dyn Router> {
-    let server = Server::start(member.clock().clone());
+pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc<dyn Router> {
+    let server = Server::start(member.clock().clone(), lease);
     rpc.register(LOCK_SERVICE, Arc::new(LockService(server.clone())));
     let cluster = Cluster {
         membership: member.membership().clone(),

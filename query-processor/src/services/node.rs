@@ -21,6 +21,10 @@ pub struct ProcessorConfig {
     pub version_retention: Duration,
     /// How long a large commit may make no progress before any node finishes it.
     pub staged_commit_lease: Duration,
+    /// How long a table lock lease lasts after a renewal. Other nodes ignore one of 20 seconds or more.
+    pub table_lock_lease: Duration,
+    /// How long the node's lease on its advisory locks lasts after a renewal.
+    pub advisory_lock_lease: Duration,
     /// Values of settings that the configuration overrides, by name.
     pub settings: Vec<(String, String)>,
 }
@@ -34,6 +38,8 @@ impl Default for ProcessorConfig {
             transaction_age: Duration::from_secs(24 * 3_600),
             version_retention: Duration::from_secs(330),
             staged_commit_lease: Duration::from_secs(30),
+            table_lock_lease: Duration::from_secs(5),
+            advisory_lock_lease: Duration::from_secs(10),
             settings: Vec::new(),
         }
     }

@@ -182,6 +182,7 @@ async fn open(setup: &Arc<Setup>) -> Result<Opened, Exit> {
         node_addr: setup.node.to_string(),
         clock: ClockSource::External(clock),
         storage,
+        min_election_timeout: Duration::ZERO,
         finalize_after: None,
         max_journal_retention: setup.plan.journal_retention_bytes,
         attempt_ids: |id| vec![id],

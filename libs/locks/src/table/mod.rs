@@ -19,7 +19,7 @@ use self::horizons::Horizons;
 use crate::message::{Acquire, Entry, Grant, Owner, Status, Wait, Waiting};
 use crate::mode::Mode;
 
-/// An owner that is not renewed for this many ticks loses its locks.
+/// By default, an owner that is not renewed for this many ticks loses its locks.
 pub const LEASE_TICKS: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +90,7 @@ pub struct LockTable {
     /// Owners whose wait has ended.
     woken: Vec<Owner>,
     ticks: u64,
+    lease_ticks: u64,
     held_bytes: usize,
     maximum_bytes: usize,
 }
@@ -107,9 +108,14 @@ impl LockTable {
             horizons: Horizons::new(maximum_bytes >> 12),
             woken: Vec::new(),
             ticks: 0,
+            lease_ticks: LEASE_TICKS,
             held_bytes: 0,
             maximum_bytes,
         }
+    }
+
+    pub fn with_lease_ticks(self, lease_ticks: u64) -> LockTable {
+        LockTable { lease_ticks, ..self }
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -291,7 +297,7 @@ impl LockTable {
     pub fn tick(&mut self, now: Timestamp) -> Vec<Owner> {
         self.ticks += 1;
         let expired =
-            self.leases.iter().filter(|(_, lease)| lease.renewed + LEASE_TICKS <= self.ticks);
+            self.leases.iter().filter(|(_, lease)| self.ticks - lease.renewed >= self.lease_ticks);
         let mut expired: Vec<Owner> = expired.map(|(owner, _)| *owner).collect();
         expired.sort_unstable();
         expired.iter().for_each(|owner| self.release(*owner, 0..u64::MAX, now));

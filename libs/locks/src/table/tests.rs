@@ -69,6 +69,15 @@ fn an_optional_wait_never_closes_a_cycle() {
 }
 
 #[test]
+fn a_configured_lease_replaces_the_default() {
+    for ticks in [LEASE_TICKS - 2, LEASE_TICKS + 2] {
+        let mut table = LockTable::new(1 << 20).with_lease_ticks(ticks);
+        ask(&mut table, 1, Mode::KeyWrite, "a", Wait::No);
+        assert_eq!((1..=ticks).find(|_| !table.tick(Timestamp(9)).is_empty()), Some(ticks));
+    }
+}
+
+#[test]
 fn a_lease_ends_unless_it_is_renewed() {
     let mut table = LockTable::new(1 << 20);
     ask(&mut table, 1, Mode::KeyWrite, "a", Wait::No);

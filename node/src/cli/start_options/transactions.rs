@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use units::{parse_duration, parse_size};
+use units::parse_size;
 
-const SHORTEST: Duration = Duration::from_secs(1);
-const LONGEST: Duration = Duration::from_secs(30 * 24 * 3_600);
+use super::time_between;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Concurrency {
@@ -40,7 +39,7 @@ pub struct TransactionOptions {
     )]
     pub concurrency: Concurrency,
     /// Age at which a transaction fails (54000). While it is open, no node collects row versions that it may read.
-    #[arg(long, env = "QUORATE_MAX_TRANSACTION_AGE", default_value = "24h", value_parser = parse_time, value_name = "TIME", help_heading = "Transactions")]
+    #[arg(long, env = "QUORATE_MAX_TRANSACTION_AGE", default_value = "24h", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub max_transaction_age: Duration,
     /// Size of its writes at which a transaction fails (54000).
     #[arg(long, env = "QUORATE_MAX_TRANSACTION_SIZE", default_value = "64GiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Transactions")]
@@ -49,19 +48,20 @@ pub struct TransactionOptions {
     #[arg(long, env = "QUORATE_TRANSACTION_MEMORY", default_value = "64MiB", value_parser = parse_memory, value_name = "SIZE", help_heading = "Transactions")]
     pub transaction_memory: u64,
     /// How long old row versions stay readable without a snapshot that pins them, for AS OF SYSTEM TIME.
-    #[arg(long, env = "QUORATE_VERSION_RETENTION", default_value = "330s", value_parser = parse_time, value_name = "TIME", help_heading = "Transactions")]
+    #[arg(long, env = "QUORATE_VERSION_RETENTION", default_value = "330s", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub version_retention: Duration,
     /// How long the COMMIT of a large transaction may make no progress before other nodes abort or complete it.
-    #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value = "30s", value_parser = parse_time, value_name = "TIME", help_heading = "Transactions")]
+    #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value = "30s", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub large_commit_lease: Duration,
-}
-
-fn parse_time(text: &str) -> Result<Duration, String> {
-    let time = parse_duration(text).map_err(|error| error.to_string())?;
-    (SHORTEST..=LONGEST)
-        .contains(&time)
-        .then_some(time)
-        .ok_or_else(|| "expected 1s to 30d".to_owned())
+    /// How long this node keeps the row and table locks of a locking session that has died or hangs, 3s to 1h.
+    #[arg(long, env = "QUORATE_LOCK_LEASE", default_value = "5s", value_parser = time_between("3s", "1h"), value_name = "TIME", help_heading = "Transactions")]
+    pub lock_lease: Duration,
+    /// How long the DDL or LOCK TABLE of an idle transaction delays the commits of optimistic writers, 2s to 15s.
+    #[arg(long, env = "QUORATE_DDL_LEASE", default_value = "5s", value_parser = time_between("2s", "15s"), value_name = "TIME", help_heading = "Transactions")]
+    pub ddl_lease: Duration,
+    /// How long the advisory locks of this node's sessions outlive its death or isolation, 5s to 1h.
+    #[arg(long, env = "QUORATE_ADVISORY_LOCK_LEASE", default_value = "10s", value_parser = time_between("5s", "1h"), value_name = "TIME", help_heading = "Transactions")]
+    pub advisory_lock_lease: Duration,
 }
 
 /// What has not spilled must fit one journal entry.

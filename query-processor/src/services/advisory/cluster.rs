@@ -13,7 +13,7 @@
 //! 5. Who has waited for a second looks whether the sessions wait for each other in a circle. Each of them finds the same
 //!    circle, and the one with the greatest name gives up (40P01).
 //!
-//! Example with a crash: node 2 is killed while a session of it holds lock 7. Its lease ends within 10 s; then a session
+//! Example with a crash: node 2 is killed while a session of it holds lock 7. Its lease expires; then a session
 //! of node 1 that waits finds nobody before it, and the row that it writes does not name the dead session any more.
 //!
 //! A session that has lost its locks cannot commit: see [`super::lease`].
@@ -36,7 +36,7 @@ use crate::services::advisory::table::{Held, Mode, Name, Party, Table, Waiting};
 use crate::services::advisory::{AdvisoryLocks, LockRequest, Waiter};
 use crate::services::{Services, interruptible};
 
-const RENEWAL: Duration = Duration::from_secs(2);
+const LONGEST_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A node that has just started gives no locks: another one that was alone until then may have some to tell of.
 const SETTLING: Duration = Duration::from_secs(2);
 /// Between two looks at a lock, growing from the one to the other.
@@ -399,10 +399,11 @@ impl ClusterLocks {
         let Some(services) = self.services.upgrade() else { return };
         let Some(holder) = self.holders.lock().remove(process_id) else { return };
         let actor = Actor::new(&services, process_id, holder);
+        let attempts = services.config.advisory_lock_lease.as_secs();
         let services = Arc::downgrade(&services);
         let work = async move {
             // Later the lease is over, or renewed for others: the row then says so to whoever reads it.
-            for _ in 0..lease::DURATION.as_secs() {
+            for _ in 0..attempts {
                 let services = services.clone();
                 let ended = tokio::task::spawn_blocking(move || match services.upgrade() {
                     Some(services) => Self::release_all(&services, actor, true).is_ok(),
@@ -466,11 +467,12 @@ impl ClusterLocks {
         process_id: i32,
         count: impl FnOnce(&mut Holder),
     ) -> SqlResult<Actor> {
-        let lease = services.block_on(self.lease_valid_for(services, RENEWAL * 2))?;
+        let interval = renewal_interval(services);
+        let lease = services.block_on(self.lease_valid_for(services, interval * 2))?;
         let mut holders = self.holders.lock();
         let holder = holders.enter(process_id, lease.epoch, count);
         if holders.claim_renewer() {
-            services.spawn(keep_lease(Arc::downgrade(services), self.owner.clone()));
+            services.spawn(keep_lease(Arc::downgrade(services), self.owner.clone(), interval));
         }
         // Taking a lock hands nothing to another session, so it needs no fence.
         Ok(Actor { is_in_doubt: false, ..Actor::new(services, process_id, holder) })
@@ -505,11 +507,12 @@ impl ClusterLocks {
         if !self.holders.lock().keeps_renewer() {
             return false;
         }
-        let mut renewal = std::pin::pin!(self.lease_valid_for(services, lease::DURATION));
+        let duration = services.config.advisory_lock_lease;
+        let mut renewal = std::pin::pin!(self.lease_valid_for(services, duration));
         loop {
             self.terminate_lost(services);
             // A renewal that fails is tried again in the next round.
-            if tokio::time::timeout(RENEWAL / 4, &mut renewal).await.is_ok() {
+            if tokio::time::timeout(renewal_interval(services) / 4, &mut renewal).await.is_ok() {
                 self.terminate_lost(services);
                 return true;
             }
@@ -523,9 +526,13 @@ fn terminate(services: &Services, process_id: i32, error: &SqlError) {
     services.registry.terminate_by_process(process_id);
 }
 
-async fn keep_lease(services: Weak<Services>, owner: Weak<AdvisoryLocks>) {
+fn renewal_interval(services: &Services) -> Duration {
+    (services.config.advisory_lock_lease / 5).min(LONGEST_RENEWAL_INTERVAL)
+}
+
+async fn keep_lease(services: Weak<Services>, owner: Weak<AdvisoryLocks>, interval: Duration) {
     loop {
-        tokio::time::sleep(RENEWAL).await;
+        tokio::time::sleep(interval).await;
         let Some(services) = services.upgrade() else { return };
         let Some(owner) = owner.upgrade() else { return };
         let Some(locks) = owner.cluster.as_ref() else { return };

@@ -29,8 +29,6 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::services::Services;
 use crate::services::advisory::table::Party;
 
-/// How long a lease lasts after a renewal.
-pub const DURATION: Duration = Duration::from_secs(10);
 /// A node gives up its lease this long before others may revoke it.
 const MARGIN: Duration = Duration::from_secs(2);
 
@@ -138,7 +136,8 @@ impl Lease {
                 stored.is_some_and(|stored| stored.epoch == current.epoch && stored.until >= now)
             });
             let epoch = kept.map_or_else(rand::random, |kept| kept.epoch);
-            let lease = Lease { epoch, until: now.plus_nanos(DURATION.as_nanos() as u64) };
+            let until = now.plus_nanos(services.config.advisory_lock_lease.as_nanos() as u64);
+            let lease = Lease { epoch, until };
             let value = postcard::to_stdvec(&lease).expect("two numbers always serialize");
             let mut writes = vec![Write { value: Some(value.into()), ..deletion(row_key(node)) }];
             let replaced = stored.filter(|stored| stored.epoch != epoch);

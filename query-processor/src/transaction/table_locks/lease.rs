@@ -20,7 +20,8 @@ use uuid::Uuid;
 use crate::services::Services;
 use crate::statistics::activity::LiveSession;
 
-const LEASE_MICROSECONDS: i64 = 5_000_000;
+/// An expiry this far in the future comes from a clock that was wrong. It is the same on all nodes, whatever their leases.
+const IMPLAUSIBLE_MICROSECONDS: i64 = 20_000_000;
 const RENEWAL: Duration = Duration::from_secs(1);
 /// The index of [`LOCK_TABLE`] that holds the rows. Older binaries never read it.
 const LEASE_INDEX: u16 = 100;
@@ -53,9 +54,8 @@ impl Leases {
         Ok(leases)
     }
 
-    /// An expiry far in the future comes from a clock that was wrong.
     fn expire(&mut self, now: i64) {
-        self.0.retain(|entry| (now..now + 4 * LEASE_MICROSECONDS).contains(&entry.until));
+        self.0.retain(|entry| (now..now + IMPLAUSIBLE_MICROSECONDS).contains(&entry.until));
     }
 
     /// Whether a transaction other than `holder` has leased `id`.
@@ -64,24 +64,30 @@ impl Leases {
     }
 
     /// Grants all of `ids` or none.
-    fn grant(&mut self, holder: Uuid, ids: &BTreeSet<TableId>, now: i64) -> bool {
+    fn grant(&mut self, holder: Uuid, ids: &BTreeSet<TableId>, until: i64) -> bool {
         if ids.iter().any(|id| self.blocks(Some(holder), *id)) {
             return false;
         }
         let mut held = self.remove(holder).unwrap_or_default();
         held.extend(ids);
-        self.0.push(Entry { holder, until: now + LEASE_MICROSECONDS, ids: held });
+        self.0.push(Entry { holder, until, ids: held });
         true
     }
 
-    fn renew(&mut self, holder: Uuid, now: i64) -> bool {
-        self.remove(holder).is_some_and(|ids| self.grant(holder, &ids, now))
+    fn renew(&mut self, holder: Uuid, until: i64) -> bool {
+        self.remove(holder).is_some_and(|ids| self.grant(holder, &ids, until))
     }
 
     fn remove(&mut self, holder: Uuid) -> Option<BTreeSet<TableId>> {
         let position = self.0.iter().position(|entry| entry.holder == holder)?;
         Some(self.0.remove(position).ids)
     }
+}
+
+/// When a lease that is granted or renewed now ends.
+fn lease_end(services: &Services) -> i64 {
+    let lease = i64::try_from(services.config.table_lock_lease.as_micros());
+    services.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
 /// Commits `change` if it returns true.
@@ -133,7 +139,7 @@ impl Lease {
                 });
                 if !waited.swap(false, Ordering::Relaxed) && is_running && Instant::now() < deadline
                 {
-                    let renew = |leases: &mut Leases| leases.renew(holder, services.now());
+                    let renew = |leases: &mut Leases| leases.renew(holder, lease_end(&services));
                     if let Err(error) = update(&services, database, renew).await {
                         tracing::debug!(%error, "could not renew a table lock lease");
                     }
@@ -158,8 +164,8 @@ impl Lease {
 
     /// Adds `ids` to the lease, unless another transaction holds one of them.
     pub async fn try_add(&self, services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<bool> {
-        update(services, self.database, |leases| leases.grant(self.holder, ids, services.now()))
-            .await
+        let grant = |leases: &mut Leases| leases.grant(self.holder, ids, lease_end(services));
+        update(services, self.database, grant).await
     }
 }
 
@@ -167,6 +173,7 @@ impl Lease {
 mod tests {
     use super::*;
 
+    const LEASE_MICROSECONDS: i64 = 5_000_000;
     const ONE: Uuid = Uuid::from_u128(1);
     const TWO: Uuid = Uuid::from_u128(2);
 
@@ -184,8 +191,8 @@ mod tests {
     fn a_lease_ends_without_renewal_and_when_the_clock_is_set_back() {
         for end in [2 * LEASE_MICROSECONDS + 1, -3_600_000_000] {
             let mut leases = Leases::default();
-            assert!(leases.grant(ONE, &[TableId(1)].into(), 0));
-            assert!(leases.renew(ONE, LEASE_MICROSECONDS));
+            assert!(leases.grant(ONE, &[TableId(1)].into(), LEASE_MICROSECONDS));
+            assert!(leases.renew(ONE, 2 * LEASE_MICROSECONDS));
             leases.expire(2 * LEASE_MICROSECONDS);
             assert!(leases.blocks(None, TableId(1)));
             leases.expire(end);

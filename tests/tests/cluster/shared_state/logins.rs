@@ -3,11 +3,11 @@
 use rustix::process::Signal;
 use tests::connect::connect;
 
-use super::{cluster, log_in, run, value};
+use super::{cluster_with, log_in, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logins_follow_changes_made_on_other_nodes_and_survive_a_lost_quorum() {
-    let servers = cluster();
+    let servers = cluster_with(std::convert::identity);
     let admin = connect(&servers[0]).await;
     for round in 0..6 {
         let name = format!("tenant{round}");

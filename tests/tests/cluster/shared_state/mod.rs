@@ -25,7 +25,12 @@ fn isolated() -> Options {
 
 /// Three nodes; the second runs its query processors as processes.
 fn cluster() -> Vec<Server> {
-    forming::nodes_of(vec![Options::default(), isolated(), Options::default()], None)
+    cluster_with(forming::stall_tolerant)
+}
+
+fn cluster_with(adjust: fn(Options) -> Options) -> Vec<Server> {
+    let options = [Options::default(), isolated(), Options::default()];
+    forming::nodes_of(options.map(adjust).to_vec(), None)
 }
 
 async fn run(client: &Client, sql: &str) {
