@@ -408,7 +408,10 @@ fn in_list(
     if value.is_null() {
         return Ok(if list.is_empty() { Some(false) } else { None });
     }
-    if let Some(set) = set_of(list, scope) {
+    // A set knows only the built-in equality.
+    if equal.oid < oid::FIRST_USER_OID
+        && let Some(set) = set_of(list, scope)
+    {
         let key = HashKey::new(vec![normalize(value, expression_type(operand).oid)]);
         let unknown = if set.has_null { None } else { Some(false) };
         return Ok(if set.keys.contains(&key) { Some(true) } else { unknown });

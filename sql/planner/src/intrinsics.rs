@@ -1,6 +1,7 @@
 //! Functions that the binder adds to plans and that SQL cannot name.
 
 use functions::{EvalContext, FunctionBody, FunctionDef, FunctionKind, Volatility};
+use types::datetime::{self, Zone};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::expression::{Call, Expr};
@@ -20,6 +21,13 @@ pub(crate) static CURRENT_STAMP: FunctionDef = define(
     "current_stamp",
     FunctionBody::Scalar(|session, _| Ok(Datum::Oid(transaction_stamp(session)))),
 );
+
+/// A date as operators compare it with a `timestamp`. Unlike the cast, it is infinite if it is out of range.
+pub(crate) static AS_TIMESTAMP: FunctionDef =
+    define("timestamp", FunctionBody::Scalar(as_timestamp));
+/// Likewise a date or `timestamp`, as operators compare it with a `timestamptz`.
+pub(crate) static AS_TIMESTAMPTZ: FunctionDef =
+    define("timestamptz", FunctionBody::Scalar(as_timestamptz));
 
 /// The version stamp of the rows that the session's transaction writes.
 pub fn transaction_stamp(session: &dyn EvalContext) -> u32 {
@@ -53,6 +61,22 @@ const fn define(name: &'static str, body: FunctionBody) -> FunctionDef {
 pub(crate) fn call(function: &'static FunctionDef, arguments: Vec<Expr>, ty: SqlType) -> Expr {
     let argument_types = arguments.iter().map(|argument| type_of(argument).oid).collect();
     Expr::Call(Box::new(Call { function, arguments, argument_types, ty, location: 0 }))
+}
+
+fn infinity(is_negative: bool) -> i64 {
+    if is_negative { i64::MIN } else { i64::MAX }
+}
+
+fn as_timestamp(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let Datum::Date(day) = arguments[0] else { return Ok(arguments[0].clone()) };
+    Ok(Datum::Timestamp(datetime::date_to_timestamp(day).unwrap_or(infinity(day < 0))))
+}
+
+fn as_timestamptz(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let value = as_timestamp(session, arguments)?;
+    let Datum::Timestamp(local) = value else { return Ok(value) };
+    let instant = datetime::timestamp_to_timestamptz(local, &Zone::of(session.formats()));
+    Ok(Datum::TimestampTz(instant.unwrap_or(infinity(local < 0))))
 }
 
 fn check_record(

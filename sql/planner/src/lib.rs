@@ -12,6 +12,7 @@ pub mod catalog_view;
 mod cloning;
 pub mod explain;
 pub mod expression;
+mod families;
 pub mod intrinsics;
 pub mod logical;
 pub mod optimize;

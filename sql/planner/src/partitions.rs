@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
-use catalog::partitions::{Comparison, Members, Restriction};
-use types::{Datum, SqlResult};
+use catalog::partitions::{Comparison, Members, Restriction, Strategy};
+use functions::{FunctionDef, TypeCatalog};
+use types::{Datum, SqlResult, oid};
 
 use crate::expression::Expr;
-use crate::optimize::selectivity;
+use crate::families::{self, Family};
+use crate::optimize::selectivity::{self, stripped};
 use crate::walk;
 
 /// One partitioned table of a tree: the root, or a partition that is partitioned again.
@@ -28,6 +30,8 @@ pub enum Term {
         /// Of no column: one value, or an array of which one must match.
         value: Option<Expr>,
         any: bool,
+        /// The length of a `char(n)` key.
+        padded_to: Option<usize>,
     },
     /// One of the arms holds.
     Either(Vec<Vec<Term>>),
@@ -42,7 +46,7 @@ pub struct Pruning {
     pub terms: Vec<Term>,
 }
 
-fn negated(comparison: selectivity::Comparison) -> Option<Comparison> {
+fn restricting(comparison: selectivity::Comparison) -> Option<Comparison> {
     Some(match comparison {
         selectivity::Comparison::Equal => Comparison::Equal,
         selectivity::Comparison::Less => Comparison::Less,
@@ -53,107 +57,145 @@ fn negated(comparison: selectivity::Comparison) -> Option<Comparison> {
     })
 }
 
-/// Values of one of these types are compared as those of the other are.
-fn comparable(key: &Expr, value: &Expr) -> bool {
-    use types::oid::{INT2, INT4, INT8};
-    let integer = |oid| matches!(oid, INT2 | INT4 | INT8);
-    let (key, value) = (walk::type_of(key).oid, walk::type_of(value).oid);
-    let is_text = |oid| matches!(oid, types::oid::TEXT | types::oid::VARCHAR);
-    key == value || integer(key) && integer(value) || is_text(key) && is_text(value)
-}
-
 fn is_free(value: &Expr) -> bool {
     walk::all_columns(value, &|_| false) && !walk::has_subplan(value) && !walk::is_volatile(value)
 }
 
-/// What a condition over the root's columns says of the levels' keys.
-fn terms_of(condition: &Expr, levels: &[Level], into: &mut Vec<Term>) {
-    let keys = || {
-        levels.iter().enumerate().flat_map(|(level, of)| {
-            of.key.iter().enumerate().map(move |(column, key)| (level, column, key))
-        })
-    };
-    let same = |expr: &Expr, key: &Expr| {
-        walk::same(selectivity::stripped(expr), selectivity::stripped(key))
-    };
-    let mut found = |operand: &Expr, comparison, value: Option<&Expr>, any| {
-        for (level, column, key) in keys() {
-            let fits = match value {
-                Some(value) if any => is_free(value),
-                Some(value) => is_free(value) && comparable(key, value),
-                None => true,
-            };
-            if fits && same(operand, key) {
-                let value = value.cloned();
-                into.push(Term::Compared { level, column, comparison, value, any });
+/// The keys of all levels, to be found in conditions over the root's columns.
+struct Keys<'a> {
+    types: &'a dyn TypeCatalog,
+    levels: &'a [Level],
+}
+
+impl Keys<'_> {
+    /// What a condition says of the keys.
+    fn terms(&self, condition: &Expr) -> Vec<Term> {
+        limits::check();
+        match condition {
+            Expr::And(parts) => parts.iter().flat_map(|part| self.terms(part)).collect(),
+            Expr::Or(arms) => either(arms.iter().map(|arm| self.terms(arm))),
+            Expr::IsNull { operand, negated: true } => {
+                self.terms_on(operand, Comparison::IsNotNull, None, false)
             }
-        }
-    };
-    match condition {
-        Expr::And(terms) => terms.iter().for_each(|term| terms_of(term, levels, into)),
-        Expr::Or(arms) => {
-            let arms: Vec<Vec<Term>> = arms
-                .iter()
-                .map(|arm| {
-                    let mut terms = Vec::new();
-                    terms_of(arm, levels, &mut terms);
-                    terms
-                })
-                .collect();
-            if arms.iter().all(|arm| !arm.is_empty()) {
-                into.push(Term::Either(arms));
+            Expr::IsNull { operand, negated: false }
+                if !families::is_composite(self.types, operand) =>
+            {
+                self.terms_on(operand, Comparison::IsNull, None, false)
             }
-        }
-        Expr::IsNull { operand, negated } => {
-            let comparison = if *negated { Comparison::IsNotNull } else { Comparison::IsNull };
-            found(operand, comparison, None, false);
-        }
-        Expr::InList { operand, list, negated: false, .. } => {
-            let arms = list.iter().map(|value| {
-                let mut terms = Vec::new();
-                for (level, column, key) in keys() {
-                    if same(operand, key) && is_free(value) && comparable(key, value) {
-                        terms.push(Term::Compared {
-                            level,
-                            column,
-                            comparison: Comparison::Equal,
-                            value: Some(value.clone()),
-                            any: false,
-                        });
-                    }
-                }
+            Expr::InList { operand, list, equal, negated: false }
+                if Family::of_operator(equal).is_some() =>
+            {
+                let arm = |value| self.terms_on(operand, Comparison::Equal, Some(value), false);
+                either(list.iter().map(arm))
+            }
+            Expr::AnyAll { operand, array, function, all: false }
+                if crate::explain::deparse::operator_name(function.oid) == Some("=")
+                    && Family::of_operator(function).is_some() =>
+            {
+                self.terms_on(operand, Comparison::Equal, Some(&**array), true)
+            }
+            Expr::Call(call) => {
+                let Some((left, comparison, right)) = selectivity::comparison(condition) else {
+                    return Vec::new();
+                };
+                let mut terms = self.compared(call.function, left, comparison, right);
+                terms.extend(self.compared(call.function, right, comparison.swapped(), left));
                 terms
-            });
-            let arms: Vec<Vec<Term>> = arms.collect();
-            if arms.iter().all(|arm| !arm.is_empty()) {
-                into.push(Term::Either(arms));
             }
+            // Any other condition prunes nothing.
+            _ => Vec::new(),
         }
-        Expr::AnyAll { operand, array, function, all: false } => {
-            let name = crate::explain::deparse::operator_name(function.oid);
-            if name == Some("=") {
-                found(operand, Comparison::Equal, Some(array), true);
+    }
+
+    fn compared(
+        &self,
+        operator: &FunctionDef,
+        operand: &Expr,
+        comparison: selectivity::Comparison,
+        value: &Expr,
+    ) -> Vec<Term> {
+        let value = match Family::of_operator(operator) {
+            Some(_) => Some(value.clone()),
+            None => families::converted(value, walk::type_of(operand).oid),
+        };
+        match (restricting(comparison), value) {
+            (Some(comparison), Some(value)) => {
+                self.terms_on(operand, comparison, Some(&value), false)
             }
+            _ => Vec::new(),
         }
-        other => {
-            if let Some((left, comparison, right)) = selectivity::comparison(other) {
-                if let Some(comparison) = negated(comparison) {
-                    found(left, comparison, Some(right), false);
+    }
+
+    /// One term for each key that `operand` is. The value, or with `any` its elements, are of the operand's family.
+    fn terms_on(
+        &self,
+        operand: &Expr,
+        comparison: Comparison,
+        value: Option<&Expr>,
+        any: bool,
+    ) -> Vec<Term> {
+        let mut terms = Vec::new();
+        for (level, of) in self.levels.iter().enumerate() {
+            for (column, key) in of.key.iter().map(stripped).enumerate() {
+                if !walk::same(stripped(operand), key) || !value.is_none_or(is_free) {
+                    continue;
                 }
-                if let Some(comparison) = negated(comparison.swapped()) {
-                    found(right, comparison, Some(left), false);
+                // The modifier of `char(n)` is n + 4.
+                let padded_to = usize::try_from(walk::type_of(key).modifier - 4).ok();
+                let ty = walk::type_of(operand).oid;
+                let is_padded = Family::of(ty) == Family::Padded;
+                // Routing counts trailing blanks, so equal keys with different padding may be in any partition.
+                let is_scattered = is_padded && padded_to.is_none()
+                    || ty == oid::BPCHAR_ARRAY && of.members.strategy == Strategy::Hash;
+                if value.is_some() && is_scattered {
+                    continue;
                 }
+                let (value, padded_to) = (value.cloned(), padded_to.filter(|_| is_padded));
+                terms.push(Term::Compared { level, column, comparison, value, any, padded_to });
             }
         }
+        terms
     }
 }
 
-impl Pruning {
-    pub fn new(levels: &[Level], ways: Vec<Vec<(usize, usize)>>, conditions: &[Expr]) -> Pruning {
-        let mut terms = Vec::new();
-        for condition in conditions {
-            terms_of(condition, levels, &mut terms);
+/// A term that holds if one of the arms does; none if an arm says nothing.
+fn either(arms: impl Iterator<Item = Vec<Term>>) -> Vec<Term> {
+    let arms: Option<Vec<Vec<Term>>> = arms.map(|arm| (!arm.is_empty()).then_some(arm)).collect();
+    arms.map(Term::Either).into_iter().collect()
+}
+
+/// Rows are routed by the bytes of a `char(n)` key with its padding, which comparisons ignore. This gives a restriction on
+/// those bytes that every matching row satisfies. The two orders differ where a character sorts before the blank.
+fn on_padded_key(mut restriction: Restriction, length: usize) -> Option<Restriction> {
+    for value in &mut restriction.values {
+        let Datum::Text(text) = &*value else { continue };
+        let mut text = text.trim_end_matches(' ').to_owned();
+        let missing = length.saturating_sub(text.chars().count());
+        match restriction.comparison {
+            Comparison::Less | Comparison::LessOrEqual if text.bytes().any(|byte| byte < b' ') => {
+                return None;
+            }
+            Comparison::Less | Comparison::LessOrEqual | Comparison::Equal => {
+                text.extend(std::iter::repeat_n(' ', missing));
+            }
+            // Padding only makes a key greater.
+            Comparison::Greater | Comparison::GreaterOrEqual => {}
+            Comparison::IsNull | Comparison::IsNotNull => {}
         }
+        *value = Datum::text(text);
+    }
+    Some(restriction)
+}
+
+impl Pruning {
+    pub fn new(
+        types: &dyn TypeCatalog,
+        levels: &[Level],
+        ways: Vec<Vec<(usize, usize)>>,
+        conditions: &[Expr],
+    ) -> Pruning {
+        let keys = Keys { types, levels };
+        let terms = conditions.iter().flat_map(|condition| keys.terms(condition)).collect();
         let members = levels.iter().map(|level| Arc::clone(&level.members)).collect();
         Pruning { members, ways, terms }
     }
@@ -178,7 +220,7 @@ impl Pruning {
         for term in terms {
             match term {
                 Term::Either(arms) => choices.push(arms),
-                Term::Compared { level, column, comparison, value: compared, any } => {
+                Term::Compared { level, column, comparison, value: compared, any, padded_to } => {
                     let values = match compared {
                         None => Vec::new(),
                         Some(compared) => match (value(compared)?, any) {
@@ -187,8 +229,12 @@ impl Pruning {
                             (Some(other), _) => vec![other],
                         },
                     };
-                    let comparison = *comparison;
-                    known[*level].push(Restriction { column: *column, comparison, values });
+                    let restriction =
+                        Restriction { column: *column, comparison: *comparison, values };
+                    known[*level].extend(match padded_to {
+                        Some(length) => on_padded_key(restriction, *length),
+                        None => Some(restriction),
+                    });
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Ways to read one table: all of it, or ranges of an index.
 
 use catalog::{IndexKey, IndexState};
-use functions::{CastContext, apply_cast, find_cast};
+use functions::{CastContext, CastPath, apply_cast, find_cast};
 use protocol::storage::Direction;
 use types::{Array, Datum, Oid, SqlType, oid};
 
@@ -12,6 +12,7 @@ use super::index_shape::KeyShape;
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison, stripped};
 use crate::expression::{Cast, Expr, SortKey};
+use crate::families::{self, Family};
 use crate::logical::{ColumnId, Table};
 use crate::plan::{Bound, EqualTo, Estimate, IndexRange, JoinKind};
 use crate::walk::{self, type_of};
@@ -436,44 +437,42 @@ impl Planner<'_> {
         })
     }
 
-    /// The other side of a comparison as a value of exactly the column's type.
-    fn as_column_type(&self, value: &Expr, ty: SqlType) -> Option<Expr> {
+    /// The other side of a comparison as a value of exactly the type that the index is searched by.
+    fn search_value(&self, value: &Expr, ty: Oid) -> Option<Expr> {
+        if type_of(stripped(value)).oid == ty {
+            return Some(stripped(value).clone());
+        }
         let source = type_of(value).oid;
-        if source == ty.oid {
-            return Some(value.clone());
-        }
-        let string = |ty: Oid| matches!(ty, oid::TEXT | oid::VARCHAR);
-        let integer = |ty: Oid| matches!(ty, oid::INT2 | oid::INT4 | oid::INT8);
-        if string(source) && string(ty.oid) {
-            return Some(match value {
-                Expr::Constant { value, .. } => {
-                    Expr::Constant { value: value.clone(), ty: SqlType::new(ty.oid) }
-                }
-                other => Expr::Cast(Box::new(Cast {
-                    operand: other.clone(),
-                    path: functions::CastPath::Relabel { target: ty.oid },
-                    ty: SqlType::new(ty.oid),
-                    explicit: false,
-                    location: 0,
-                })),
-            });
-        }
-        if !(integer(source) && integer(ty.oid)) {
-            return None;
-        }
-        if let Expr::Constant { value, .. } = value {
-            let path = find_cast(self.catalog.types(), source, ty.oid, CastContext::Assignment)?;
-            let value = apply_cast(self.catalog.evaluation(), &path, value, -1, false).ok()?;
-            return Some(Expr::Constant { value, ty: SqlType::new(ty.oid) });
-        }
-        let path = find_cast(self.catalog.types(), source, ty.oid, CastContext::Implicit)?;
-        Some(Expr::Cast(Box::new(Cast {
-            operand: value.clone(),
-            path,
-            ty: SqlType::new(ty.oid),
-            explicit: false,
-            location: 0,
-        })))
+        let constant = match (value, Family::of(source), Family::of(ty)) {
+            (Expr::Constant { value, .. }, Family::Text, Family::Text) => value.clone(),
+            // A constant may also become narrower, if it fits.
+            (Expr::Constant { value, .. }, Family::Integer, Family::Integer) => {
+                let path = find_cast(self.catalog.types(), source, ty, CastContext::Assignment)?;
+                apply_cast(self.catalog.evaluation(), &path, value, -1, false).ok()?
+            }
+            _ => return families::converted(value, ty),
+        };
+        Some(Expr::Constant { value: constant, ty: SqlType::new(ty) })
+    }
+
+    /// The keys of a domain over `char(n)` keep their padding, so only a value of the same domain finds its equals.
+    fn padded_domain_value<'e>(
+        &self,
+        key: &KeyShape,
+        operand: &Expr,
+        other: &'e Expr,
+    ) -> Option<&'e Expr> {
+        let (Expr::Cast(operand), Expr::Cast(other)) = (operand, other) else { return None };
+        let is_of_domain = |cast: &Cast| {
+            matches!(cast.path, CastPath::Relabel { target: oid::BPCHAR })
+                && cast.ty.modifier < 0
+                && type_of(&cast.operand).oid == key.ty.oid
+        };
+        let fits = is_of_domain(operand)
+            && is_of_domain(other)
+            && walk::same(&operand.operand, &key.expression)
+            && self.catalog.evaluation().domain_modifier(key.ty.oid) >= 0;
+        fits.then_some(&other.operand)
     }
 
     fn index_use(&self, table: &Table, term: &Expr, key: &KeyShape) -> Option<Use> {
@@ -490,17 +489,20 @@ impl Planner<'_> {
         };
         let is_key = |expr: &Expr| walk::same(stripped(expr), stripped(&key.expression));
         match term {
-            Expr::IsNull { operand, negated: false } if is_key(operand) => {
+            Expr::IsNull { operand, negated: false }
+                if is_key(operand) && !families::is_composite(self.catalog.types(), operand) =>
+            {
                 Some(Use::Equal(EqualTo::IsNull))
             }
-            Expr::InList { operand, list, negated: false, .. } if is_key(operand) => {
-                if !list.iter().all(free) {
+            Expr::InList { operand, list, equal, negated: false } if is_key(operand) => {
+                if Family::of_operator(equal).is_none() || !list.iter().all(free) {
                     return None;
                 }
+                let element = searched_type(key, operand);
                 let items: Option<Vec<Expr>> =
-                    list.iter().map(|item| self.as_column_type(item, ty)).collect();
+                    list.iter().map(|item| self.search_value(item, element)).collect();
                 let items = items?;
-                let array = functions::type_catalog::array_type(self.catalog.types(), ty.oid);
+                let array = functions::type_catalog::array_type(self.catalog.types(), element);
                 let values: Option<Vec<Datum>> = items
                     .iter()
                     .map(|item| match item {
@@ -510,18 +512,18 @@ impl Planner<'_> {
                     .collect();
                 Some(Use::Equal(EqualTo::AnyOf(match values {
                     Some(values) => Expr::Constant {
-                        value: Datum::Array(Array::from_elements(ty.oid, values).into()),
+                        value: Datum::Array(Array::from_elements(element, values).into()),
                         ty: SqlType::new(array),
                     },
-                    None => Expr::Array { elements: items, element: ty.oid, nested: false },
+                    None => Expr::Array { elements: items, element, nested: false },
                 })))
             }
             Expr::AnyAll { operand, array, function, all: false } if is_key(operand) => {
                 let equal = crate::explain::deparse::operator_name(function.oid) == Some("=");
                 let element =
                     functions::type_catalog::element_type(self.catalog.types(), type_of(array).oid);
-                let string = |ty: Oid| matches!(ty, oid::TEXT | oid::VARCHAR);
-                let fits = element == ty.oid || string(element) && string(ty.oid);
+                let fits = element == searched_type(key, operand)
+                    || Family::of_operator(function) == Some(Family::Text);
                 (equal && fits && free(array))
                     .then(|| Use::Equal(EqualTo::AnyOf((**array).clone())))
             }
@@ -539,14 +541,17 @@ impl Planner<'_> {
                 let Some((left, kind, right)) = comparison(term) else {
                     return like_prefix(call, key);
                 };
-                let (kind, other) = if is_key(left) && free(right) {
-                    (kind, right)
-                } else if is_key(right) && free(left) {
-                    (kind.swapped(), left)
-                } else {
-                    return None;
+                let search = |operand: &Expr, other: &Expr| {
+                    if is_key(operand) && free(other) {
+                        return self.search_value(other, searched_type(key, operand));
+                    }
+                    let value = self.padded_domain_value(key, operand, other)?;
+                    (kind == Comparison::Equal && free(value)).then(|| value.clone())
                 };
-                let value = self.as_column_type(stripped_same(other, ty), ty)?;
+                let (kind, value) = match search(left, right) {
+                    Some(value) => (kind, value),
+                    None => (kind.swapped(), search(right, left)?),
+                };
                 let bound = |inclusive| Bound { value: value.clone(), inclusive };
                 Some(match kind {
                     Comparison::Equal => Use::Equal(EqualTo::Value(value)),
@@ -562,9 +567,11 @@ impl Planner<'_> {
     }
 }
 
-fn stripped_same(expr: &Expr, ty: SqlType) -> &Expr {
-    let inner = stripped(expr);
-    if type_of(inner).oid == ty.oid { inner } else { expr }
+/// The type of the values that an index is searched by: the key's own, or what the operator sees in it, such as the type
+/// under a domain.
+fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
+    let compared = type_of(operand).oid;
+    if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }
 }
 
 /// `column LIKE 'prefix%'`: strings are ordered by their bytes.

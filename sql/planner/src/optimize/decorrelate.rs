@@ -10,6 +10,7 @@ use super::push::substituted;
 use super::selectivity::{Comparison, as_column, comparison};
 use super::sublinks;
 use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
+use crate::families::{self, Family};
 use crate::logical::{Aggregation, ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
 use crate::walk;
@@ -122,14 +123,15 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
         if as_column(inner).is_some_and(|column| has_index(&aggregation.input, column)) {
             return None;
         }
-        let key = columns.add("key", walk::type_of(inner));
-        keys.push((key, inner.clone()));
         let Expr::Call(call) = term else {
             return None;
         };
-        let mut call: Call = (**call).clone();
-        call.arguments[usize::from(swapped)] = columns.column(key);
-        conditions.push(Expr::Call(Box::new(call)));
+        let call = in_one_family(call)?;
+        let mut arguments = call.arguments;
+        let inner = &mut arguments[usize::from(swapped)];
+        let key = columns.add("key", walk::type_of(inner));
+        keys.push((key, std::mem::replace(inner, columns.column(key))));
+        conditions.push(Expr::Call(Box::new(Call { arguments, ..call })));
     }
     walk::replace(&mut value, &mut |part| match part {
         Expr::Column { index, ty } if counts.contains(index) => Some(Expr::Coalesce {
@@ -151,6 +153,22 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
         on: conditions,
     }));
     Some(value)
+}
+
+/// The same equality over operands of one family, so that an outer row equals the key of at most one group.
+fn in_one_family(equality: &Call) -> Option<Call> {
+    if Family::of_operator(equality.function).is_some() {
+        return Some(equality.clone());
+    }
+    let (left, right) = families::as_one_type(&equality.arguments[0], &equality.arguments[1])?;
+    let ty = walk::type_of(&left).oid;
+    Some(Call {
+        function: families::equality(ty)?,
+        arguments: vec![left, right],
+        argument_types: vec![ty; 2],
+        ty: equality.ty,
+        location: equality.location,
+    })
 }
 
 /// Whether an index of the column's table starts with it.

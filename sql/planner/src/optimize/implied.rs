@@ -7,12 +7,12 @@
 
 use std::cmp::Ordering;
 
-use functions::type_catalog::TypeKind;
-use functions::{TypeCatalog, type_catalog};
+use functions::TypeCatalog;
 use types::{Datum, Oid, oid};
 
 use super::selectivity::{Comparison, comparison, stripped};
 use crate::expression::Expr;
+use crate::families::{Family, is_composite};
 use crate::walk::{same, type_of};
 
 /// Whether `condition` is TRUE wherever all `terms` are.
@@ -94,7 +94,9 @@ fn constant(expr: &Expr) -> Option<(&Datum, Oid)> {
 /// A list of constants that an expression must be one of: `IN`, `= ANY`.
 fn one_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
     let (operand, values) = match expr {
-        Expr::InList { operand, list, negated: false, .. } => (operand, constants(list)?),
+        Expr::InList { operand, list, equal, negated: false } if is_named(equal.oid, "=") => {
+            (operand, constants(list)?)
+        }
         Expr::AnyAll { operand, array, function, all: false } if is_named(function.oid, "=") => {
             (operand, elements(array)?)
         }
@@ -108,7 +110,9 @@ fn one_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
 /// A list of constants that an expression must differ from: `NOT IN`, `<> ALL`.
 fn none_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
     let (operand, values) = match expr {
-        Expr::InList { operand, list, negated: true, .. } => (operand, constants(list)?),
+        Expr::InList { operand, list, equal, negated: true } if is_named(equal.oid, "=") => {
+            (operand, constants(list)?)
+        }
         Expr::AnyAll { operand, array, function, all: true } if is_named(function.oid, "<>") => {
             (operand, elements(array)?)
         }
@@ -135,24 +139,9 @@ fn elements(array: &Expr) -> Option<Vec<(&Datum, Oid)>> {
     }
 }
 
-/// Types whose operators all agree with the order of their values, and so with each other.
+/// Types of one family. Rows are left out, because one that equals a constant may still be `NULL` by its fields.
 fn comparable(left: Oid, right: Oid) -> bool {
-    let family = |ty: Oid| match ty {
-        oid::INT2 | oid::INT4 | oid::INT8 => oid::INT8,
-        oid::TEXT | oid::VARCHAR => oid::TEXT,
-        oid::FLOAT4 | oid::FLOAT8 => oid::FLOAT8,
-        oid::BOOL
-        | oid::NUMERIC
-        | oid::DATE
-        | oid::TIME
-        | oid::TIMESTAMP
-        | oid::TIMESTAMPTZ
-        | oid::UUID
-        | oid::BYTEA
-        | oid::OID => ty,
-        _ => 0,
-    };
-    family(left) != 0 && family(left) == family(right)
+    Family::of(left) == Family::of(right) && left < oid::FIRST_USER_OID && left != oid::RECORD
 }
 
 /// A comparison that is TRUE makes the condition TRUE.
@@ -186,7 +175,7 @@ fn compared(fact: &Fact<'_>, operand: &Expr, kind: Comparison, (value, ty): (&Da
         return false;
     }
     use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
-    let order = types::compare::compare(fact.value, value);
+    let order = Family::of(ty).compare(fact.value, value);
     match (fact.kind, kind) {
         (Equal, Equal) | (NotEqual, NotEqual) => order.is_eq(),
         (Equal, NotEqual) => order.is_ne(),
@@ -232,12 +221,6 @@ fn outcomes(condition: &Expr) -> (&Expr, u8) {
             _ => (condition, IS_TRUE),
         },
     }
-}
-
-/// `IS NOT NULL` of a row looks at its fields.
-fn is_composite(types: &dyn TypeCatalog, operand: &Expr) -> bool {
-    let ty = type_catalog::base_type(types, type_of(operand).oid);
-    ty == oid::RECORD || types.facts(ty).is_none_or(|facts| facts.kind == TypeKind::Composite)
 }
 
 /// Whether a term that is TRUE has met a value in `operand`.

@@ -5,12 +5,13 @@
 //! like the others, which need some others before them and make the result smaller instead of larger.
 //!
 //! Columns that must be equal form classes: `a = b AND b = c` allows to join `a` with `c` first, and says nothing new
-//! when the third joins.
+//! when the third joins. Only equalities within one type family count, because no others are transitive.
 
 use super::index_shape::KeyShape;
 use super::physical::Planner;
 use super::selectivity::{Comparison, as_column, comparison, stripped};
 use crate::expression::{Call, Expr};
+use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
 use crate::plan::{Estimate, JoinKind};
 use crate::walk;
@@ -137,6 +138,8 @@ pub fn kept_fraction(kind: JoinKind, partnered: f64) -> f64 {
 #[derive(Default)]
 pub struct Classes {
     sets: Vec<Vec<ColumnId>>,
+    /// The columns that the joins so far have made equal.
+    joined: Vec<Vec<ColumnId>>,
 }
 
 impl Classes {
@@ -149,19 +152,7 @@ impl Classes {
                 continue;
             };
             samples.push((a, b, call.clone()));
-            let place = |id: ColumnId, sets: &[Vec<ColumnId>]| {
-                sets.iter().position(|set| set.contains(&id))
-            };
-            match (place(a, &sets), place(b, &sets)) {
-                (Some(x), Some(y)) if x != y => {
-                    let moved = sets.remove(x.max(y));
-                    sets[x.min(y)].extend(moved);
-                }
-                (Some(_), Some(_)) => {}
-                (Some(x), None) => sets[x].push(b),
-                (None, Some(y)) => sets[y].push(a),
-                (None, None) => sets.push(vec![a, b]),
-            }
+            unite(&mut sets, a, b);
         }
         // A class with two columns of one input is left as it was written.
         sets.retain(|set| {
@@ -199,7 +190,7 @@ impl Classes {
                 }
             }
         }
-        Classes { sets }
+        Classes { sets, joined: Vec::new() }
     }
 
     fn place(&self, term: &Expr) -> Option<usize> {
@@ -207,29 +198,38 @@ impl Classes {
         self.sets.iter().position(|set| set.contains(&a) && set.contains(&b))
     }
 
-    /// Of the terms that join one more input, those that say something that the others do not.
-    pub fn without_repetition(&self, on: Vec<Expr>, left: &Logical, right: &Logical) -> Vec<Expr> {
-        let mut seen = vec![false; self.sets.len()];
-        on.into_iter()
-            .filter(|term| match self.place(term) {
-                Some(place) if joins(term, left, right) => {
-                    !std::mem::replace(&mut seen[place], true)
-                }
-                _ => true,
-            })
-            .collect()
+    /// Of the terms that join one more input, those that do not follow from the terms kept so far. Being in one class is
+    /// not enough: no equality is added between columns of different types, so these may not have been compared yet.
+    pub fn without_repetition(&mut self, mut on: Vec<Expr>) -> Vec<Expr> {
+        on.retain(|term| match (self.place(term), equal_columns(term)) {
+            (Some(_), Some((a, b, _))) => unite(&mut self.joined, a, b),
+            _ => true,
+        });
+        on
     }
 }
 
-fn joins(term: &Expr, left: &Logical, right: &Logical) -> bool {
-    equal_columns(term)
-        .is_some_and(|(a, b, _)| left.makes(a) && right.makes(b) || left.makes(b) && right.makes(a))
+/// Puts two columns into one set; false if they were in one already.
+fn unite(sets: &mut Vec<Vec<ColumnId>>, a: ColumnId, b: ColumnId) -> bool {
+    let [of_a, of_b] = [a, b].map(|id| sets.iter().position(|set| set.contains(&id)));
+    match (of_a, of_b) {
+        (Some(x), Some(y)) if x == y => return false,
+        (Some(x), Some(y)) => {
+            let moved = sets.remove(x.max(y));
+            sets[x.min(y)].extend(moved);
+        }
+        (Some(x), None) => sets[x].push(b),
+        (None, Some(y)) => sets[y].push(a),
+        (None, None) => sets.push(vec![a, b]),
+    }
+    true
 }
 
 fn equal_columns(term: &Expr) -> Option<(ColumnId, ColumnId, &Call)> {
     let Expr::Call(call) = term else {
         return None;
     };
+    Family::of_operator(call.function)?;
     match comparison(term)? {
         (left, Comparison::Equal, right) => match (as_column(left)?, as_column(right)?) {
             (a, b) if a != b => Some((a, b, call)),

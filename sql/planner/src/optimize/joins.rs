@@ -12,7 +12,7 @@ use super::semi_join;
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Join, Logical, Table};
 use crate::plan::{Estimate, HashJoin, IndexJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
-use crate::walk::{self, type_of};
+use crate::{families, walk};
 
 pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
     if join.kind != JoinKind::Inner && !filters_cluster(&join) {
@@ -32,7 +32,7 @@ pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResul
     }
     need.limit = None;
     let Cluster { mut leaves, mut terms, rights, filters, .. } = cluster;
-    let classes = join_order::Classes::of(planner, &leaves, &mut terms);
+    let mut classes = join_order::Classes::of(planner, &leaves, &mut terms);
     let inner = leaves.len();
     leaves.extend(rights);
     let order = join_order::best(planner, &mut leaves, &terms, &classes, &filters);
@@ -62,7 +62,7 @@ pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResul
                     !foreign
                 });
                 remaining = rest;
-                let on = classes.without_repetition(on, &left, &leaf);
+                let on = classes.without_repetition(on);
                 Logical::Join(Box::new(Join { kind: JoinKind::Inner, left, right: leaf, on }))
             }
         });
@@ -457,10 +457,10 @@ fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
     on.iter().any(|term| equal_sides(term, left, right).is_some())
 }
 
-/// `left expression = right expression` of one type.
+/// The operands of `left expression = right expression`, converted to one type.
 pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Option<(Expr, Expr)> {
     let (a, kind, b) = comparison(term)?;
-    let (a, b) = &same_type(a, b)?;
+    let (a, b) = &families::as_one_type(a, b)?;
     if kind != Comparison::Equal || walk::is_volatile(term) || walk::has_subplan(term) {
         return None;
     }
@@ -479,33 +479,6 @@ pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Optio
         Some((b.clone(), a.clone()))
     } else {
         None
-    }
-}
-
-/// Both sides of an equality as one type: integers of different widths are widened.
-fn same_type(a: &Expr, b: &Expr) -> Option<(Expr, Expr)> {
-    use types::oid::{INT2, INT4, INT8};
-    let (left, right) = (type_of(a).oid, type_of(b).oid);
-    if left == right {
-        return Some((a.clone(), b.clone()));
-    }
-    let width = |ty: types::Oid| [INT2, INT4, INT8].iter().position(|known| *known == ty);
-    let (left_width, right_width) = (width(left)?, width(right)?);
-    let widen = |expr: &Expr, from: types::Oid, to: types::Oid| {
-        let context = functions::CastContext::Implicit;
-        let path = functions::find_cast(&functions::BuiltinTypes, from, to, context)?;
-        Some(Expr::Cast(Box::new(crate::expression::Cast {
-            operand: expr.clone(),
-            path,
-            ty: types::SqlType::new(to),
-            explicit: false,
-            location: 0,
-        })))
-    };
-    if left_width < right_width {
-        Some((widen(a, left, right)?, b.clone()))
-    } else {
-        Some((a.clone(), widen(b, right, left)?))
     }
 }
 

@@ -18,7 +18,8 @@ impl Planner<'_> {
         operation: SetOperation,
         need: &Need,
     ) -> SqlResult<Physical> {
-        let mut pruning = Pruning::new(&table.levels, table.ways, &table.conditions);
+        let mut pruning =
+            Pruning::new(self.catalog.types(), &table.levels, table.ways, &table.conditions);
         let constants = |value: &Expr| {
             Ok(match value {
                 Expr::Constant { value, .. } => Some(value.clone()),

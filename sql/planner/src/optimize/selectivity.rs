@@ -55,14 +55,10 @@ impl Comparison {
     }
 }
 
-/// Without casts that only relabel.
+/// Without casts that change neither the value nor how it compares.
 pub fn stripped(expr: &Expr) -> &Expr {
     match expr {
-        Expr::Cast(cast)
-            if matches!(cast.path, functions::CastPath::Relabel { .. }) && cast.ty.modifier < 0 =>
-        {
-            stripped(&cast.operand)
-        }
+        Expr::Cast(cast) if crate::families::keeps_comparisons(cast) => stripped(&cast.operand),
         other => other,
     }
 }

@@ -1,6 +1,6 @@
 //! `key IN (SELECT …)` with a small subquery: looks up its distinct values instead of scanning the table.
 
-use types::{SqlResult, oid};
+use types::SqlResult;
 
 use super::access::Access;
 use super::join_order::{free_columns, lookup_cost, size};
@@ -8,9 +8,9 @@ use super::joins::{equal_sides, index_join, lookup, plan_pair, side_need};
 use super::physical::{Need, Physical, Planner};
 use super::selectivity::{as_column, comparison};
 use crate::expression::Expr;
+use crate::families::Family;
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
-use crate::walk::type_of;
 
 /// A full scan is taken to cost at least this much. A queue table may have been analyzed while it was empty, and a scan also
 /// reads its tombstones.
@@ -21,8 +21,7 @@ const UNKNOWN_LIMIT_ROWS: f64 = 100.0;
 pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult<Physical> {
     let mut free = Vec::new();
     free_columns(&mut join.right, &mut free);
-    let keys: Option<Vec<ColumnId>> =
-        join.on.iter().map(|term| right_key(planner, term, &join)).collect();
+    let keys: Option<Vec<ColumnId>> = join.on.iter().map(|term| right_key(term, &join)).collect();
     let (Logical::Table(table), Some(mut keys), true) = (&join.left, keys, free.is_empty()) else {
         return plan_pair(planner, join, need);
     };
@@ -52,14 +51,11 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
 }
 
 /// The subquery's column in an equality, if values that DISTINCT keeps apart cannot match the same row, nor the reverse.
-fn right_key(planner: &Planner<'_>, term: &Expr, join: &Join) -> Option<ColumnId> {
+fn right_key(term: &Expr, join: &Join) -> Option<ColumnId> {
     equal_sides(term, &join.left, &join.right)?;
+    Family::of_comparison(term)?;
     let (first, _, second) = comparison(term)?;
-    [first, second].into_iter().find_map(|operand| {
-        let column = as_column(operand).filter(|id| join.right.makes(*id))?;
-        let (own, compared) = (planner.columns.facts[column].ty.oid, type_of(operand).oid);
-        (own == compared || (own, compared) == (oid::VARCHAR, oid::TEXT)).then_some(column)
-    })
+    [first, second].into_iter().filter_map(as_column).find(|id| join.right.makes(*id))
 }
 
 fn subquery_rows(planner: &Planner<'_>, node: &Logical) -> f64 {

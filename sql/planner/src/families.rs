@@ -1,0 +1,206 @@
+//! Type families: the one definition of equality and order that indexes, partitions, joins and proofs rely on.
+//!
+//! Within a family, the built-in comparison operators agree with [`Family::compare`], equality is transitive, and equal
+//! values hash alike. None of this holds across families: `'a'` and `'a '` are different `varchar` values that equal one
+//! `char(n)`, and two timestamps around a daylight saving gap equal one `timestamptz`. So a rewrite either stays within
+//! a family, or first converts one operand as the operator would, with [`converted`].
+
+use std::cmp::Ordering;
+
+use functions::type_catalog::{TypeKind, base_type};
+use functions::{BuiltinTypes, CastContext, CastPath, FunctionDef, TypeCatalog, find_cast, tables};
+use types::{Datum, Oid, SqlType, compare, oid};
+
+use crate::expression::{Cast, Expr};
+use crate::intrinsics;
+use crate::walk::type_of;
+
+/// Types whose values compare with each other as they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    Integer,
+    Float,
+    /// Compared by their bytes. The binder compares sort keys where a collation has another order.
+    Text,
+    /// `char(n)`: trailing blanks do not count.
+    Padded,
+    /// Any other type is a family of its own.
+    Single(Oid),
+}
+
+/// Types that operators compare across. Of two in one list, the earlier is converted to the later.
+const CONVERSIONS: [&[Oid]; 4] = [
+    &[oid::INT2, oid::INT4, oid::INT8],
+    &[oid::FLOAT4, oid::FLOAT8],
+    &[oid::NAME, oid::VARCHAR, oid::TEXT],
+    &[oid::DATE, oid::TIMESTAMP, oid::TIMESTAMPTZ],
+];
+
+impl Family {
+    pub fn of(ty: Oid) -> Family {
+        match ty {
+            oid::INT2 | oid::INT4 | oid::INT8 => Family::Integer,
+            oid::FLOAT4 | oid::FLOAT8 => Family::Float,
+            oid::NAME | oid::VARCHAR | oid::TEXT => Family::Text,
+            oid::BPCHAR => Family::Padded,
+            other => Family::Single(other),
+        }
+    }
+
+    /// The family in which a comparison operator compares. `None` if it is user-defined or spans two families.
+    pub fn of_operator(function: &FunctionDef) -> Option<Family> {
+        let &[left, right] = function.arguments else { return None };
+        let family = Family::of(left);
+        (function.oid < oid::FIRST_USER_OID && family == Family::of(right)).then_some(family)
+    }
+
+    /// As [`Family::of_operator`], for a whole comparison.
+    pub fn of_comparison(term: &Expr) -> Option<Family> {
+        let Expr::Call(call) = term else { return None };
+        Family::of_operator(call.function)
+    }
+
+    pub fn compare(self, left: &Datum, right: &Datum) -> Ordering {
+        match self {
+            Family::Integer | Family::Float | Family::Text => compare::compare(left, right),
+            Family::Padded => compare::compare_as(oid::BPCHAR, left, right),
+            Family::Single(ty) => compare::compare_as(ty, left, right),
+        }
+    }
+}
+
+/// Whether a cast leaves the value, its equality and its order as they are.
+///
+/// Only `char(n)` itself ignores trailing blanks in sorts, hash tables and index keys; a domain over it does not.
+pub fn keeps_comparisons(cast: &Cast) -> bool {
+    let is_padded = |ty: SqlType| Family::of(ty.oid) == Family::Padded;
+    matches!(cast.path, CastPath::Relabel { .. })
+        && cast.ty.modifier < 0
+        && is_padded(cast.ty) == is_padded(type_of(&cast.operand))
+}
+
+/// The value as one of type `to`, if that is how an operator compares it with that type. The conversion never fails.
+pub fn converted(value: &Expr, to: Oid) -> Option<Expr> {
+    let (from, ty) = (type_of(value).oid, SqlType::new(to));
+    if from == to {
+        return Some(value.clone());
+    }
+    let path = match (Family::of(from), Family::of(to)) {
+        (Family::Text, Family::Text) => CastPath::Relabel { target: to },
+        _ if common_type(from, to) != Some(to) => return None,
+        (_, Family::Single(oid::TIMESTAMP)) => {
+            return Some(intrinsics::call(&intrinsics::AS_TIMESTAMP, vec![value.clone()], ty));
+        }
+        (_, Family::Single(oid::TIMESTAMPTZ)) => {
+            return Some(intrinsics::call(&intrinsics::AS_TIMESTAMPTZ, vec![value.clone()], ty));
+        }
+        _ => find_cast(&BuiltinTypes, from, to, CastContext::Implicit)?,
+    };
+    let operand = value.clone();
+    Some(Expr::Cast(Box::new(Cast { operand, path, ty, explicit: false, location: 0 })))
+}
+
+/// The operands of a built-in comparison as values of one type, which can be hashed, sorted and grouped.
+pub fn as_one_type(left: &Expr, right: &Expr) -> Option<(Expr, Expr)> {
+    let ty = common_type(type_of(left).oid, type_of(right).oid)?;
+    Some((converted(left, ty)?, converted(right, ty)?))
+}
+
+fn common_type(left: Oid, right: Oid) -> Option<Oid> {
+    if left == right {
+        return Some(left);
+    }
+    let both = CONVERSIONS.iter().find(|list| list.contains(&left) && list.contains(&right))?;
+    both.iter().copied().rfind(|ty| *ty == left || *ty == right)
+}
+
+/// The `=` of a built-in type that is not polymorphic.
+pub fn equality(ty: Oid) -> Option<&'static FunctionDef> {
+    let operators = tables::operators_named("=");
+    tables::function(operators.iter().find(|one| one.left == ty && one.right == ty)?.function)
+}
+
+/// Whether the value may be a row. `IS NULL` then tests its fields, which indexes and partitions do not.
+pub fn is_composite(types: &dyn TypeCatalog, value: &Expr) -> bool {
+    let ty = base_type(types, type_of(value).oid);
+    ty == oid::RECORD || types.facts(ty).is_none_or(|facts| facts.kind == TypeKind::Composite)
+}
+
+#[cfg(test)]
+mod tests {
+    use functions::context::NoSession;
+    use functions::{apply_cast, input_output, invoke};
+
+    use super::*;
+
+    fn samples(ty: Oid) -> Vec<Expr> {
+        let texts: &[&str] = match Family::of(ty) {
+            Family::Integer => &["-1", "0", "32767"],
+            Family::Float => &["-0", "0", "0.1", "0.5", "NaN", "-Infinity"],
+            Family::Text | Family::Padded => &["", "a", "a ", "a\t", "B"],
+            Family::Single(oid::DATE) => &["2024-01-01", "2024-01-02", "infinity", "300000-01-01"],
+            Family::Single(_) => &["2024-01-01", "2024-01-01 12:00", "-infinity", "infinity"],
+        };
+        let read = |text: &&str| Expr::Constant {
+            value: input_output::input(&NoSession::default(), ty, text, -1).expect("a literal"),
+            ty: SqlType::new(ty),
+        };
+        texts.iter().map(read).collect()
+    }
+
+    fn value(expr: &Expr) -> Datum {
+        let session = NoSession::default();
+        let result = match expr {
+            Expr::Constant { value, .. } => Ok(value.clone()),
+            Expr::Cast(cast) => apply_cast(&session, &cast.path, &value(&cast.operand), -1, false),
+            Expr::Call(call) => {
+                invoke(call.function, &[value(&call.arguments[0])], &[], call.ty.oid, &session)
+            }
+            _ => unreachable!("a conversion is a cast or a call"),
+        };
+        result.expect("a conversion does not fail")
+    }
+
+    #[test]
+    fn converted_operands_compare_as_their_operators_do() {
+        let mut checked = 0;
+        for (name, wanted) in [("=", Ordering::Equal), ("<", Ordering::Less)] {
+            for operator in tables::operators_named(name) {
+                let mut listed = CONVERSIONS.iter().flat_map(|list| list.iter());
+                if operator.left != oid::BPCHAR && !listed.any(|ty| *ty == operator.left) {
+                    continue;
+                }
+                let function = tables::function(operator.function).expect("its function");
+                for left in samples(operator.left) {
+                    for right in samples(operator.right) {
+                        let (a, b) = as_one_type(&left, &right).expect("a common type");
+                        let order = Family::of(type_of(&a).oid).compare(&value(&a), &value(&b));
+                        let operands = [value(&left), value(&right)];
+                        let holds =
+                            invoke(function, &operands, &[], oid::BOOL, &NoSession::default());
+                        assert!(
+                            matches!(holds, Ok(Datum::Bool(holds)) if holds == (order == wanted)),
+                            "{function:?} of {operands:?}"
+                        );
+                        checked += 1;
+                    }
+                }
+            }
+        }
+        assert!(checked > 500, "{checked}");
+    }
+
+    #[test]
+    fn conversions_that_lose_information_are_refused() {
+        for (from, to) in [
+            (oid::INT8, oid::INT4),
+            (oid::FLOAT8, oid::FLOAT4),
+            (oid::TIMESTAMP, oid::DATE),
+            (oid::TIMESTAMPTZ, oid::TIMESTAMP),
+            (oid::VARCHAR, oid::BPCHAR),
+            (oid::INT8, oid::FLOAT8),
+        ] {
+            assert!(converted(&samples(from)[0], to).is_none(), "{from} to {to}");
+        }
+    }
+}

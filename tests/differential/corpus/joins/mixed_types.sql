@@ -1,0 +1,77 @@
+-- Joins, index searches and subqueries over related types give what the operator gives.
+set timezone = 'America/New_York';
+-- Two different varchar values can equal one char(n).
+create domain code as char(4);
+create table a (c char(4) primary key, o code unique);
+create table b (v varchar(6) primary key);
+create table d (v varchar(6) primary key);
+insert into a values ('ab', 'ab'), ('x', 'x');
+insert into b values ('ab'), ('ab '), ('x');
+insert into d values ('ab  '), ('x');
+-- 02:30 does not exist on that day, and is the same instant as 03:30.
+create table days (k date primary key);
+create table locals (k timestamp primary key, n int);
+create table instants (k timestamptz primary key, n int);
+insert into days values ('2024-03-09'), ('2024-03-10'), ('infinity'), ('300000-01-01');
+insert into locals values ('2024-03-10', 1), ('2024-03-10 02:30', 2), ('2024-03-10 03:30', 2), ('2024-03-11', 4);
+insert into instants values ('2024-03-09', 1), ('2024-03-10', 1), ('2024-03-10 03:30', 2);
+create table small (k int2);
+create table medium (k int4);
+create table large (k int8);
+create index on medium (k);
+insert into small values (1);
+insert into medium select g % 400 from generate_series(1, 3000) g;
+insert into large values (3);
+analyze small;
+analyze medium;
+analyze large;
+create table reals (f float4, s name);
+create table doubles (f float8, s text);
+insert into reals values ('-0', 'a'), ('NaN', 'b'), (0.1, 'c'), (0.5, null);
+insert into doubles values (0, 'a'), ('NaN', 'b '), (0.1, 'c'), (0.5, null);
+select count(*) from a, b, d where c = b.v and c = d.v and b.v = d.v;
+select count(*) from a, b, d where c = b.v and c = d.v;
+select count(*) from b, d, a where b.v = d.v and d.v = c;
+select count(*) from small, large, medium where small.k = medium.k and large.k = medium.k;
+select count(*) from small, large, generate_series(1, small.k + large.k::int) g where small.k = g and large.k = g;
+select count(*) from days, locals, instants where days.k = locals.k and days.k = instants.k;
+select count(*) from locals x, locals y, instants i where x.k + '0' = i.k and y.k + '0' = i.k;
+select count(*), count(days.k), count(locals.k) from days full join locals on days.k = locals.k;
+select count(*), count(days.k), count(instants.k) from days full join instants on instants.k = days.k;
+select count(*), count(r.f), count(d.f) from reals r full join doubles d on r.f = d.f;
+select count(*), count(r.f), count(d.f) from reals r full join doubles d on r.s = d.s;
+set enable_hashjoin = off;
+select count(*), count(days.k), count(locals.k) from days full join locals on days.k = locals.k;
+select count(*), count(r.f), count(d.f) from reals r full join doubles d on r.f = d.f;
+select count(*) from b join d on b.v::bpchar = d.v::bpchar;
+select count(*) from a x join a y on x.o = y.o;
+reset enable_hashjoin;
+select count(*) from instants where (n, k) in (select n, k + '0' from locals);
+select i.n, (select count(*) from locals l where l.k + '0' = i.k) from instants i order by i.k;
+select c, (select count(*) from b where v = c) from a order by c;
+-- The same through indexes.
+set enable_seqscan = off;
+select v, (select count(*) from b where b.v::bpchar = d.v::bpchar) from d order by v;
+select count(*) from b where v::bpchar in ('ab', 'x');
+select count(*) from a where o = 'ab';
+select x.c, (select y.c from a y where y.o = x.o) from a x order by 1;
+select count(*) from instants where k >= date '2024-03-10';
+select count(*) from instants where k = timestamp '2024-03-10 02:30';
+select count(*) from instants where k < date '300000-01-01';
+select count(*) from locals where k = date '2024-03-10';
+create domain amount as bigint;
+create domain label as varchar(5);
+create type pair as (a int, b int);
+create table keyed (d amount primary key, l label unique, net cidr unique, f float8 unique, p pair, s name unique);
+create index on keyed (p);
+insert into keyed values (1, 'a', '10.0.0.0/8', 0, null, 'a'), (2, 'a ', '10.1.0.0/16', 0.5, '(,)', 'b'), (3, 'b', '::1', 'NaN', '(1,)', 'c');
+--! let test = d = 2 // d > 1::int2 // d in (1, 3) // d = any ('{2,3}') // l = 'a' // l in ('a ', 'b') // net = inet '10.0.0.0/8' // net > inet '10.0.0.1/8' // f = '-0'::float4 // f > 0.1::float4 // p is null // s = 'b'::text
+select d from keyed where @test@ order by d;
+create index on b (v) where v = 'ab';
+select count(*) from b where v::bpchar = 'ab';
+reset enable_seqscan;
+-- A user-defined equality is not that of the index.
+create function same_letters(varchar, varchar) returns bool language sql immutable as 'select lower($1) = lower($2)';
+create operator = (leftarg = varchar, rightarg = varchar, function = same_letters);
+select count(*) from b where v in ('AB'::varchar, 'X'::varchar);
+select count(*) from b where v in ('AB'::varchar, 'X', '1', '2', '3', '4', '5', '6', '7', '8');
