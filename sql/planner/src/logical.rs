@@ -44,7 +44,8 @@ pub struct ColumnFacts {
     /// The table and column it is, unchanged.
     pub table: Oid,
     pub attribute: AttributeNumber,
-    pub not_null: bool,
+    /// For estimates only: an outer join or a grouping set can still make it NULL.
+    pub is_declared_not_null: bool,
 }
 
 /// All that nodes of one statement share.
@@ -93,7 +94,7 @@ impl Columns {
             ty: ty.collated(ty.collation.of_column()),
             table: 0,
             attribute: 0,
-            not_null: false,
+            is_declared_not_null: false,
         });
         self.facts.len() - 1
     }
@@ -109,7 +110,7 @@ impl Columns {
                 ty: column_type(column),
                 table: relation.oid,
                 attribute: column.number,
-                not_null: column.not_null,
+                is_declared_not_null: column.not_null,
             });
         }
         for (name, ty, _) in SYSTEM_COLUMNS {
@@ -118,7 +119,7 @@ impl Columns {
                 ty: SqlType::new(ty),
                 table: relation.oid,
                 attribute: 0,
-                not_null: true,
+                is_declared_not_null: true,
             });
         }
         first

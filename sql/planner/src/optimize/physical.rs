@@ -10,7 +10,7 @@ use super::access::Access;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::index_shape::IndexShape;
-use super::order::provided;
+use super::order::{never_null, provided};
 use super::selectivity::{Estimator, as_column};
 use super::{disjunctions, fold, joins, push, sublinks};
 use crate::catalog_view::{CatalogView, Statistics};
@@ -24,6 +24,14 @@ pub struct Physical {
     pub plan: Plan,
     pub layout: Vec<ColumnId>,
     pub order: Vec<SortKey>,
+}
+
+impl Physical {
+    /// Whether the value is a column that is NULL in none of the rows.
+    pub(super) fn is_never_null(&self, value: &Expr) -> bool {
+        let position = as_column(value).and_then(|id| self.layout.iter().position(|at| *at == id));
+        position.is_some_and(|position| never_null(&self.plan, position))
+    }
 }
 
 /// What the node above wants.
@@ -344,12 +352,15 @@ impl<'a> Planner<'a> {
             return self.virtual_table(table, &wanted, need);
         }
         let accesses = self.accesses(&table, &[], &|id| wanted.has(id));
+        let not_null = |expr: &Expr| {
+            let attribute = as_column(expr).and_then(|id| id.checked_sub(table.first));
+            attribute.and_then(|at| table.relation.columns.get(at)).is_some_and(|own| own.not_null)
+        };
         let mut best: Option<(f64, Access)> = None;
         for access in accesses {
             let constant = |expr: &Expr| is_fixed(expr, &table.filter);
             let ready = !need.order.is_empty()
-                && provided(&access.order, &need.order, &self.columns.facts, &constant)
-                    == need.order.len();
+                && provided(&access.order, &need.order, &not_null, &constant) == need.order.len();
             let mut total = access.estimate.total_cost;
             let rows = access.estimate.rows;
             if !need.order.is_empty() && !ready {
@@ -532,7 +543,7 @@ impl<'a> Planner<'a> {
             }
             _ => false,
         };
-        let ready = provided(&input.order, &unique, &self.columns.facts, &constant);
+        let ready = provided(&input.order, &unique, &|key| input.is_never_null(key), &constant);
         if ready == unique.len() {
             return Ok(input);
         }

@@ -262,7 +262,9 @@ pub fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
         Expr::Or(terms) => terms.iter().all(|term| rejects_nulls(term, of)),
         Expr::IsNull { operand, negated: true } => becomes_null(operand, of),
         Expr::BooleanTest { operand, value: Some(_), negated: false } => becomes_null(operand, of),
-        Expr::AnyAll { operand, all: false, .. } => becomes_null(operand, of),
+        Expr::AnyAll { operand, function, all: false, .. } => {
+            function.strict && becomes_null(operand, of)
+        }
         other => becomes_null(other, of),
     }
 }

@@ -193,7 +193,7 @@ impl Estimator<'_> {
 
     /// The fraction of rows that are NULL there.
     pub fn nulls(&self, id: ColumnId) -> f64 {
-        if self.facts.get(id).is_some_and(|facts| facts.not_null) {
+        if self.facts.get(id).is_some_and(|facts| facts.is_declared_not_null) {
             return 0.0;
         }
         self.column(id, |column| column.null_fraction).unwrap_or(0.0)
@@ -275,7 +275,11 @@ impl Estimator<'_> {
             Expr::Not(inner) => 1.0 - self.of(inner),
             Expr::IsNull { operand, negated } => {
                 let nulls = match as_column(operand) {
-                    Some(id) if self.facts.get(id).is_some_and(|facts| facts.not_null) => 0.0,
+                    Some(id)
+                        if self.facts.get(id).is_some_and(|facts| facts.is_declared_not_null) =>
+                    {
+                        0.0
+                    }
                     Some(id) => self.column(id, |column| column.null_fraction).unwrap_or(EQUAL),
                     None => EQUAL,
                 };

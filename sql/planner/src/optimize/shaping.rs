@@ -144,8 +144,9 @@ impl Planner<'_> {
         }
         let mut planned = self.plan(input, &inner)?;
         let rows = planned.plan.estimate.rows;
-        let ready = provided(&planned.order, &key_order, &self.columns.facts, &|_| false)
-            == key_order.len();
+        let never_null = |key: &Expr| planned.is_never_null(key);
+        let ready =
+            provided(&planned.order, &key_order, &never_null, &|_| false) == key_order.len();
         let estimator = self.estimator(rows);
         let of_set = |set: &Vec<usize>| estimator.groups(set.iter().map(|key| &keys[*key].1));
         let groups = sets.iter().map(of_set).sum::<f64>();
