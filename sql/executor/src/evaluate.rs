@@ -127,6 +127,15 @@ impl<'a> Scope<'a> {
 
 /// Whether a condition holds: NULL is no.
 pub fn is_true(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
+    // A part that is NULL decides as well as one that is false, and the parts after it might fail.
+    if let Expr::And(parts) = expression {
+        for part in parts {
+            if !matches!(*evaluate_borrowed(part, row, scope)?, Datum::Bool(true)) {
+                return Ok(false);
+            }
+        }
+        return Ok(true);
+    }
     Ok(matches!(*evaluate_borrowed(expression, row, scope)?, Datum::Bool(true)))
 }
 

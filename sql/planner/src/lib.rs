@@ -4,7 +4,7 @@
 //! catalog again. Plans are immutable and shared between executions and sessions.
 //!
 //! ```text
-//! syntax tree ── bind ──▶ logical tree ── fold, sublinks, push ──▶ logical tree ── physical, joins, access ──▶ plan
+//! syntax tree ── bind ──▶ logical tree ── fold, sublinks, push, postpone ──▶ logical tree ── physical, joins, access ──▶ plan
 //! ```
 
 pub mod bind;

@@ -3,7 +3,7 @@
 use functions::Volatility;
 
 use crate::expression::Expr;
-use crate::logical::{Bound, Logical, Subquery};
+use crate::logical::{Bound, ColumnId, Logical, Subquery};
 use crate::plan::{Operator, SetCall};
 use crate::walk;
 
@@ -52,6 +52,14 @@ pub fn each_statement_node(
     each_node(bound.input_mut(), subqueries, visit);
     for expr in bound.expressions() {
         each_node_in(expr, subqueries, visit);
+    }
+}
+
+/// The columns that the expressions of a tree use, its own included.
+pub fn used_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
+    node.expressions_mut(&mut |expr| walk::columns(expr, &mut |id| found.push(id)));
+    for input in node.inputs_mut() {
+        used_columns(input, found);
     }
 }
 

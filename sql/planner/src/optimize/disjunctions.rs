@@ -3,6 +3,8 @@
 //! `(a = b AND x = 1) OR (a = b AND x = 2)` is `a = b AND (x = 1 OR x = 2)`, which can be joined by hash. And of
 //! `(x = 1 AND y = 2) OR (x = 2 AND y = 1)` the weaker `x = 1 OR x = 2` holds for the one table alone.
 
+use super::failures::may_fail;
+use super::selectivity::{Comparison, comparison};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Logical};
 use crate::walk::{self, conjuncts, same};
@@ -39,11 +41,19 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     let Some((first, others)) = split.split_first() else {
         return;
     };
-    let common: Vec<Expr> = first
-        .iter()
-        .filter(|term| others.iter().all(|other| other.iter().any(|known| same(known, term))))
-        .cloned()
-        .collect();
+    // A term that may fail stays behind those that protect it in the branches. An equality is repeated after the OR,
+    // where it can still be a join or index key.
+    let (mut common, mut keys) = (Vec::new(), Vec::new());
+    for (place, term) in first.iter().enumerate() {
+        if !others.iter().all(|other| other.iter().any(|known| same(known, term))) {
+            continue;
+        }
+        if place == common.len() || !may_fail(term) {
+            common.push(term.clone());
+        } else if matches!(comparison(term), Some((_, Comparison::Equal, _))) {
+            keys.push(term.clone());
+        }
+    }
     if !common.is_empty() {
         for branch in &mut split {
             branch.retain(|term| !common.iter().any(|shared| same(shared, term)));
@@ -63,6 +73,7 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
             })
             .collect(),
     ));
+    result.extend(keys);
 }
 
 /// What an OR over several tables says about one of them alone, as a condition that is implied by it.
@@ -81,7 +92,8 @@ pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     for branch in branches {
         let mut terms = Vec::new();
         conjuncts(branch.clone(), &mut terms);
-        terms.retain(|term| uses_only(term, &|id| side.makes(id)));
+        // A term that may fail could be protected by one about the other side.
+        terms.retain(|term| uses_only(term, &|id| side.makes(id)) && !may_fail(term));
         match terms.len() {
             0 => return None,
             1 => kept.extend(terms),

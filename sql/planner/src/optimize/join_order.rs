@@ -14,7 +14,7 @@ use crate::expression::{Call, Expr};
 use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
 use crate::plan::{Estimate, JoinKind};
-use crate::walk;
+use crate::{tree, walk};
 
 /// Up to so many relations all left-deep orders are tried.
 const MAXIMUM_SEARCH: usize = 12;
@@ -241,12 +241,6 @@ fn equal_columns(term: &Expr) -> Option<(ColumnId, ColumnId, &Call)> {
 
 /// A tree's columns used from outside of it.
 pub fn free_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
-    fn uses(node: &mut Logical, found: &mut Vec<ColumnId>) {
-        node.expressions_mut(&mut |expr| walk::columns(expr, &mut |id| found.push(id)));
-        for input in node.inputs_mut() {
-            uses(input, found);
-        }
-    }
     // An aggregation hides what it is made from, but that is no column of the outside either.
     fn drop_made(node: &mut Logical, used: &mut Vec<ColumnId>) {
         used.retain(|id| !node.makes(*id));
@@ -255,7 +249,7 @@ pub fn free_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
         }
     }
     let mut used = Vec::new();
-    uses(node, &mut used);
+    tree::used_columns(node, &mut used);
     used.sort_unstable();
     used.dedup();
     drop_made(node, &mut used);

@@ -4,6 +4,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
+use super::failures::ordered_conjunction;
 use super::join_order::{self, free_columns};
 use super::physical::{Need, Physical, Planner};
 use super::push::substituted;
@@ -440,7 +441,7 @@ fn finish_condition(
     terms: Vec<Expr>,
     layout: &[ColumnId],
 ) -> SqlResult<Option<Expr>> {
-    let mut condition = walk::conjunction(terms);
+    let mut condition = ordered_conjunction(terms);
     if let Some(condition) = &mut condition {
         planner.finish(condition, layout)?;
     }

@@ -9,10 +9,11 @@ use types::{Datum, SqlResult};
 use super::access::Access;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
+use super::failures::ordered_conjunction;
 use super::index_shape::IndexShape;
 use super::order::{never_null, provided};
 use super::selectivity::{Estimator, as_column};
-use super::{disjunctions, fold, joins, push, sublinks};
+use super::{disjunctions, fold, joins, postpone, push, sublinks};
 use crate::catalog_view::{CatalogView, Statistics};
 use crate::expression::{ExecParameter, Expr, SortKey};
 use crate::logical::{ColumnId, Columns, Logical, Table};
@@ -96,7 +97,8 @@ impl<'a> Planner<'a> {
     pub fn plan_tree(&mut self, mut node: Logical, need: &Need) -> SqlResult<Physical> {
         self.fold_tree(&mut node);
         sublinks::flatten(&mut node, &mut self.columns);
-        let node = push::push(node, Vec::new());
+        let mut node = push::push(node, Vec::new());
+        postpone::projections(&mut node, &mut self.columns.subqueries);
         self.plan(node, need)
     }
 
@@ -418,7 +420,7 @@ impl<'a> Planner<'a> {
             }
             ranges.push(range);
         }
-        let mut filter = walk::conjunction(access.rest);
+        let mut filter = ordered_conjunction(access.rest);
         if let Some(filter) = &mut filter {
             self.finish(filter, &layout)?;
         }
@@ -490,7 +492,7 @@ impl<'a> Planner<'a> {
             }
         }
         let selective = if equals.is_empty() { 1.0 } else { 0.02 };
-        let mut filter = walk::conjunction(table.filter);
+        let mut filter = ordered_conjunction(table.filter);
         if let Some(filter) = &mut filter {
             self.finish(filter, &layout)?;
         }
@@ -511,7 +513,7 @@ impl<'a> Planner<'a> {
         });
         let mut current = input;
         for (terms, one_time) in [(per_row, false), (once, true)] {
-            let Some(mut condition) = walk::conjunction(terms) else {
+            let Some(mut condition) = ordered_conjunction(terms) else {
                 continue;
             };
             self.finish(&mut condition, &current.layout)?;

@@ -3,7 +3,9 @@
 use functions::FunctionKind;
 
 use super::disjunctions;
+use super::selectivity::{as_column, comparison};
 use crate::expression::Expr;
+use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
 use crate::plan::{JoinKind, SetKind};
 use crate::walk::{self, all_columns};
@@ -92,24 +94,19 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
         Logical::SetOperation(mut operation) => {
             let (through, above): (Vec<Expr>, Vec<Expr>) =
                 conditions.into_iter().partition(|term| {
-                    !walk::is_volatile(term) && !walk::has_subplan(term) && uses_any(term)
+                    !walk::is_volatile(term)
+                        && !walk::has_subplan(term)
+                        && uses_any(term)
+                        && (operation.kind != SetKind::Except || only_compares(term))
                 });
             if let Some(partitions) = &mut operation.partitions {
                 partitions.conditions.extend(through.iter().cloned());
             }
-            let count = operation.inputs.len();
-            let inputs = std::mem::take(&mut operation.inputs);
-            for (place, (input, columns)) in inputs.into_iter().enumerate() {
-                // Rows of EXCEPT's right side may be more than needed, never fewer for what is left: it is filtered too.
-                let mine: Vec<Expr> =
-                    if operation.kind == SetKind::Except && place + 1 == count || count > 0 {
-                        through
-                            .iter()
-                            .map(|term| renamed(term.clone(), &operation.columns, &columns))
-                            .collect()
-                    } else {
-                        Vec::new()
-                    };
+            for (input, columns) in std::mem::take(&mut operation.inputs) {
+                let mine = through
+                    .iter()
+                    .map(|term| renamed(term.clone(), &operation.columns, &columns))
+                    .collect();
                 operation.inputs.push((push(input, mine), columns));
             }
             Logical::SetOperation(operation).filtered(above)
@@ -157,6 +154,24 @@ fn uses_any(term: &Expr) -> bool {
     let mut uses = false;
     walk::columns(term, &mut |_| uses = true);
     uses
+}
+
+/// Whether a condition only compares columns: it fails for no row, and does not tell equal values such as 1.0 and 1.00
+/// apart. Any other must not see the rows that EXCEPT removes.
+fn only_compares(term: &Expr) -> bool {
+    limits::check();
+    let is_plain = |operand: &Expr| as_column(operand).is_some() || !uses_any(operand);
+    match term {
+        Expr::And(parts) | Expr::Or(parts) => parts.iter().all(only_compares),
+        Expr::Not(inner) => only_compares(inner),
+        Expr::IsNull { operand, .. } => is_plain(operand),
+        Expr::InList { operand, list, equal, .. } => {
+            Family::of_operator(equal).is_some() && is_plain(operand) && list.iter().all(is_plain)
+        }
+        other => {
+            comparison(other).is_some_and(|(left, _, right)| is_plain(left) && is_plain(right))
+        }
+    }
 }
 
 pub fn substituted(mut term: Expr, items: &[(ColumnId, Expr)]) -> Expr {

@@ -1,0 +1,139 @@
+//! Which expressions can raise an error, so that a rewrite does not evaluate them for rows that the query never asks for.
+//!
+//! Whatever is not known to succeed for all values counts as able to fail.
+
+use functions::{CastPath, FunctionDef, leakproof};
+use types::oid;
+
+use super::selectivity::Comparison;
+use crate::explain::deparse::operator_name;
+use crate::expression::{Call, Cast, Expr, SubPlanKind};
+use crate::logical::ColumnId;
+use crate::walk;
+
+/// Whether the values of the columns in `of` can make the expression fail.
+pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
+}
+
+/// Whether it fails for some rows and not for others.
+pub fn may_fail(expr: &Expr) -> bool {
+    may_fail_for(expr, &|_| true)
+}
+
+/// The conjunction of the terms, with those that cannot fail first. Otherwise they keep their order, in which one may
+/// protect the next.
+pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
+    let is_risky = |part: &Expr| !is_total(part) || matches!(part, Expr::SubPlan(_));
+    if terms.len() > 1 {
+        terms.sort_by_cached_key(|term| walk::any(term, &is_risky));
+    }
+    walk::conjunction(terms)
+}
+
+/// Whether a statement can go on after the expression has failed. A user-defined function or a subquery may leave
+/// state behind that only a rollback undoes.
+pub fn is_recoverable(expr: &Expr) -> bool {
+    !walk::any(expr, &|part| match part {
+        Expr::Call(call) => !is_builtin(call.function),
+        Expr::Cast(cast) => {
+            cast.path.made_function().is_some()
+                || matches!(&cast.path, CastPath::Array { element, .. }
+                    if matches!(**element, CastPath::Domain { .. }))
+        }
+        Expr::Distinct { equal: function, .. }
+        | Expr::NullIf { equal: function, .. }
+        | Expr::InList { equal: function, .. }
+        | Expr::AnyAll { function, .. } => !is_builtin(function),
+        Expr::SubPlan(_) => true,
+        Expr::Constant { .. }
+        | Expr::Column { .. }
+        | Expr::Parameter { .. }
+        | Expr::ExecParameter { .. }
+        | Expr::And(_)
+        | Expr::Or(_)
+        | Expr::Not(_)
+        | Expr::IsNull { .. }
+        | Expr::BooleanTest { .. }
+        | Expr::Case { .. }
+        | Expr::Coalesce { .. }
+        | Expr::Extreme { .. }
+        | Expr::Array { .. }
+        | Expr::Row { .. }
+        | Expr::Field { .. }
+        | Expr::Subscript(_)
+        | Expr::RowCompare { .. }
+        | Expr::Let { .. }
+        | Expr::DomainCheck(_)
+        | Expr::Assign(_) => false,
+    })
+}
+
+fn is_builtin(function: &FunctionDef) -> bool {
+    function.oid < oid::FIRST_USER_OID
+}
+
+/// Whether the node succeeds for all values of its children.
+fn is_total(expr: &Expr) -> bool {
+    match expr {
+        Expr::Call(call) => is_total_call(call),
+        Expr::Cast(cast) => is_total_cast(cast),
+        Expr::Distinct { equal: function, .. }
+        | Expr::NullIf { equal: function, .. }
+        | Expr::InList { equal: function, .. }
+        | Expr::AnyAll { function, .. } => is_comparison(function),
+        // Without parameters, the subquery itself does the same for all rows.
+        Expr::SubPlan(plan) => match &plan.kind {
+            SubPlanKind::Quantified { tests, .. } => {
+                plan.parameters.is_empty() && tests.iter().all(|test| is_comparison(test))
+            }
+            SubPlanKind::Exists | SubPlanKind::Scalar | SubPlanKind::Array { .. } => false,
+        },
+        Expr::Array { nested, .. } => !nested,
+        Expr::Constant { .. }
+        | Expr::Column { .. }
+        | Expr::Parameter { .. }
+        | Expr::ExecParameter { .. }
+        | Expr::And(_)
+        | Expr::Or(_)
+        | Expr::Not(_)
+        | Expr::IsNull { .. }
+        | Expr::BooleanTest { .. }
+        | Expr::Case { .. }
+        | Expr::Coalesce { .. }
+        | Expr::Extreme { .. }
+        | Expr::Row { .. }
+        | Expr::Field { .. }
+        | Expr::RowCompare { .. } => true,
+        Expr::Subscript(_) | Expr::Let { .. } | Expr::DomainCheck(_) | Expr::Assign(_) => false,
+    }
+}
+
+fn is_comparison(function: &FunctionDef) -> bool {
+    operator_name(function.oid).and_then(Comparison::of).is_some()
+}
+
+fn is_total_call(call: &Call) -> bool {
+    let function = call.function;
+    if !is_builtin(function) {
+        return false;
+    }
+    if leakproof::is_listed(function.oid) || is_comparison(function) {
+        return true;
+    }
+    match (operator_name(function.oid), function.arguments) {
+        // Only a malformed pattern fails.
+        (Some("~~" | "!~~" | "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*"), [_, _]) => {
+            call.arguments.last().is_some_and(walk::is_constant)
+        }
+        (Some("->" | "->>" | "#>" | "#>>" | "@>" | "?"), [oid::JSONB, _])
+        | (Some("||"), [oid::TEXT, oid::TEXT]) => true,
+        (None, [oid::TEXT]) => matches!(function.name, "lower" | "upper" | "length" | "btrim"),
+        _ => false,
+    }
+}
+
+fn is_total_cast(cast: &Cast) -> bool {
+    let is_output = cast.ty.oid == oid::TEXT && cast.path.made_function().is_none();
+    cast.ty.modifier < 0 && (is_output || leakproof::cast(&cast.path))
+}

@@ -1,0 +1,155 @@
+//! Computes the columns of views and derived tables after the joins and filters that drop their rows.
+//!
+//! `SELECT value::int AS n FROM answer` must not fail for a row that a join above it drops. As in PostgreSQL, this holds
+//! for plain subqueries only: one that groups, sorts or limits its rows computes its columns itself.
+
+use super::failures::may_fail;
+use super::push::substituted;
+use crate::expression::Expr;
+use crate::logical::{ColumnId, Join, Logical, Subquery};
+use crate::plan::JoinKind;
+use crate::{tree, walk};
+
+/// The items of one projection.
+pub type Items = Vec<(ColumnId, Expr)>;
+
+/// Moves projections that may fail above joins and filters, from the bottom up.
+pub fn projections(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
+    for input in node.inputs_mut() {
+        projections(input, subqueries);
+    }
+    let mut lift = Lift { subqueries, lifted: Vec::new() };
+    if let Logical::Filter { input, conditions } = node {
+        if has_fallible_projection(input) {
+            lift.take(input, conditions, Vec::new(), false);
+        }
+    } else if let Logical::Join(join) = node {
+        let Join { kind, left, right, on } = &mut **join;
+        if has_fallible_projection(left) {
+            let mut lateral = Vec::new();
+            tree::used_columns(right, &mut lateral);
+            lift.take(left, on, lateral, matches!(kind, JoinKind::Right | JoinKind::Full));
+        }
+        let yields_right =
+            !matches!(kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
+        if yields_right && has_fallible_projection(right) {
+            lift.take(right, on, Vec::new(), matches!(kind, JoinKind::Left | JoinKind::Full));
+        }
+    }
+    for items in lift.lifted.into_iter().rev() {
+        *node = std::mem::replace(node, Logical::one_row()).projected(items);
+    }
+}
+
+/// Removes the projections of a tree, if one of them may fail, and returns them from the top down.
+pub fn detach(node: &mut Logical, subqueries: &mut [Option<Subquery>]) -> Vec<Items> {
+    projections(node, subqueries);
+    let mut detached = Vec::new();
+    if has_fallible_projection(node) {
+        while let Logical::Project { input, items } = node {
+            detached.push(std::mem::take(items));
+            *node = std::mem::replace(&mut **input, Logical::one_row());
+        }
+    }
+    detached
+}
+
+/// Replaces the columns of detached projections by what computes them.
+pub fn inline(expr: &mut Expr, projections: &[Items]) {
+    for items in projections {
+        *expr = substituted(std::mem::replace(expr, Expr::And(Vec::new())), items);
+    }
+}
+
+/// Whether the tree ends in projections over a plain subquery, and one of them may fail.
+fn has_fallible_projection(mut node: &Logical) -> bool {
+    let mut found = false;
+    while let Logical::Project { input, items } = node {
+        found = found || items.iter().any(|item| may_fail(&item.1));
+        node = input;
+    }
+    found && is_plain(node)
+}
+
+fn is_plain(node: &Logical) -> bool {
+    limits::check();
+    match node {
+        Logical::Table(_)
+        | Logical::Values { .. }
+        | Logical::Function { .. }
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. }
+        | Logical::Barrier { .. }
+        | Logical::Join(_) => true,
+        Logical::Filter { input, .. } | Logical::Project { input, .. } => is_plain(input),
+        Logical::SetOperation(operation) => operation.partitions.is_some(),
+        Logical::ProjectSet { .. }
+        | Logical::Aggregate(_)
+        | Logical::Window { .. }
+        | Logical::Distinct { .. }
+        | Logical::DistinctOn { .. }
+        | Logical::Sort { .. }
+        | Logical::Limit(_)
+        | Logical::Recursive(_)
+        | Logical::Lock { .. } => false,
+    }
+}
+
+struct Lift<'a> {
+    subqueries: &'a mut [Option<Subquery>],
+    /// From the top down.
+    lifted: Vec<Items>,
+}
+
+impl Lift<'_> {
+    /// Takes what can move out of the projections that `side` ends in; `conditions` compute it themselves then. `pinned`
+    /// columns are needed where they are.
+    fn take(
+        &mut self,
+        side: &mut Logical,
+        conditions: &mut [Expr],
+        mut pinned: Vec<ColumnId>,
+        is_null_extended: bool,
+    ) {
+        limits::check();
+        let Logical::Project { input, items } = side else { return };
+        let mut moved = Vec::new();
+        for (id, value) in std::mem::take(items) {
+            let is_tested =
+                || conditions.iter().any(|term| !walk::all_columns(term, &|used| used != id));
+            let stays = pinned.contains(&id)
+                || walk::all_columns(&value, &|_| false)
+                || !walk::all_columns(&value, &|used| input.makes(used))
+                || tree::is_volatile_expression(&value, self.subqueries)
+                || is_null_extended && !is_strict(&value)
+                // It would run twice.
+                || walk::has_subplan(&value) && is_tested();
+            if stays {
+                walk::columns(&value, &mut |used| pinned.push(used));
+                items.push((id, value));
+            } else {
+                moved.push((id, value));
+            }
+        }
+        for term in conditions.iter_mut() {
+            inline(term, std::slice::from_ref(&moved));
+        }
+        self.lifted.push(moved);
+        self.take(input, conditions, pinned, is_null_extended);
+        if items.is_empty() {
+            *side = std::mem::replace(&mut **input, Logical::one_row());
+        }
+    }
+}
+
+/// Whether every part is NULL if one of its columns is, so that it can be computed after an outer join.
+fn is_strict(value: &Expr) -> bool {
+    !walk::any(value, &|part| match part {
+        Expr::Call(call) => !call.function.strict,
+        Expr::Column { .. } | Expr::Constant { .. } | Expr::Parameter { .. } | Expr::Cast(_) => {
+            false
+        }
+        // Anything else stays below the join.
+        _ => true,
+    })
+}
