@@ -274,6 +274,8 @@ pub struct Aggregation {
     pub sets: Vec<Vec<usize>>,
     pub aggregates: Vec<(ColumnId, Aggregate)>,
     pub mask: Option<ColumnId>,
+    /// The column of [`crate::plan::AggregateNode::marks_failed_groups`].
+    pub failed: Option<ColumnId>,
 }
 
 #[derive(Clone)]
@@ -376,6 +378,7 @@ impl Logical {
                 aggregation.keys.iter().any(|key| key.0 == id)
                     || aggregation.aggregates.iter().any(|call| call.0 == id)
                     || aggregation.mask == Some(id)
+                    || aggregation.failed == Some(id)
             }
             Logical::Limit(limit) => limit.input.makes(id),
             Logical::SetOperation(operation) => operation.columns.contains(&id),

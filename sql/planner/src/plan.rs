@@ -381,6 +381,9 @@ pub struct AggregateNode {
     pub sorted: bool,
     /// The executor appends the grouping mask column.
     pub with_grouping_mask: bool,
+    /// An error that the values of a group cause does not fail the statement. The group's aggregates are NULL then, and
+    /// a last, boolean column says so.
+    pub marks_failed_groups: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

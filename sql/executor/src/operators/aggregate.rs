@@ -10,7 +10,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use planner::expression::{Aggregate, Expr};
 use planner::plan::{AggregateNode, Plan};
-use types::{Datum, Row, SqlResult};
+use types::{Datum, Row, SqlError, SqlResult};
 
 use super::aggregate_call::AggregateCall;
 use super::partial_aggregate::{PartialGroup, PartialProgram};
@@ -43,6 +43,8 @@ struct Group {
     /// One value per key, NULL for keys that are not in the set.
     keys: Row,
     calls: Vec<AggregateCall>,
+    /// See [`AggregateNode::marks_failed_groups`].
+    has_failed: bool,
 }
 
 /// What is grouped by what.
@@ -52,11 +54,24 @@ pub(super) struct Grouping<'a> {
     /// Positions in `keys`.
     pub sets: &'a [Vec<usize>],
     pub aggregates: &'a [Aggregate],
+    pub marks_failed_groups: bool,
 }
 
 impl<'a> Grouping<'a> {
     fn of(node: &'a AggregateNode) -> Grouping<'a> {
-        Grouping { keys: &node.keys, sets: &node.sets, aggregates: &node.aggregates }
+        Grouping {
+            keys: &node.keys,
+            sets: &node.sets,
+            aggregates: &node.aggregates,
+            marks_failed_groups: node.marks_failed_groups,
+        }
+    }
+
+    /// Whether the error only marks its group. Values cause those of these classes: data exceptions, violated domain
+    /// constraints, unknown names and unsupported arguments. Cancellation and lack of resources still fail the statement.
+    pub(super) fn marks(&self, error: &SqlError) -> bool {
+        self.marks_failed_groups
+            && matches!(error.sqlstate().get(..2), Some("22" | "23" | "3F" | "42" | "0A"))
     }
 
     fn set(&self, set: usize) -> &'a [usize] {
@@ -67,7 +82,7 @@ impl<'a> Grouping<'a> {
 impl Group {
     fn new(grouping: &Grouping<'_>, set: usize, hash: u64, keys: Row) -> Group {
         let calls = grouping.aggregates.iter().map(AggregateCall::new).collect();
-        Group { set, hash, keys, calls }
+        Group { set, hash, keys, calls, has_failed: false }
     }
 
     /// The group of a grouping set without rows.
@@ -88,15 +103,32 @@ impl Group {
     ) -> SqlResult<usize> {
         let mut grown = 0;
         for (call, aggregate) in self.calls.iter_mut().zip(grouping.aggregates) {
-            grown += call.add(aggregate, row, scope)?;
+            if self.has_failed {
+                break;
+            }
+            match call.add(aggregate, row, scope) {
+                Err(error) if grouping.marks(&error) => self.has_failed = true,
+                added => grown += added?,
+            }
         }
         Ok(grown)
     }
 
-    fn merge(&mut self, states: &[Row], scope: &Scope<'_>) -> SqlResult<usize> {
+    fn merge(
+        &mut self,
+        grouping: &Grouping<'_>,
+        states: &[Row],
+        scope: &Scope<'_>,
+    ) -> SqlResult<usize> {
         let mut grown = 0;
         for (call, state) in self.calls.iter_mut().zip(states) {
-            grown += call.merge(state, scope.session)?;
+            if self.has_failed {
+                break;
+            }
+            match call.merge(state, scope.session) {
+                Err(error) if grouping.marks(&error) => self.has_failed = true,
+                merged => grown += merged?,
+            }
         }
         Ok(grown)
     }
@@ -109,12 +141,24 @@ impl Group {
             .map(|(value, key)| denormalize(value, expression_type(key)))
             .collect();
         for (call, aggregate) in self.calls.iter_mut().zip(&node.aggregates) {
-            let result = call.finish(aggregate, &row, context)?;
-            row.push(result);
+            if self.has_failed {
+                break;
+            }
+            match call.finish(aggregate, &row, context) {
+                Err(error) if Grouping::of(node).marks(&error) => self.has_failed = true,
+                result => row.push(result?),
+            }
+        }
+        if self.has_failed {
+            row.truncate(node.keys.len());
+            row.resize(node.keys.len() + node.aggregates.len(), Datum::Null);
         }
         if node.with_grouping_mask {
             let set = node.sets.get(self.set).map_or(&[][..], Vec::as_slice);
             row.push(Datum::Int4(grouping_mask(node.keys.len(), set)));
+        }
+        if node.marks_failed_groups {
+            row.push(Datum::Bool(self.has_failed));
         }
         Ok(row)
     }
@@ -276,7 +320,7 @@ impl Table {
         let same_keys = |of: &Row| in_set.iter().all(|&key| same(&of[key], &partial.keys[key]));
         let scope = context.scope();
         if let Some(place) = self.find(partial.set, partial.hash, same_keys) {
-            let grown = self.groups[place].merge(&partial.states, &scope)?;
+            let grown = self.groups[place].merge(grouping, &partial.states, &scope)?;
             return grow(&mut self.groups, &mut self.reservation, grown, grouping, context);
         }
         if !self.has_room() {
@@ -288,7 +332,7 @@ impl Table {
         let PartialGroup { set, hash, keys, states } = partial;
         let mut group = Group::new(grouping, set, hash, keys);
         let bytes = group.size_bytes() + 64;
-        let grown = group.merge(&states, &scope)?;
+        let grown = group.merge(grouping, &states, &scope)?;
         self.insert_grown(group, bytes + grown)
     }
 

@@ -33,6 +33,7 @@ pub struct PartialProgram {
     keys: Vec<Expr>,
     sets: Vec<Vec<usize>>,
     aggregates: Vec<Aggregate>,
+    marks_failed_groups: bool,
     env: Arc<dyn Environment>,
     parameters: Arc<[Datum]>,
     exec: Vec<Datum>,
@@ -68,6 +69,7 @@ impl PartialProgram {
             keys: node.keys.clone(),
             sets: node.sets.clone(),
             aggregates: node.aggregates.clone(),
+            marks_failed_groups: node.marks_failed_groups,
             env: Arc::clone(context.shared_env()),
             parameters: Arc::clone(context.parameters()),
             exec: context.exec_parameters.borrow().clone(),
@@ -80,8 +82,12 @@ impl PartialProgram {
         if self.useless.load(Ordering::Relaxed) || rows.is_empty() {
             return Ok(None);
         }
-        let grouping =
-            Grouping { keys: &self.keys, sets: &self.sets, aggregates: &self.aggregates };
+        let grouping = Grouping {
+            keys: &self.keys,
+            sets: &self.sets,
+            aggregates: &self.aggregates,
+            marks_failed_groups: self.marks_failed_groups,
+        };
         let groups_max = rows.len() * self.sets.len() / ROWS_PER_GROUP + 1;
         let scope = Scope::detached(&*self.env, &self.parameters, &self.exec);
         let mut places: HashTable<usize> = HashTable::new();
@@ -118,7 +124,12 @@ impl PartialProgram {
                 };
                 last = Some(place);
                 for (call, aggregate) in groups[place].3.iter_mut().zip(grouping.aggregates) {
-                    call.add(aggregate, row, &scope)?;
+                    match call.add(aggregate, row, &scope) {
+                        Ok(_) => {}
+                        // The statement meets the error again, and marks the group.
+                        Err(error) if grouping.marks(&error) => return Ok(None),
+                        Err(error) => return Err(error),
+                    }
                 }
             }
         }

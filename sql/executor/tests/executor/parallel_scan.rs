@@ -193,6 +193,7 @@ fn grouped(input: Plan, keys: usize, sets: &[&[usize]], filter: Option<Expr>) ->
         aggregates: vec![sum, sum_of(keys)],
         sorted: keys == 0,
         with_grouping_mask,
+        marks_failed_groups: false,
     };
     let width = keys + 2 + usize::from(with_grouping_mask);
     plan(Operator::Aggregate(Box::new(node)), width)

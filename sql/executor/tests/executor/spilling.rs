@@ -24,6 +24,7 @@ fn group_by(input: Plan, keys: usize, sets: Vec<Vec<usize>>, sorted: bool) -> Pl
             aggregates: vec![sum_of(1)],
             sorted,
             with_grouping_mask,
+            marks_failed_groups: false,
         })),
         keys + 1 + usize::from(with_grouping_mask),
     )
@@ -175,6 +176,7 @@ fn a_single_group_spills_its_distinct_values() {
         aggregates: vec![aggregate.clone()],
         sorted,
         with_grouping_mask: false,
+        marks_failed_groups: false,
     };
     for sorted in [false, true] {
         same_rows(|| plan(Operator::Aggregate(Box::new(node(sorted))), 1));

@@ -323,7 +323,7 @@ impl Binder<'_> {
         // HAVING without GROUP BY or aggregates needs no input rows.
         let input =
             if keys.is_empty() && aggregates.is_empty() { Logical::one_row() } else { input };
-        let aggregation = Aggregation { input, keys, sets, aggregates, mask };
+        let aggregation = Aggregation { input, keys, sets, aggregates, mask, failed: None };
         Ok(Logical::Aggregate(Box::new(aggregation)).projected(items))
     }
 

@@ -325,6 +325,9 @@ impl Writer {
                 if aggregate.with_grouping_mask {
                     node.outputs.push("GROUPING".to_owned());
                 }
+                if aggregate.marks_failed_groups {
+                    node.outputs.push("FAILED".to_owned());
+                }
                 node
             }
             Operator::Window { input, calls, .. } => {

@@ -3,17 +3,22 @@
 //! `x < (SELECT avg(y) FROM t WHERE t.k = outer.k)` computes the aggregate once for each row outside. If no index leads
 //! to the rows of one `k`, it is cheaper to compute all groups once: an outer join with `SELECT k, avg(y) … GROUP BY k`.
 //! Rows without a group get NULL, which is what these aggregates give for no rows, except `count`, which is 0 then.
+//!
+//! A group that no outer row asks for must not fail the query. So conditions that may fail become the aggregates' FILTER,
+//! the aggregation marks the groups that fail, and an outer row that meets such a group runs the subquery as written.
 
 use types::{Datum, SqlType, oid};
 
+use super::failures::{is_recoverable, may_fail};
+use super::postpone;
 use super::push::substituted;
 use super::selectivity::{Comparison, as_column, comparison};
-use super::sublinks;
-use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
+use super::sublinks::{self, uses_any_of};
+use crate::expression::{Aggregate, Call, Expr, SubPlan, SubPlanKind};
 use crate::families::{self, Family};
 use crate::logical::{Aggregation, ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
-use crate::walk;
+use crate::{tree, walk};
 
 /// Aggregates that are NULL over no rows.
 const NULL_OVER_NOTHING: &[&str] = &[
@@ -49,18 +54,61 @@ pub fn within(expr: &mut Expr, current: &mut Logical, columns: &mut Columns) {
 }
 
 fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Option<Expr> {
+    let is_outer = |id: ColumnId| current.makes(id);
+    let (mut groups, mut value) = plain_aggregate(plan, &is_outer, columns)?;
+    let projections = postpone::detach(&mut groups.input, &mut columns.subqueries);
+    let mut correlation = Vec::new();
+    sublinks::extract(&mut groups.input, &|term| uses_any_of(term, &is_outer), &mut correlation);
+    let mut left_over =
+        correlation.is_empty() || sublinks::uses_outer(&mut groups.input, &is_outer);
+    for (_, call) in &mut groups.aggregates {
+        walk::aggregate_mut(call, &mut |expr| {
+            postpone::inline(expr, &projections);
+            left_over = left_over || uses_any_of(expr, &is_outer);
+        });
+    }
+    if left_over {
+        return None;
+    }
+    let on = group_by(&mut groups, &correlation, &is_outer, columns)?;
+    defer_failures(&mut groups, columns)?;
+    let is_count = |id: ColumnId| {
+        groups.aggregates.iter().any(|(own, call)| *own == id && call.function.name == "count")
+    };
+    walk::replace(&mut value, &mut |part| match part {
+        Expr::Column { index, ty } if is_count(*index) => Some(Expr::Coalesce {
+            arguments: vec![
+                part.clone(),
+                Expr::Constant { value: Datum::Int8(0), ty: SqlType::new(oid::INT8) },
+            ],
+            ty: *ty,
+        }),
+        _ => None,
+    });
+    if let Some(failed) = groups.failed {
+        let branches = vec![(columns.column(failed), Expr::SubPlan(Box::new(plan.clone())))];
+        value = Expr::Case { branches, otherwise: Some(Box::new(value)), ty: plan.ty };
+    }
+    let left = std::mem::replace(current, Logical::one_row());
+    let right = Logical::Aggregate(Box::new(groups));
+    *current = Logical::Join(Box::new(Join { kind: JoinKind::Left, left, right, on }));
+    Some(value)
+}
+
+/// A copy of the subquery's aggregation over the outer columns, and its value over the aggregates.
+fn plain_aggregate(
+    plan: &SubPlan,
+    is_outer: &dyn Fn(ColumnId) -> bool,
+    columns: &mut Columns,
+) -> Option<(Aggregation, Expr)> {
     let Operator::CteScan { id } = plan.plan.operator else {
         return None;
     };
-    if !matches!(plan.kind, SubPlanKind::Scalar) || plan.parameters.is_empty() {
-        return None;
-    }
-    let outer = |id: ColumnId| current.makes(id);
     let ours = plan
         .parameters
         .iter()
-        .all(|parameter| matches!(parameter.1, Expr::Column { index, .. } if outer(index)));
-    if !ours {
+        .all(|parameter| matches!(parameter.1, Expr::Column { index, .. } if is_outer(index)));
+    if !matches!(plan.kind, SubPlanKind::Scalar) || plan.parameters.is_empty() || !ours {
         return None;
     }
     let subquery = columns.subqueries[id].as_ref()?;
@@ -69,8 +117,11 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
     };
     let mut value = columns.column(*output);
     let mut node = subquery.input.clone();
+    if tree::is_volatile(&mut node, &mut columns.subqueries) {
+        return None;
+    }
     sublinks::substitute(&mut node, plan);
-    let mut aggregation = loop {
+    let aggregation = loop {
         match node {
             Logical::Project { input, items } => {
                 value = substituted(value, &items);
@@ -80,79 +131,91 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
             _ => return None,
         }
     };
+    let is_known = |(_, call): &(ColumnId, Aggregate)| {
+        let name = call.function.name;
+        call.function.oid < oid::FIRST_USER_OID
+            && (name == "count" || NULL_OVER_NOTHING.contains(&name))
+    };
     let plain = aggregation.keys.is_empty()
         && aggregation.sets.len() == 1
         && aggregation.mask.is_none()
+        && aggregation.aggregates.iter().all(is_known)
         && sublinks::is_plain(&aggregation.input)
-        && !walk::is_volatile(&value)
         && !walk::has_subplan(&value);
-    if !plain {
+    plain.then_some((aggregation, value))
+}
+
+/// Groups by the inner sides of the correlation's equalities, and returns the conditions that find an outer row's group.
+fn group_by(
+    groups: &mut Aggregation,
+    correlation: &[Expr],
+    is_outer: &dyn Fn(ColumnId) -> bool,
+    columns: &mut Columns,
+) -> Option<Vec<Expr>> {
+    let mut on = Vec::with_capacity(correlation.len());
+    for term in correlation {
+        let (Expr::Call(call), (left, Comparison::Equal, right)) = (term, comparison(term)?) else {
+            return None;
+        };
+        let is_correlation = |inner: &Expr, outer: &Expr| {
+            !uses_any_of(inner, is_outer) && walk::all_columns(outer, is_outer)
+        };
+        let side = [(left, right), (right, left)]
+            .into_iter()
+            .position(|(inner, outer)| is_correlation(inner, outer))?;
+        let inner = &call.arguments[side];
+        // The subquery computes a key for all rows too, but only if no other condition comes before it.
+        if may_fail(inner)
+            && (correlation.len() > 1 || sublinks::may_fail_within(&mut groups.input))
+        {
+            return None;
+        }
+        if as_column(inner).is_some_and(|column| has_index(&groups.input, column)) {
+            return None;
+        }
+        let mut call = in_one_family(call)?;
+        let inner = &mut call.arguments[side];
+        let key = columns.add("key", walk::type_of(inner));
+        groups.keys.push((key, std::mem::replace(inner, columns.column(key))));
+        on.push(Expr::Call(Box::new(call)));
+    }
+    groups.sets = vec![(0..groups.keys.len()).collect()];
+    Some(on)
+}
+
+/// Has the aggregation mark the groups that fail, if some can. `None` if an error could arise that belongs to no group,
+/// or that the statement cannot go on from.
+fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()> {
+    let mut filters = Vec::new();
+    sublinks::extract(&mut groups.input, &sublinks::is_fallible_filter, &mut filters);
+    sublinks::flatten(&mut groups.input, columns);
+    if sublinks::may_fail_within(&mut groups.input) {
         return None;
     }
-    let mut counts = Vec::new();
-    for (column, call) in &aggregation.aggregates {
-        match call.function.name {
-            "count" => counts.push(*column),
-            name if NULL_OVER_NOTHING.contains(&name) => {}
-            _ => return None,
-        }
-    }
-    let mut on = Vec::new();
-    sublinks::extract(&mut aggregation.input, &outer, &mut on);
-    let mut left_over = on.is_empty();
-    sublinks::uses_outer(&mut aggregation.input, &outer, &mut left_over);
-    for (_, call) in &mut aggregation.aggregates {
+    let (mut fails, mut recovers) = (false, true);
+    for (_, call) in &mut groups.aggregates {
+        let own = call.filter.take();
+        call.filter = walk::conjunction(filters.iter().cloned().chain(own).collect());
+        fails = fails || may_fail_to_accumulate(call);
         walk::aggregate_mut(call, &mut |expr| {
-            left_over = left_over || !walk::all_columns(expr, &|id| !outer(id));
+            fails = fails || may_fail(expr);
+            recovers = recovers && is_recoverable(expr);
         });
     }
-    if left_over {
-        return None;
+    if fails {
+        groups.failed = Some(columns.add("failed", SqlType::new(oid::BOOL)));
     }
-    let (mut keys, mut conditions) = (Vec::new(), Vec::new());
-    for term in &on {
-        let (left, Comparison::Equal, right) = comparison(term)? else {
-            return None;
-        };
-        let inside = |expr: &Expr| walk::all_columns(expr, &|id| !outer(id));
-        let (inner, swapped) = match (inside(left), inside(right)) {
-            (true, false) if walk::all_columns(right, &outer) => (left, false),
-            (false, true) if walk::all_columns(left, &outer) => (right, true),
-            _ => return None,
-        };
-        if as_column(inner).is_some_and(|column| has_index(&aggregation.input, column)) {
-            return None;
-        }
-        let Expr::Call(call) = term else {
-            return None;
-        };
-        let call = in_one_family(call)?;
-        let mut arguments = call.arguments;
-        let inner = &mut arguments[usize::from(swapped)];
-        let key = columns.add("key", walk::type_of(inner));
-        keys.push((key, std::mem::replace(inner, columns.column(key))));
-        conditions.push(Expr::Call(Box::new(Call { arguments, ..call })));
+    (!fails || recovers).then_some(())
+}
+
+/// Sums of floats, intervals and money overflow, and arrays of different shapes do not combine.
+fn may_fail_to_accumulate(call: &Aggregate) -> bool {
+    let is_exact = |ty: &types::Oid| Family::of(*ty) == Family::Integer || *ty == oid::NUMERIC;
+    match call.function.name {
+        "count" | "min" | "max" | "bool_and" | "bool_or" | "every" | "string_agg" => false,
+        "array_agg" => call.function.arguments == [oid::ANYARRAY],
+        _ => !call.function.arguments.iter().all(is_exact),
     }
-    walk::replace(&mut value, &mut |part| match part {
-        Expr::Column { index, ty } if counts.contains(index) => Some(Expr::Coalesce {
-            arguments: vec![
-                part.clone(),
-                Expr::Constant { value: Datum::Int8(0), ty: SqlType::new(oid::INT8) },
-            ],
-            ty: *ty,
-        }),
-        _ => None,
-    });
-    let groups = Aggregation { sets: vec![(0..keys.len()).collect()], keys, ..aggregation };
-    columns.subqueries[id] = None;
-    let left = std::mem::replace(current, Logical::one_row());
-    *current = Logical::Join(Box::new(Join {
-        kind: JoinKind::Left,
-        left,
-        right: Logical::Aggregate(Box::new(groups)),
-        on: conditions,
-    }));
-    Some(value)
 }
 
 /// The same equality over operands of one family, so that an outer row equals the key of at most one group.

@@ -125,7 +125,8 @@ impl Planner<'_> {
         aggregation: crate::logical::Aggregation,
         need: &Need,
     ) -> SqlResult<Physical> {
-        let crate::logical::Aggregation { input, keys, sets, mut aggregates, mask } = aggregation;
+        let crate::logical::Aggregation { input, keys, sets, mut aggregates, mask, failed } =
+            aggregation;
         aggregates.retain(|call| {
             need.has(call.0) || keys.is_empty() || call.1.arguments.iter().any(walk::is_volatile)
         });
@@ -199,7 +200,7 @@ impl Planner<'_> {
             layout.push(id);
             calls.push(call);
         }
-        layout.extend(mask);
+        layout.extend(mask.into_iter().chain(failed));
         let operator = Operator::Aggregate(Box::new(AggregateNode {
             input: planned.plan,
             keys: expressions,
@@ -207,6 +208,7 @@ impl Planner<'_> {
             aggregates: calls,
             sorted,
             with_grouping_mask: mask.is_some(),
+            marks_failed_groups: failed.is_some(),
         }));
         Ok(self.physical(operator, layout, estimate, order))
     }

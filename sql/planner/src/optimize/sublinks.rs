@@ -1,11 +1,15 @@
 //! EXISTS and IN as semi-joins and anti-joins.
+//!
+//! A subquery stays in [`Columns::subqueries`] when it becomes a join, because another copy of its expression may still run it.
 
-use types::SqlType;
+use types::{Datum, SqlType};
 
-use super::decorrelate;
+use super::failures::{may_fail, may_fail_for};
+use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
+use super::{decorrelate, postpone};
 use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
-use crate::logical::{Columns, Join, Logical};
+use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
 use crate::{tree, walk};
 
@@ -105,28 +109,103 @@ fn as_join(
         return None;
     }
     let mut input = columns.subqueries[id].as_ref()?.input.clone();
-    // EXISTS needs rows, not columns; a constant LIMIT other than 0 would not matter, but is rare enough.
+    let is_exists = matches!(plan.kind, SubPlanKind::Exists);
     let correlated = !plan.parameters.is_empty();
     if correlated {
-        substitute(&mut input, plan);
-        extract(&mut input, &|id| outer.makes(id), &mut on);
-        let mut left_over = false;
-        uses_outer(&mut input, &|id| outer.makes(id), &mut left_over);
-        if left_over {
+        if !is_plain(&input) || tree::is_volatile(&mut input, &mut columns.subqueries) {
             return None;
         }
-    } else if matches!(plan.kind, SubPlanKind::Exists) {
+        substitute(&mut input, plan);
+        let is_outer = |id: ColumnId| outer.makes(id);
+        if is_exists {
+            extract(&mut input, &|term| uses_any_of(term, &is_outer), &mut on);
+        } else {
+            on = correlated_in(&mut input, on, &is_outer, columns);
+        }
+        if uses_outer(&mut input, &is_outer) {
+            return None;
+        }
+    } else if is_exists {
         // Uncorrelated EXISTS is computed once.
         return None;
     }
-    if correlated && (!is_plain(&input) || tree::is_volatile(&mut input, &mut columns.subqueries)) {
-        return None;
-    }
-    columns.subqueries[id] = None;
     // Now that it is an input of a join, its own subqueries can become joins too.
     flatten(&mut input, columns);
+    if correlated && !is_exists && may_fail_within(&mut input) {
+        return None;
+    }
     let kind = if negated { JoinKind::Anti } else { JoinKind::Semi };
     Some((kind, input, on))
+}
+
+/// The join conditions of a correlated IN with these `tests`. What may fail is evaluated only for the rows that the
+/// correlation selects: a CASE keeps it from becoming a hash key or a filter of the inner table.
+fn correlated_in(
+    input: &mut Logical,
+    mut tests: Vec<Expr>,
+    is_outer: &dyn Fn(ColumnId) -> bool,
+    columns: &mut Columns,
+) -> Vec<Expr> {
+    let projections = postpone::detach(input, &mut columns.subqueries);
+    tests.iter_mut().for_each(|test| postpone::inline(test, &projections));
+    let fails = |term: &Expr| may_fail_for(term, &|id| !is_outer(id));
+    let mut terms = Vec::new();
+    extract(input, &|term| uses_any_of(term, is_outer) || is_fallible_filter(term), &mut terms);
+    let (mut fallible, correlation): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(fails);
+    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) = tests.into_iter().partition(fails);
+    fallible.extend(fallible_tests);
+    if !correlation.is_empty() && !fallible.is_empty() {
+        let ty = SqlType::new(types::oid::BOOL);
+        let all = Expr::And(correlation.iter().cloned().chain(fallible).collect());
+        let branches = vec![(all, Expr::Constant { value: Datum::Bool(true), ty })];
+        fallible = vec![Expr::Case { branches, otherwise: None, ty }];
+    }
+    on.extend(correlation);
+    on.extend(fallible);
+    on
+}
+
+/// A condition that may fail, other than an equality that a join within the subquery could need as its key.
+pub fn is_fallible_filter(term: &Expr) -> bool {
+    let is_variable = |operand: &Expr| uses_any_of(operand, &|_| true);
+    may_fail(term)
+        && !matches!(comparison(term), Some((left, Comparison::Equal, right))
+            if is_variable(left) && is_variable(right))
+}
+
+/// Whether reading all rows of a subquery could fail where reading those of one outer row would not.
+pub fn may_fail_within(node: &mut Logical) -> bool {
+    match node {
+        // Its filter holds policies, which see all rows in either case.
+        Logical::Table(_) => false,
+        Logical::Filter { .. }
+        | Logical::Barrier { .. }
+        | Logical::Project { .. }
+        | Logical::Sort { .. }
+        | Logical::Join(_) => {
+            let mut found = false;
+            node.expressions_mut(&mut |expr| found = found || may_fail(expr));
+            found || node.inputs_mut().into_iter().any(may_fail_within)
+        }
+        // These are computed in full in either case, unless they are LATERAL.
+        Logical::Values { .. }
+        | Logical::Function { .. }
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. }
+        | Logical::ProjectSet { .. }
+        | Logical::Aggregate(_)
+        | Logical::Window { .. }
+        | Logical::Distinct { .. }
+        | Logical::DistinctOn { .. }
+        | Logical::Limit(_)
+        | Logical::SetOperation(_)
+        | Logical::Recursive(_)
+        | Logical::Lock { .. } => {
+            let mut lateral = Vec::new();
+            free_columns(node, &mut lateral);
+            !lateral.is_empty()
+        }
+    }
 }
 
 /// Rows of the subquery do not depend on each other: conditions may leave it.
@@ -165,41 +244,35 @@ pub fn substitute(node: &mut Logical, plan: &SubPlan) {
     }
 }
 
-/// Takes conditions that use outer columns out of filters and inner joins.
-pub fn extract(node: &mut Logical, outer: &dyn Fn(usize) -> bool, on: &mut Vec<Expr>) {
+/// Takes the `wanted` conditions out of filters and inner joins, the lower ones first.
+pub fn extract(node: &mut Logical, wanted: &dyn Fn(&Expr) -> bool, taken: &mut Vec<Expr>) {
+    limits::check();
     match node {
         Logical::Filter { input, conditions } => {
-            let (out, stay): (Vec<Expr>, Vec<Expr>) =
-                std::mem::take(conditions).into_iter().partition(|term| {
-                    !walk::all_columns(term, &|id| !outer(id))
-                        && !walk::is_volatile(term)
-                        && !walk::has_subplan(term)
-                });
-            on.extend(out);
-            *conditions = stay;
-            extract(input, outer, on);
+            extract(input, wanted, taken);
+            taken
+                .extend(conditions.extract_if(.., |term| wanted(term) && !walk::has_subplan(term)));
         }
-        Logical::Project { input, .. } | Logical::Sort { input, .. } => extract(input, outer, on),
+        Logical::Project { input, .. } | Logical::Sort { input, .. } => {
+            extract(input, wanted, taken);
+        }
         Logical::Join(join) if join.kind == JoinKind::Inner => {
-            let (out, stay): (Vec<Expr>, Vec<Expr>) = std::mem::take(&mut join.on)
-                .into_iter()
-                .partition(|term| !walk::all_columns(term, &|id| !outer(id)));
-            on.extend(out);
-            join.on = stay;
-            extract(&mut join.left, outer, on);
-            extract(&mut join.right, outer, on);
+            extract(&mut join.left, wanted, taken);
+            extract(&mut join.right, wanted, taken);
+            taken.extend(join.on.extract_if(.., |term| wanted(term)));
         }
         _ => {}
     }
 }
 
-pub fn uses_outer(node: &mut Logical, outer: &dyn Fn(usize) -> bool, found: &mut bool) {
-    node.expressions_mut(&mut |expr| {
-        walk::columns(expr, &mut |id| *found = *found || outer(id));
-    });
-    for input in node.inputs_mut() {
-        uses_outer(input, outer, found);
-    }
+pub fn uses_any_of(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    !walk::all_columns(expr, &|id| !of(id))
+}
+
+pub fn uses_outer(node: &mut Logical, is_outer: &dyn Fn(ColumnId) -> bool) -> bool {
+    let mut used = Vec::new();
+    tree::used_columns(node, &mut used);
+    used.into_iter().any(is_outer)
 }
 
 /// `ctid IN (SELECT … LIMIT n)` reads those rows and not the whole table. Any other join stays as it is.
