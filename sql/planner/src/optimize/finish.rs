@@ -82,9 +82,11 @@ impl Planner<'_> {
                     && let Some(subquery) = self.columns.subqueries[id].take()
                 {
                     let frames = std::mem::take(&mut self.frames);
-                    let mut need = Need::of(&subquery.columns);
+                    // EXISTS does not compute its select list.
+                    let columns =
+                        if subquery.first_row_only { Vec::new() } else { subquery.columns.clone() };
+                    let mut need = Need::of(&columns);
                     need.limit = subquery.first_row_only.then_some(1.0);
-                    let columns = subquery.columns.clone();
                     let backup = subquery.input.clone();
                     let planned = self.plan_tree(subquery.input, &need)?;
                     let planned = self.exactly(planned, &columns)?;

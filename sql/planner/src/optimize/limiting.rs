@@ -2,10 +2,12 @@
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::failures::may_fail;
 use super::physical::{Need, Physical, Planner};
 use crate::expression::Expr;
 use crate::logical::Limit;
 use crate::plan::{Estimate, Operator, Plan, SetKind};
+use crate::walk;
 
 impl Planner<'_> {
     pub(super) fn limit(&mut self, limit: Limit, need: &Need) -> SqlResult<Physical> {
@@ -64,6 +66,9 @@ impl Planner<'_> {
                 offset,
                 with_ties: ties.is_some(),
             },
+            other if ties.is_none() && has_fallible_projection(&other) => {
+                below_projections(Plan { operator: other, ..input.plan }, count, offset, estimate)
+            }
             other => Operator::Limit {
                 input: Box::new(Plan { operator: other, ..input.plan }),
                 limit: count,
@@ -81,6 +86,15 @@ impl Planner<'_> {
     ) -> SqlResult<Physical> {
         if let Some(partitions) = operation.partitions.take() {
             return self.partitioned_table(*partitions, operation, need);
+        }
+        // UNION ALL compares no rows, so it computes only the columns that are wanted.
+        if operation.kind == SetKind::Union && operation.all {
+            let wanted: Vec<bool> = operation.columns.iter().map(|id| need.has(*id)).collect();
+            let of_inputs = operation.inputs.iter_mut().map(|input| &mut input.1);
+            for columns in of_inputs.chain([&mut operation.columns]) {
+                let mut wanted = wanted.iter();
+                columns.retain(|_| wanted.next() == Some(&true));
+            }
         }
         let mut inputs = Vec::with_capacity(operation.inputs.len());
         let mut estimate = Estimate::default();
@@ -119,6 +133,35 @@ impl Planner<'_> {
         let layout = made.layout;
         let operator = Operator::Distinct { input: Box::new(made.plan) };
         Ok(self.physical(operator, layout, estimate, Vec::new()))
+    }
+}
+
+/// Whether the operator ends in projections that could as well come after a LIMIT, and one of them may fail.
+fn has_fallible_projection(operator: &Operator) -> bool {
+    limits::check();
+    let Operator::Project { input, expressions } = operator else { return false };
+    !expressions.iter().any(|value| walk::is_volatile(value) || walk::has_subplan(value))
+        && (expressions.iter().any(may_fail) || has_fallible_projection(&input.operator))
+}
+
+/// Puts the limit below such projections. They compute whole batches, and must not fail for a row beyond the limit.
+fn below_projections(
+    plan: Plan,
+    limit: Option<Expr>,
+    offset: Option<Expr>,
+    estimate: Estimate,
+) -> Operator {
+    let is_fallible = has_fallible_projection(&plan.operator);
+    match plan.operator {
+        Operator::Project { input, expressions } if is_fallible => {
+            let columns = input.columns.clone();
+            let operator = below_projections(*input, limit, offset, estimate);
+            Operator::Project { input: Box::new(Plan { operator, columns, estimate }), expressions }
+        }
+        operator => {
+            let input = Box::new(Plan { operator, ..plan });
+            Operator::Limit { input, limit, offset, with_ties: None }
+        }
     }
 }
 

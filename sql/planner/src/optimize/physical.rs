@@ -172,7 +172,14 @@ impl<'a> Planner<'a> {
             Logical::Project { input, items } => self.project(*input, items, need),
             Logical::ProjectSet { input, calls } => self.project_set(*input, calls, need),
             Logical::Aggregate(aggregation) => self.aggregate(*aggregation, need),
-            Logical::Window { input, partition, order, calls } => {
+            Logical::Window { input, partition, order, mut calls } => {
+                calls.retain(|(id, call)| {
+                    need.has(*id)
+                        || call.arguments.iter().chain(&call.filter).any(walk::is_volatile)
+                });
+                if calls.is_empty() {
+                    return self.plan(*input, need);
+                }
                 let mut keys: Vec<SortKey> = partition
                     .iter()
                     .map(|key| SortKey {
@@ -193,7 +200,7 @@ impl<'a> Planner<'a> {
                 inner.order.clone_from(&keys);
                 let input = self.plan(*input, &inner)?;
                 let input = self.sorted(input, &keys)?;
-                let (mut partition, mut order, mut calls) = (partition, order, calls);
+                let (mut partition, mut order) = (partition, order);
                 for key in &mut partition {
                     self.finish(key, &input.layout)?;
                 }

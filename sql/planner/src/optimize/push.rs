@@ -3,10 +3,11 @@
 use functions::FunctionKind;
 
 use super::disjunctions;
+use super::failures::may_fail_for;
 use super::selectivity::{as_column, comparison};
 use crate::expression::Expr;
 use crate::families::Family;
-use crate::logical::{ColumnId, Logical};
+use crate::logical::{ColumnId, Logical, Table};
 use crate::plan::{JoinKind, SetKind};
 use crate::walk::{self, all_columns};
 
@@ -20,8 +21,14 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             push(*input, all)
         }
         Logical::Table(mut table) => {
+            // A condition with a subquery stays above the scan, and so do later ones that it may protect.
+            let mut follows_subquery = false;
             let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
-                !walk::has_subplan(term)
+                if walk::has_subplan(term) {
+                    follows_subquery |= uses_any(term) && !walk::has_correlated_subplan(term);
+                    return false;
+                }
+                !(follows_subquery && may_fail_without_index(term, &table))
                     && !walk::is_volatile(term)
                     && uses_any(term)
                     && (!table.guarded || !walk::leaks(term))
@@ -148,6 +155,17 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
         | Logical::Cte { .. }
         | Logical::WorkingTable { .. }) => leaf.filtered(conditions),
     }
+}
+
+/// Whether the term may fail for a row of the table, and no index could search by it.
+fn may_fail_without_index(term: &Expr, table: &Table) -> bool {
+    let is_plain = |index: &catalog::Index| {
+        index.predicate.is_none()
+            && !index.is_inverted()
+            && index.columns.iter().all(|own| matches!(own.key, catalog::IndexKey::Column(_)))
+    };
+    may_fail_for(term, &|id| (table.first..table.end()).contains(&id))
+        && table.relation.indexes.iter().all(is_plain)
 }
 
 fn uses_any(term: &Expr) -> bool {

@@ -28,3 +28,15 @@ select value from answer where value ~ '^[0-9]+$' and value::int = 5 or value ~ 
 select n::text from (select 1.0 n except select 1.00) s where n::text = '1.0';
 select n from (select generate_series(0, 2) n except select 0) s where 2 / n = 1;
 select n from (select generate_series(0, 3) n except select 2) s where n > 1;
+select value from answer where field = (select 1) and value::int > 5;
+select n from (select value::int n from answer where kind = (select 'number')) s where n > 5;
+-- Columns that nothing reads, and rows beyond a limit.
+select exists (select value::int from answer where field = 2), not exists (select value::int from answer);
+select id, exists (select value::int from answer where field = id) from field order by id;
+select count(*) from (select value::int from answer union all select 1) s;
+select field from (select value::int, field from answer union all select 1, 9) s order by 1;
+select n from (select count(*) n, sum(value::int) from answer) s;
+select count(*) from (select sum(value::int) from answer) s;
+select field, n from (select field, count(*) over () n, sum(value::int) over (), max(value::int) over (order by kind) from answer) s order by 1;
+select 6 / (3 - g) from generate_series(1, 5) g limit 2;
+select n + 1 from (select 6 / (4 - g) n from generate_series(1, 5) g) s limit 2 offset 1;
