@@ -190,7 +190,8 @@ impl StatementEnvironment {
 
     /// Commits what was gathered for fresh tables ahead of the transaction, if it is much.
     pub fn flush_bulk(&self, at_least: usize) -> SqlResult<()> {
-        if !self.may_flush {
+        // A query that stays open may go on after a later savepoint.
+        if !self.may_flush || self.view().is_some() {
             return Ok(());
         }
         let Some(request) = self.transaction.take_bulk(at_least)? else { return Ok(()) };
@@ -198,7 +199,7 @@ impl StatementEnvironment {
     }
 
     pub fn may_commit_ahead(&self, writes: &[Write]) -> bool {
-        self.may_flush && self.transaction.are_fresh(writes)
+        self.may_flush && self.transaction.may_commit_ahead(writes)
     }
 
     /// Commits rows of fresh tables, and does other work until they are visible.

@@ -121,6 +121,7 @@ impl GarbageCollector {
             return true;
         }
         let is_removed = remove(services, prefix, tau).await;
+        metrics::counter!("quorate_reclaimed_ranges_total").increment(u64::from(is_removed));
         self.collect_versions_later();
         is_removed
     }
@@ -144,16 +145,17 @@ impl GarbageCollector {
     /// A definition may have come to name the range after all (a table made again under the same number never happens,
     /// but an index build that committed after a retry does).
     fn still_garbage(&self, services: &Services, prefix: &[u8]) -> bool {
+        let table = protocol::key::table_of(prefix).expect("checked when it was added");
+        // No definition names the rows of a running job. Jobs are read first, so that one that ends meanwhile is in the catalog.
+        let has_no_job = crate::jobs::is_filled(services, table) == Ok(false);
         let Ok(catalogs) = services.all_catalogs(services.storage.watermark()) else {
             return false;
         };
         if catalogs.iter().any(|catalog| catalog.check_complete().is_err()) {
             return false;
         }
-        let table = protocol::key::table_of(prefix).expect("checked when it was added");
         match catalogs.iter().find_map(|catalog| catalog.relation_of_table(table)) {
-            // Nobody knows of rows that a job makes before it has ended.
-            None => crate::jobs::is_filled(services, table) == Ok(false),
+            None => has_no_job,
             Some(relation) => !has_index(relation, prefix),
         }
     }

@@ -108,7 +108,11 @@ impl Session {
         for sequence in block.sequences_changed.drain(..).filter(is_dropped) {
             self.services.shared.sequences.forget(sequence);
         }
-        let drops = std::mem::take(&mut block.drops);
+        let mut drops = std::mem::take(&mut block.drops);
+        let abandoned = block.transaction.as_ref().map(|open| open.abandoned_prefixes());
+        if let Some(abandoned) = abandoned.filter(|prefixes| !prefixes.is_empty()) {
+            drops.extend(self.unnamed(abandoned));
+        }
         if !drops.is_empty() {
             self.services.node.rows_dropped(drops);
         }
@@ -205,6 +209,11 @@ impl Session {
                 staged.publish_with(&mut request);
                 transaction.tables.add_checks(&*self.current_catalog()?, &mut request);
             }
+        }
+        if let Some(probe) = transaction.reclaim_probe(request.tau_start)
+            && let Err(refusal) = Box::pin(self.check_not_reclaimed(&transaction, probe)).await
+        {
+            return Err(self.refused(&transaction, refusal)?);
         }
         let started = Instant::now();
         if let Some(xid) = self.cell.xid() {

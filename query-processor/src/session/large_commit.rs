@@ -9,9 +9,9 @@ use protocol::{TableId, Timestamp};
 use session::StopReason;
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
-use crate::services::commit::relation_of;
 use crate::services::commit::revalidation::{Scope, depends_on_rows};
 use crate::services::commit::submit::request_at;
+use crate::services::commit::{CommitFailure, relation_of};
 use crate::services::staged::temporary::{self, Claims};
 use crate::session::Session;
 use crate::transaction::Transaction;
@@ -32,6 +32,24 @@ impl Session {
         self.order_against_ddl(transaction, &mut uses).await?;
         let (services, transaction) = (Arc::clone(&self.services), Arc::clone(transaction));
         self.run_blocking(move || transaction.stage(&services)).await
+    }
+
+    /// Commits a [`Transaction::reclaim_probe`].
+    pub async fn check_not_reclaimed(
+        &mut self,
+        transaction: &Transaction,
+        probe: CommitRequest,
+    ) -> Result<(), Refusal> {
+        // A deletion can be found in storage only if all nodes log their locks.
+        let probing = match transaction.may_spill() {
+            true => self.services.commit_ahead(probe),
+            false => self.services.commit_visibly(probe),
+        };
+        match probing.await {
+            Ok(_) => Ok(()),
+            Err(CommitFailure::Refused(refusal)) => Err(refusal),
+            Err(CommitFailure::Unknown { .. }) => Err(Refusal::Expired),
+        }
     }
 
     /// The transaction has committed, whatever happens here. Waiting keeps loads from running ahead of storage.

@@ -1,10 +1,8 @@
 //! Turns a transaction into what the adjudicators decide on.
 
-use protocol::key::is_temporary;
 use protocol::transaction::{Addition, Check, CommitRequest, ConflictClass, SchemaUse, Write};
 
 use crate::services::commit::submit::request_at;
-use crate::services::reclaim_key;
 use crate::transaction::Transaction;
 
 impl Transaction {
@@ -34,13 +32,7 @@ impl Transaction {
         }
         let read = |key| Check { key, class: ConflictClass::Read };
         // Either this commit or the deletion of its rows, as those of a dead session, must fail.
-        let kept = inner
-            .flushed
-            .iter()
-            .filter(|prefix| inner.fresh.contains_key(*prefix) && !is_temporary(prefix));
-        request.checks.extend(
-            kept.map(|prefix| Check { key: reclaim_key(prefix), class: ConflictClass::Exclusive }),
-        );
+        request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));
         if self.serializable && has_written {
             // A share lock includes the read, and must not conflict with other share locks.
             for shared in request.checks.iter().filter(|lock| lock.class == ConflictClass::Delta) {

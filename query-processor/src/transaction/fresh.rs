@@ -1,21 +1,125 @@
 //! Tables and indexes that the transaction has created, whose rows may be committed ahead of it.
+//!
+//! Nobody else can see them, so their new rows go to the journal in *batches*, each a commit of its own. A batch cannot be taken
+//! back, and storage does not know the step that wrote it. These rules make it behave like the write set:
+//!
+//! 1. A read is made just before the first batch of a step that it must not see, and otherwise at the last batch.
+//! 2. Batches hold only inserted rows. So a statement has written a row there if the row appeared during its batches.
+//! 3. A batch goes only to a table or an index that every possible rollback would drop.
+//! 4. A statement that has committed a batch does not run again.
+//! 5. COMMIT fails if the garbage collector has deleted any of these rows since the first batch.
+//!
+//! For example, a node is paused after a load. Another node starts, finds rows that no definition names, and deletes them under
+//! the lock of [`reclaim_key`]. The first node resumes, and its next statement moves the snapshot past that deletion. The final
+//! commit checks the lock only from there on, so [`Transaction::reclaim_probe`] checks the time before.
+//!
+//! Upholds: D2
 
-use protocol::key::PREFIX_BYTES;
-use protocol::transaction::{CommitRequest, Write};
+use std::collections::BTreeMap;
+
+use protocol::key::{PREFIX_BYTES, is_temporary};
+use protocol::storage::ReadStorage;
+use protocol::transaction::{Check, CommitRequest, ConflictClass, Write};
 use protocol::{TableId, Timestamp, TransactionId};
 use types::SqlResult;
 
+use crate::errors;
 use crate::services::commit::submit::request_at;
+use crate::services::reclaim_key;
+use crate::transaction::write_set::Step;
 use crate::transaction::{Inner, Transaction, Undo};
 
-/// The prefix of the fresh table or index that `key` is in.
-fn fresh_prefix<'a>(
-    fresh: &std::collections::BTreeMap<Vec<u8>, Timestamp>,
-    key: &'a [u8],
-) -> Option<&'a [u8]> {
-    let prefixes =
-        [size_of::<TableId>(), PREFIX_BYTES].into_iter().filter_map(|length| key.get(..length));
-    prefixes.into_iter().find(|prefix| fresh.contains_key(*prefix))
+/// When a table or an index was created.
+#[derive(Clone, Copy)]
+struct Creation {
+    snapshot: Timestamp,
+    /// Its position in the undo log.
+    undo: usize,
+}
+
+/// The batches of one step, by the commit timestamps of the first and the last.
+struct Batches {
+    step: Step,
+    /// The number of suspended statements at the time.
+    depth: u32,
+    first: Timestamp,
+    last: Timestamp,
+}
+
+#[derive(Default)]
+pub(super) struct Fresh {
+    /// By the prefixes of tables (4 bytes) and indexes (6 bytes).
+    created: BTreeMap<Vec<u8>, Creation>,
+    /// Oldest first.
+    batches: Vec<Batches>,
+    /// Prefixes that hold rows committed ahead: garbage if the transaction does not commit.
+    flushed: Vec<Vec<u8>>,
+}
+
+impl Fresh {
+    pub fn is_empty(&self) -> bool {
+        self.created.is_empty()
+    }
+
+    pub fn has_flushed(&self) -> bool {
+        !self.flushed.is_empty()
+    }
+
+    pub fn remove(&mut self, prefix: &[u8]) {
+        self.created.remove(prefix);
+    }
+
+    /// The fresh table and the fresh index that `key` is in, in that order.
+    fn containing<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], Creation)> {
+        [size_of::<TableId>(), PREFIX_BYTES].into_iter().filter_map(move |length| {
+            let prefix = key.get(..length)?;
+            Some((prefix, *self.created.get(prefix)?))
+        })
+    }
+
+    /// Whether a rollback to position `undo` of the undo log drops the table or the index of `key`.
+    fn is_created_since(&self, key: &[u8], undo: usize) -> bool {
+        self.containing(key).any(|(_, creation)| creation.undo >= undo)
+    }
+
+    /// The timestamp at which storage has the steps of `key` before `below`; `None` if the key is not fresh.
+    pub fn read_at(&self, key: &[u8], below: Step, snapshot: Timestamp) -> Option<Timestamp> {
+        let (_, creation) = self.containing(key).next()?;
+        let hidden = self.batches.get(self.batches.partition_point(|one| one.step < below));
+        let tau = match hidden {
+            Some(hidden) => hidden.first.previous(),
+            None => self.batches.last().map_or(snapshot, |newest| newest.last),
+        };
+        Some(tau.max(creation.snapshot))
+    }
+
+    /// Whether a batch of step `since` or later, at a depth for which `is_wanted` holds, has inserted the row `key`.
+    pub fn was_written(
+        &self,
+        storage: &dyn ReadStorage,
+        key: &[u8],
+        since: Step,
+        is_wanted: impl Fn(u32) -> bool,
+    ) -> SqlResult<bool> {
+        let exists = |tau| storage.get(key, tau).map(|row| row.is_some());
+        let recent = self.batches.iter().rev().take_while(|one| one.step >= since);
+        for batches in recent.filter(|one| is_wanted(one.depth) && self.is_created_since(key, 0)) {
+            if !exists(batches.first.previous()).map_err(errors::from_read)?
+                && exists(batches.last).map_err(errors::from_read)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Checks that conflict with the deletion of the rows that were committed ahead.
+    pub fn reclaim_checks(&self, class: ConflictClass) -> impl Iterator<Item = Check> {
+        let is_kept =
+            move |prefix: &&Vec<u8>| self.created.contains_key(*prefix) && !is_temporary(prefix);
+        let kept = self.flushed.iter().filter(is_kept);
+        kept.map(move |prefix| Check { key: reclaim_key(prefix), class })
+    }
 }
 
 fn one_per_index(writes: &[Write]) -> impl Iterator<Item = &[u8]> {
@@ -24,50 +128,78 @@ fn one_per_index(writes: &[Write]) -> impl Iterator<Item = &[u8]> {
 }
 
 pub(super) fn is_fresh(inner: &Inner, key: &[u8]) -> bool {
-    fresh_prefix(&inner.fresh, key).is_some()
+    inner.fresh.is_created_since(key, 0)
+}
+
+/// The latest position of the undo log that an exception handler may roll back to. The caller knows about savepoints.
+fn handler_position(inner: &Inner) -> usize {
+    if inner.frames.depth() > 0 { inner.newest_mark } else { 0 }
 }
 
 impl Transaction {
-    /// Takes what a fresh table's statement has gathered, if it is worth a commit of its own. Keys that the transaction has
-    /// written before stay.
+    /// Takes what the running statement has inserted into fresh tables, if it is worth a commit of its own. Keys that the
+    /// transaction has written before stay.
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
-        if inner.bulk_bytes < at_least.max(1) || inner.fresh.is_empty() {
+        if inner.bulk_bytes < at_least.max(1)
+            || inner.fresh.is_empty()
+            || inner.frames.changes_rows()
+        {
             return Ok(None);
         }
         inner.bulk_bytes = 0;
+        let undo = handler_position(inner);
         let taken =
-            inner.writes.take_new(inner.step, |key| fresh_prefix(&inner.fresh, key).is_some())?;
+            inner.writes.take_new(inner.step, |key| inner.fresh.is_created_since(key, undo))?;
         drop(guard);
         let write = |(key, value)| Write { key, value: Some(value), class: None };
         let writes: Vec<Write> = taken.into_iter().map(write).collect();
         Ok((!writes.is_empty()).then(|| self.request_ahead(writes)))
     }
 
-    /// Whether all of these ascending writes are to fresh tables and indexes.
-    pub fn are_fresh(&self, writes: &[Write]) -> bool {
+    /// Whether all of these ascending, new keys may be committed ahead.
+    pub fn may_commit_ahead(&self, writes: &[Write]) -> bool {
         let inner = self.inner.lock();
-        one_per_index(writes).all(|key| is_fresh(&inner, key))
+        one_per_index(writes).all(|key| inner.fresh.is_created_since(key, handler_position(&inner)))
     }
 
     /// The request that commits ascending writes to fresh tables and indexes ahead of the transaction.
     pub fn request_ahead(&self, writes: Vec<Write>) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         inner.bulk_commits += 1;
-        for prefix in one_per_index(&writes).filter_map(|key| fresh_prefix(&inner.fresh, key)) {
-            if !inner.flushed.iter().rev().any(|known| known == prefix) {
-                inner.flushed.push(prefix.to_vec());
+        // To wait for a hot key, the statement would have to be undone.
+        inner.queues = None;
+        for key in one_per_index(&writes) {
+            let prefix = inner.fresh.containing(key).next().map(|(prefix, _)| prefix);
+            if let Some(prefix) = prefix
+                && !inner.fresh.flushed.iter().rev().any(|known| known == prefix)
+            {
+                inner.fresh.flushed.push(prefix.to_vec());
             }
         }
         request_at(TransactionId(uuid::Uuid::now_v7()), self.storage.watermark(), writes)
     }
 
-    /// A commit ahead became visible at `tau`.
+    /// A batch of the present step became visible at `tau`.
     pub fn bulk_committed(&self, tau: Timestamp) {
-        for seen in self.inner.lock().fresh.values_mut() {
-            *seen = (*seen).max(tau);
+        let inner = &mut *self.inner.lock();
+        let (step, depth) = (inner.step, inner.frames.depth());
+        match inner.fresh.batches.last_mut() {
+            Some(newest) if newest.step == step => newest.last = tau,
+            _ => inner.fresh.batches.push(Batches { step, depth, first: tau, last: tau }),
         }
+    }
+
+    /// A request without writes that is refused if rows were reclaimed since the first batch. `None` if a commit with the
+    /// snapshot `tau_start` checks all that time itself.
+    pub fn reclaim_probe(&self, tau_start: Timestamp) -> Option<CommitRequest> {
+        let inner = self.inner.lock();
+        let since = inner.fresh.batches.first()?.first;
+        let mut probe = request_at(TransactionId(uuid::Uuid::now_v7()), since, Vec::new());
+        // A read does not conflict with the commit that follows it.
+        probe.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Read));
+        (since < tau_start && !probe.checks.is_empty()).then_some(probe)
     }
 
     /// Declares a table that nobody else can see before this transaction commits.
@@ -81,23 +213,32 @@ impl Transaction {
     }
 
     fn add_fresh(&self, prefix: Vec<u8>) {
-        let mut inner = self.inner.lock();
-        if inner.fresh.insert(prefix.clone(), self.tau_start()).is_none() {
+        let inner = &mut *self.inner.lock();
+        if !inner.fresh.created.contains_key(&prefix) {
+            let creation = Creation { snapshot: self.tau_start(), undo: inner.undo.len() };
+            inner.fresh.created.insert(prefix.clone(), creation);
             inner.undo.push(Undo::Fresh(prefix));
         }
     }
 
     pub fn is_fresh_table(&self, table: TableId) -> bool {
-        self.inner.lock().fresh.contains_key(table.0.to_be_bytes().as_slice())
+        self.inner.lock().fresh.created.contains_key(table.0.to_be_bytes().as_slice())
     }
 
     /// Prefixes with rows committed ahead; garbage unless the transaction commits.
     pub fn flushed_prefixes(&self) -> Vec<Vec<u8>> {
-        self.inner.lock().flushed.clone()
+        self.inner.lock().fresh.flushed.clone()
+    }
+
+    /// Those of them whose creation an exception handler has rolled back; garbage in any case.
+    pub fn abandoned_prefixes(&self) -> Vec<Vec<u8>> {
+        let inner = self.inner.lock();
+        let Fresh { created, flushed, .. } = &inner.fresh;
+        flushed.iter().filter(|prefix| !created.contains_key(*prefix)).cloned().collect()
     }
 
     /// The prefixes of all fresh tables and indexes, ascending.
     pub fn private_prefixes(&self) -> Vec<Vec<u8>> {
-        self.inner.lock().fresh.keys().cloned().collect()
+        self.inner.lock().fresh.created.keys().cloned().collect()
     }
 }

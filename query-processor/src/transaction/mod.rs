@@ -5,8 +5,8 @@
 //! rollback to a savepoint, drop the later steps. A transaction that is too large for one commit is [`staging`] first.
 //!
 //! *Fresh* tables and indexes are those that this transaction created: nobody else can see them before it commits, so
-//! large amounts of their rows go straight to the journal in commits of their own (`Transaction::take_bulk`), and are
-//! read back as of the last of these. If the transaction rolls back, a sweep removes them.
+//! large amounts of their rows go straight to the journal in commits of their own, under the rules of [`fresh`]. If the
+//! transaction rolls back, the garbage collector removes them.
 //!
 //! Upholds: S1 (nothing here is durable), I1 (every write and check carries its class to the adjudicator).
 
@@ -28,7 +28,7 @@ pub(crate) mod staging;
 pub(crate) mod table_locks;
 mod write_set;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -50,7 +50,7 @@ use crate::services::node::TransactionLimits;
 use crate::services::overlay::{Empty, Overlay, underlying};
 use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::concurrency::ConcurrencyMark;
-use crate::transaction::fresh::is_fresh;
+use crate::transaction::fresh::{Fresh, is_fresh};
 use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
 use crate::transaction::read_set::ReadSet;
@@ -90,16 +90,14 @@ struct Inner {
     schema: Vec<SchemaUse>,
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
-    /// Prefixes of tables (4 bytes) and indexes (6 bytes) that only this transaction can see, with the timestamp of the
-    /// last commit ahead.
-    fresh: BTreeMap<Vec<u8>, Timestamp>,
+    fresh: Fresh,
+    /// No mark that is still in use has a later position in `undo`.
+    newest_mark: usize,
     bytes: usize,
     statement_bytes: usize,
     bulk_bytes: usize,
     bulk_commits: usize,
     largest_write: usize,
-    /// Prefixes that hold rows committed ahead: garbage if the transaction does not commit.
-    flushed: Vec<Vec<u8>>,
     reads: ReadSet,
     /// Prefetched keys that storage does not have at these timestamps.
     absent: HashMap<Bytes, Timestamp>,
@@ -141,8 +139,17 @@ impl Inner {
     }
 
     /// Whether `key` was written since the running statement began, at a depth for which `is_wanted` holds.
-    fn written_since_start(&mut self, key: &[u8], is_wanted: impl Fn(u32) -> bool) -> bool {
-        let written = self.writes.was_written(key, self.frames.start(), is_wanted);
+    fn written_since_start(
+        &mut self,
+        storage: &dyn ReadStorage,
+        key: &[u8],
+        is_wanted: impl Fn(u32) -> bool,
+    ) -> bool {
+        let start = self.frames.start();
+        let written = match self.writes.was_written(key, start, &is_wanted) {
+            Ok(false) => self.fresh.was_written(storage, key, start, &is_wanted),
+            decided => decided,
+        };
         written.map_err(|error| self.failure = Some(error)).unwrap_or(false)
     }
 }
@@ -228,13 +235,13 @@ impl Transaction {
                 schema: Vec::new(),
                 deferred: Vec::new(),
                 statement_deferred: Vec::new(),
-                fresh: BTreeMap::new(),
+                fresh: Fresh::default(),
+                newest_mark: 0,
                 bytes: 0,
                 statement_bytes: 0,
                 bulk_bytes: 0,
                 bulk_commits: 0,
                 largest_write: 0,
-                flushed: Vec::new(),
                 reads: ReadSet::new(long),
                 absent: HashMap::new(),
                 locks: Vec::new(),
@@ -307,14 +314,19 @@ impl Transaction {
         self.locks.roll_back_to(LockMark::default());
     }
 
-    /// The timestamp that `key` is read at: later than `snapshot` only where this transaction alone has written.
-    fn read_at(&self, inner: &Inner, key: &[u8], snapshot: Timestamp) -> Timestamp {
-        if inner.fresh.is_empty() {
-            return snapshot;
+    /// The timestamp at which a read of the steps before `below` finds `key` in storage, and the lock horizon at which it must
+    /// find the same.
+    fn read_at(
+        &self,
+        inner: &Inner,
+        key: &[u8],
+        below: Step,
+        snapshot: Timestamp,
+    ) -> (Timestamp, Option<Timestamp>) {
+        match inner.fresh.read_at(key, below, snapshot) {
+            Some(tau) => (tau, None),
+            None => (snapshot, self.lock_horizon.beyond(snapshot)),
         }
-        let by_table = key.get(..4).and_then(|prefix| inner.fresh.get(prefix));
-        let found = by_table.or_else(|| key.get(..PREFIX_BYTES).and_then(|p| inner.fresh.get(p)));
-        found.copied().unwrap_or_default().max(snapshot)
     }
 
     pub fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
@@ -347,9 +359,10 @@ impl Transaction {
         key: &[u8],
         latest: bool,
     ) -> SqlResult<Source> {
-        let tau = self.read_at(inner, key, view.snapshot);
-        let written = inner.writes.get(key, inner.visible_below(view.cursor, key, latest))?;
-        if let Some(horizon) = self.lock_horizon.beyond(tau) {
+        let below = inner.visible_below(view.cursor, key, latest);
+        let (tau, horizon) = self.read_at(inner, key, below, view.snapshot);
+        let written = inner.writes.get(key, below)?;
+        if let Some(horizon) = horizon {
             checked_reads::check_key(&*self.storage, key, tau, horizon)?;
         }
         if let Some(value) = written {
@@ -399,10 +412,13 @@ impl Transaction {
         self.read(self.current_view(), key, true)
     }
 
+    /// A statement asks this before it updates or deletes a row. From then on none of its writes is committed ahead, because
+    /// storage could not tell an update that keeps the row's value from none.
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
+        inner.frames.note_row_change();
         let own = inner.frames.depth();
-        inner.written_since_start(key, |depth| depth == own)
+        inner.written_since_start(&*self.storage, key, |depth| depth == own)
     }
 
     /// Reads a range; `latest` includes the running statement's writes.
@@ -430,17 +446,13 @@ impl Transaction {
         inner.reads.add_range(&request.start, &request.end);
         self.tables.note_key(&request.start);
         let ReadRequest { start, end, direction, filter, limit } = request;
-        let own = inner.writes.changes(
-            (&start, &end),
-            direction,
-            inner.visible_below(view.cursor, &start, latest),
-        );
-        let tau = self.read_at(&inner, &start, view.snapshot);
+        let below = inner.visible_below(view.cursor, &start, latest);
+        let own = inner.writes.changes((&start, &end), direction, below);
+        let (tau, horizon) = self.read_at(&inner, &start, below, view.snapshot);
         drop(inner);
         let request = ScanRequest { start, end, tau, direction, filter, limit };
         let scan = |request| {
-            checked_reads::scan(&*self.storage, request, self.lock_horizon.beyond(tau))
-                .map_err(errors::from_read)
+            checked_reads::scan(&*self.storage, request, horizon).map_err(errors::from_read)
         };
         match own {
             None => scan(request),
@@ -680,7 +692,8 @@ impl Transaction {
 
     pub fn mark(&self) -> Mark {
         let concurrency = self.concurrency_mark();
-        let inner = self.inner.lock();
+        let mut inner = self.inner.lock();
+        inner.newest_mark = inner.undo.len();
         Mark {
             step: inner.step,
             undo: inner.undo.len(),
@@ -733,6 +746,7 @@ impl Transaction {
             }
         }
         inner.bytes = mark.bytes;
+        inner.newest_mark = mark.undo;
     }
 
     /// Whether there is anything to commit; read-only transactions ask nobody.
@@ -749,7 +763,7 @@ impl Transaction {
             && inner.deferred.is_empty()
             && inner.statement_deferred.is_empty()
             && inner.schema.is_empty()
-            && inner.flushed.is_empty()
+            && !inner.fresh.has_flushed()
     }
 }
 

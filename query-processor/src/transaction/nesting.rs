@@ -19,6 +19,8 @@ struct Frame {
     start: Step,
     /// The tables that the statement writes to.
     targets: Vec<Oid>,
+    /// It updates or deletes rows.
+    changes_rows: bool,
 }
 
 /// The running statement and its suspended callers.
@@ -38,9 +40,18 @@ impl Frames {
         self.running.start
     }
 
+    pub fn note_row_change(&mut self) {
+        self.running.changes_rows = true;
+    }
+
+    pub fn changes_rows(&self) -> bool {
+        self.running.changes_rows
+    }
+
     /// The next statement at this depth begins with step `next`.
     pub fn end_statement(&mut self, next: Step) {
         self.running.targets.clear();
+        self.running.changes_rows = false;
         self.running.start = next;
     }
 }
@@ -73,7 +84,7 @@ impl Transaction {
         let mut inner = self.inner.lock();
         inner.queues = None;
         inner.flush_statement();
-        let nested = Frame { start: inner.step, targets: Vec::new() };
+        let nested = Frame { start: inner.step, ..Frame::default() };
         let caller = std::mem::replace(&mut inner.frames.running, nested);
         inner.frames.suspended.push(caller);
         Suspension { transaction: Arc::clone(self) }
@@ -83,7 +94,8 @@ impl Transaction {
         let mut inner = self.inner.lock();
         let own = inner.frames.depth();
         // Most statements call nothing.
-        inner.step > inner.frames.start() && inner.written_since_start(key, |depth| depth > own)
+        inner.step > inner.frames.start()
+            && inner.written_since_start(&*self.storage, key, |depth| depth > own)
     }
 
     pub fn note_target(&self, table: Oid) {

@@ -5,6 +5,7 @@ use types::SqlResult;
 
 use crate::errors;
 use crate::transaction::Transaction;
+use crate::transaction::write_set::Step;
 
 impl Transaction {
     /// Replaces what was prefetched before. It does not count as a read.
@@ -14,7 +15,9 @@ impl Transaction {
         }
         let timestamps: Vec<_> = {
             let inner = self.inner.lock();
-            keys.iter().map(|key| self.read_at(&inner, key, self.tau_start())).collect()
+            keys.iter()
+                .map(|key| self.read_at(&inner, key, Step::MAX, self.tau_start()).0)
+                .collect()
         };
         let (mut absent, mut rest) = (std::collections::HashMap::new(), &keys[..]);
         for same in timestamps.chunk_by(|left, right| left == right) {

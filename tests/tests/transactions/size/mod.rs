@@ -1,5 +1,6 @@
 //! Large and long transactions, with thresholds and time limits that are small enough to reach.
 
+mod ahead;
 mod bulk;
 mod crashes;
 mod large;
