@@ -17,13 +17,15 @@
 //!
 //! A delivery that changes nothing is not explored: losing the message is the same or worse.
 //!
-//! [`staged`] is a separate, abstract model of large transactions, and [`locks`] one of row locks.
+//! [`staged`] is a separate, abstract model of large transactions, [`ahead`] one of rows that are committed ahead of their
+//! transaction, and [`locks`] one of row locks.
 //!
 //! What the model does not cover: the conflict memory's eviction and ranges (the adjudicator's own property tests do),
 //! and a transport that brings a request twice although it was sent once, the second time to another process: there A1
 //! leaves out the refusals that say nothing about other copies (`Unavailable`, `TooOld`). Copies that a coordinator
 //! sends itself are covered.
 
+pub mod ahead;
 mod digest;
 pub mod locks;
 pub mod properties;

@@ -1,0 +1,27 @@
+//! Rows that are committed ahead: every interleaving, and that each rule is needed.
+
+use model::ahead::{Model, Mutation, Violation};
+
+/// Checks: D2
+#[test]
+fn rows_committed_ahead_behave_like_buffered_writes() {
+    let committed = Model { mutation: None }.explore();
+    assert!(committed.as_ref().is_ok_and(|states| *states > 1_000), "{committed:?}");
+}
+
+#[test]
+fn each_rule_of_rows_committed_ahead_is_needed() {
+    for (mutation, expected) in [
+        (Mutation::ReadLaterBatches, Violation::WrongRead),
+        (Mutation::IgnoreInsertsInBatches, Violation::WrongWriter),
+        (Mutation::CommitUpdatesAhead, Violation::WrongWriter),
+        (Mutation::CommitAheadUnderSavepoint, Violation::WrongRead),
+        (Mutation::RestartAfterBatch, Violation::WrongRead),
+        (Mutation::NoProbe, Violation::WrongTable),
+        (Mutation::CommitWithoutLock, Violation::WrongTable),
+        (Mutation::ReclaimWithoutLock, Violation::WrongTable),
+    ] {
+        let found = Model { mutation: Some(mutation) }.explore().err();
+        assert_eq!(found.as_ref().map(|found| found.0), Some(expected), "{mutation:?}: {found:?}");
+    }
+}
