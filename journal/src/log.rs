@@ -199,6 +199,10 @@ impl Log {
         let directory = &config.directory;
         let (mut sequence, mut previous_end) = (0, 0);
         if let Some(last) = recovered.segments.last() {
+            let batch = &recovered.last_batch;
+            last.file
+                .write_at(batch, last.end - batch.len() as u64)
+                .map_err(OpenError::files(&last.path, "write to"))?;
             // Given back, not only to save space: nothing behind the end shall ever be read.
             last.file
                 .set_len(last.end)

@@ -264,3 +264,23 @@ fn every_acknowledged_append_survives_a_failing_fsync_and_power_loss() {
         });
     }
 }
+
+/// Checks: D1
+#[test]
+fn a_restart_after_a_failed_fsync_makes_what_it_has_read_durable() {
+    for seed in 2000..2030 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let files = SimulatedFiles::new();
+        let log = open(&files).expect("a new log");
+        files.fail_syncs(random.random_range(0..20), 1);
+        work(&log, &Model::new(), 1, &mut random);
+        // Without a power loss, the failed write is still readable.
+        let log = open(&files).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        let before = found(&log, seed);
+        log.close();
+        files.crash(random.random());
+        let log = open(&files).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        assert_eq!(found(&log, seed), before, "seed {seed}");
+        log.close();
+    }
+}

@@ -4,6 +4,9 @@
 //! last one the records may stop anywhere: what the fsync in flight at the crash left is cut off, whatever it looks
 //! like. It is damage instead if behind it there is a record of a batch that was started later (see the format), and
 //! damage is refused: nothing is cut that was acknowledged and is provably missing.
+//!
+//! Reads come from the page cache, which keeps a batch whose fsync failed although no later fsync will store it. The log stops at
+//! such a failure, so this can only be the last batch. It is kept for the caller to write again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -48,6 +51,8 @@ pub(crate) struct Recovered {
     pub groups: BTreeMap<u32, RecoveredGroup>,
     /// Bytes cut off the last segment's end, as far as they were written at all.
     pub torn: bool,
+    /// The valid records of the last segment's last batch. They end where that segment does.
+    pub last_batch: Vec<u8>,
 }
 
 /// Reads everything. Changes nothing but removing spare segments.
@@ -154,12 +159,13 @@ fn read_segment(
         has_checkpoint: false,
         highest: BTreeMap::new(),
     };
-    let mut offset = DATA_START;
+    let (mut offset, mut batch_start) = (DATA_START, DATA_START);
     while expected_end != Some(offset) {
         let Some((header, payload)) = record_at(sequence, &bytes, offset) else { break };
         if u64::from(header.batch_start) > offset {
             return Err(corrupt(offset, "a record starts before its batch".into()));
         }
+        batch_start = u64::from(header.batch_start);
         replay(recovered, &mut segment, offset, header, payload)
             .map_err(|problem| corrupt(offset, problem))?;
         offset += record_bytes(header.payload_bytes as usize);
@@ -178,7 +184,10 @@ fn read_segment(
                 );
                 return Err(corrupt(offset, problem));
             }
-            let rest = bytes.get(offset as usize..).unwrap_or_default();
+            // The file may end within the padding of its last record.
+            bytes.resize(bytes.len().max(offset as usize), 0);
+            recovered.last_batch = bytes[batch_start as usize..offset as usize].to_vec();
+            let rest = &bytes[offset as usize..];
             recovered.torn = rest.iter().take(RECORD_HEADER_BYTES).any(|byte| *byte != 0);
             if recovered.torn {
                 reached(Mark::LogTailCut);
