@@ -9,6 +9,7 @@
 //! journals deliver the rest. A full disk must not get that far, because fjall poisons itself when a write fails: below
 //! a reserve of free bytes writes are refused before fjall sees them.
 
+mod folder;
 mod ingest;
 mod load_compaction;
 mod reclaim;
@@ -116,6 +117,8 @@ pub struct DiskEngine {
 impl DiskEngine {
     /// Opens or creates the engine in `folder`, which it owns alone.
     pub fn open(folder: &Path, options: &DiskOptions) -> Result<DiskEngine, EngineError> {
+        let fatal = |error: std::io::Error| EngineError::Fatal(error.to_string());
+        let is_new = folder::prepare(folder).map_err(fatal)?;
         guarded(|| {
             let database = Database::builder(folder)
                 .cache_size(options.cache_bytes)
@@ -137,6 +140,9 @@ impl DiskEngine {
                         ))
                 })
                 .map_err(translate)?;
+            if is_new {
+                folder::sync_created(folder).map_err(fatal)?;
+            }
             let has_long_keys = tree.range([long_keys::OVERFLOW_FLAG]..).next().is_some();
             let engine = DiskEngine {
                 load_compaction: LoadCompaction::start(database.clone(), tree.clone())?,

@@ -1,0 +1,178 @@
+//! Prepares the engine's folder after a process that ended badly, before fjall opens it.
+//!
+//! fjall creates its files in several steps, and cannot open a folder in which only some were made. Such a folder is emptied,
+//! but only if its contents prove that nothing was ever stored in it.
+//!
+//! After a failed fsync, Linux keeps the unwritten pages in its cache as clean ones. fjall would replay them from its journal
+//! and append to it, and after a reboot find a hole before writes that it had reported as durable. So the journal that was in
+//! use is written again.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+const LOCK: &str = "lock";
+const VERSION: &str = "version";
+const FIRST_JOURNAL: &str = "0.jnl";
+const KEYSPACES: &str = "keyspaces";
+/// The keyspace in which fjall lists the others.
+const META_KEYSPACE: &str = "0";
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// Returns whether the engine has yet to be created.
+pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
+    // fjall creates this file before all others.
+    let lock = match File::options().read(true).write(true).open(folder.join(LOCK)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(true),
+        opened => opened?,
+    };
+    match lock.try_lock() {
+        Ok(()) => {}
+        // Another engine has the folder, which fjall reports.
+        Err(TryLockError::WouldBlock) => return Ok(false),
+        Err(TryLockError::Error(error)) => return Err(error),
+    }
+    let is_unused = is_unused(folder)?;
+    if is_unused {
+        clear(folder)?;
+    } else {
+        rewrite_newest_journal(folder)?;
+    }
+    lock.unlock().map(|()| is_unused)
+}
+
+/// Makes the names of a new engine's folders durable.
+pub(super) fn sync_created(folder: &Path) -> io::Result<()> {
+    let folders = [folder.join(KEYSPACES), folder.to_owned(), folder.join("..")];
+    folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())
+}
+
+fn names(folder: &Path) -> io::Result<Vec<String>> {
+    let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
+    fs::read_dir(folder)?.map(|entry| entry.map(name)).collect()
+}
+
+/// Whether the folder has no keyspace for rows, no journal record, and nothing that fjall does not create first.
+fn is_unused(folder: &Path) -> io::Result<bool> {
+    let names = names(folder)?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    let first_files = [LOCK, VERSION, FIRST_JOURNAL, KEYSPACES, "lost+found"];
+    if !names.iter().all(|name| first_files.contains(&name.as_str())) {
+        return Ok(false);
+    }
+    if has(KEYSPACES)
+        && self::names(&folder.join(KEYSPACES))?.iter().any(|name| name != META_KEYSPACE)
+    {
+        return Ok(false);
+    }
+    let mut is_blank = true;
+    if has(FIRST_JOURNAL) {
+        visit_written(&File::open(folder.join(FIRST_JOURNAL))?, |_, _| {
+            is_blank = false;
+            Ok(())
+        })?;
+    }
+    Ok(is_blank)
+}
+
+/// What an interruption leaves is still unused.
+fn clear(folder: &Path) -> io::Result<()> {
+    let ignore_missing = |removed: io::Result<()>| match removed {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        other => other,
+    };
+    ignore_missing(fs::remove_file(folder.join(VERSION)))?;
+    ignore_missing(fs::remove_file(folder.join(FIRST_JOURNAL)))?;
+    ignore_missing(fs::remove_dir_all(folder.join(KEYSPACES)))
+}
+
+/// fjall begins a journal only after it has synced the one before.
+fn rewrite_newest_journal(folder: &Path) -> io::Result<()> {
+    let number = |name: &String| name.strip_suffix(".jnl")?.parse::<u64>().ok();
+    let Some(newest) = names(folder)?.iter().filter_map(number).max() else { return Ok(()) };
+    let file = File::options().read(true).write(true).open(folder.join(format!("{newest}.jnl")))?;
+    visit_written(&file, |bytes, offset| file.write_all_at(bytes, offset))?;
+    file.sync_all()
+}
+
+/// Visits the chunks of a journal that are not all zeros, with their offsets. The others may be holes.
+fn visit_written(
+    file: &File,
+    mut visitor: impl FnMut(&[u8], u64) -> io::Result<()>,
+) -> io::Result<()> {
+    let (mut buffer, zeros) = (vec![0_u8; CHUNK_BYTES], vec![0_u8; CHUNK_BYTES]);
+    let length = file.metadata()?.len();
+    for offset in (0..length).step_by(CHUNK_BYTES) {
+        let chunk = &mut buffer[..(length - offset).min(CHUNK_BYTES as u64) as usize];
+        file.read_exact_at(chunk, offset)?;
+        if *chunk != zeros[..chunk.len()] {
+            visitor(chunk, offset)?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::disk::{DiskEngine, DiskOptions};
+    use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
+
+    fn open(folder: &Path) -> Result<DiskEngine, EngineError> {
+        DiskEngine::open(folder, &DiskOptions { reserve_bytes: 0, ..DiskOptions::default() })
+    }
+
+    fn store_row(folder: &Path) {
+        let (engine, mut batch) = (open(folder).expect("opens"), WriteBatch::new());
+        batch.put(Space::Latest, b"key", &[b"value"]);
+        engine.write(&batch).and_then(|()| engine.persist()).expect("written");
+    }
+
+    fn has_row(folder: &Path) -> bool {
+        open(folder).expect("opens").get(Space::Latest, b"key").expect("read").is_some()
+    }
+
+    #[test]
+    fn creation_that_was_interrupted_at_any_step_starts_over() {
+        let steps = [LOCK, "keyspaces/", FIRST_JOURNAL, VERSION, "keyspaces/0/", "keyspaces/0/v0"];
+        for count in 0..=steps.len() {
+            let folder = tempfile::tempdir().expect("a folder");
+            for step in &steps[..count] {
+                let path = folder.path().join(step);
+                let made =
+                    if step.ends_with('/') { fs::create_dir(path) } else { fs::write(path, []) };
+                made.expect("created");
+            }
+            store_row(folder.path());
+            assert!(has_row(folder.path()), "{:?}", &steps[..count]);
+        }
+    }
+
+    #[test]
+    fn a_damaged_folder_with_a_keyspace_or_a_journal_record_is_not_cleared() {
+        for moved in ["keyspaces/1", FIRST_JOURNAL, VERSION] {
+            let (folder, aside) = (tempfile::tempdir(), tempfile::tempdir());
+            let (folder, aside) = (folder.expect("a folder"), aside.expect("a folder"));
+            store_row(folder.path());
+            let (place, aside) = (folder.path().join(moved), aside.path().join("moved"));
+            fs::rename(&place, &aside).expect("moved");
+            assert!(!prepare(folder.path()).expect("prepared"), "without {moved}");
+            fs::rename(&aside, &place).expect("moved back");
+            assert!(has_row(folder.path()), "without {moved}");
+        }
+    }
+
+    #[test]
+    fn the_newest_journal_is_written_again_unchanged() {
+        let folder = tempfile::tempdir().expect("a folder");
+        store_row(folder.path());
+        let path = folder.path().join(FIRST_JOURNAL);
+        let (before, file) = (fs::read(&path).expect("read"), File::open(&path).expect("opens"));
+        file.set_modified(std::time::UNIX_EPOCH).expect("dated");
+        prepare(folder.path()).expect("prepared");
+        let modified = file.metadata().and_then(|metadata| metadata.modified()).expect("a date");
+        assert!(modified > std::time::UNIX_EPOCH);
+        assert!(fs::read(&path).expect("read") == before);
+    }
+}
