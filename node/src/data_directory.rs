@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,6 +19,8 @@ use crate::origin;
 
 const MARKER: &str = "quorate.json";
 const LOCK: &str = "lock";
+/// What `quorate init` writes before it becomes the marker.
+const DRAFT: &str = "founding";
 /// The folder of the node's certificates, unless it is told another.
 pub const CERTIFICATES: &str = "certs";
 
@@ -82,9 +84,7 @@ impl DirectoryLock {
     fn create_and_lock(path: &Path) -> Result<DirectoryLock, Exit> {
         let marker = path.join(MARKER);
         if !path.exists() {
-            std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
-            let private = std::fs::Permissions::from_mode(0o700);
-            std::fs::set_permissions(path, private).map_err(|e| from_io(path, "protect", &e))?;
+            create_private(path).map_err(|e| from_io(path, "create", &e))?;
         }
         let lock = take_lock(&path.join(LOCK))?;
         // After a crash it names ports that may belong to another node by now. Usually there is none to remove.
@@ -185,6 +185,18 @@ impl DirectoryLock {
     }
 }
 
+/// Durably creates a directory that only this user can enter, and its parents; fine if it is there.
+fn create_private(path: &Path) -> std::io::Result<()> {
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    match File::open(path.join("..")) {
+        Ok(parent) => parent.sync_all(),
+        // The parent need not be readable.
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Decodes the file, because a restore replaces the storage of such a directory.
 fn is_unfinished_restore(path: &Path) -> bool {
     !path.join(MARKER).exists()
@@ -228,9 +240,9 @@ pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit>
         return Err(Exit::new(Code::DataDirectory, message));
     }
     let identity = Identity::new_cluster(config);
-    let draft = path.join("founding");
+    let draft = path.join(DRAFT);
     write_private(&draft, identity.to_json().as_bytes())?;
-    let linked = std::fs::hard_link(&draft, &marker);
+    let linked = std::fs::hard_link(&draft, &marker).and_then(|()| File::open(path)?.sync_all());
     let _ = std::fs::remove_file(&draft);
     match linked {
         Ok(()) => Ok(identity),
@@ -349,10 +361,13 @@ fn is_unlocked(path: &Path) -> bool {
 
 fn is_empty(path: &Path) -> Result<bool, Exit> {
     let mut entries = std::fs::read_dir(path).map_err(|e| from_io(path, "read", &e))?;
-    // A lock file is what a first start leaves that failed early; certificates may be put there before it. A new file
-    // system has lost+found.
-    let may_be =
-        |name: std::ffi::OsString| name == LOCK || name == CERTIFICATES || name == "lost+found";
+    // A first start, an init or a restore that ends early leaves the lock or its first file under another name. Certificates
+    // may be put there before it. A new file system has lost+found.
+    let unfinished = [MARKER, DRAFT, origin::FILE].map(|name| temporary_path(Path::new(name)));
+    let may_be = |name: std::ffi::OsString| {
+        [LOCK, DRAFT, CERTIFICATES, "lost+found"].iter().any(|known| name == *known)
+            || unfinished.iter().any(|known| known.as_os_str() == name)
+    };
     Ok(entries.all(|entry| entry.is_ok_and(|entry| may_be(entry.file_name()))))
 }
 
@@ -437,9 +452,13 @@ fn read_identity(marker: &Path) -> Result<Identity, Exit> {
     })
 }
 
+fn temporary_path(path: &Path) -> PathBuf {
+    path.with_extension("new")
+}
+
 /// Writes a file that only this user can read, durably, all or nothing.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Exit> {
-    let temporary = path.with_extension("new");
+    let temporary = temporary_path(path);
     let write = || -> std::io::Result<()> {
         let mut file = OpenOptions::new()
             .write(true)
@@ -492,6 +511,19 @@ mod tests {
         std::fs::write(foreign.join("x"), "x").expect("writable");
         assert!(DataDirectory::open(&foreign, None, true).is_err());
         assert!(initialize(&foreign, &config).is_err());
+    }
+
+    #[test]
+    fn a_directory_with_only_an_unfinished_first_file_is_new() {
+        for name in ["quorate.new", "founding.new", "founding", "origin.new"] {
+            let directory = tempfile::tempdir().expect("temporary directory");
+            std::fs::write(directory.path().join(name), "{").expect("writable");
+            let storage = directory.path().join("storage");
+            std::fs::create_dir(&storage).expect("writable");
+            assert!(DataDirectory::open(directory.path(), None, false).is_err(), "{name}");
+            std::fs::remove_dir(&storage).expect("writable");
+            assert!(DataDirectory::open(directory.path(), None, false).expect(name).is_new);
+        }
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub use system::SystemFiles;
 
 /// A file system.
 pub trait Files: Send + Sync {
-    /// Creates a directory and its parents; fine if it is there.
+    /// Creates a directory and its parents; fine if it is there. Its name in its parent is durable on return.
     fn create_directory(&self, path: &Path) -> io::Result<()>;
 
     /// Creates a file that must not exist, for reading and writing.

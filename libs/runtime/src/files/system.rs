@@ -17,7 +17,8 @@ pub struct SystemFiles;
 
 impl Files for SystemFiles {
     fn create_directory(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        fs::create_dir_all(path)?;
+        self.sync_directory(&path.join(".."))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
