@@ -9,6 +9,7 @@
 //! | update of the primary key       | exclusive, old and new | exclusive        | unchecked   |
 //! | delete                          | exclusive              | exclusive        | unchecked   |
 
+mod identical;
 mod index_entries;
 
 use std::cell::{Cell, RefCell};
@@ -17,8 +18,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use planner::plan::{IncomingKey, OutgoingKey, Target, TargetIndex};
 use protocol::transaction::{Addition, ConflictClass, Delta};
-use types::{Datum, Row, SqlResult, compare};
+use types::{Datum, Row, SqlResult};
 
+use self::identical::identical;
 use super::foreign_keys::{EventQueue, ParentChange};
 use super::triggers::{self, Event};
 use super::{errors, partitions};
@@ -551,47 +553,4 @@ pub fn index_values(
         values.push(evaluate(key, row, scope)?);
     }
     Ok(Some(values))
-}
-
-/// Whether two values are stored alike. Stricter than SQL's equality: 1.0 is not 1.00.
-fn identical(left: &Datum, right: &Datum) -> bool {
-    match (left, right) {
-        (Datum::Null, Datum::Null) => true,
-        (Datum::Null, _) | (_, Datum::Null) => false,
-        (Datum::Text(left), Datum::Text(right)) => left == right,
-        (Datum::Numeric(first), Datum::Numeric(second)) => {
-            first.scale() == second.scale() && compare::equal(left, right)
-        }
-        (Datum::Float8(left), Datum::Float8(right)) => left.to_bits() == right.to_bits(),
-        (Datum::Float4(left), Datum::Float4(right)) => left.to_bits() == right.to_bits(),
-        (Datum::Interval(left), Datum::Interval(right)) => left == right,
-        (Datum::TimeTz(time, zone), Datum::TimeTz(other_time, other_zone)) => {
-            time == other_time && zone == other_zone
-        }
-        (
-            Datum::Bool(_)
-            | Datum::Int2(_)
-            | Datum::Int4(_)
-            | Datum::Int8(_)
-            | Datum::Oid(_)
-            | Datum::Char(_)
-            | Datum::Bytea(_)
-            | Datum::Uuid(_)
-            | Datum::Date(_)
-            | Datum::Time(_)
-            | Datum::Timestamp(_)
-            | Datum::TimestampTz(_)
-            | Datum::Unsigned(_)
-            | Datum::Money(_)
-            | Datum::Enum(_)
-            | Datum::Bits(_)
-            | Datum::Inet(_),
-            _,
-        ) => {
-            std::mem::discriminant(left) == std::mem::discriminant(right)
-                && compare::equal(left, right)
-        }
-        // Numbers inside of these may differ in scale only.
-        _ => false,
-    }
 }

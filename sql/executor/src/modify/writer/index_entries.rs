@@ -5,7 +5,8 @@ use planner::plan::{TargetIndex, no_arbiter};
 use protocol::transaction::{ConflictClass, Write};
 use types::{Datum, Row, SqlResult};
 
-use super::{TableWriter, identical, index_values};
+use super::identical::identical;
+use super::{TableWriter, index_values};
 use crate::context::internal;
 use crate::environment::DeferredCheck;
 use crate::locking::{self, Mode, OnDuplicate, find_unique};

@@ -1,0 +1,127 @@
+//! Whether an update leaves a value as it is stored.
+//!
+//! Both answers must be exact. A missed change leaves index entries behind; a false one runs the actions of foreign keys.
+
+use std::sync::Arc;
+
+use types::json::Json;
+use types::numeric::Numeric;
+use types::range::{Bound, Range};
+use types::{Datum, compare};
+
+/// Stricter than SQL's equality: 1.0 is not 1.00, and the case of a `citext` counts.
+pub(super) fn identical(left: &Datum, right: &Datum) -> bool {
+    limits::check();
+    match (left, right) {
+        (Datum::Text(left), Datum::Text(right))
+        | (Datum::Citext(left), Datum::Citext(right))
+        | (Datum::Ltree(left), Datum::Ltree(right)) => left == right,
+        (Datum::Numeric(left), Datum::Numeric(right)) => identical_numbers(left, right),
+        (Datum::Float8(left), Datum::Float8(right)) => left.to_bits() == right.to_bits(),
+        (Datum::Float4(left), Datum::Float4(right)) => left.to_bits() == right.to_bits(),
+        (Datum::Interval(left), Datum::Interval(right)) => left == right,
+        (Datum::Hstore(left), Datum::Hstore(right)) => left == right,
+        (Datum::Jsonb(left), Datum::Jsonb(right)) => {
+            Arc::ptr_eq(left, right) || identical_json(left, right)
+        }
+        (Datum::Array(left), Datum::Array(right)) => {
+            Arc::ptr_eq(left, right)
+                || left.dimensions == right.dimensions
+                    && pairwise(&left.elements, &right.elements, identical)
+        }
+        (Datum::Record(left), Datum::Record(right)) => {
+            pairwise(&left[..], &right[..], |left, right| identical(&left.1, &right.1))
+        }
+        (Datum::Range(left), Datum::Range(right)) => identical_ranges(left, right),
+        (Datum::Multirange(left), Datum::Multirange(right)) => {
+            pairwise(&left.ranges, &right.ranges, identical_ranges)
+        }
+        (Datum::Vector(left), Datum::Vector(right)) => {
+            Arc::ptr_eq(left, right)
+                || pairwise(&left[..], &right[..], |left, right| left.to_bits() == right.to_bits())
+        }
+        // Equal values of these kinds have one form.
+        (
+            Datum::Null
+            | Datum::Bool(_)
+            | Datum::Int2(_)
+            | Datum::Int4(_)
+            | Datum::Int8(_)
+            | Datum::Oid(_)
+            | Datum::Char(_)
+            | Datum::Bytea(_)
+            | Datum::Uuid(_)
+            | Datum::Date(_)
+            | Datum::Time(_)
+            | Datum::TimeTz(..)
+            | Datum::Timestamp(_)
+            | Datum::TimestampTz(_)
+            | Datum::Unsigned(_)
+            | Datum::Money(_)
+            | Datum::Enum(_)
+            | Datum::Bits(_)
+            | Datum::Inet(_),
+            _,
+        ) => {
+            std::mem::discriminant(left) == std::mem::discriminant(right)
+                && compare::equal(left, right)
+        }
+        // The other value is of another kind.
+        (
+            Datum::Text(_)
+            | Datum::Citext(_)
+            | Datum::Ltree(_)
+            | Datum::Numeric(_)
+            | Datum::Float8(_)
+            | Datum::Float4(_)
+            | Datum::Interval(_)
+            | Datum::Hstore(_)
+            | Datum::Jsonb(_)
+            | Datum::Array(_)
+            | Datum::Record(_)
+            | Datum::Range(_)
+            | Datum::Multirange(_)
+            | Datum::Vector(_),
+            _,
+        ) => false,
+    }
+}
+
+fn pairwise<T>(left: &[T], right: &[T], test: impl Fn(&T, &T) -> bool) -> bool {
+    left.len() == right.len() && left.iter().zip(right).all(|(left, right)| test(left, right))
+}
+
+fn identical_numbers(left: &Numeric, right: &Numeric) -> bool {
+    left.scale() == right.scale() && left == right
+}
+
+fn identical_ranges(left: &Range, right: &Range) -> bool {
+    let is_same = |left: &Bound, right: &Bound| {
+        left.inclusive == right.inclusive
+            && pairwise(left.value.as_slice(), right.value.as_slice(), identical)
+    };
+    left.is_empty == right.is_empty
+        && (left.is_empty
+            || is_same(&left.lower, &right.lower) && is_same(&left.upper, &right.upper))
+}
+
+fn identical_json(left: &Json, right: &Json) -> bool {
+    limits::check();
+    match left {
+        Json::Null => matches!(right, Json::Null),
+        Json::Bool(left) => matches!(right, Json::Bool(right) if left == right),
+        Json::String(left) => matches!(right, Json::String(right) if left == right),
+        Json::Number(left) => {
+            matches!(right, Json::Number(right) if identical_numbers(left, right))
+        }
+        Json::Array(left) => {
+            matches!(right, Json::Array(right) if pairwise(left, right, identical_json))
+        }
+        Json::Object(left) => {
+            let Json::Object(right) = right else { return false };
+            pairwise(left, right, |left, right| {
+                left.0 == right.0 && identical_json(&left.1, &right.1)
+            })
+        }
+    }
+}
