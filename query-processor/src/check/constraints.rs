@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use catalog::{ConstraintKind, Generated, quote_identifier};
-use executor::environment::DeferredCheck;
+use executor::environment::{CheckedRows, DeferredCheck};
 use executor::evaluate::{Scope, evaluate};
 use executor::modify::partitions::belongs;
 use planner::plan::OutgoingKey;
@@ -100,7 +100,14 @@ fn recheck(table: &Table<'_>, constraint: Oid, key: &Bytes, values: Row) -> SqlR
         sqlstate::EXCLUSION_VIOLATION,
     ];
     let child = table.target.relation.oid;
-    let check = DeferredCheck { constraint, child, values, row_key: key.clone(), trigger: None };
+    let check = DeferredCheck {
+        constraint,
+        child,
+        values,
+        row_key: key.clone(),
+        rows: CheckedRows::One,
+        trigger: None,
+    };
     match executor::run_deferred(table.environment, &check) {
         Ok(()) => Ok(None),
         Err(error) if VIOLATIONS.contains(&error.sqlstate()) => {

@@ -175,10 +175,22 @@ pub struct DeferredCheck {
     pub child: types::Oid,
     /// The child's values of the key's columns, in the key's order; none for an exclusion constraint, which takes them from the row.
     pub values: Row,
-    /// The child row's key: if the row is gone by then, so is the obligation.
+    /// The key of one of the checked rows. If all of them are gone by then, so is the obligation.
     pub row_key: Bytes,
+    pub rows: CheckedRows,
     /// A constraint trigger in place of a foreign key.
     pub trigger: Option<Arc<DeferredTrigger>>,
+}
+
+/// Which rows with the values of a foreign key's check need their parent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckedRows {
+    /// The row whose key the check has.
+    One,
+    /// Those that this transaction has written.
+    Written,
+    /// The parent was removed. Other transactions can still change the keys of its children.
+    All,
 }
 
 /// What a constraint trigger is fired for.

@@ -16,6 +16,11 @@ pub fn stamp(env: &dyn Environment) -> u32 {
     transaction_stamp(env)
 }
 
+/// Whether the current transaction wrote this stored row. Rarely, another transaction has the same stamp.
+pub fn is_own(env: &dyn Environment, value: &[u8]) -> SqlResult<bool> {
+    Ok(RowView::new(value)?.stamp() == Some(stamp(env)))
+}
+
 pub fn xmin(codec: &RowCodec, row: &RowView<'_>) -> Datum {
     let has_counters = codec.relation().live_columns().any(|column| column.merges_deltas());
     let stamp = row.stamp().filter(|_| !has_counters);

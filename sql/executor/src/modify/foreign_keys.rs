@@ -6,6 +6,7 @@
 //! RESTRICT is never deferred. A child's check also marks the parent's key, so that a concurrent
 //! transaction cannot take it away.
 
+mod children;
 mod values;
 
 use std::cell::RefCell;
@@ -14,23 +15,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{ConstraintKind, ForeignKey, ReferentialAction, Relation};
-use encoding::key as key_encoding;
 use planner::plan::{IncomingKey, OutgoingKey};
-use protocol::key::prefix;
-use protocol::storage::{Direction, StoredRow};
 use protocol::transaction::{Check, ConflictClass};
 use types::{Datum, Oid, Row, SqlError, SqlResult, compare, sqlstate};
 
-use self::values::{convert, is_one_to_one, references};
+use self::children::{find_children, has_children, lock_children};
+use self::values::convert;
 use super::partitions::Writers;
 use super::triggers::{self, Event, TriggerQueue};
 use super::{errors, exclusion, partitions};
-use crate::context::{internal, read_error};
-use crate::environment::{DeferredCheck, Environment, ReadRequest};
+use crate::context::internal;
+use crate::environment::{CheckedRows, DeferredCheck, Environment};
 use crate::evaluate::{Scope, evaluate};
-use crate::keys::{FastMap, HashKey};
+use crate::keys::{FastMap, HashKey, KeySet};
 use crate::locking::{self, Mode};
-use crate::ranges::{KeyRange, whole};
 use crate::rows::{RowCodec, split_entry};
 
 /// Rounds of actions that cause actions; a chain of tables this long is an error, not a loop.
@@ -55,6 +53,7 @@ struct ParentCheck {
     key: Arc<OutgoingKey>,
     child: Arc<Relation>,
     row_key: Bytes,
+    rows: CheckedRows,
 }
 
 /// A parent's key values are gone, or have become others.
@@ -116,15 +115,21 @@ impl EventQueue {
                 child: child.oid,
                 values,
                 row_key: row_key.clone(),
+                rows: CheckedRows::One,
                 trigger: None,
             });
         }
-        let check = ParentCheck {
-            key: Arc::clone(key),
-            child: Arc::clone(child),
-            row_key: row_key.clone(),
-        };
-        self.parents.entry(key.constraint.oid).or_default().insert(HashKey::new(values), check);
+        self.parents
+            .entry(key.constraint.oid)
+            .or_default()
+            .entry(HashKey::new(values))
+            .and_modify(|check| check.rows = CheckedRows::Written)
+            .or_insert_with(|| ParentCheck {
+                key: Arc::clone(key),
+                child: Arc::clone(child),
+                row_key: row_key.clone(),
+                rows: CheckedRows::One,
+            });
         Ok(())
     }
 
@@ -151,11 +156,6 @@ impl EventQueue {
     pub(super) fn parent_changed(&mut self, change: ParentChange) {
         self.changes.push_back(change);
     }
-
-    /// Whether rows written earlier may still wait for a check of this foreign key.
-    pub(super) fn may_be_pending(&self, env: &dyn Environment, key: &catalog::Constraint) -> bool {
-        is_deferred(env, key) || key.validated && self.parents.contains_key(&key.oid)
-    }
 }
 
 /// Does all that is queued: at the end of a statement no foreign key is broken, except
@@ -178,19 +178,9 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
                 false => triggers::after_statement(env, waiting),
             };
         }
-        for check in parents.into_values().flatten() {
-            let (values, check) = check;
-            if !mark_parent(env, &check.child, &check.key, &values.values)?
-                && child_is_live(
-                    env,
-                    &check.child,
-                    &check.row_key,
-                    &check.key.columns,
-                    &values.values,
-                )?
-            {
-                return Err(absent_parent(env, &check.child, &check.key, &values.values)?);
-            }
+        for (values, check) in parents.into_values().flatten() {
+            let rows = (check.rows, &check.row_key);
+            require_parent(env, &check.child, &check.key, &values.values, rows)?;
         }
         for change in last {
             run_no_action(env, &change)?;
@@ -321,19 +311,24 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
         .iter()
         .find(|outgoing| outgoing.constraint.oid == change.key.constraint.oid)
         .ok_or_else(|| internal("foreign key not found on the referencing table"))?;
+    // Children of another type than their parent may differ in their values.
+    let mut deferred = KeySet::default();
     for (row_key, row) in find_children(env, change, None)? {
-        let values = outgoing
+        let values: Row = outgoing
             .columns
             .iter()
             .map(|&column| row.get(column).cloned().unwrap_or_default())
             .collect();
-        env.defer(DeferredCheck {
-            constraint: change.key.constraint.oid,
-            child: change.key.child.oid,
-            values,
-            row_key,
-            trigger: None,
-        })?;
+        if deferred.insert(HashKey::new(values.clone())) {
+            env.defer(DeferredCheck {
+                constraint: change.key.constraint.oid,
+                child: change.key.child.oid,
+                values,
+                row_key,
+                rows: CheckedRows::All,
+                trigger: None,
+            })?;
+        }
     }
     Ok(())
 }
@@ -354,13 +349,23 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
         // The constraint was dropped since.
         return Ok(());
     };
-    if mark_parent(env, &target.relation, key, &check.values)? {
+    require_parent(env, &target.relation, key, &check.values, (check.rows, &check.row_key))
+}
+
+/// Fails if these values have no parent, and one of `rows` still has them.
+fn require_parent(
+    env: &dyn Environment,
+    child: &Arc<Relation>,
+    key: &OutgoingKey,
+    values: &[Datum],
+    rows: (CheckedRows, &Bytes),
+) -> SqlResult<()> {
+    if mark_parent(env, child, key, values)?
+        || !has_children(env, child, &key.columns, values, rows)?
+    {
         return Ok(());
     }
-    if !child_is_live(env, &target.relation, &check.row_key, &key.columns, &check.values)? {
-        return Ok(());
-    }
-    Err(absent_parent(env, &target.relation, key, &check.values)?)
+    Err(absent_parent(env, child, key, values)?)
 }
 
 /// Looks the parent up and marks it; `false` if there is none.
@@ -440,131 +445,6 @@ fn mark_in(
         return Ok(true);
     }
     Ok(false)
-}
-
-/// Whether the child row is still there with these values.
-fn child_is_live(
-    env: &dyn Environment,
-    child: &Arc<Relation>,
-    row_key: &[u8],
-    columns: &[usize],
-    values: &[Datum],
-) -> SqlResult<bool> {
-    let Some(value) = env.get_latest(row_key)? else {
-        return Ok(false);
-    };
-    let row = RowCodec::cached(child)?.decode(&value)?;
-    Ok(columns.iter().zip(values).all(|(&column, value)| {
-        row.get(column).is_some_and(|actual| !actual.is_null() && compare::equal(actual, value))
-    }))
-}
-
-/// As [`find_children`], and locks them if writes take locks.
-fn lock_children(
-    env: &dyn Environment,
-    change: &ParentChange,
-    limit: Option<usize>,
-    mode: Mode,
-) -> SqlResult<Vec<(Bytes, Row)>> {
-    let Some(locks) = locking::for_writes(env) else { return find_children(env, change, limit) };
-    locks.lock_relation(&change.key.child, Mode::RowShare)?;
-    loop {
-        let children = find_children(env, change, limit)?;
-        let keys: Vec<Bytes> = children.iter().map(|(key, _)| key.clone()).collect();
-        if !locks.lock_keys(&keys, mode)? {
-            return Ok(children);
-        }
-    }
-}
-
-/// Rows of the child table that have the parent's old values, as the statement has left them.
-fn find_children(
-    env: &dyn Environment,
-    change: &ParentChange,
-    limit: Option<usize>,
-) -> SqlResult<Vec<(Bytes, Row)>> {
-    let child = &change.key.child;
-    let codec = RowCodec::cached(child)?;
-    let mut wanted = Vec::with_capacity(change.old.len());
-    let pairs = change.key.child_columns.iter().zip(&change.key.columns);
-    let types: Vec<(Oid, Oid)> = pairs
-        .map(|(own, referenced)| {
-            (child.columns[*own].type_oid, change.parent.columns[*referenced].type_oid)
-        })
-        .collect();
-    let searchable =
-        types.iter().take_while(|(own, referenced)| is_one_to_one(env, *own, *referenced));
-    for (value, (own, referenced)) in change.old.iter().zip(searchable) {
-        match convert(env, value, *referenced, *own) {
-            Some(value) => wanted.push(value),
-            None => return Ok(Vec::new()),
-        }
-    }
-    let (range, through_index) = child_range(&codec, change, &wanted)?;
-    let KeyRange::Range { start, end } = range else {
-        return Err(internal("expected a key range for referencing rows"));
-    };
-    let mut cursor = env.scan_latest(ReadRequest {
-        start,
-        end,
-        direction: Direction::Ascending,
-        filter: None,
-        limit: None,
-    })?;
-    let mut found = Vec::new();
-    loop {
-        env.check_interrupts()?;
-        let mut batch: Vec<StoredRow> = Vec::new();
-        let more = cursor.next_batch(&mut batch, 256).map_err(read_error)?;
-        for stored in batch {
-            let (key, value) = if through_index {
-                let key = codec.row_key_from_suffix(split_entry(&stored.value)?.0);
-                match env.get_latest(&key)? {
-                    Some(value) => (key, value),
-                    None => continue,
-                }
-            } else {
-                (stored.key, stored.value)
-            };
-            let row = codec.decode(&value)?;
-            let mut columns = change.key.child_columns.iter().zip(&change.old).zip(&types);
-            let matches = columns.all(|((column, old), (own, referenced))| {
-                references(env, (&row[*column], *own), (old, *referenced))
-            });
-            if matches {
-                found.push((key, row));
-                if limit.is_some_and(|limit| found.len() >= limit) {
-                    return Ok(found);
-                }
-            }
-        }
-        if !more {
-            return Ok(found);
-        }
-    }
-}
-
-/// Where the children are, and whether that is a secondary index.
-fn child_range(
-    codec: &RowCodec,
-    change: &ParentChange,
-    wanted: &[Datum],
-) -> SqlResult<(KeyRange, bool)> {
-    let Some(position) = change.key.child_index else {
-        return Ok((whole(codec, protocol::key::PRIMARY_INDEX), false));
-    };
-    let index = codec.index(position)?;
-    let mut start = prefix(codec.relation().table_id, index.number).to_vec();
-    for (attribute, column) in index.attributes.iter().zip(&index.columns).take(wanted.len()) {
-        let place = change.key.child_columns.iter().position(|child| Some(*child) == *attribute);
-        let Some(value) = place.and_then(|place| wanted.get(place)) else {
-            break;
-        };
-        key_encoding::encode_column(value, column, &mut start)?;
-    }
-    let end = protocol::key::prefix_end(&start)
-        .ok_or_else(|| internal("key prefix has no upper bound"))?;
-    Ok((KeyRange::Range { start: start.into(), end: end.into() }, !index.primary))
 }
 
 fn missing_parent(env: &dyn Environment, child: &Relation, key: &OutgoingKey) -> SqlError {

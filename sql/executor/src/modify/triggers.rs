@@ -10,7 +10,7 @@ use catalog::Relation;
 use catalog::triggers::{DELETE, INSERT, TRUNCATE, Trigger, UPDATE};
 use types::{Datum, Oid, Row, SqlError, SqlResult};
 
-use crate::environment::{DeferredCheck, DeferredTrigger, Environment};
+use crate::environment::{CheckedRows, DeferredCheck, DeferredTrigger, Environment};
 use crate::memory::row_bytes;
 
 /// Rows that may wait for triggers of one statement.
@@ -407,6 +407,7 @@ fn deferred(
         child: relation.oid,
         values: Row::new(),
         row_key: bytes::Bytes::new(),
+        rows: CheckedRows::One,
         trigger: Some(Arc::new(DeferredTrigger {
             event,
             old: waiting.old.clone(),

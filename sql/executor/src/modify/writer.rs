@@ -353,7 +353,6 @@ impl<'a> TableWriter<'a> {
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {
         self.check_unmodified(key, old, "updated")?;
         self.count(Event::Update);
-        let is_repeated = self.repeats_unvalidated_write(key)?;
         let changed: Vec<bool> =
             old.iter().zip(new).map(|(old, new)| !identical(old, new)).collect();
         let differs = |attributes: &[Option<usize>]| {
@@ -361,6 +360,7 @@ impl<'a> TableWriter<'a> {
         };
         let moves = self.codec.primary().is_some_and(|primary| differs(&primary.attributes));
         let new_key = if moves { self.codec.row_key(new, || [0; 16])? } else { key.clone() };
+        let checks_all_keys = self.checks_unchanged_keys(key, new_key != *key)?;
         let value = self.codec.stamped_value(new, self.stamp)?;
         self.refuse_excluded(Some(old), new, &[key], &new_key)?;
         if new_key == *key {
@@ -391,7 +391,7 @@ impl<'a> TableWriter<'a> {
             let after = self.entries(position, new, &new_key)?;
             self.change_entries(position, before, after)?;
         }
-        self.queue_outgoing((!is_repeated).then_some((&changed[..], key)), new, &new_key)?;
+        self.queue_outgoing((!checks_all_keys).then_some(&changed[..]), new, &new_key)?;
         self.queue_incoming(old, Some((new, &changed)))?;
         self.queue_triggers(Event::Update, Some(old), Some(new))?;
         Ok(new_key)
@@ -469,29 +469,28 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    /// PostgreSQL checks the foreign keys of a row that its transaction wrote before, even if they are unchanged. Only a key
-    /// that is NOT VALID can fail then.
-    fn repeats_unvalidated_write(&self, key: &[u8]) -> SqlResult<bool> {
-        if self.outgoing.iter().all(|key| key.constraint.validated) {
+    /// PostgreSQL checks the foreign keys of a row that its transaction wrote before, even if they are unchanged. That matters
+    /// for a key that is NOT VALID, and for a row that moves: a pending check would find nothing under its old key.
+    fn checks_unchanged_keys(&self, key: &[u8], moves: bool) -> SqlResult<bool> {
+        if self.outgoing.iter().all(|key| key.constraint.validated && !moves) {
             return Ok(false);
         }
         let Some(stored) = self.env.get_latest(key)? else { return Ok(false) };
-        Ok(encoding::RowView::new(&stored)?.stamp() == Some(self.stamp))
+        crate::row_versions::is_own(self.env, &stored)
     }
 
+    /// `changed` limits the checks to the keys with a changed column.
     fn queue_outgoing(
         &self,
-        before: Option<(&[bool], &Bytes)>,
+        changed: Option<&[bool]>,
         row: &Row,
         row_key: &Bytes,
     ) -> SqlResult<()> {
         for key in &self.outgoing {
-            let changed = before.is_none_or(|(changed, old_key)| {
-                // A pending check names the row by its old key, and would find nothing there.
-                old_key != row_key && self.events.borrow().may_be_pending(self.env, &key.constraint)
-                    || key.columns.iter().any(|&column| changed.get(column) == Some(&true))
+            let is_due = changed.is_none_or(|changed| {
+                key.columns.iter().any(|&column| changed.get(column) == Some(&true))
             });
-            if changed {
+            if is_due {
                 let mut events = self.events.borrow_mut();
                 events.check_parent(self.env, key, &self.target.relation, row, row_key)?;
             }

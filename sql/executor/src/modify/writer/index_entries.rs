@@ -8,7 +8,7 @@ use types::{Datum, Row, SqlResult};
 use super::identical::identical;
 use super::{TableWriter, index_values};
 use crate::context::internal;
-use crate::environment::DeferredCheck;
+use crate::environment::{CheckedRows, DeferredCheck};
 use crate::locking::{self, Mode, OnDuplicate, find_unique};
 use crate::modify::{errors, exclusion};
 use crate::rows::{IndexEntry, split_entry};
@@ -50,6 +50,7 @@ impl TableWriter<'_> {
                 child: self.target.relation.oid,
                 values: Row::new(),
                 row_key: key.clone(),
+                rows: CheckedRows::One,
                 trigger: None,
             };
             match env.is_deferred(exclusion.constraint, exclusion.initially_deferred) {

@@ -1,0 +1,205 @@
+//! Finds the rows that refer to a parent, as the running statement has left them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{IndexState, Relation};
+use encoding::key as key_encoding;
+use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::storage::{Direction, StoredRow};
+use types::{Datum, Oid, Row, SqlResult, compare};
+
+use super::ParentChange;
+use super::values::{convert, is_one_to_one, references};
+use crate::context::{internal, read_error};
+use crate::environment::{CheckedRows, Environment, ReadRequest};
+use crate::locking::{self, Mode};
+use crate::ranges::{KeyRange, whole};
+use crate::row_versions::is_own;
+use crate::rows::{RowCodec, split_entry};
+
+/// Rows with their keys.
+type Children = Vec<(Bytes, Row)>;
+
+/// Where to look for children.
+struct Search<'a> {
+    codec: &'a RowCodec,
+    /// The position of an index that starts with some of `columns`.
+    index: Option<usize>,
+    columns: &'a [usize],
+    /// The values of the first of `columns`.
+    wanted: &'a [Datum],
+}
+
+/// Whether one of `rows` has these values in `columns`. `row_key` is the key of one that had them.
+pub(super) fn has_children(
+    env: &dyn Environment,
+    child: &Arc<Relation>,
+    columns: &[usize],
+    values: &[Datum],
+    (rows, row_key): (CheckedRows, &Bytes),
+) -> SqlResult<bool> {
+    let codec = RowCodec::cached(child)?;
+    let has_values = |row: &Row| {
+        columns.iter().zip(values).all(|(&column, value)| {
+            row.get(column).is_some_and(|actual| !actual.is_null() && compare::equal(actual, value))
+        })
+    };
+    let remains = || -> SqlResult<bool> {
+        let Some(stored) = env.get_latest(row_key)? else { return Ok(false) };
+        Ok(has_values(&codec.decode(&stored)?))
+    };
+    let find_one = || {
+        let search =
+            Search { codec: &codec, index: best_index(&codec, columns), columns, wanted: values };
+        search.run(env, Some(1), |row, stored| {
+            Ok(has_values(row) && (rows == CheckedRows::All || is_own(env, stored)?))
+        })
+    };
+    match rows {
+        CheckedRows::One => remains(),
+        CheckedRows::Written => Ok(remains()? || !find_one()?.is_empty()),
+        CheckedRows::All => Ok(!lock_found(env, child, Mode::Probe, find_one)?.is_empty()),
+    }
+}
+
+/// The index that starts with the most of `columns`.
+fn best_index(codec: &RowCodec, columns: &[usize]) -> Option<usize> {
+    let is_wanted = |attribute: &&Option<usize>| attribute.is_some_and(|at| columns.contains(&at));
+    let indexes = codec.relation().indexes.iter().zip(codec.indexes()).enumerate();
+    indexes
+        .filter(|(_, (index, _))| {
+            index.predicate.is_none() && index.is_ordered() && index.state == IndexState::Valid
+        })
+        .map(|(position, (_, layout))| {
+            (layout.attributes.iter().take_while(is_wanted).count(), position)
+        })
+        .max()
+        .and_then(|(leading, position)| (leading > 0).then_some(position))
+}
+
+/// As [`find_children`], and locks them if writes take locks.
+pub(super) fn lock_children(
+    env: &dyn Environment,
+    change: &ParentChange,
+    limit: Option<usize>,
+    mode: Mode,
+) -> SqlResult<Children> {
+    lock_found(env, &change.key.child, mode, || find_children(env, change, limit))
+}
+
+fn lock_found(
+    env: &dyn Environment,
+    child: &Relation,
+    mode: Mode,
+    find: impl Fn() -> SqlResult<Children>,
+) -> SqlResult<Children> {
+    let Some(locks) = locking::for_writes(env) else { return find() };
+    locks.lock_relation(child, Mode::RowShare)?;
+    loop {
+        let children = find()?;
+        let keys: Vec<Bytes> = children.iter().map(|(key, _)| key.clone()).collect();
+        if !locks.lock_keys(&keys, mode)? {
+            return Ok(children);
+        }
+    }
+}
+
+/// The rows that refer to the parent's old values.
+pub(super) fn find_children(
+    env: &dyn Environment,
+    change: &ParentChange,
+    limit: Option<usize>,
+) -> SqlResult<Children> {
+    let (child, columns) = (&change.key.child, &change.key.child_columns[..]);
+    let codec = RowCodec::cached(child)?;
+    let mut wanted = Vec::with_capacity(change.old.len());
+    let pairs = columns.iter().zip(&change.key.columns);
+    let types: Vec<(Oid, Oid)> = pairs
+        .map(|(own, referenced)| {
+            (child.columns[*own].type_oid, change.parent.columns[*referenced].type_oid)
+        })
+        .collect();
+    let searchable =
+        types.iter().take_while(|(own, referenced)| is_one_to_one(env, *own, *referenced));
+    for (value, (own, referenced)) in change.old.iter().zip(searchable) {
+        match convert(env, value, *referenced, *own) {
+            Some(value) => wanted.push(value),
+            None => return Ok(Vec::new()),
+        }
+    }
+    let search = Search { codec: &codec, index: change.key.child_index, columns, wanted: &wanted };
+    search.run(env, limit, |row, _| {
+        Ok(columns.iter().zip(&change.old).zip(&types).all(|((column, old), (own, referenced))| {
+            references(env, (&row[*column], *own), (old, *referenced))
+        }))
+    })
+}
+
+impl Search<'_> {
+    /// `matches` gets each row and its stored form.
+    fn run(
+        &self,
+        env: &dyn Environment,
+        limit: Option<usize>,
+        matches: impl Fn(&Row, &[u8]) -> SqlResult<bool>,
+    ) -> SqlResult<Children> {
+        let (range, through_index) = self.range()?;
+        let KeyRange::Range { start, end } = range else {
+            return Err(internal("expected a key range for referencing rows"));
+        };
+        let mut cursor = env.scan_latest(ReadRequest {
+            start,
+            end,
+            direction: Direction::Ascending,
+            filter: None,
+            limit: None,
+        })?;
+        let mut found = Vec::new();
+        loop {
+            env.check_interrupts()?;
+            let mut batch: Vec<StoredRow> = Vec::new();
+            let more = cursor.next_batch(&mut batch, 256).map_err(read_error)?;
+            for stored in batch {
+                let (key, value) = if through_index {
+                    let key = self.codec.row_key_from_suffix(split_entry(&stored.value)?.0);
+                    match env.get_latest(&key)? {
+                        Some(value) => (key, value),
+                        None => continue,
+                    }
+                } else {
+                    (stored.key, stored.value)
+                };
+                let row = self.codec.decode(&value)?;
+                if matches(&row, &value[..])? {
+                    found.push((key, row));
+                    if limit.is_some_and(|limit| found.len() >= limit) {
+                        return Ok(found);
+                    }
+                }
+            }
+            if !more {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Where the children are, and whether that is a secondary index.
+    fn range(&self) -> SqlResult<(KeyRange, bool)> {
+        let Search { codec, columns, wanted, .. } = *self;
+        let Some(position) = self.index else {
+            return Ok((whole(codec, PRIMARY_INDEX), false));
+        };
+        let index = codec.index(position)?;
+        let mut start = prefix(codec.relation().table_id, index.number).to_vec();
+        for (attribute, column) in index.attributes.iter().zip(&index.columns).take(wanted.len()) {
+            let place = columns.iter().position(|child| Some(*child) == *attribute);
+            let Some(value) = place.and_then(|place| wanted.get(place)) else {
+                break;
+            };
+            key_encoding::encode_column(value, column, &mut start)?;
+        }
+        let end = prefix_end(&start).ok_or_else(|| internal("key prefix has no upper bound"))?;
+        Ok((KeyRange::Range { start: start.into(), end: end.into() }, !index.primary))
+    }
+}
