@@ -44,6 +44,12 @@ pub trait Locks {
     /// Locks an existing index entry of a row that is locked already, so that nobody can be in the way.
     fn lock_entry(&self, key: &Bytes, mode: Mode);
 
+    /// Validates an index entry of a locked row from its `latest` read on, rather than from the statement's start.
+    fn note_entry_read(&self, key: &Bytes);
+
+    /// Under READ COMMITTED, lets `latest` reads see all commits so far. Returns whether they may now differ.
+    fn refresh_latest(&self) -> SqlResult<bool>;
+
     /// Waits for those who insert or delete a unique key, and returns its value. A key without one stays locked.
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
 

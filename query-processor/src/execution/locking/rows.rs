@@ -147,6 +147,19 @@ impl Locks for StatementEnvironment {
         }
     }
 
+    fn note_entry_read(&self, key: &Bytes) {
+        self.note_locked(self.shared_keys(std::slice::from_ref(key)), Mode::KeyShare);
+    }
+
+    fn refresh_latest(&self) -> SqlResult<bool> {
+        if !self.reads_latest() || self.read_only {
+            return Ok(false);
+        }
+        let before = self.transaction.tau_start();
+        self.transaction.read_up_to(self.block_on_lock(self.services.fresh_snapshot(before))?);
+        Ok(self.transaction.tau_start() > before)
+    }
+
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>> {
         let (keys, transaction) = (self.shared_keys(std::slice::from_ref(key)), &self.transaction);
         let mut value = transaction.get_latest(key)?;

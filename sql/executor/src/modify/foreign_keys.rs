@@ -365,6 +365,13 @@ fn require_parent(
     {
         return Ok(());
     }
+    // The parent may have been committed since the statement began. No lock tells of that.
+    if let Some(locks) = locking::for_writes(env)
+        && locks.refresh_latest()?
+        && mark_parent(env, child, key, values)?
+    {
+        return Ok(());
+    }
     Err(absent_parent(env, child, key, values)?)
 }
 
@@ -440,6 +447,9 @@ fn mark_in(
         let class = ConflictClass::KeyShare;
         env.check(Check { key: row_key, class })?;
         if !index.primary {
+            if let Some(locks) = locking::for_writes(env) {
+                locks.note_entry_read(&entry_key);
+            }
             env.check(Check { key: entry_key, class })?;
         }
         return Ok(true);
