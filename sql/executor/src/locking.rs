@@ -57,7 +57,16 @@ pub trait Locks {
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()>;
 
     /// Whether the row qualified when the statement first ran; always true during that run.
-    fn is_candidate(&self, key: &Bytes) -> bool;
+    fn is_candidate(&self, key: &Bytes) -> SqlResult<bool>;
+
+    /// An update has moved a row to this key, where it stays a candidate of other transactions' statements.
+    fn note_new_key(&self, key: &Bytes);
+
+    /// [`Locks::is_candidate`] was asked for all rows that qualify. Without this call, the next run is not restricted.
+    fn end_candidates(&self);
+
+    /// Whether the statement will run again, and this run collects the candidates.
+    fn awaits_candidates(&self) -> bool;
 }
 
 /// The transaction's locks, if writes take them.
@@ -72,6 +81,13 @@ pub fn lock_key(env: &dyn Environment, key: &Bytes, mode: Mode) -> SqlResult<boo
 
 pub fn lock_relation(env: &dyn Environment, relation: &Relation, mode: Mode) -> SqlResult<()> {
     for_writes(env).map_or(Ok(()), |locks| locks.lock_relation(relation, mode))
+}
+
+/// As [`Locks::note_new_key`]. Optimistic transactions call it too.
+pub fn note_new_key(env: &dyn Environment, key: &Bytes) {
+    if let Some(locks) = env.locks() {
+        locks.note_new_key(key);
+    }
 }
 
 /// The value of a unique key that is about to be inserted.

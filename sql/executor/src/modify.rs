@@ -357,35 +357,39 @@ impl<'a> Run<'a> {
         let own = self.begun() - first;
         let width = update.target.relation.columns.len();
         self.check_constants(update.assignments.iter().map(|assignment| &assignment.1))?;
-        let mut input = TargetRows::new(&update.input, width, Mode::NoKeyUpdate);
-        while let Some((row, key)) = input.next(self.context)? {
-            // A join may yield a row more than once: the first time counts.
-            if self.context.env().written_by_statement(&key) {
-                continue;
-            }
-            let old = row[..width].to_vec();
-            let mut new = old.clone();
-            for (position, expression) in &update.assignments {
-                assign(&mut new, *position, evaluate(expression, &row, &scope)?)?;
-            }
-            if self.changed_by_cte(&key) {
-                continue;
-            }
-            let place = writers.of_key(&key)?;
-            let allowed = |new: &[Datum]| {
-                let checks = &update.policy_checks;
-                self.check_policies(checks, CheckedRow::Updated, &update.target, new)
-            };
-            let new = writers.update(&place, &key, (&old, new), &update.additions, &allowed)?;
-            let Some((mut new, key)) = new else { continue };
-            self.check_view(&update.view_checks, &update.target, &new)?;
-            self.affected += 1;
-            if let Some(returning) = &update.returning {
-                new.extend(row);
-                self.add_system_columns(returning, &mut new, &writers, &key)?;
-                self.give_back(update.returning.as_deref(), &new)?;
-            }
-        }
+        let context = self.context;
+        TargetRows::new(&update.input, width, Mode::NoKeyUpdate).for_each(
+            context,
+            |row, key| {
+                // A join may yield a row more than once: the first time counts.
+                if self.context.env().written_by_statement(&key) {
+                    return Ok(());
+                }
+                let old = row[..width].to_vec();
+                let mut new = old.clone();
+                for (position, expression) in &update.assignments {
+                    assign(&mut new, *position, evaluate(expression, &row, &scope)?)?;
+                }
+                if self.changed_by_cte(&key) {
+                    return Ok(());
+                }
+                let place = writers.of_key(&key)?;
+                let allowed = |new: &[Datum]| {
+                    let checks = &update.policy_checks;
+                    self.check_policies(checks, CheckedRow::Updated, &update.target, new)
+                };
+                let new = writers.update(&place, &key, (&old, new), &update.additions, &allowed)?;
+                let Some((mut new, key)) = new else { return Ok(()) };
+                self.check_view(&update.view_checks, &update.target, &new)?;
+                self.affected += 1;
+                if let Some(returning) = &update.returning {
+                    new.extend(row);
+                    self.add_system_columns(returning, &mut new, &writers, &key)?;
+                    self.give_back(update.returning.as_deref(), &new)?;
+                }
+                Ok(())
+            },
+        )?;
         self.ended(first, own);
         Ok(())
     }
@@ -396,13 +400,13 @@ impl<'a> Run<'a> {
         writers.table.begins(Event::Delete, &[])?;
         let own = self.begun() - first;
         let width = delete.target.relation.columns.len();
-        let mut input = TargetRows::new(&delete.input, width, Mode::KeyWrite);
-        while let Some((row, key)) = input.next(self.context)? {
+        let context = self.context;
+        TargetRows::new(&delete.input, width, Mode::KeyWrite).for_each(context, |row, key| {
             if self.context.env().written_by_statement(&key) {
-                continue;
+                return Ok(());
             }
             if !delete_row(&writers, &key, &row[..width])? {
-                continue;
+                return Ok(());
             }
             self.affected += 1;
             if delete.returning.is_some() {
@@ -410,7 +414,8 @@ impl<'a> Run<'a> {
                 both.extend(row);
                 self.give_back(delete.returning.as_deref(), &both)?;
             }
-        }
+            Ok(())
+        })?;
         self.ended(first, own);
         Ok(())
     }

@@ -3,7 +3,7 @@
 //! A statement that finds a locked row changed since its snapshot locks its remaining rows, is undone, and runs again at a later
 //! snapshot with its locks. One that must not block is undone too, and waits for its lock outside the executor.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use bytes::Bytes;
 use executor::locking::outdated;
 use locks::{Mode, Wait};
 use parking_lot::Mutex;
-use protocol::Timestamp;
+use protocol::key::table_of;
+use protocol::{TableId, Timestamp};
 use types::{SqlError, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
@@ -48,7 +49,17 @@ struct State {
     restart: Option<Restart>,
     /// The rows that qualify in this run; `None` if they cannot restrict the next one.
     seen: Option<Vec<Bytes>>,
-    candidates: Option<HashSet<Bytes>>,
+    /// `seen` is complete. A run can end before it has read all rows.
+    has_seen_all: bool,
+    candidates: Option<Candidates>,
+    /// The tables in which rows got new keys between the candidates' snapshot and this run's; read when first needed.
+    key_changes: Option<BTreeSet<TableId>>,
+}
+
+/// The rows that qualified in an earlier run.
+struct Candidates {
+    keys: HashSet<Bytes>,
+    snapshot: Timestamp,
 }
 
 /// The timestamps are used under READ COMMITTED only.
@@ -83,12 +94,17 @@ impl Attempt {
     pub fn end(&self) -> Option<Restart> {
         let mut state = self.state.lock();
         let ended = std::mem::take(&mut *state);
-        state.candidates = match ended.restart {
-            Some(Restart::Outdated) => {
-                ended.seen.filter(|seen| !seen.is_empty()).map(HashSet::from_iter)
-            }
-            Some(Restart::WaitFor(..)) => ended.candidates,
+        state.candidates = match &ended.restart {
             None => None,
+            // As in PostgreSQL, a statement sees what was committed while it waited for a table.
+            Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates,
+            Some(Restart::Outdated | Restart::WaitFor(..)) => {
+                let seen = ended.seen.filter(|_| ended.has_seen_all);
+                let snapshot = Timestamp(self.snapshot.load(Ordering::Relaxed));
+                ended
+                    .candidates
+                    .or(seen.map(|keys| Candidates { keys: HashSet::from_iter(keys), snapshot }))
+            }
         };
         ended.restart
     }
@@ -102,21 +118,44 @@ impl Attempt {
         self.state.lock().restart.is_some()
     }
 
-    /// Returns whether the statement will run again. `keeps_candidates` is false if its rows may have other keys then.
+    /// Returns whether the statement will run again. `keeps_candidates` is false if its table was redefined.
     pub(super) fn note_outdated(&self, keeps_candidates: bool) -> bool {
         let mut state = self.state.lock();
-        state.seen.take_if(|_| !keeps_candidates);
+        if !keeps_candidates {
+            (state.seen, state.candidates) = (None, None);
+        }
         if state.runner.is_some() {
             state.restart.get_or_insert(Restart::Outdated);
         }
         state.runner.is_some()
     }
 
-    pub(super) fn is_candidate(&self, key: &Bytes) -> bool {
-        let mut state = self.state.lock();
+    /// Which row has moved where is not known, so every row of a table with key changes counts. `key_changes` finds these
+    /// tables, given the snapshot of the candidates.
+    pub(super) fn is_candidate(
+        &self,
+        key: &Bytes,
+        key_changes: impl FnOnce(Timestamp) -> SqlResult<BTreeSet<TableId>>,
+    ) -> SqlResult<bool> {
+        let state = &mut *self.state.lock();
         state.seen.take_if(|seen| seen.len() >= MAXIMUM_LOCKS);
         state.seen.iter_mut().for_each(|seen| seen.push(key.clone()));
-        state.candidates.as_ref().is_none_or(|candidates| candidates.contains(key))
+        let others = state.candidates.as_ref().filter(|candidates| !candidates.keys.contains(key));
+        let Some(candidates) = others else { return Ok(true) };
+        let tables = match &mut state.key_changes {
+            Some(tables) => tables,
+            unread @ None => unread.insert(key_changes(candidates.snapshot)?),
+        };
+        Ok(table_of(key).is_some_and(|table| tables.contains(&table)))
+    }
+
+    pub(super) fn end_candidates(&self) {
+        self.state.lock().has_seen_all = true;
+    }
+
+    pub(super) fn awaits_candidates(&self) -> bool {
+        let state = self.state.lock();
+        state.restart.is_some() && state.seen.is_some()
     }
 
     fn must_not_block(&self) -> bool {

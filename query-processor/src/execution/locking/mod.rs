@@ -6,9 +6,11 @@
 //! | [`rows`] | row locks, and the check that a locked row is the one that was read |
 //! | [`tables`] | table locks, and the check that a locked table has the planned definition |
 //! | [`attempt`] | the statement's snapshot, and its restart after a row has changed |
+//! | [`key_changes`] | which rows a restarted statement must follow to their new keys |
 //! | [`views`] | `pg_locks` and `pg_blocking_pids` |
 
 pub(crate) mod attempt;
+mod key_changes;
 mod rows;
 pub(crate) mod tables;
 mod views;

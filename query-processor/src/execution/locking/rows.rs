@@ -13,6 +13,7 @@ use catalog::Relation;
 use executor::locking::{Locked, Locks, OnDuplicate, outdated};
 use locks::{Mode, Wait};
 use planner::plan::LockWait;
+use protocol::key::table_of;
 use protocol::storage::Changed;
 use protocol::transaction::ConflictClass;
 use smallvec::SmallVec;
@@ -21,6 +22,7 @@ use types::SqlResult;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::attempt::not_repeatable;
+use crate::execution::locking::key_changes;
 use crate::execution::locking::waits::Outcome;
 
 type Keys = SmallVec<[Bytes; 1]>;
@@ -122,8 +124,7 @@ impl Locks for StatementEnvironment {
         if !self.reads_latest() {
             return Err(outdated());
         }
-        // A deleted row may live on under another key.
-        match self.attempt.note_outdated(!changed.iter().any(|one| one.is_deleted)) {
+        match self.attempt.note_outdated(true) {
             true => Ok(Locked::Outdated),
             false => Err(not_repeatable()),
         }
@@ -198,7 +199,24 @@ impl Locks for StatementEnvironment {
         self.lock_table_in_place(relation, mode)
     }
 
-    fn is_candidate(&self, key: &Bytes) -> bool {
-        self.attempt.is_candidate(key)
+    fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
+        self.attempt.is_candidate(key, |since| {
+            key_changes::tables(&self.services.storage, (since, self.snapshot()))
+                .map_err(errors::from_read)
+        })
+    }
+
+    fn note_new_key(&self, key: &Bytes) {
+        if let Some(table) = table_of(key).filter(|_| self.transaction.is_shared(key)) {
+            self.transaction.check(key_changes::marker(table));
+        }
+    }
+
+    fn end_candidates(&self) {
+        self.attempt.end_candidates();
+    }
+
+    fn awaits_candidates(&self) -> bool {
+        self.attempt.awaits_candidates()
     }
 }

@@ -182,6 +182,7 @@ impl<'a> PartitionWriters<'a> {
         };
         to.complete(&mut row, allowed)?;
         let key = to.writer.insert(&row)?;
+        crate::locking::note_new_key(self.env, &key);
         Ok(Some((to.layout.to_table(row), key)))
     }
 }

@@ -7,7 +7,7 @@ use types::{Row, SqlResult};
 
 use super::key_at;
 use crate::context::Context;
-use crate::locking::{self, Locked, Mode};
+use crate::locking::{self, Locked, Locks, Mode};
 use crate::node::Node;
 
 pub(super) struct TargetRows<'a> {
@@ -15,48 +15,73 @@ pub(super) struct TargetRows<'a> {
     node: Node,
     key_column: usize,
     mode: Mode,
-    batch: std::vec::IntoIter<Row>,
 }
 
 impl<'a> TargetRows<'a> {
     pub fn new(plan: &'a Plan, key_column: usize, mode: Mode) -> TargetRows<'a> {
-        TargetRows { plan, node: Node::new(plan), key_column, mode, batch: Vec::new().into_iter() }
+        TargetRows { plan, node: Node::new(plan), key_column, mode }
     }
 
-    /// The next row with its key.
-    pub fn next(&mut self, context: &Context) -> SqlResult<Option<(Row, Bytes)>> {
-        let mut is_outdated = false;
-        loop {
-            for row in self.batch.by_ref() {
-                if let Some(key) = key_at(&row, self.key_column)? {
-                    return Ok(Some((row, key)));
-                }
-            }
-            let Some(mut rows) = self.node.next(self.plan, context)? else {
-                return if is_outdated { Err(locking::outdated()) } else { Ok(None) };
-            };
-            is_outdated |= self.lock(&mut rows, context)? == Locked::Outdated;
-            if !is_outdated {
-                self.batch = rows.into_iter();
-            }
-        }
-    }
-
+    /// Calls `change` with each row and its key.
+    ///
     /// When a statement runs again, PostgreSQL's result is that of the rows which qualified both times. That also keeps a
     /// third run from being needed. It holds only if a row qualifies by its own values.
-    fn lock(&self, rows: &mut Vec<Row>, context: &Context) -> SqlResult<Locked> {
-        let Some(locks) = locking::for_writes(context.env()) else { return Ok(Locked::Current) };
-        let keeps_candidates = context.statement().ctes.is_empty() && filters_one_table(self.plan);
-        let mut keys = Vec::with_capacity(rows.len());
-        for row in std::mem::take(rows) {
+    pub fn for_each(
+        mut self,
+        context: &Context,
+        mut change: impl FnMut(Row, Bytes) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let locks = locking::for_writes(context.env());
+        let candidates = locks.filter(|locks| {
+            locks.reads_latest()
+                && context.statement().ctes.is_empty()
+                && filters_one_table(self.plan)
+        });
+        let (mode, mut is_outdated) = (self.mode, false);
+        let mut change_batch = |rows: Vec<Row>, keys: Vec<Bytes>| -> SqlResult<()> {
+            if let Some(locks) = locks {
+                is_outdated |= locks.lock_rows(&keys, mode, LockWait::Block)? == Locked::Outdated;
+            }
+            match is_outdated {
+                true => Ok(()),
+                false => rows.into_iter().zip(keys).try_for_each(|(row, key)| change(row, key)),
+            }
+        };
+        while let Some((rows, keys)) = self.next_batch(context, candidates)? {
+            if let Err(error) = change_batch(rows, keys) {
+                // The next run needs the candidates that this one has not reached.
+                while candidates.is_some_and(|locks| locks.awaits_candidates())
+                    && self.next_batch(context, candidates)?.is_some()
+                {}
+                return Err(error);
+            }
+        }
+        if is_outdated { Err(locking::outdated()) } else { Ok(()) }
+    }
+
+    /// The next rows and their keys; only those that `candidates` admits.
+    fn next_batch(
+        &mut self,
+        context: &Context,
+        candidates: Option<&dyn Locks>,
+    ) -> SqlResult<Option<(Vec<Row>, Vec<Bytes>)>> {
+        let Some(batch) = self.node.next(self.plan, context)? else {
+            if let Some(locks) = candidates {
+                locks.end_candidates();
+            }
+            return Ok(None);
+        };
+        let (mut rows, mut keys) =
+            (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
+        for row in batch {
             if let Some(key) = key_at(&row, self.key_column)?
-                && (!keeps_candidates || locks.is_candidate(&key))
+                && candidates.map_or(Ok(true), |locks| locks.is_candidate(&key))?
             {
                 keys.push(key);
                 rows.push(row);
             }
         }
-        locks.lock_rows(&keys, self.mode, LockWait::Block)
+        Ok(Some((rows, keys)))
     }
 }
 

@@ -377,6 +377,7 @@ impl<'a> TableWriter<'a> {
             self.refuse_duplicate_row(&new_key, new)?;
             self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
             self.write(new_key.clone(), Some(value), Some(ConflictClass::Exclusive))?;
+            locking::note_new_key(self.env, &new_key);
         }
         for &position in &self.secondary {
             let layout = self.codec.index(position)?;

@@ -1,0 +1,50 @@
+//! Tells a statement that runs again whether rows have changed their keys since its first run.
+//!
+//! Storage has the same versions after a change of a primary key as after a DELETE and an INSERT. A waiting statement must
+//! follow the first and not the second. So a transaction that moves a row takes a key share on a key that stands for the row's
+//! new table. That conflicts with nothing, but appears in the [`lock_log`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::key::{prefix, table_of};
+use protocol::storage::{ReadError, ReadStorage};
+use protocol::transaction::{Check, ConflictClass};
+use protocol::{TableId, Timestamp};
+
+use crate::services::commit::lock_log::{self, Lock};
+use crate::services::commit::revalidation::published_by;
+use crate::services::staged::blocks::BlockReader;
+
+/// No index has the number zero. LOCK TABLE uses the bare prefix.
+fn marker_key(table: TableId) -> Bytes {
+    [&prefix(table, 0)[..], &[1]].concat().into()
+}
+
+pub(super) fn marker(table: TableId) -> Check {
+    Check { key: marker_key(table), class: ConflictClass::KeyShare }
+}
+
+/// The tables in which rows got new keys after the first timestamp and up to the second.
+pub(super) fn tables(
+    storage: &Arc<dyn ReadStorage>,
+    interval: (Timestamp, Timestamp),
+) -> Result<BTreeSet<TableId>, ReadError> {
+    let mut tables = BTreeSet::new();
+    lock_log::visit::<ReadError>(&**storage, interval, |tau, _, lock| {
+        let Lock::Key(lock) = lock else { return Ok(()) };
+        tables.extend(table_of(&lock.key).filter(|table| lock.key == marker_key(*table)));
+        // The locks of a large transaction are in its blocks.
+        if let Some(large) = published_by(storage, &lock, tau)? {
+            let mut blocks = BlockReader::new(storage, &large, tau);
+            for table in &large.tables {
+                if blocks.get(&marker_key(*table))?.is_some() {
+                    tables.insert(*table);
+                }
+            }
+        }
+        Ok(())
+    })?;
+    Ok(tables)
+}
