@@ -2,14 +2,19 @@
 //!
 //! The cursor's query gets a hidden column with the row key of each table. A query whose rows are not table rows, such as an
 //! aggregate, is left as it is and is not updatable.
+//!
+//! Under READ COMMITTED the statement's snapshot is later than the cursor's, and the key may belong to another row by then.
 
+use bytes::Bytes;
 use catalog::RelationKind;
 use planner::CatalogView;
 use planner::plan::OutputColumn;
+use protocol::Timestamp;
+use protocol::storage::{ReadError, ReadStorage};
 use syntax::ast::{ColumnRef, Distinct, Expr, FromItem, Query, QueryBody, SelectItem, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
-use crate::errors::no_cursor;
+use crate::errors::{self, no_cursor};
 use crate::execution::environment::StatementEnvironment;
 
 /// Where a cursor stands.
@@ -18,6 +23,8 @@ pub struct CursorPosition {
     /// The tables whose rows can be told, with the key of the current one.
     tables: Vec<(Oid, Option<Vec<u8>>)>,
     is_on_row: bool,
+    /// The snapshot at which the row was read.
+    snapshot: Timestamp,
     /// It was declared by an earlier transaction.
     held: bool,
 }
@@ -95,7 +102,7 @@ impl CursorPosition {
     /// Before the first row.
     pub fn before(tables: &[Oid]) -> CursorPosition {
         let tables = tables.iter().map(|table| (*table, None)).collect();
-        CursorPosition { tables, is_on_row: false, held: false }
+        CursorPosition { tables, ..CursorPosition::default() }
     }
 
     /// As later transactions see it.
@@ -104,7 +111,12 @@ impl CursorPosition {
     }
 
     /// On `row`, whose last columns are the keys of `tables`, or on no row.
-    pub fn at(row: Option<&Row>, tables: &[Oid], held: bool) -> CursorPosition {
+    pub fn at(
+        row: Option<&Row>,
+        tables: &[Oid],
+        snapshot: Timestamp,
+        held: bool,
+    ) -> CursorPosition {
         let Some(row) = row else {
             return CursorPosition { held, ..CursorPosition::before(tables) };
         };
@@ -113,7 +125,12 @@ impl CursorPosition {
             _ => None,
         };
         let keys = row[row.len().saturating_sub(tables.len())..].iter().map(key);
-        CursorPosition { tables: tables.iter().copied().zip(keys).collect(), is_on_row: true, held }
+        CursorPosition {
+            tables: tables.iter().copied().zip(keys).collect(),
+            is_on_row: true,
+            snapshot,
+            held,
+        }
     }
 }
 
@@ -160,5 +177,43 @@ pub fn current_row(
     {
         of = partition.parent;
     }
-    cursor_position.row_of(cursor, of, &name)
+    let Some(key) = cursor_position.row_of(cursor, of, &name)? else { return Ok(None) };
+    let (transaction, interval) =
+        (&environment.transaction, (cursor_position.snapshot, environment.snapshot()));
+    let is_gone = transaction.is_read_committed()
+        && transaction.is_shared(&key)
+        && was_deleted(&*environment.services.storage, &key, interval)
+            .map_err(errors::from_read)?;
+    Ok((!is_gone).then_some(key))
+}
+
+/// Whether the stored row at `start` was deleted by `end`, even if its key is in use again.
+///
+/// Storage does not list versions, so this bisects the interval. Rows carry their transaction's stamp, so a part with equal
+/// values at both ends has no deletion.
+fn was_deleted(
+    storage: &dyn ReadStorage,
+    key: &[u8],
+    (start, end): (Timestamp, Timestamp),
+) -> Result<bool, ReadError> {
+    if start >= end {
+        return Ok(false);
+    }
+    // Otherwise the row is the transaction's own.
+    let Some(first) = storage.get(key, start)? else { return Ok(false) };
+    let Some(last) = storage.get(key, end)? else { return Ok(true) };
+    let mut earlier = (start, first);
+    let mut later: Vec<(Timestamp, Bytes)> = vec![(end, last)];
+    while let Some(next) = later.pop() {
+        limits::check();
+        let length = next.0.nanos_since(earlier.0);
+        if next.1 == earlier.1 || length <= 1 {
+            earlier = next;
+            continue;
+        }
+        let middle = earlier.0.plus_nanos(length / 2);
+        let Some(value) = storage.get(key, middle)? else { return Ok(true) };
+        later.extend([next, (middle, value)]);
+    }
+    Ok(false)
 }

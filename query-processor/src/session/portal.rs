@@ -7,6 +7,7 @@ use std::time::Instant;
 use executor::Execution;
 use parking_lot::Mutex;
 use planner::plan::{OutputColumn, StatementKind};
+use protocol::Timestamp;
 use types::{Datum, Oid, Row, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
@@ -126,6 +127,8 @@ pub struct CursorRows {
     pub is_window: bool,
     /// How many rows came before `rows`.
     pub evicted: i64,
+    /// The snapshot of the query.
+    pub snapshot: Timestamp,
 }
 
 impl CursorRows {

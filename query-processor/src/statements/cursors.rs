@@ -10,6 +10,7 @@ use std::sync::Arc;
 use executor::memory::{out_of_memory, row_bytes};
 use planner::plan::OutputColumn;
 use procedures::{NewCursor, Rows};
+use protocol::Timestamp;
 use syntax::ast::{self, LockStrength, Statement};
 use types::{Row, SqlError, SqlResult, SqlType, sqlstate};
 
@@ -70,6 +71,7 @@ impl Session {
             scrolls: declare.scroll.unwrap_or(declare.query.locking.is_empty()),
             hold: declare.hold,
             is_window: !declare.hold && declare.scroll != Some(true),
+            snapshot: running.environment.snapshot(),
             ..CursorRows::default()
         };
         let mut portal = Box::new(Portal {
@@ -127,7 +129,8 @@ impl Session {
             |place: i64| kept.rows.get(usize::try_from(place - 1 - kept.evicted).ok()?).cloned();
         let (places, to) = walk(fetch.direction, from, kept.count());
         portal.position = to as u64;
-        let position = CursorPosition::at(row(to).as_ref(), &portal.tables, kept.committed);
+        let position =
+            CursorPosition::at(row(to).as_ref(), &portal.tables, kept.snapshot, kept.committed);
         self.cell.set_cursor_position(&fetch.cursor, Some(position));
         if fetch.is_move {
             return Ok(Answer::Tag(format!("MOVE {}", places.count())));
@@ -203,8 +206,8 @@ impl Session {
         });
     }
 
-    /// OPEN of a function, which has read the rows. The name is that of the only column in the answer.
-    pub fn open_inner(&mut self, opened: NewCursor) -> SqlResult<Rows> {
+    /// OPEN of a function, which has read the rows at `snapshot`. The name is that of the only column in the answer.
+    pub fn open_inner(&mut self, opened: NewCursor, snapshot: Timestamp) -> SqlResult<Rows> {
         let name = opened.name.unwrap_or_else(|| self.portals.generate_name());
         if self.portals.contains(&name) {
             return Err(SqlError::new(
@@ -227,6 +230,7 @@ impl Session {
             rows: opened.rows.rows,
             bytes,
             scrolls: opened.scrolls,
+            snapshot,
             ..CursorRows::default()
         };
         let portal = Box::new(Portal {

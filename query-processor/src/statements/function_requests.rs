@@ -27,7 +27,7 @@ impl Session {
                 Operation::Restore { catalog, drops } => {
                     self.restore(catalog, drops).await.map(|()| Rows::default())
                 }
-                Operation::Open(cursor) => self.open_inner(cursor),
+                Operation::Open(cursor, snapshot) => self.open_inner(cursor, snapshot),
                 Operation::Fetch { cursor, direction, is_move } => {
                     self.fetch_inner(cursor, direction, is_move).await
                 }

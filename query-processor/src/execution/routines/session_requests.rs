@@ -37,7 +37,8 @@ pub enum Operation {
         text: Arc<str>,
         role: (Oid, Arc<str>),
     },
-    Open(procedures::NewCursor),
+    /// With the snapshot at which its rows were read.
+    Open(procedures::NewCursor, protocol::Timestamp),
     Fetch {
         cursor: String,
         direction: FetchDirection,

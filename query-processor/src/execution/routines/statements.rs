@@ -460,11 +460,14 @@ impl Host for Call {
     }
 
     fn open_cursor(&self, cursor: NewCursor) -> SqlResult<String> {
+        let snapshot = self.environment().snapshot();
         if self.volatile {
             self.environment().refresh_in_function()?;
         }
-        let opened =
-            session_requests::ask(&self.environment(), session_requests::Operation::Open(cursor))?;
+        let opened = session_requests::ask(
+            &self.environment(),
+            session_requests::Operation::Open(cursor, snapshot),
+        )?;
         Ok(opened.columns.into_iter().next().map(|(name, _)| name).unwrap_or_default())
     }
 
