@@ -1,6 +1,6 @@
 //! Questions about expressions: their type, what they refer to, whether they may run elsewhere.
 
-use functions::FunctionBody;
+use functions::{FunctionBody, Volatility};
 use planner::expression::{Expr, SubPlanKind};
 use types::{SqlType, builtin, oid};
 
@@ -59,6 +59,46 @@ pub fn mark_columns(expression: &Expr, used: &mut [bool]) {
             *mark = true;
         }
     });
+}
+
+/// Whether an expression calls a volatile user-defined function outside its subqueries. Such a function sees the rows that
+/// its statement has written so far.
+pub fn calls_volatile_routine(expression: &Expr) -> bool {
+    planner::walk::any(expression, &|part| {
+        let function = match part {
+            Expr::Call(call) => Some(call.function),
+            Expr::Cast(cast) => cast.path.made_function(),
+            Expr::Distinct { equal: function, .. }
+            | Expr::NullIf { equal: function, .. }
+            | Expr::InList { equal: function, .. }
+            | Expr::AnyAll { function, .. } => Some(*function),
+            Expr::SubPlan(_)
+            | Expr::Constant { .. }
+            | Expr::Column { .. }
+            | Expr::Parameter { .. }
+            | Expr::ExecParameter { .. }
+            | Expr::And(_)
+            | Expr::Or(_)
+            | Expr::Not(_)
+            | Expr::IsNull { .. }
+            | Expr::BooleanTest { .. }
+            | Expr::Case { .. }
+            | Expr::Coalesce { .. }
+            | Expr::Extreme { .. }
+            | Expr::Array { .. }
+            | Expr::Row { .. }
+            | Expr::Field { .. }
+            | Expr::Subscript(_)
+            | Expr::RowCompare { .. }
+            | Expr::Let { .. }
+            | Expr::DomainCheck(_)
+            | Expr::Assign(_) => None,
+        };
+        function.is_some_and(|function| {
+            function.volatility == Volatility::Volatile
+                && matches!(function.body, FunctionBody::Routine { .. })
+        })
+    })
 }
 
 /// Whether an expression may be evaluated where the rows are: it asks nobody, and its value does

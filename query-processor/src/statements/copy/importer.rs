@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use executor::inspect::calls_volatile_routine;
 use executor::{Environment, InsertPipeline};
 use planner::CatalogView;
 use planner::expression::Expr;
@@ -40,6 +41,8 @@ pub struct Importer {
     skipped_rows: u64,
     /// How many of `defaults`, at its end, apply only to a DEFAULT marker.
     marker_defaults: usize,
+    /// One if a function of a default or of the filter must see the rows before its own.
+    batch_rows: usize,
 }
 
 enum Reader {
@@ -126,7 +129,10 @@ impl Importer {
             _ => Reader::Lines(LineReader::new(options.clone(), names)),
         };
         environment.touch(&relation)?;
+        let sees_earlier_rows =
+            defaults.iter().map(|(_, default)| default).chain(&filter).any(calls_volatile_routine);
         Ok(Importer {
+            batch_rows: if sees_earlier_rows { 1 } else { INSERT_ROWS },
             width: relation.columns.len(),
             table: relation.name.clone(),
             decoder: InputDecoder::new(options.charset.unwrap_or_default()),
@@ -221,7 +227,7 @@ impl Importer {
                 continue;
             }
             rows.push((self.line(), row));
-            if rows.len() >= INSERT_ROWS {
+            if rows.len() >= self.batch_rows {
                 self.insert_batch(std::mem::take(&mut rows))?;
             }
         }

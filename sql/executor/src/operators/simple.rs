@@ -3,10 +3,12 @@
 use planner::expression::Expr;
 use planner::partitions::Pruning;
 use planner::plan::Plan;
+use planner::walk::has_subplan;
 use types::SqlResult;
 
 use crate::context::Context;
 use crate::evaluate::{evaluate, is_true};
+use crate::inspect::calls_volatile_routine;
 use crate::node::{BATCH_ROWS, Batch, Input, Node};
 
 #[derive(Default)]
@@ -22,14 +24,22 @@ impl ValuesState {
         let scope = context.scope();
         let end = (self.position + BATCH_ROWS).min(rows.len());
         let mut batch = Vec::with_capacity(end - self.position);
+        // The statement lists the functions of its subqueries too.
+        let has_routines = !context.statement().routines.is_empty();
+        let sees_earlier_rows = |expression: &Expr| {
+            calls_volatile_routine(expression) || has_routines && has_subplan(expression)
+        };
         for expressions in &rows[self.position..end] {
+            if !batch.is_empty() && expressions.iter().any(sees_earlier_rows) {
+                break;
+            }
             let mut row = Vec::with_capacity(expressions.len());
             for expression in expressions {
                 row.push(evaluate(expression, &[], &scope)?);
             }
             batch.push(row);
         }
-        self.position = end;
+        self.position += batch.len();
         Ok(Some(batch))
     }
 }
