@@ -137,28 +137,38 @@ impl SortState {
             runs.push(write_run(&mut rows, order, context)?);
         }
         drop(reservation);
-        let key_columns = if order.is_plain() { 0 } else { keys.len() };
-        while runs.len() > MERGE_FAN_IN {
-            // Neighbours only, so that equal rows keep their order.
-            let mut fewer = Vec::new();
-            for group in runs.chunks(MERGE_FAN_IN) {
-                let mut merge = Merge::new(group, key_columns)?;
-                let mut writer = SpillWriter::create(context)?;
-                let mut count = 0usize;
-                while let Some((mut key, row)) = merge.next(order)? {
-                    key.extend(row);
-                    writer.append(&key)?;
-                    count += 1;
-                    if count.is_multiple_of(1024) {
-                        context.check_interrupts()?;
-                    }
-                }
-                fewer.push(writer.finish()?);
-            }
-            runs = fewer;
-        }
-        Ok(Sorted::Runs(Merge::new(&runs, key_columns)?))
+        merge_runs(runs, keys, order, context).map(Sorted::Runs)
     }
+}
+
+/// Merges runs on disk until the rest can be read at once.
+pub(super) fn merge_runs(
+    mut runs: Vec<SpillFile>,
+    keys: &[SortKey],
+    order: &SortOrder,
+    context: &Context,
+) -> SqlResult<Merge> {
+    let key_columns = if order.is_plain() { 0 } else { keys.len() };
+    while runs.len() > MERGE_FAN_IN {
+        // Neighbours only, so that equal rows keep their order.
+        let mut fewer = Vec::new();
+        for group in runs.chunks(MERGE_FAN_IN) {
+            let mut merge = Merge::new(group, key_columns)?;
+            let mut writer = SpillWriter::create(context)?;
+            let mut count = 0usize;
+            while let Some((mut key, row)) = merge.next(order)? {
+                key.extend(row);
+                writer.append(&key)?;
+                count += 1;
+                if count.is_multiple_of(1024) {
+                    context.check_interrupts()?;
+                }
+            }
+            fewer.push(writer.finish()?);
+        }
+        runs = fewer;
+    }
+    Merge::new(&runs, key_columns)
 }
 
 pub(super) fn sort(rows: &mut [Keyed], order: &SortOrder) {

@@ -1,13 +1,15 @@
 //! The first rows of a sorted input, without sorting all of it.
 //!
 //! Keeps at most twice the wanted rows; whenever that many are held, they are sorted and the rest
-//! is dropped. With ties, rows equal to the last wanted one are kept too.
+//! is dropped. With ties, rows equal to the last wanted one are kept too. Rows that do not fit the
+//! budget go to disk in sorted runs.
 
 use planner::expression::{Expr, SortKey};
 use planner::plan::Plan;
 use types::{Row, SqlResult};
 
 use super::limit::row_count;
+use super::sort::{Keyed, Merge, merge_runs, write_run};
 use crate::context::Context;
 use crate::keys::SortOrder;
 use crate::memory::{Reservation, row_bytes};
@@ -17,7 +19,47 @@ const SMALLEST_CUT: usize = 256;
 
 pub struct TopNState {
     input: Node,
-    ready: Option<std::vec::IntoIter<(Row, Row)>>,
+    ready: Option<Ready>,
+}
+
+enum Ready {
+    Memory(std::vec::IntoIter<Keyed>),
+    Runs(Box<Runs>),
+}
+
+/// The rows on disk, which may be more than are wanted.
+struct Runs {
+    merge: Merge,
+    order: SortOrder,
+    /// How many rows are still wanted, without ties.
+    left: usize,
+    with_ties: bool,
+    /// The last of those, while rows equal to it may follow.
+    last: Option<Keyed>,
+}
+
+impl Ready {
+    fn next_row(&mut self) -> SqlResult<Option<Row>> {
+        match self {
+            Ready::Memory(rows) => Ok(rows.next().map(|(_, row)| row)),
+            Ready::Runs(runs) => runs.next_row(),
+        }
+    }
+}
+
+impl Runs {
+    fn next_row(&mut self) -> SqlResult<Option<Row>> {
+        let Some(keyed) = self.merge.next(&self.order)? else { return Ok(None) };
+        if self.left > 0 {
+            self.left -= 1;
+            self.last = (self.left == 0 && self.with_ties).then(|| keyed.clone());
+            return Ok(Some(keyed.1));
+        }
+        let is_tie = self.last.as_ref().is_some_and(|last| {
+            self.order.compare_keyed((&last.0, &last.1), (&keyed.0, &keyed.1)).is_eq()
+        });
+        Ok(is_tie.then_some(keyed.1))
+    }
 }
 
 impl TopNState {
@@ -39,20 +81,29 @@ impl TopNState {
             None => {
                 let offset = row_count(offset, context, true)?.unwrap_or(0);
                 let limit = row_count(Some(limit), context, false)?;
-                let skip = usize::try_from(offset).unwrap_or(usize::MAX);
                 let count = limit.map_or(usize::MAX, |limit| {
                     usize::try_from(limit.saturating_add(offset)).unwrap_or(usize::MAX)
                 });
                 let mut rows = if limit == Some(0) {
-                    Vec::new()
+                    Ready::Memory(Vec::new().into_iter())
                 } else {
                     self.collect(input, keys, count, with_ties, context)?
                 };
-                rows.drain(..skip.min(rows.len()));
-                self.ready.insert(rows.into_iter())
+                for _ in 0..offset {
+                    context.check_interrupts()?;
+                    if rows.next_row()?.is_none() {
+                        break;
+                    }
+                }
+                self.ready.insert(rows)
             }
         };
-        let batch: Batch = rows.take(BATCH_ROWS).map(|(_, row)| row).collect();
+        let mut batch = Vec::new();
+        while batch.len() < BATCH_ROWS
+            && let Some(row) = rows.next_row()?
+        {
+            batch.push(row);
+        }
         Ok(if batch.is_empty() { None } else { Some(batch) })
     }
 
@@ -63,14 +114,14 @@ impl TopNState {
         count: usize,
         with_ties: bool,
         context: &Context,
-    ) -> SqlResult<Vec<(Row, Row)>> {
+    ) -> SqlResult<Ready> {
         let order = SortOrder::new(keys);
         let scope = context.scope();
-        let mut rows: Vec<(Row, Row)> = Vec::new();
+        let (mut rows, mut runs): (Vec<Keyed>, _) = (Vec::new(), Vec::new());
         let mut reservation = Reservation::new(context.memory());
         let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT);
         // Once `count` rows are known, a row after the last of them is not wanted.
-        let mut worst: Option<(Row, Row)> = None;
+        let mut worst: Option<Keyed> = None;
         while let Some(batch) = self.input.next(input, context)? {
             for row in batch {
                 let key = order.keys(keys, &row, &scope)?;
@@ -80,20 +131,31 @@ impl TopNState {
                         continue;
                     }
                 }
-                reservation.require(row_bytes(&key) + row_bytes(&row))?;
+                reservation.grow(row_bytes(&key) + row_bytes(&row));
                 rows.push((key, row));
-                if rows.len() >= cut_at {
+                let spills = reservation.should_spill();
+                if spills || rows.len() >= cut_at {
                     cut(&mut rows, &order, count, with_ties);
-                    worst = count.checked_sub(1).and_then(|last| rows.get(last)).cloned();
+                    worst = count.checked_sub(1).and_then(|last| rows.get(last)).cloned().or(worst);
+                    if spills {
+                        runs.push(write_run(&mut rows, &order, context)?);
+                    }
                     reservation.clear();
                     reservation
                         .grow(rows.iter().map(|(key, row)| row_bytes(key) + row_bytes(row)).sum());
-                    cut_at = rows.len().saturating_mul(2).max(SMALLEST_CUT);
+                    cut_at = rows.len().max(count).saturating_mul(2).max(SMALLEST_CUT);
                 }
             }
         }
         cut(&mut rows, &order, count, with_ties);
-        Ok(rows)
+        if runs.is_empty() {
+            return Ok(Ready::Memory(rows.into_iter()));
+        }
+        if !rows.is_empty() {
+            runs.push(write_run(&mut rows, &order, context)?);
+        }
+        let merge = merge_runs(runs, keys, &order, context)?;
+        Ok(Ready::Runs(Box::new(Runs { merge, order, left: count, with_ties, last: None })))
     }
 }
 

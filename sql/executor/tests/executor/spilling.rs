@@ -138,11 +138,13 @@ fn distinct_and_set_operations_that_spill_are_complete() {
 #[test]
 fn the_first_rows_are_those_of_the_whole_sort() {
     let rows = random_rows(3_000, 2, 200);
-    let keys = || vec![ascending(0), ascending(1)];
+    // Many ties, in which the second column shows the order of the input.
+    let keys = || vec![ascending(0)];
     let env = MemoryEnv::new(LARGE);
     let sort =
         || plan(Operator::Sort { input: Box::new(values(&rows)), keys: keys(), presorted: 0 }, 2);
-    for (limit, offset) in [(0, 0), (1, 0), (10, 5), (300, 0), (5_000, 10)] {
+    for (limit, offset) in [(0, 0), (1, 0), (10, 5), (300, 0), (5_000, 10), (1, 2_900), (5, 4_000)]
+    {
         for ties in [false, true] {
             let limited = Operator::Limit {
                 input: Box::new(sort()),
@@ -150,7 +152,7 @@ fn the_first_rows_are_those_of_the_whole_sort() {
                 offset: Some(constant(offset)),
                 with_ties: ties.then(keys),
             };
-            let top = Operator::TopN {
+            let top = || Operator::TopN {
                 input: Box::new(values(&rows)),
                 keys: keys(),
                 limit: constant(limit),
@@ -158,8 +160,10 @@ fn the_first_rows_are_those_of_the_whole_sort() {
                 with_ties: ties,
             };
             let limited = query(plan(limited, 2), &env).expect("valid");
-            let top = query(plan(top, 2), &env).expect("valid");
-            assert_eq!(shown(&top), shown(&limited), "{limit} {offset} {ties}");
+            for budget in [LARGE, TINY] {
+                let top = query(plan(top(), 2), &MemoryEnv::new(budget)).expect("valid");
+                assert_eq!(shown(&top), shown(&limited), "{limit} {offset} {ties} {budget}");
+            }
         }
     }
 }
