@@ -1,5 +1,6 @@
 //! Checks the privileges that a plan needs.
 
+mod superseded;
 mod table_owner;
 
 use catalog::Catalog;
@@ -12,7 +13,7 @@ use crate::execution::environment::StatementEnvironment;
 pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlResult<()> {
     let (catalog, role) = (&environment.catalog, environment.current_role);
     for used in &statement.relations {
-        check_relation(used, catalog, role)?;
+        check_relation(used, catalog, used.check_as.unwrap_or(role))?;
         check_policies(used, catalog, role)?;
         if used.relation.marks.unpopulated && used.access == Access::Select {
             return Err(SqlError::new(
@@ -27,7 +28,7 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
             catalog::privileges::check_routine(catalog, role, routine)?;
         }
     }
-    Ok(())
+    environment.check_superseded(statement)
 }
 
 /// In a read of the past, policies that have changed since cannot say which rows may be shown.
@@ -44,6 +45,7 @@ fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult
     ))
 }
 
+/// `role` is the one whose privileges count, whoever owns the view that the relation is read through.
 fn check_relation(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let privilege = match used.access {
         Access::Select => 'r',
@@ -51,6 +53,5 @@ fn check_relation(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult
         Access::Update | Access::Lock => 'w',
         Access::Delete => 'd',
     };
-    let role = used.check_as.unwrap_or(role);
     catalog::privileges::check_relation(catalog, role, &used.relation, privilege, &used.columns)
 }

@@ -8,21 +8,26 @@
 //! | dropped | its owner only: a REVOKE may have preceded the DROP |
 //! | replaced, and runs with its owner's rights (view, SECURITY DEFINER) | its owner only: today's grants are for another text |
 //! | given other policies | only roles that are exempt from row security |
+//!
+//! Grants do not protect what is reached with another role's rights, or what a policy or a view calls. So the catalog also
+//! lists the [superseded](Catalog::is_superseded) definitions, which the query processor checks wherever they are used.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use protocol::Timestamp;
 use types::Oid;
 
 use crate::descriptor::{Descriptor, Grant, Relation, Routine};
 use crate::row_security::RowSecurity;
-use crate::snapshot::{Catalog, DescriptorChange};
+use crate::snapshot::{Catalog, DescriptorChange, TEMPORARY_SCHEMA};
 
 /// What [`Catalog::with_access_of`] has applied to a catalog.
 #[derive(Clone, Default)]
 pub struct PresentAccess {
     version: Timestamp,
     changed_policies: BTreeSet<Oid>,
+    superseded: BTreeSet<Oid>,
 }
 
 impl Catalog {
@@ -34,6 +39,11 @@ impl Catalog {
     /// Whether the table has other policies now, which cannot be applied to its past definition.
     pub fn has_changed_policies(&self, table: Oid) -> bool {
         self.present_access.changed_policies.contains(&table)
+    }
+
+    /// Whether the relation or routine has since been dropped, renamed or given another text.
+    pub fn is_superseded(&self, object: Oid) -> bool {
+        self.present_access.superseded.contains(&object)
     }
 
     /// This catalog under the access rules of a later one.
@@ -72,7 +82,9 @@ impl Catalog {
             changes.push(DescriptorChange::Put(Descriptor::RowSecurity(now)));
         }
         let mut catalog = self.with_changes(&changes);
-        catalog.present_access = PresentAccess { version: present.version, changed_policies };
+        let access = &mut catalog.present_access;
+        (access.version, access.changed_policies) = (present.version, changed_policies);
+        access.superseded.extend(superseded(self, present));
         catalog
     }
 
@@ -86,6 +98,48 @@ impl Catalog {
             (None, _) | (_, None) => false,
         }
     }
+}
+
+/// The relations and routines of `old` whose names lead to something else in `present`, or to nothing.
+fn superseded(old: &Catalog, present: &Catalog) -> BTreeSet<Oid> {
+    let renamed_schemas: BTreeSet<Oid> = old
+        .schemas()
+        .filter(|then| present.schema(then.oid).is_none_or(|now| now.name != then.name))
+        .map(|schema| schema.oid)
+        .collect();
+    let relations = old.relations().filter(|then| {
+        let is_kept = |now: &Arc<Relation>| Arc::ptr_eq(then, now) || is_same_relation(then, now);
+        then.schema != TEMPORARY_SCHEMA
+            && (renamed_schemas.contains(&then.schema)
+                || !present.relation(then.oid).is_some_and(is_kept))
+    });
+    let routines = old.routines().filter(|then| {
+        let is_kept = |now: &Arc<Routine>| Arc::ptr_eq(then, now) || is_same_routine(then, now);
+        then.schema != TEMPORARY_SCHEMA
+            && (renamed_schemas.contains(&then.schema)
+                || !present.routine(then.oid).is_some_and(is_kept))
+    });
+    let mut found: BTreeSet<Oid> =
+        relations.map(|one| one.oid).chain(routines.map(|one| one.oid)).collect();
+    // A plan names an aggregate, but not the functions that it is made of.
+    for routine in old.routines() {
+        let mut parts = routine.aggregate.iter().flat_map(|parts| parts.functions());
+        if parts.any(|part| found.contains(&part)) {
+            found.insert(routine.oid);
+        }
+    }
+    found
+}
+
+fn is_same_relation(then: &Relation, now: &Relation) -> bool {
+    (then.schema, &then.name) == (now.schema, &now.name)
+        && then.view.as_ref().map(|view| &view.query) == now.view.as_ref().map(|view| &view.query)
+}
+
+fn is_same_routine(then: &Routine, now: &Routine) -> bool {
+    (then.schema, &then.name, then.strict) == (now.schema, &now.name, now.strict)
+        && (&then.body, &then.settings) == (&now.body, &now.settings)
+        && (&then.arguments, &then.aggregate) == (&now.arguments, &now.aggregate)
 }
 
 fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {

@@ -63,6 +63,7 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
         return Err(refused("trigger functions can only be called as triggers"));
     }
     catalog::privileges::check_routine(&environment.catalog, environment.current_role, &routine)?;
+    environment.check_superseded_call(&routine)?;
     with_stack(environment, || execute(environment, &routine, called))
 }
 

@@ -66,6 +66,85 @@ async fn every_way_of_losing_access_also_closes_the_past() {
     );
 }
 
+/// Ways to `staff` that lead through the view `listed` or the function `is_listed`.
+pub(super) const LAYERS: &str = "
+    drop schema if exists hr cascade; create schema hr; grant usage on schema hr to public;
+    set search_path = hr;
+    create table staff (name text, is_public bool);
+    insert into staff values ('open', true), ('hidden', false);
+    create view listed as select name from staff;
+    create view middle as select name from listed;
+    create view directory as select name from middle;
+    create function is_listed(bool) returns bool language sql as 'select true';
+    create function passes(bool) returns bool language plpgsql as 'begin return hr.is_listed($1); end';
+    create view filtered as select name from staff where is_listed(is_public);
+    create view filtered_deeper as select name from staff where passes(is_public);
+    create table guarded as select * from staff;
+    alter table guarded enable row level security;
+    create policy p on guarded using (passes(is_public));
+    create function names() returns setof text security definer language sql
+        as 'select name from hr.listed';
+    create function checked_names() returns setof text security definer language sql
+        as 'select name from hr.staff where hr.is_listed(is_public)';
+    revoke execute on function names, checked_names from public";
+
+const TIGHTEN_VIEW: &str =
+    "create or replace view listed as select name from staff where is_public";
+const TIGHTEN_FUNCTION: &str =
+    "create or replace function is_listed(bool) returns bool language sql as 'select $1'";
+
+/// A query over [`LAYERS`], and a change after which it shows only `open`.
+pub(super) const TIGHTENED: [(&str, &str); 8] = [
+    ("select name from hr.directory", TIGHTEN_VIEW),
+    ("select hr.names()", TIGHTEN_VIEW),
+    (
+        "select hr.names()",
+        "drop view listed cascade; create view listed as select name from staff where is_public",
+    ),
+    (
+        "select hr.names()",
+        "alter view listed rename to everybody;
+         create view listed as select name from staff where is_public",
+    ),
+    ("select name from hr.filtered", TIGHTEN_FUNCTION),
+    ("select name from hr.filtered_deeper", TIGHTEN_FUNCTION),
+    ("select name from hr.guarded", TIGHTEN_FUNCTION),
+    ("select hr.checked_names()", TIGHTEN_FUNCTION),
+];
+
+pub(super) const GRANT_LAYERS: &str = "
+    grant select on all tables in schema hr to visitor; revoke select on staff from visitor;
+    do $$ begin
+        if to_regclass('everybody') is not null then revoke select on everybody from visitor; end if;
+    end $$;
+    grant execute on function names, checked_names to visitor";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_grant_reaches_no_old_definition_at_any_depth() {
+    let server = Server::start(Options::default());
+    let admin = connect(&server).await;
+    run(&admin, "create role visitor login").await;
+    let visitor = log_in(&server, "visitor", "postgres").await.expect("may log in");
+    for (query, change) in TIGHTENED {
+        run(&admin, LAYERS).await;
+        let then = value(&admin, "select clock_timestamp()").await;
+        let past = format!("begin as of system time '{then}'; {query}");
+        run(&admin, &format!("{change}; {GRANT_LAYERS}")).await;
+        assert_eq!(rows(&visitor, query).await, ["open"], "{query} after {change}");
+        assert_eq!(failure(&visitor, &past).await, "42501", "{query} after {change}");
+        run(&visitor, "rollback").await;
+        assert_eq!(rows(&admin, &format!("{past}; commit")).await.len(), 2, "{query}");
+    }
+
+    // What does not depend on the change stays readable, and so does a function with the caller's rights.
+    run(&admin, LAYERS).await;
+    let then = value(&admin, "select clock_timestamp()").await;
+    run(&admin, &format!("{TIGHTEN_FUNCTION}; {GRANT_LAYERS}")).await;
+    run(&visitor, &format!("begin as of system time '{then}'")).await;
+    assert_eq!(value(&visitor, "select count(*) from hr.directory").await, "2");
+    assert_eq!(value(&visitor, "select hr.is_listed(false)").await, "t");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stale_read_on_another_node_sees_an_acknowledged_revoke() {
     let servers = cluster();
