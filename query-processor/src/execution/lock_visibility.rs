@@ -35,7 +35,7 @@ impl CatalogPin {
         self.is_free.store(is_free, Ordering::Relaxed);
     }
 
-    fn is_free(&self) -> bool {
+    pub fn is_free(&self) -> bool {
         self.is_free.load(Ordering::Relaxed)
     }
 

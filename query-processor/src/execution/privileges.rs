@@ -8,6 +8,22 @@ use planner::plan::{Access, RelationUse, Statement};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::routines::session_requests::{self, Operation};
+use crate::governor::is_in_session_task;
+
+impl StatementEnvironment {
+    /// Has the session bring privileges up to date before a statement of a volatile function, unless a running statement
+    /// depends on the catalog.
+    pub fn follow_access_in_function(&self) -> SqlResult<()> {
+        if self.catalog_pin.is_free()
+            && self.services.has_newer_access(&self.catalog)
+            && !is_in_session_task()
+        {
+            session_requests::ask(self, Operation::FollowAccess)?;
+        }
+        Ok(())
+    }
+}
 
 /// Fails with 42501 for the first relation or function that may not be used so, and with 55000 for one that holds nothing yet.
 pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlResult<()> {
@@ -31,13 +47,16 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
     environment.check_superseded(statement)
 }
 
-/// In a read of the past, policies that have changed since cannot say which rows may be shown.
+/// Policies that do not fit the definitions of the snapshot cannot say which rows may be shown.
 fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let role = used.check_as.unwrap_or(role);
     if !catalog.has_changed_policies(used.relation.oid)
         || catalog::row_security::enforced(catalog, &used.relation, role).is_none()
     {
         return Ok(());
+    }
+    if !catalog.is_past() {
+        return Err(superseded::changed_since_snapshot(&used.relation.name));
     }
     Err(SqlError::new(
         sqlstate::INSUFFICIENT_PRIVILEGE,

@@ -114,7 +114,7 @@ impl TemporaryObjects {
             return Arc::clone(complete);
         }
         let own = inner.descriptors.iter().cloned().map(DescriptorChange::Put);
-        let complete = Arc::new(shared.with_changes(&own.collect::<Vec<_>>()));
+        let complete = Arc::new(shared.with_own_changes(&own.collect::<Vec<_>>()));
         inner.complete = Some((Arc::downgrade(&shared), Arc::clone(&complete)));
         complete
     }

@@ -73,11 +73,19 @@ impl Services {
         }
     }
 
-    /// Brings the privileges in the catalog of a read of the past up to date.
-    pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>) -> SqlResult<()> {
-        if self.storage.catalog_changed_at() > catalog.access_version() {
+    /// Whether privileges may have changed since those of the catalog were read.
+    pub fn has_newer_access(&self, catalog: &Catalog) -> bool {
+        self.storage.catalog_changed_at() > catalog.access_version()
+    }
+
+    /// Brings the privileges in the catalog of a transaction up to date. `age` is that of its snapshot.
+    pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>, age: Age) -> SqlResult<()> {
+        if self.has_newer_access(catalog) {
             let present = self.latest_catalog(catalog.database)?;
-            *catalog = Arc::new(catalog.with_access_of(&present));
+            *catalog = Arc::new(match age {
+                Age::Now => catalog.with_access_changes(&present),
+                Age::At(_) | Age::AtMost(_) => catalog.with_access_of(&present),
+            });
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ pub async fn apply(
     write_descriptors_as(&environment, &made.changes, class_of)?;
     conflicts::record(&environment, &made);
     conflicts::record_timestamps(&environment, &made);
-    let catalog = Arc::new(environment.catalog.with_changes(&made.changes));
+    let catalog = Arc::new(environment.catalog.with_own_changes(&made.changes));
     environment.check_tables_in_use(&catalog, &made.tag)?;
     let is_own = |table: TableId| {
         let known = environment.catalog.relation(table.0).or_else(|| catalog.relation(table.0));

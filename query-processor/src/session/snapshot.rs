@@ -14,7 +14,7 @@ use crate::services::interruptible;
 use crate::services::node::TransactionLimits;
 use crate::services::snapshots::Age;
 use crate::session::Session;
-use crate::session::block::BlockKind;
+use crate::session::block::{Block, BlockKind};
 use crate::session::portal::PortalState;
 use crate::session::table_locks::Wait;
 use crate::settings::Concurrency;
@@ -45,7 +45,8 @@ impl Session {
             return Err(errors::transaction_too_old(age));
         }
         lost.take_if(|_| block.transaction.is_some());
-        if block.transaction.is_none() {
+        let is_first = block.transaction.is_none();
+        if is_first {
             if block.read_only && block.age == Age::Now {
                 let staleness = cell.with_settings(|settings| settings.max_staleness_millis());
                 if staleness > 0 {
@@ -95,8 +96,10 @@ impl Session {
             transaction.refresh()?;
             Box::pin(services.until_certain(transaction.tau_start())).await;
         }
-        if let Some(catalog) = block.catalog.as_mut().filter(|_| block.age != Age::Now) {
-            services.apply_present_access(catalog)?;
+        // A fresh snapshot has every change of privileges that was acknowledged.
+        if let Some(catalog) = block.catalog.as_mut().filter(|_| !is_first || block.age != Age::Now)
+        {
+            services.apply_present_access(catalog, block.age)?;
         }
         block.statements += 1;
         let transaction_timeout = block.timeout(&cell);
@@ -143,6 +146,7 @@ impl Session {
         let transaction = self.block.as_ref().and_then(|block| block.transaction.as_ref());
         let fits = |found: &Arc<StatementEnvironment>| {
             transaction.is_some_and(|transaction| Arc::ptr_eq(transaction, &found.transaction))
+                && !self.services.has_newer_access(&found.catalog)
         };
         match self.extended_query.take_environment().filter(fits) {
             Some(found) => Ok(found),
@@ -153,6 +157,16 @@ impl Session {
     /// When the statement began that the next message belongs to: now, unless an earlier message was of it.
     pub fn statement_time(&self) -> i64 {
         self.extended_query.statement_time().unwrap_or_else(|| self.services.now())
+    }
+
+    /// Brings the privileges of the open transaction up to date, for a check that is made without an environment.
+    pub fn apply_present_access(&mut self) -> SqlResult<()> {
+        match &mut self.block {
+            Some(Block { catalog: Some(catalog), age, .. }) => {
+                self.services.apply_present_access(catalog, *age)
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// The catalog as the open transaction sees it, or as of now.

@@ -21,6 +21,7 @@ impl Session {
             self.functions.enter();
             let answered = match operation {
                 Operation::CatchUp => self.catch_up_inner().await.map(|()| Rows::default()),
+                Operation::FollowAccess => self.publish_change().await.map(|()| Rows::default()),
                 Operation::Run { statement, text, role } => {
                     self.run_inner(&statement, &text, role).await
                 }

@@ -26,6 +26,7 @@ impl Session {
             ));
         }
         self.ensure_block();
+        self.apply_present_access()?;
         let name = set.name.as_str();
         match &set.value {
             SetValue::ResetAll => {

@@ -11,6 +11,10 @@
 //!
 //! Grants do not protect what is reached with another role's rights, or what a policy or a view calls. So the catalog also
 //! lists the [superseded](Catalog::is_superseded) definitions, which the query processor checks wherever they are used.
+//!
+//! An open transaction follows the present too, by the rules in `open_transaction`.
+
+mod open_transaction;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,18 +26,29 @@ use crate::descriptor::{Descriptor, Grant, Relation, Routine};
 use crate::row_security::RowSecurity;
 use crate::snapshot::{Catalog, DescriptorChange, TEMPORARY_SCHEMA};
 
-/// What [`Catalog::with_access_of`] has applied to a catalog.
+/// What [`Catalog::with_access_of`] or [`Catalog::with_access_changes`] has applied to a catalog.
 #[derive(Clone, Default)]
 pub struct PresentAccess {
     version: Timestamp,
     changed_policies: BTreeSet<Oid>,
     superseded: BTreeSet<Oid>,
+    /// The catalog is that of a read of the past.
+    is_past: bool,
+    /// The committed catalog that an open transaction has followed; `None` if the catalog is itself a committed one.
+    committed: Option<Arc<Catalog>>,
+    /// Roles that were given something since an open transaction's snapshot.
+    gainers: BTreeSet<Oid>,
 }
 
 impl Catalog {
     /// The version of the catalog that the privileges are from.
     pub fn access_version(&self) -> Timestamp {
         self.version.max(self.present_access.version)
+    }
+
+    /// Whether [`Catalog::with_access_of`] has made this catalog.
+    pub fn is_past(&self) -> bool {
+        self.present_access.is_past
     }
 
     /// Whether the table has other policies now, which cannot be applied to its past definition.
@@ -85,6 +100,7 @@ impl Catalog {
         let access = &mut catalog.present_access;
         (access.version, access.changed_policies) = (present.version, changed_policies);
         access.superseded.extend(superseded(self, present));
+        access.is_past = true;
         catalog
     }
 

@@ -1,48 +1,87 @@
-//! Keeps a read of the past away from definitions that have been superseded since.
+//! Keeps present privileges from opening definitions that have been superseded since the snapshot.
 //!
 //! Today's grant on a view or a function is for what it does today. An old text at any depth below it, or in a policy, may
-//! show more. So the session's own role needs the right to such a definition, whoever's rights lead to it.
+//! show more.
+//!
+//! | transaction | may use a superseded definition if |
+//! | --- | --- |
+//! | a read of the past | the session's own role has the right to it, whoever's rights lead there |
+//! | any other | no role involved has gained a privilege since the snapshot, so the use was allowed then; otherwise 40001 |
 
-use catalog::privileges::has_privileges_of;
+use catalog::privileges::{has_privileges_of, is_superuser};
 use catalog::{Catalog, Generated, Relation, Routine};
 use planner::plan::Statement;
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::privileges::check_relation;
 
+pub(super) fn changed_since_snapshot(name: &str) -> SqlError {
+    let message = "schema has been updated by another transaction (OC001)";
+    SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
+        .detail(format!(
+            "The present access rules do not fit \"{name}\" as the transaction's snapshot has it."
+        ))
+        .hint("Retry the transaction.")
+}
+
 impl StatementEnvironment {
     pub(super) fn check_superseded(&self, statement: &Statement) -> SqlResult<()> {
         let catalog = &*self.catalog;
+        let view_owners = || statement.relations.iter().filter_map(|used| used.check_as);
         for used in statement.relations.iter().filter(|one| catalog.is_superseded(one.relation.oid))
         {
-            check_relation(used, catalog, self.session.current_user().0)?;
+            match catalog.is_past() {
+                true => check_relation(used, catalog, self.session.current_user().0)?,
+                false => self.require_no_gain(&used.relation.name, view_owners())?,
+            }
         }
         let superseded = statement.routines.iter().filter(|oid| catalog.is_superseded(**oid));
         for routine in superseded.filter_map(|oid| catalog.routine(*oid)) {
             // A plan does not say whether the statement's text or a stored one calls the function.
             if statement.relations.iter().any(|used| calls_when_read(catalog, &used.relation)) {
-                self.require_owner_of_superseded(routine)?;
+                self.check_superseded_routine(routine, view_owners())?;
             }
         }
         Ok(())
     }
 
-    /// Checks a function that is about to run. A call by the client's statement was checked with its plan.
+    /// Checks a function that is about to run. The client could itself do what one does that it calls with its own rights.
     pub fn check_superseded_call(&self, routine: &Routine) -> SqlResult<()> {
-        match self.routine_depth > 0 && self.catalog.is_superseded(routine.oid) {
-            true => self.require_owner_of_superseded(routine),
+        let may_show_more =
+            self.routine_depth > 0 || routine.security_definer && !self.catalog.is_past();
+        match may_show_more && self.catalog.is_superseded(routine.oid) {
+            true => self.check_superseded_routine(routine, std::iter::empty()),
             false => Ok(()),
         }
     }
 
-    fn require_owner_of_superseded(&self, routine: &Routine) -> SqlResult<()> {
+    fn check_superseded_routine(
+        &self,
+        routine: &Routine,
+        view_owners: impl Iterator<Item = Oid>,
+    ) -> SqlResult<()> {
+        if !self.catalog.is_past() {
+            let definer = routine.security_definer.then_some(routine.owner);
+            return self.require_no_gain(&routine.name, view_owners.chain(definer));
+        }
         if has_privileges_of(&self.catalog, self.session.current_user().0, routine.owner) {
             return Ok(());
         }
         let message = format!("permission denied for {} {}", routine.kind_word(), routine.name);
         Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
             .detail("Its definition has changed since that time."))
+    }
+
+    /// `owners` are the roles whose rights the statement uses besides those of the session.
+    fn require_no_gain(&self, name: &str, owners: impl Iterator<Item = Oid>) -> SqlResult<()> {
+        let (catalog, role) = (&*self.catalog, self.session.current_user().0);
+        let mut roles = owners.chain([self.session.login().0, role, self.current_role]);
+        // No definition hides anything from a superuser.
+        match !is_superuser(catalog, role) && roles.any(|role| catalog.has_gained_access(role)) {
+            true => Err(changed_since_snapshot(name)),
+            false => Ok(()),
+        }
     }
 }
 

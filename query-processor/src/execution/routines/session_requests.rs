@@ -49,6 +49,8 @@ pub enum Operation {
     },
     /// A lock was taken after DDL of another transaction.
     CatchUp,
+    /// Another transaction may have changed privileges.
+    FollowAccess,
     /// An exception handler takes back definitions.
     Restore {
         catalog: Arc<Catalog>,

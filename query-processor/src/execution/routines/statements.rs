@@ -333,6 +333,7 @@ impl Host for Call {
     ) -> SqlResult<(Command, Rows)> {
         if self.volatile {
             self.environment().catch_up_with_locks()?;
+            self.environment().follow_access_in_function()?;
         }
         let sql = &*if self.is_stored { sql.into() } else { self.environment().with_escapes(sql) };
         let plan = match self.plan(sql, variables)? {

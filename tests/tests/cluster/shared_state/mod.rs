@@ -4,6 +4,7 @@ mod catalog;
 mod credentials;
 mod logins;
 mod maintenance;
+mod open_transactions;
 mod past_privileges;
 mod recycling;
 mod sequences;

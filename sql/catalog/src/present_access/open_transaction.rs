@@ -1,0 +1,306 @@
+//! Brings committed changes of roles, owners, grants and policies into the catalog of an open transaction.
+//!
+//! The transaction keeps the definitions of its snapshot and its own changes. So this is a three-way merge of its catalog
+//! (`own`), the committed catalog that it has followed so far (`base`) and the newest one (`now`).
+//!
+//! A merged descriptor is never stored. Another transaction wrote it after the snapshot, so a commit that writes it too
+//! is refused. An object that was dropped keeps the privileges that the transaction saw last.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use types::Oid;
+
+use super::{PresentAccess, superseded};
+use crate::descriptor::{Database, Descriptor, Grant, Relation, Role, Routine};
+use crate::privileges::{
+    database_grants, relation_grants, routine_grants, schema_grants, type_grants,
+};
+use crate::row_security::{Policy, RowSecurity};
+use crate::snapshot::{Catalog, DescriptorChange};
+
+/// The grantee that stands for all roles.
+const ALL_ROLES: Oid = 0;
+
+impl Catalog {
+    /// As [`Catalog::with_changes`], for changes that only one session sees. [`Catalog::with_access_changes`] keeps them.
+    pub fn with_own_changes(self: &Arc<Self>, changes: &[DescriptorChange]) -> Catalog {
+        let mut catalog = self.with_changes(changes);
+        catalog.present_access.committed.get_or_insert_with(|| Arc::clone(self));
+        catalog
+    }
+
+    /// The catalog of an open transaction, after the changes of access that lead to the committed catalog `now`.
+    pub fn with_access_changes(&self, now: &Arc<Catalog>) -> Catalog {
+        let base = self.present_access.committed.as_deref().unwrap_or(self);
+        let mut access = self.present_access.clone();
+        access.superseded.extend(superseded(base, now));
+        let mut merge = Merge { own: self, base, now, access, changes: Vec::new() };
+        merge.roles();
+        merge.objects();
+        merge.row_security();
+        let mut catalog = self.with_changes(&merge.changes);
+        let (version, committed) = (now.version, Some(Arc::clone(now)));
+        catalog.present_access = PresentAccess { version, committed, ..merge.access };
+        catalog
+    }
+
+    /// Whether the role may have a privilege that it lacked at the transaction's snapshot.
+    pub fn has_gained_access(&self, role: Oid) -> bool {
+        let gainers = &self.present_access.gainers;
+        gainers.contains(&ALL_ROLES)
+            || self.memberships(role).iter().any(|one| gainers.contains(one))
+    }
+}
+
+struct Merge<'c> {
+    own: &'c Catalog,
+    base: &'c Catalog,
+    now: &'c Catalog,
+    access: PresentAccess,
+    changes: Vec<DescriptorChange>,
+}
+
+/// Takes the committed value, unless the transaction has set its own.
+fn follow<T: Clone + PartialEq>(own: &mut T, base: &T, now: &T) {
+    if *own == *base {
+        own.clone_from(now);
+    }
+}
+
+/// Removes and adds the items that were removed and added between `base` and `now`.
+fn follow_items<T: Clone + PartialEq>(own: &mut Vec<T>, base: &[T], now: &[T]) {
+    own.retain(|item| now.contains(item) || !base.contains(item));
+    for item in now {
+        if !base.contains(item) && !own.contains(item) {
+            own.push(item.clone());
+        }
+    }
+}
+
+/// One grant for each privilege.
+fn single_grants(grants: &[Grant]) -> Vec<Grant> {
+    let single = |grant: &Grant, privilege: char| Grant {
+        privileges: privilege.to_string(),
+        grantable: grant.grantable.chars().filter(|one| *one == privilege).collect(),
+        grantee: grant.grantee,
+        grantor: grant.grantor,
+    };
+    let mut singles = Vec::new();
+    for grant in grants {
+        singles.extend(grant.privileges.chars().map(|privilege| single(grant, privilege)));
+    }
+    singles
+}
+
+/// The transaction's version of an object and the two committed ones, if it is in all three and may have changed.
+fn versions<'c, T: Clone>(
+    base: &'c Arc<T>,
+    now: Option<&'c Arc<T>>,
+    own: impl FnOnce() -> Option<&'c Arc<T>>,
+) -> Option<(T, &'c T, &'c T)> {
+    let now = now.filter(|now| !Arc::ptr_eq(base, now))?;
+    Some((T::clone(own()?), &**base, &**now))
+}
+
+fn find_database(catalog: &Catalog, oid: Oid) -> Option<&Arc<Database>> {
+    catalog.databases().find(|database| database.oid == oid)
+}
+
+fn row_security_parts(security: Option<&Arc<RowSecurity>>) -> (bool, bool, &[Policy]) {
+    match security {
+        Some(security) => (security.enabled, security.forced, security.policies.as_slice()),
+        None => (false, false, [].as_slice()),
+    }
+}
+
+impl Merge<'_> {
+    fn put(&mut self, descriptor: Descriptor) {
+        if self.own.descriptor(descriptor.oid()).as_ref() != Some(&descriptor) {
+            self.changes.push(DescriptorChange::Put(descriptor));
+        }
+    }
+
+    fn roles(&mut self) {
+        let (own, base, now) = (self.own, self.base, self.now);
+        let oids: BTreeSet<Oid> = base.roles().chain(now.roles()).map(|role| role.oid).collect();
+        let mut merged = Vec::new();
+        for oid in oids.into_iter().filter(|oid| base.role(*oid) != now.role(*oid)) {
+            // All removals go first: names may have moved between roles.
+            self.changes.push(DescriptorChange::Remove(oid));
+            match (own.role(oid), base.role(oid), now.role(oid)) {
+                (Some(own), Some(base), Some(now)) => merged.push(self.role(own, base, now)),
+                (_, None, Some(created)) => {
+                    self.access.gainers.insert(oid);
+                    merged.push(Role::clone(created));
+                }
+                (None, Some(_), _) | (_, _, None) => {}
+            }
+        }
+        self.changes.extend(merged.into_iter().map(Descriptor::Role).map(DescriptorChange::Put));
+    }
+
+    fn role(&mut self, own: &Role, base: &Role, now: &Role) -> Role {
+        if now.superuser && !base.superuser
+            || now.bypass_row_security && !base.bypass_row_security
+            || now.member_of.iter().any(|membership| !base.member_of.contains(membership))
+        {
+            self.access.gainers.insert(now.oid);
+        }
+        if own == base {
+            return now.clone();
+        }
+        let mut own = own.clone();
+        follow(&mut own.name, &base.name, &now.name);
+        follow(&mut own.superuser, &base.superuser, &now.superuser);
+        follow(&mut own.create_role, &base.create_role, &now.create_role);
+        follow(&mut own.create_database, &base.create_database, &now.create_database);
+        follow(&mut own.replication, &base.replication, &now.replication);
+        follow(&mut own.bypass_row_security, &base.bypass_row_security, &now.bypass_row_security);
+        follow_items(&mut own.member_of, &base.member_of, &now.member_of);
+        own
+    }
+
+    fn owner(&mut self, own: &mut Oid, base: Oid, now: Oid) {
+        if base != now {
+            self.access.gainers.insert(now);
+            follow(own, &base, &now);
+        }
+    }
+
+    /// Takes the grants that are in force in each version, defaults included.
+    fn grants(&mut self, stored: &mut Option<Vec<Grant>>, [own, base, now]: [Vec<Grant>; 3]) {
+        if base == now {
+            return;
+        }
+        let (before, after) = (single_grants(&base), single_grants(&now));
+        let added = after.iter().filter(|grant| !before.contains(grant));
+        self.access.gainers.extend(added.map(|grant| grant.grantee));
+        *stored = Some(if own == base {
+            now
+        } else {
+            let mut merged = single_grants(&own);
+            follow_items(&mut merged, &before, &after);
+            merged
+        });
+    }
+
+    fn objects(&mut self) {
+        let (own, base, now) = (self.own, self.base, self.now);
+        for (mut own, base, now) in base.databases().filter_map(|one| {
+            versions(one, find_database(now, one.oid), || find_database(own, one.oid))
+        }) {
+            let grants = [&own, base, now].map(database_grants);
+            self.grants(&mut own.grants, grants);
+            self.owner(&mut own.owner, base.owner, now.owner);
+            self.put(Descriptor::Database(own));
+        }
+        for (mut own, base, now) in base
+            .schemas()
+            .filter_map(|one| versions(one, now.schema(one.oid), || own.schema(one.oid)))
+        {
+            let grants = [&own, base, now].map(schema_grants);
+            self.grants(&mut own.grants, grants);
+            self.owner(&mut own.owner, base.owner, now.owner);
+            self.put(Descriptor::Schema(own));
+        }
+        for (mut own, base, now) in base
+            .user_types()
+            .filter_map(|one| versions(one, now.user_type(one.oid), || own.user_type(one.oid)))
+        {
+            let grants = [&own, base, now].map(type_grants);
+            self.grants(&mut own.grants, grants);
+            self.owner(&mut own.owner, base.owner, now.owner);
+            self.put(Descriptor::Type(own));
+        }
+        for (own, base, now) in base
+            .routines()
+            .filter_map(|one| versions(one, now.routine(one.oid), || own.routine(one.oid)))
+        {
+            self.routine(own, base, now);
+        }
+        for (own, base, now) in base
+            .relations()
+            .filter(|one| !one.is_virtual())
+            .filter_map(|one| versions(one, now.relation(one.oid), || own.relation(one.oid)))
+        {
+            self.relation(own, base, now);
+        }
+    }
+
+    fn routine(&mut self, mut own: Routine, base: &Routine, now: &Routine) {
+        let grants = [&own, base, now].map(routine_grants);
+        self.grants(&mut own.grants, grants);
+        self.owner(&mut own.owner, base.owner, now.owner);
+        if !self.access.superseded.contains(&own.oid) {
+            follow(&mut own.security_definer, &base.security_definer, &now.security_definer);
+        }
+        self.put(Descriptor::Routine(Box::new(own)));
+    }
+
+    fn relation(&mut self, mut own: Relation, base: &Relation, now: &Relation) {
+        let grants = [&own, base, now].map(relation_grants);
+        self.grants(&mut own.grants, grants);
+        self.owner(&mut own.owner, base.owner, now.owner);
+        for (own, (base, now)) in own.columns.iter_mut().zip(base.columns.iter().zip(&now.columns))
+        {
+            if !now.dropped {
+                let grants = [&*own, base, now].map(|one| one.grants.clone().unwrap_or_default());
+                self.grants(&mut own.grants, grants);
+            }
+        }
+        if !self.access.superseded.contains(&own.oid)
+            && let (Some(own), Some(base), Some(now)) = (&mut own.view, &base.view, &now.view)
+        {
+            follow(&mut own.security_invoker, &base.security_invoker, &now.security_invoker);
+            follow(&mut own.security_barrier, &base.security_barrier, &now.security_barrier);
+        }
+        self.put(Descriptor::Relation(Box::new(own)));
+    }
+
+    fn row_security(&mut self) {
+        let (own, base, now) = (self.own, self.base, self.now);
+        let secured = base.all_row_security().chain(now.all_row_security());
+        for table in secured.map(|one| one.table).collect::<BTreeSet<Oid>>() {
+            let (before, after) = (base.row_security(table), now.row_security(table));
+            if before == after || own.relation(table).and(now.relation(table)).is_none() {
+                continue;
+            }
+            let Some(oid) = own.row_security(table).or(after).map(|one| one.oid) else { continue };
+            let (mut enabled, mut forced, policies) = row_security_parts(own.row_security(table));
+            let (before, after) = (row_security_parts(before), row_security_parts(after));
+            follow(&mut enabled, &before.0, &after.0);
+            follow(&mut forced, &before.1, &after.1);
+            let mut policies = policies.to_vec();
+            if after.2.iter().all(|policy| before.2.contains(policy) || self.can_apply(policy)) {
+                follow_items(&mut policies, before.2, after.2);
+                policies.sort_by(|left, right| left.name.cmp(&right.name));
+            } else {
+                self.access.changed_policies.insert(table);
+            }
+            self.put(Descriptor::RowSecurity(RowSecurity {
+                oid,
+                table,
+                enabled,
+                forced,
+                policies,
+            }));
+        }
+    }
+
+    /// Whether the conditions of a committed policy mean the same under the transaction's definitions.
+    fn can_apply(&self, policy: &Policy) -> bool {
+        let is_current = |oid: &Oid| !self.access.superseded.contains(oid);
+        let has_column = |(table, number): &(Oid, i16)| {
+            let column = |catalog: &Catalog| {
+                let column = catalog.relation(*table)?.column_by_number(*number);
+                Some(column.map(|column| (column.name.clone(), column.type_oid)))
+            };
+            is_current(table) && column(self.own) == column(self.now)
+        };
+        let has_routine = |oid: &Oid| {
+            is_current(oid) && self.own.routine(*oid).is_some() == self.now.routine(*oid).is_some()
+        };
+        policy.columns.iter().all(has_column) && policy.routines.iter().all(has_routine)
+    }
+}
