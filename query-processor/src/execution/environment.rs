@@ -226,7 +226,8 @@ impl StatementEnvironment {
 
     /// DETAIL of a conflict: the table's name and, where the key can be read, its columns.
     pub fn describe_key(&self, table: TableId, key: &[u8]) -> Option<String> {
-        describe_key(&self.catalog, table, key, &self.formats)
+        // The error may reach the client from a function that runs as another role.
+        describe_key(&self.catalog, self.session.current_user().0, table, key, &self.formats)
     }
 
     /// What was told of touched relations was taken back.
@@ -259,9 +260,10 @@ impl StatementEnvironment {
     }
 }
 
-/// What a conflict's DETAIL says of a key.
+/// What a conflict's DETAIL tells `role` of a key.
 pub fn describe_key(
     catalog: &Catalog,
+    role: Oid,
     table: TableId,
     key: &[u8],
     formats: &Formats,
@@ -275,11 +277,9 @@ pub fn describe_key(
         relation.or_else(|| catalog.relation(crate::services::commit::relation_of(table)))?;
     let schema = catalog.schema(relation.schema)?;
     let name = catalog::qualified(&schema.name, &relation.name);
-    // The key may be that of a row that the user may not see.
-    let is_secret = catalog.row_security(relation.oid).is_some_and(|security| security.enabled);
-    let key = match is_secret {
-        true => None,
-        false => crate::execution::expressions::describe_key(catalog, relation, key, formats),
+    let key = match crate::execution::privileges::may_read_key(catalog, role, relation, key) {
+        true => crate::execution::expressions::describe_key(catalog, relation, key, formats),
+        false => None,
     };
     Some(errors::table_detail(&name, key))
 }

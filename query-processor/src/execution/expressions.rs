@@ -72,6 +72,14 @@ pub fn argument(
     value(&bound, &[], &**environment)
 }
 
+/// The index that a stored key belongs to.
+pub fn index_of_key<'r>(relation: &'r Relation, key: &[u8]) -> Option<&'r catalog::Index> {
+    let number = u16::from_be_bytes(key.get(4..PREFIX_BYTES)?.try_into().ok()?);
+    relation.indexes.iter().find(|index| {
+        index.number == number || (index.primary && number == protocol::key::PRIMARY_INDEX)
+    })
+}
+
 /// The columns of a stored key as `(a, b)=(1, 2)`; `None` if they cannot be told.
 pub fn describe_key(
     catalog: &Catalog,
@@ -79,10 +87,7 @@ pub fn describe_key(
     key: &[u8],
     formats: &Formats,
 ) -> Option<String> {
-    let number = u16::from_be_bytes(key.get(4..PREFIX_BYTES)?.try_into().ok()?);
-    let index = relation.indexes.iter().find(|index| {
-        index.number == number || (index.primary && number == protocol::key::PRIMARY_INDEX)
-    })?;
+    let index = index_of_key(relation, key)?;
     let mut names = Vec::new();
     let mut columns = Vec::new();
     for part in &index.columns {

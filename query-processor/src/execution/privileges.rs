@@ -3,11 +3,13 @@
 mod superseded;
 mod table_owner;
 
-use catalog::Catalog;
+use catalog::privileges::has_column_privilege;
+use catalog::{Catalog, IndexColumn, IndexKey, Relation};
 use planner::plan::{Access, RelationUse, Statement};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::expressions::index_of_key;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::governor::is_in_session_task;
 
@@ -45,6 +47,24 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
         }
     }
     environment.check_superseded(statement)
+}
+
+/// Whether the role could select the columns of a stored key in every row, from the table or from one of its ancestors.
+pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) -> bool {
+    let Some(index) = index_of_key(table, key) else { return false };
+    let ancestors = catalog.with_ancestors(table.oid);
+    ancestors.iter().filter_map(|oid| catalog.relation(*oid)).any(|named| {
+        let may_select = |part: &IndexColumn| {
+            let IndexKey::Column(number) = part.key else { return false };
+            // Column numbers differ between a table and its parents.
+            let column = table.column_by_number(number).and_then(|own| named.column(&own.name));
+            column.is_some_and(|one| {
+                has_column_privilege(catalog, role, named, one.number, 'r', false)
+            })
+        };
+        catalog::row_security::enforced(catalog, named, role).is_none()
+            && index.columns.iter().all(may_select)
+    })
 }
 
 /// Policies that do not fit the definitions of the snapshot cannot say which rows may be shown.

@@ -268,10 +268,11 @@ impl Session {
             self.services.hot_keys.note_contention(key);
             self.retry.note_conflict(key.clone());
         }
-        let catalog = self.current_catalog()?;
+        self.apply_present_access()?;
+        let (catalog, role) = (self.current_catalog()?, self.cell.current_user().0);
         let formats = self.cell.with_settings(|settings| Arc::clone(settings.formats()));
         let error = errors::from_refusal(refusal.clone(), |table, key| {
-            describe_key(&catalog, table, key, &formats)
+            describe_key(&catalog, role, table, key, &formats)
         });
         Ok(self.note_refusal(transaction, &refusal, error))
     }

@@ -223,3 +223,38 @@ async fn objects_begin_with_the_privileges_that_their_owner_has_set() {
     let others = "alter default privileges for role maker grant select on tables to reader";
     assert_eq!(failure(&admin, others).await, "42501");
 }
+
+#[tokio::test]
+async fn a_serialization_failure_shows_only_keys_that_the_role_may_read() {
+    let server = Server::start(Options::default());
+    let (admin, tenant) = (connect(&server).await, connect(&server).await);
+    rows(&admin, "create role tenant").await;
+    rows(&tenant, "set role tenant").await;
+    let policy = "grant all on customer to tenant; alter table customer enable row level security;
+        create policy own on customer using (visits < 5)";
+    let view = "create view few with (security_barrier) as select * from customer where visits < 5;
+        grant all on few to tenant";
+    for (access, target, is_shown) in [
+        ("grant all on customer to tenant", "customer", true),
+        ("grant select (email, visits), update on customer to tenant", "customer", true),
+        ("grant all on part to tenant", "part", true),
+        ("grant select (visits), update on customer to tenant", "customer", false),
+        (policy, "customer", false),
+        (view, "few", false),
+    ] {
+        let tables = "drop table if exists customer cascade;
+            create table customer (email text primary key, visits int) partition by list (email);
+            create table part (visits int, email text not null);
+            alter table customer attach partition part default;
+            insert into customer values ('own', 0)";
+        rows(&admin, &format!("{tables}; {access}")).await;
+        let update = format!("update {target} set visits = visits + 1");
+        rows(&tenant, &format!("begin isolation level serializable; {update}")).await;
+        rows(&admin, "insert into customer values ('hidden', 9)").await;
+        let error = tenant.batch_execute("commit").await.expect_err("the scan missed a row");
+        let error = error.as_db_error().expect("the server's error");
+        assert_eq!(error.code().code(), "40001");
+        let detail = error.detail().expect("names the table");
+        assert_eq!(detail.contains("hidden"), is_shown, "{access}: {detail}");
+    }
+}
