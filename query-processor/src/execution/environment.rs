@@ -31,12 +31,12 @@ use crate::errors;
 use crate::execution::identity;
 use crate::execution::lock_visibility::CatalogPin;
 use crate::execution::locking::attempt::Attempt;
-use crate::execution::session_cell::SessionCell;
+use crate::execution::session_cell::{CurrentRole, SessionCell};
 use crate::governor::Deadlines;
 use crate::services::commit::CommitFailure;
 use crate::services::snapshots::snapshot_name;
 use crate::services::{Services, interruptible};
-use crate::settings::{self, Settings, search_path};
+use crate::settings::{self, Settings};
 use crate::statistics::database::Counter;
 use crate::statistics::usage::RelationUse;
 use crate::transaction::read_view::{ReadView, View};
@@ -128,14 +128,12 @@ impl StatementEnvironment {
         let (formats, timeout) = session.with_settings(|settings| {
             (Arc::clone(settings.formats()), settings.statement_timeout_millis())
         });
-        let (current_role, current_role_name) = session.current_user();
+        let CurrentRole { oid: current_role, name: current_role_name, search_path } =
+            session.current_role(&scope.catalog);
         let deadline = match timeout {
             0 => None,
             millis => Some(Instant::now() + Duration::from_millis(millis)),
         };
-        let search_path = session.search_path(&scope.catalog, |setting| {
-            search_path::resolve(setting, &scope.catalog, (current_role, &current_role_name))
-        });
         StatementEnvironment {
             statement_time: scope.statement_time,
             change_epoch: session.change_epoch(),
@@ -315,7 +313,7 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn session_user(&self) -> String {
-        self.session.session_user()
+        catalog::scope::role_name(&self.catalog, self.session.session_user())
     }
 
     fn current_database(&self) -> String {

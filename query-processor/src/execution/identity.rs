@@ -3,11 +3,13 @@
 //! The login role may become any session user if it is a superuser. The session user may become any role that it holds with the SET option.
 
 use catalog::Catalog;
-use catalog::privileges::is_superuser;
-use types::{SqlError, SqlResult, sqlstate};
+use catalog::privileges::{can_set_role, is_superuser};
+use catalog::scope::role_name;
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::session_cell::SessionCell;
+use crate::settings::SESSION_USER_OID;
 
 pub fn is_identity(name: &str) -> bool {
     matches!(name, "role" | "session_authorization")
@@ -21,42 +23,51 @@ pub fn set(
     value: Option<&str>,
     local: bool,
 ) -> SqlResult<()> {
-    let find = |name: &str| {
-        catalog.role_by_name(name).map(|role| role.oid).ok_or_else(|| {
-            SqlError::new(
-                sqlstate::INVALID_PARAMETER_VALUE,
-                format!("role \"{name}\" does not exist"),
-            )
-        })
-    };
-    let (is_role, session_user, login) = (name == "role", session.session_user(), session.login());
-    let base = match is_role && session_user != login.1 {
-        true => (find(&session_user)?, session_user.as_str()),
-        false => login,
-    };
-    let value = value.filter(|value| !(is_role && value.eq_ignore_ascii_case("none")));
-    let (oid, user) = match value {
-        Some(wanted) => (find(wanted)?, wanted),
-        None => base,
-    };
-    if !(oid == base.0
-        || is_superuser(catalog, base.0)
-        || is_role && catalog::privileges::can_set_role(catalog, base.0, oid))
-    {
-        let message = format!("permission denied to set {} \"{user}\"", name.replace('_', " "));
-        return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+    if name == "role" {
+        return set_role(session, catalog, value, local);
     }
-    if !is_role {
-        session.set("role", None, local);
+    let login = session.login();
+    let user = value.map_or(Ok(login), |wanted| find(catalog, wanted))?;
+    if user != login && !is_superuser(catalog, login) {
+        return Err(denied("session authorization", value.unwrap_or_default()));
     }
     session.set(name, value.map(str::to_owned), local);
-    session.set(
-        "is_superuser",
-        Some(if is_superuser(catalog, oid) { "on" } else { "off" }.to_owned()),
-        local,
-    );
-    session.set_current_user(oid, user, local);
+    session.set(SESSION_USER_OID, value.map(|_| user.to_string()), local);
+    set_role(session, catalog, None, local)
+}
+
+fn set_role(
+    session: &SessionCell,
+    catalog: &Catalog,
+    value: Option<&str>,
+    local: bool,
+) -> SqlResult<()> {
+    let role = role_to_set(catalog, session.session_user(), value.unwrap_or("none"))?;
+    let superuser = if is_superuser(catalog, role) { "on" } else { "off" };
+    session.set("role", value.map(str::to_owned), local);
+    session.set("is_superuser", Some(superuser.to_owned()), local);
+    session.set_current_user(role, &role_name(catalog, role), local);
     Ok(())
+}
+
+/// The role that the session user becomes by this value of `role`.
+fn role_to_set(catalog: &Catalog, user: Oid, value: &str) -> SqlResult<Oid> {
+    if value.eq_ignore_ascii_case("none") {
+        return Ok(user);
+    }
+    let role = find(catalog, value)?;
+    can_set_role(catalog, user, role).then_some(role).ok_or_else(|| denied("role", value))
+}
+
+fn find(catalog: &Catalog, name: &str) -> SqlResult<Oid> {
+    catalog.role_by_name(name).map(|role| role.oid).ok_or_else(|| {
+        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("role \"{name}\" does not exist"))
+    })
+}
+
+fn denied(setting: &str, name: &str) -> SqlError {
+    let message = format!("permission denied to set {setting} \"{name}\"");
+    SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
 }
 
 impl StatementEnvironment {

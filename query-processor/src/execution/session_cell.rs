@@ -18,7 +18,7 @@ use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
 use crate::services::outcome::Xid;
 use crate::services::sequences::FetchedValues;
-use crate::settings::{IDENTITY, REPORTED, Settings, mode_defaulted_by};
+use crate::settings::{REPORTED, SESSION_USER_OID, Settings, mode_defaulted_by, search_path};
 
 /// Notices kept for one statement; more are dropped.
 const MAXIMUM_NOTICES: usize = 1_000;
@@ -44,19 +44,27 @@ struct Inner {
     reported: BTreeMap<&'static str, String>,
     /// The epoch of the settings when they were compared last.
     reported_epoch: Option<u64>,
-    search_path: Option<ResolvedPath>,
+    resolved_role: Option<ResolvedRole>,
     /// What plans are priced with, at an epoch of the settings.
     cost_settings: Option<(u64, cost::Settings)>,
     /// What statements of functions changed in this transaction, and how often they have.
     changed: (u64, Option<Changed>),
 }
 
-/// The search path as long as nothing it depends on changes.
-struct ResolvedPath {
+/// The session's current role under one catalog.
+#[derive(Clone)]
+pub struct CurrentRole {
+    pub oid: Oid,
+    pub name: Arc<str>,
+    /// The schemas of the search path that it may use.
+    pub search_path: Arc<[Oid]>,
+}
+
+/// The current role as long as nothing it depends on changes.
+struct ResolvedRole {
     epoch: u64,
     catalog: Weak<Catalog>,
-    role: Oid,
-    path: Arc<[Oid]>,
+    role: CurrentRole,
 }
 
 /// A value of something that SET changes.
@@ -99,7 +107,7 @@ pub struct SessionCell {
     database: String,
     mailbox: Arc<Mailbox>,
     /// The role that authenticated.
-    login: (Oid, String),
+    login: Oid,
     server: Option<ServerFacts>,
     spilled_bytes: Arc<AtomicU64>,
     inner: Mutex<Inner>,
@@ -118,12 +126,13 @@ pub struct SessionCell {
 impl SessionCell {
     pub fn new(state: &SessionState, superuser: bool, mailbox: Arc<Mailbox>) -> SessionCell {
         let mut reset = state.reset_settings.clone();
-        let identity = [state.session_user.as_str(), "none", if superuser { "on" } else { "off" }];
-        reset.extend(IDENTITY.map(str::to_owned).into_iter().zip(identity.map(str::to_owned)));
+        reset.insert("session_authorization".to_owned(), state.session_user.clone());
+        reset.insert("role".to_owned(), "none".to_owned());
+        reset.insert("is_superuser".to_owned(), if superuser { "on" } else { "off" }.to_owned());
         SessionCell {
             database: state.database.clone(),
             mailbox,
-            login: (state.session_user_oid, state.session_user.clone()),
+            login: state.session_user_oid,
             server: state.server,
             spilled_bytes: Arc::default(),
             inner: Mutex::new(Inner {
@@ -140,7 +149,7 @@ impl SessionCell {
                 cursor_positions: BTreeMap::new(),
                 reported: BTreeMap::new(),
                 reported_epoch: None,
-                search_path: None,
+                resolved_role: None,
                 cost_settings: None,
                 changed: (0, None),
             }),
@@ -190,14 +199,14 @@ impl SessionCell {
         &self.mailbox
     }
 
-    pub fn session_user(&self) -> String {
-        self.with_settings(|settings| {
-            settings.get("session_authorization").unwrap_or_default().to_owned()
-        })
+    /// The role that logged in, unless SET SESSION AUTHORIZATION has chosen another.
+    pub fn session_user(&self) -> Oid {
+        self.with_settings(|settings| settings.get(SESSION_USER_OID)?.parse().ok())
+            .unwrap_or(self.login)
     }
 
-    pub fn login(&self) -> (Oid, &str) {
-        (self.login.0, &self.login.1)
+    pub fn login(&self) -> Oid {
+        self.login
     }
 
     pub fn server(&self) -> Option<ServerFacts> {
@@ -260,24 +269,23 @@ impl SessionCell {
         self.inner.lock().settings.epoch()
     }
 
-    /// The schemas of the search path, resolved again only when the setting, the role or the catalog changed.
-    pub fn search_path(
-        &self,
-        catalog: &Arc<Catalog>,
-        resolve: impl FnOnce(&str) -> Arc<[Oid]>,
-    ) -> Arc<[Oid]> {
+    /// Resolved again only when a setting, the role or the catalog changed. The role may have been renamed since it was set.
+    pub fn current_role(&self, catalog: &Arc<Catalog>) -> CurrentRole {
         let mut inner = self.inner.lock();
-        let (epoch, role) = (inner.settings.epoch(), inner.current_user.0);
-        if let Some(known) = &inner.search_path {
+        let (epoch, oid) = (inner.settings.epoch(), inner.current_user.0);
+        if let Some(known) = &inner.resolved_role {
             let same_catalog = std::ptr::eq(known.catalog.as_ptr(), Arc::as_ptr(catalog));
-            if known.epoch == epoch && known.role == role && same_catalog {
-                return Arc::clone(&known.path);
+            if known.epoch == epoch && known.role.oid == oid && same_catalog {
+                return known.role.clone();
             }
         }
-        let path = resolve(inner.settings.get("search_path").unwrap_or_default());
+        let name: Arc<str> = catalog::scope::role_name(catalog, oid).into();
+        let setting = inner.settings.get("search_path").unwrap_or_default();
+        let search_path = search_path::resolve(setting, catalog, (oid, &name));
+        let role = CurrentRole { oid, name, search_path };
         let catalog = Arc::downgrade(catalog);
-        inner.search_path = Some(ResolvedPath { epoch, catalog, role, path: Arc::clone(&path) });
-        path
+        inner.resolved_role = Some(ResolvedRole { epoch, catalog, role: role.clone() });
+        role
     }
 
     /// What plans are priced with, read again only when a setting changed.

@@ -84,7 +84,10 @@ pub struct ConnectionSettings {
 }
 
 /// Who the session acts as. These are kept like settings, but `RESET ALL` and `pg_settings` leave them out.
-pub const IDENTITY: [&str; 3] = ["session_authorization", "role", "is_superuser"];
+pub const IDENTITY: [&str; 4] = ["session_authorization", SESSION_USER_OID, "role", "is_superuser"];
+
+/// Accompanies `session_authorization`, whose name may pass to another role. No client can set it: it has no dot.
+pub const SESSION_USER_OID: &str = "session_user_oid";
 
 /// The setting of that name, whatever its case.
 pub fn find(name: &str) -> Option<&'static Setting> {

@@ -12,7 +12,7 @@ use crate::errors::warning;
 use crate::execution::identity;
 use crate::execution::prepared::text_column;
 use crate::session::Session;
-use crate::settings::{IDENTITY, MODES, Settings, find, search_path, table};
+use crate::settings::{IDENTITY, MODES, Settings, find, table};
 use crate::statements::transaction_control::isolation_level;
 use crate::statements::{Answer, tag};
 
@@ -104,10 +104,7 @@ impl Session {
     /// The configuration's qualified name, which a later change of `search_path` does not affect.
     fn text_search_configuration(&self, name: &str) -> SqlResult<String> {
         let catalog = self.current_catalog()?;
-        let (role, role_name) = self.cell.current_user();
-        let setting = self.cell.with_settings(|settings| settings.show("search_path"))?;
-        let path =
-            catalog.complete_path(&search_path::resolve(&setting, &catalog, (role, &role_name)));
+        let path = catalog.complete_path(&self.cell.current_role(&catalog).search_path);
         catalog::objects::parse_name(name)
             .and_then(|parts| text_search::find(&catalog, &path, Class::Configuration, &parts).ok())
             .and_then(|found| text_search::name(&catalog, &[], found.oid))

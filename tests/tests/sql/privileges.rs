@@ -258,3 +258,41 @@ async fn a_serialization_failure_shows_only_keys_that_the_role_may_read() {
         assert_eq!(detail.contains("hidden"), is_shown, "{access}: {detail}");
     }
 }
+
+#[tokio::test]
+async fn a_session_follows_its_role_when_another_takes_the_name() {
+    let server = Server::start(Options::default());
+    let admin = connect(&server).await;
+    rows(
+        &admin,
+        "create role kim login; create table mail (recipient name); grant select on mail to public;
+         alter table mail enable row level security;
+         create policy own on mail using (recipient in (current_user, session_user))",
+    )
+    .await;
+    let as_kim = config(&server).user("kim").clone();
+    let mut sessions = Vec::new();
+    for first in ["select 1", "begin; select 1"] {
+        let session = connect_as(&server, &as_kim).await.expect("may log in");
+        rows(&session, first).await;
+        sessions.push(session);
+    }
+    let authorized = connect(&server).await;
+    rows(&authorized, "set session authorization kim").await;
+    sessions.push(authorized);
+    rows(
+        &admin,
+        "alter role kim rename to former; create role kim; insert into mail values ('kim')",
+    )
+    .await;
+    let seen = "select current_user, session_user, count(*) from mail";
+    for session in &sessions {
+        assert_eq!(rows(session, seen).await, ["former|former|0"]);
+        assert_eq!(rows(session, &format!("reset role; {seen}")).await, ["former|former|0"]);
+        assert_eq!(failure(session, "set role kim").await, "42501");
+    }
+
+    rows(&admin, "drop role former").await;
+    assert_eq!(rows(&sessions[0], "select count(*) from mail").await, ["0"]);
+    assert_eq!(failure(&sessions[0], "set session_user_oid = 10").await, "42704");
+}

@@ -76,7 +76,7 @@ impl StatementEnvironment {
     /// `owners` are the roles whose rights the statement uses besides those of the session.
     fn require_no_gain(&self, name: &str, owners: impl Iterator<Item = Oid>) -> SqlResult<()> {
         let (catalog, role) = (&*self.catalog, self.session.current_user().0);
-        let mut roles = owners.chain([self.session.login().0, role, self.current_role]);
+        let mut roles = owners.chain([self.session.login(), role, self.current_role]);
         // No definition hides anything from a superuser.
         match !is_superuser(catalog, role) && roles.any(|role| catalog.has_gained_access(role)) {
             true => Err(changed_since_snapshot(name)),
