@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use catalog::privileges::is_superuser;
+use catalog::scope::role_name;
 use dashmap::DashMap;
 use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use protocol::journal::BoxFuture;
 use session::state::ServerFacts;
 use session::{ClientConnection, Greet, Served, SessionHandle, SessionState, StopReason};
-use types::{Severity, SqlError};
+use types::{Severity, SqlError, SqlResult};
 
+use crate::execution::identity::role_to_set;
 use crate::services::Services;
 use crate::session::Session;
 use crate::session::state_sync::StateReporter;
@@ -122,8 +125,14 @@ fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlEr
     for (name, value) in
         services.config.settings.iter().chain(of_database).chain(of_role).chain(of_both)
     {
-        // Privileges were checked when the value was stored.
-        match Settings::check(name, value, true) {
+        // Privileges were checked when the value was stored, except the one to become a role.
+        let checked = Settings::check_initial(name, value, true).and_then(|(name, value)| {
+            if name == "role" {
+                role_to_set(&catalog, state.session_user_oid, &value)?;
+            }
+            Ok((name, value))
+        });
+        match checked {
             Ok((name, value)) => drop(starting.insert(name, value)),
             Err(error) => warnings.push(error.severity(Severity::Warning)),
         }
@@ -132,6 +141,17 @@ fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlEr
         state.reset_settings.entry(name).or_insert(value);
     }
     warnings
+}
+
+/// Makes a new session act as the role that its client or its defaults name.
+fn assume_starting_role(services: &Services, state: &mut SessionState) -> SqlResult<()> {
+    let Some(wanted) = state.reset_settings.get("role") else { return Ok(()) };
+    let catalog = services.latest_shared_catalog()?;
+    let role = role_to_set(&catalog, state.session_user_oid, wanted)?;
+    (state.current_user_oid, state.current_user) = (role, role_name(&catalog, role));
+    let superuser = if is_superuser(&catalog, role) { "on" } else { "off" };
+    state.settings.insert("is_superuser".to_owned(), superuser.to_owned());
+    Ok(())
 }
 
 pub async fn serve(
@@ -153,14 +173,18 @@ pub async fn serve(
         services.session_ended(handle.process_id);
     }
     let mut state = state;
-    let refused = match greet {
-        Greet::NewSession => starting_settings(&services, &mut state),
-        Greet::Resumed => Vec::new(),
+    let (refused, role_error) = match greet {
+        Greet::NewSession => (
+            starting_settings(&services, &mut state),
+            assume_starting_role(&services, &mut state).err(),
+        ),
+        Greet::Resumed => (Vec::new(), None),
     };
     let mut session =
         Session::new(services, state, handle, connection, superuser, reporter, Session::serve);
-    match greet {
-        Greet::NewSession => {
+    match (greet, role_error) {
+        (_, Some(error)) => session.send_error(&error.severity(Severity::Fatal), ""),
+        (Greet::NewSession, None) => {
             session.live.counters().add(crate::statistics::database::Counter::Sessions, 1);
             session.send_reports();
             for warning in refused {
@@ -176,7 +200,7 @@ pub async fn serve(
             let status = session.status();
             wire::ready(&mut session.connection.output, status);
         }
-        Greet::Resumed => {
+        (Greet::Resumed, None) => {
             session.cell.assume_reported();
             session.restore_state();
         }

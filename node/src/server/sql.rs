@@ -124,7 +124,7 @@ fn open_gateway(
             maximum_connections,
             maximum_unauthenticated: files.unauthenticated,
             connection_threads: std::thread::available_parallelism().map_or(1, usize::from),
-            validate: Arc::new(Settings::check),
+            validate: Arc::new(Settings::check_initial),
             process_ids: session::process_ids(services.node.number()),
             forward_cancel: Some(peers::forward_cancel(services.clone())),
             forward_encrypted_cancel: Some(peers::cancel_in_other_clusters(replication.clone())),

@@ -33,7 +33,7 @@ pub fn set(
     }
     session.set(name, value.map(str::to_owned), local);
     session.set(SESSION_USER_OID, value.map(|_| user.to_string()), local);
-    set_role(session, catalog, None, local)
+    set_role(session, catalog, value.map(|_| "none"), local)
 }
 
 fn set_role(
@@ -42,7 +42,14 @@ fn set_role(
     value: Option<&str>,
     local: bool,
 ) -> SqlResult<()> {
-    let role = role_to_set(catalog, session.session_user(), value.unwrap_or("none"))?;
+    let user = session.session_user();
+    let (role, value) = match value {
+        Some(wanted) => (role_to_set(catalog, user, wanted)?, value),
+        // RESET returns to the role that the session started with, if it may still have that.
+        None => session
+            .with_settings(|settings| role_to_set(catalog, user, settings.reset_value("role")))
+            .map_or((user, Some("none")), |role| (role, None)),
+    };
     let superuser = if is_superuser(catalog, role) { "on" } else { "off" };
     session.set("role", value.map(str::to_owned), local);
     session.set("is_superuser", Some(superuser.to_owned()), local);
@@ -51,7 +58,7 @@ fn set_role(
 }
 
 /// The role that the session user becomes by this value of `role`.
-fn role_to_set(catalog: &Catalog, user: Oid, value: &str) -> SqlResult<Oid> {
+pub fn role_to_set(catalog: &Catalog, user: Oid, value: &str) -> SqlResult<Oid> {
     if value.eq_ignore_ascii_case("none") {
         return Ok(user);
     }

@@ -127,7 +127,7 @@ impl SessionCell {
     pub fn new(state: &SessionState, superuser: bool, mailbox: Arc<Mailbox>) -> SessionCell {
         let mut reset = state.reset_settings.clone();
         reset.insert("session_authorization".to_owned(), state.session_user.clone());
-        reset.insert("role".to_owned(), "none".to_owned());
+        reset.entry("role".to_owned()).or_insert_with(|| "none".to_owned());
         reset.insert("is_superuser".to_owned(), if superuser { "on" } else { "off" }.to_owned());
         SessionCell {
             database: state.database.clone(),

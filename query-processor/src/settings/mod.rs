@@ -408,6 +408,14 @@ impl Settings {
         Ok((setting.name.to_owned(), canonical(setting, value)?))
     }
 
+    /// As [`Settings::check`], for a value that a session starts with. The value of `role` needs a catalog to be checked.
+    pub fn check_initial(name: &str, value: &str, superuser: bool) -> SqlResult<(String, String)> {
+        match name.eq_ignore_ascii_case("role") {
+            true => Ok(("role".to_owned(), value.to_owned())),
+            false => Settings::check(name, value, superuser),
+        }
+    }
+
     /// Puts a checked value in force; returns what was set before (over the reset value).
     pub fn put(&mut self, name: &str, value: Option<String>) -> Option<String> {
         let before = match value {

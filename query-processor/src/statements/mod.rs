@@ -29,7 +29,7 @@ use crate::execution::prepared::{Prepared, text_column};
 use crate::services::notifications::Listening;
 use crate::session::Session;
 use crate::session::block::BlockKind;
-use crate::settings::find;
+use crate::settings::{IDENTITY, find};
 use crate::statements::arguments::Arguments;
 use crate::statements::set::show_all_columns;
 
@@ -177,7 +177,7 @@ impl Session {
                 self.set_identity("session_authorization", None, false)?;
                 let names: Vec<String> =
                     self.cell.with_settings(|settings| settings.values().keys().cloned().collect());
-                for name in names {
+                for name in names.into_iter().filter(|name| !IDENTITY.contains(&name.as_str())) {
                     self.cell.set(&name, None, false);
                 }
                 tag("DISCARD ALL")

@@ -1,7 +1,10 @@
 //! ALTER ROLE and ALTER DATABASE … SET: settings that sessions start with.
 
 use catalog::Descriptor;
-use syntax::ast::{AlterDatabaseSetting, AlterRoleSetting, SetItem, SetValue, SetVariable};
+use catalog::privileges::can_set_role;
+use syntax::ast::{
+    AlterDatabaseSetting, AlterRoleSetting, RoleName, SetItem, SetValue, SetVariable,
+};
 use types::{Oid, SqlResult, sqlstate};
 
 use crate::run::{Run, error, unsupported};
@@ -61,7 +64,7 @@ impl Run<'_> {
 
     /// Changes the defaults of a role or a database. What only a superuser can set, such as `log_statement`, only a
     /// superuser can reset.
-    fn change_defaults(&self, settings: &mut Settings, setting: &SetVariable) -> SqlResult<()> {
+    fn change_defaults(&mut self, settings: &mut Settings, setting: &SetVariable) -> SqlResult<()> {
         let denial = |(name, value): &(String, String)| {
             self.context
                 .check_setting(name, value)
@@ -78,9 +81,31 @@ impl Run<'_> {
         }
         change(self, settings, setting)?;
         for (name, value) in settings.iter_mut().filter(|(name, _)| is_named(name)) {
-            *name = self.context.check_setting(name, value)?;
+            *name = match name.eq_ignore_ascii_case("role") {
+                true => {
+                    self.note_unusable_role(value);
+                    "role".to_owned()
+                }
+                false => self.context.check_setting(name, value)?,
+            };
         }
         Ok(())
+    }
+
+    /// A default role is checked at each login, so it need not be usable yet.
+    fn note_unusable_role(&mut self, name: &str) {
+        let user = self.role_named(&RoleName::SessionUser).unwrap_or_else(|_| self.role());
+        match self.catalog.role_by_name(name).map(|role| role.oid) {
+            None if name.eq_ignore_ascii_case("none") => {}
+            None => {
+                self.notice(sqlstate::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+            }
+            Some(role) if can_set_role(&self.catalog, user, role) => {}
+            Some(_) => {
+                let message = format!("permission will be denied to set role \"{name}\"");
+                self.notice(sqlstate::INSUFFICIENT_PRIVILEGE, message);
+            }
+        }
     }
 
     pub fn alter_role_setting(&mut self, alter: &AlterRoleSetting) -> SqlResult<()> {

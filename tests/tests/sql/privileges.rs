@@ -296,3 +296,40 @@ async fn a_session_follows_its_role_when_another_takes_the_name() {
     assert_eq!(rows(&sessions[0], "select count(*) from mail").await, ["0"]);
     assert_eq!(failure(&sessions[0], "set session_user_oid = 10").await, "42704");
 }
+
+#[tokio::test]
+async fn a_session_starts_with_the_role_of_its_defaults_or_its_options() {
+    let server = Server::start(Options::default());
+    let admin = connect(&server).await;
+    rows(
+        &admin,
+        "create role keeper; create role reader; create role deployer login in role keeper, reader;
+         alter role deployer set role keeper",
+    )
+    .await;
+    let log_in = async |options: &str| {
+        connect_as(&server, config(&server).user("deployer").options(options)).await
+    };
+    let who = "select current_user, session_user, current_setting('role')";
+    let session = log_in("").await.expect("may log in");
+    assert_eq!(rows(&session, who).await, ["keeper|deployer|keeper"]);
+    for reset in ["reset role", "reset session authorization", "discard all"] {
+        rows(&session, "set role none").await;
+        assert_eq!(rows(&session, who).await, ["deployer|deployer|none"]);
+        rows(&session, reset).await;
+        assert_eq!(rows(&session, who).await, ["keeper|deployer|keeper"], "{reset}");
+    }
+
+    let chosen = log_in("-c role=reader").await.expect("a member");
+    assert_eq!(rows(&chosen, who).await, ["reader|deployer|reader"]);
+    for (options, state) in [("-c role=admin", "42501"), ("-c role=nobody", "22023")] {
+        let Err(error) = log_in(options).await else { panic!("{options} was accepted") };
+        assert_eq!(tests::connect::sqlstate(&error), state);
+    }
+
+    rows(&admin, "revoke keeper from deployer").await;
+    rows(&session, "reset role").await;
+    for session in [session, log_in("").await.expect("only a warning")] {
+        assert_eq!(rows(&session, who).await, ["deployer|deployer|none"]);
+    }
+}
