@@ -118,6 +118,8 @@ pub struct PreparedStatement {
     pub given_types: Vec<Oid>,
     /// Made by `PREPARE`, not by a Parse message.
     pub from_sql: bool,
+    /// Which of the statements in `text` it is, from 0.
+    pub position: usize,
     /// Microseconds since 2000-01-01 UTC.
     pub prepared_at: i64,
     /// Type and modifier of each parameter, given or inferred.

@@ -21,6 +21,8 @@ pub const BATCH_ROWS: usize = 1_024;
 pub struct Prepared {
     /// The text that error positions point into.
     pub text: Arc<str>,
+    /// Which of the statements in the text made it, from 0.
+    pub position: usize,
     /// `None` is the empty statement.
     pub statement: Option<Arc<Statement>>,
     /// As the client gave them; 0 is unknown.
@@ -69,6 +71,7 @@ impl Prepared {
     ) -> Prepared {
         Prepared {
             text,
+            position: 0,
             statement,
             parameters: given_types.iter().map(|oid| SqlType::new(*oid)).collect(),
             given_types,

@@ -32,6 +32,7 @@ impl Prepared {
             text: self.text.to_string(),
             given_types: self.given_types.clone(),
             from_sql: self.from_sql,
+            position: self.position,
             prepared_at: self.prepared_at,
             parameters: self.parameters.iter().map(|ty| (ty.oid, ty.modifier)).collect(),
             columns: self.columns.as_ref().map(|columns| columns.iter().map(column).collect()),
@@ -39,8 +40,15 @@ impl Prepared {
     }
 
     fn restored(saved: PreparedStatement, statement: Option<Statement>) -> Arc<Prepared> {
-        let PreparedStatement { text, given_types, from_sql, prepared_at, parameters, columns } =
-            saved;
+        let PreparedStatement {
+            text,
+            given_types,
+            from_sql,
+            position,
+            prepared_at,
+            parameters,
+            columns,
+        } = saved;
         let column = |ResultColumn { name, type_oid, modifier, table, attribute }| OutputColumn {
             name,
             ty: SqlType::with_modifier(type_oid, modifier),
@@ -51,6 +59,7 @@ impl Prepared {
         let statement = statement.map(Arc::new);
         let mut prepared =
             Prepared::new(text.into(), statement, given_types, from_sql, prepared_at);
+        prepared.position = position;
         prepared.parameters = parameters.into_iter().map(parameter).collect();
         prepared.columns = columns.map(|columns| columns.into_iter().map(column).collect());
         Arc::new(prepared)
@@ -58,15 +67,11 @@ impl Prepared {
 }
 
 /// Finds a prepared statement in its text, where other statements may surround a PREPARE.
-fn parse_prepared(name: &str, saved: &PreparedStatement) -> Option<Statement> {
-    let mut statements = syntax::parse(&saved.text).ok()?.into_iter().map(|one| one.statement);
-    if !saved.from_sql {
-        return statements.next();
+fn parse_prepared(saved: &PreparedStatement) -> Option<Statement> {
+    match syntax::parse(&saved.text).ok()?.into_iter().nth(saved.position)?.statement {
+        Statement::Prepare(prepare) if saved.from_sql => Some(prepare.statement),
+        statement => Some(statement),
     }
-    statements.rev().find_map(|statement| match statement {
-        Statement::Prepare(prepare) if prepare.name == name => Some(prepare.statement),
-        _ => None,
-    })
 }
 
 pub fn saved_cursor(portal: &Portal, kept: &CursorRows) -> HeldCursor {
@@ -136,7 +141,7 @@ impl Session {
     /// Takes over what came with the state of a session that has moved here.
     pub fn restore_state(&mut self) {
         for (name, saved) in std::mem::take(&mut self.state.prepared) {
-            let statement = parse_prepared(&name, &saved);
+            let statement = parse_prepared(&saved);
             self.prepared.insert(name, Prepared::restored(saved, statement));
         }
         for (name, saved) in std::mem::take(&mut self.state.cursors) {

@@ -58,6 +58,7 @@ impl Lifecycle {
 /// The progress through a query string. Its last command tag is sent only after the implicit transaction has committed.
 #[derive(Default)]
 pub struct SimpleQueryState {
+    position: usize,
     is_multi_statement: bool,
     is_last_statement: bool,
     deferred_tag: Option<String>,
@@ -65,8 +66,14 @@ pub struct SimpleQueryState {
 
 impl SimpleQueryState {
     pub fn begin_statement(&mut self, index: usize, count: usize) {
+        self.position = index;
         self.is_multi_statement = count > 1;
         self.is_last_statement = index + 1 == count;
+    }
+
+    /// Which statement of the query string is running, from 0.
+    pub fn position(&self) -> usize {
+        self.position
     }
 
     /// Whether the statement shares an implicit transaction block with others.

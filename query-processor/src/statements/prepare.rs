@@ -76,7 +76,8 @@ impl Session {
             })
             .collect::<SqlResult<Vec<_>>>()?;
         let statement = Arc::new(prepare.statement.clone());
-        let prepared = self.prepare(Arc::clone(text), Some(statement), given, true).await?;
+        let mut prepared = self.prepare(Arc::clone(text), Some(statement), given, true).await?;
+        prepared.position = self.simple_query.position();
         self.prepared.insert(prepare.name.clone(), Arc::new(prepared));
         tag("PREPARE")
     }
