@@ -14,7 +14,8 @@ pub use cancel::{CancelKey, CancelRegistry, SessionHandle, StopReason, process_i
 pub use connection::{ByteStream, ClientConnection};
 pub use route::{ManagedProcessor, ProcessorView, Route, Trouble};
 pub use state::{
-    HeldCursor, LastStatement, PreparedStatement, ResultColumn, SessionState, TemporaryState,
+    HeldCursor, LastStatement, LiteralDateOrder, LiteralSettings, PreparedStatement, ResultColumn,
+    SessionState, TemporaryState,
 };
 pub use verifier::ScramVerifier;
 

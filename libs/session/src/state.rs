@@ -126,6 +126,28 @@ pub struct PreparedStatement {
     pub parameters: Vec<(Oid, i32)>,
     /// `None` if the statement returns no rows.
     pub columns: Option<Vec<ResultColumn>>,
+    /// `None` if the statement has not been analyzed.
+    pub literal_settings: Option<LiteralSettings>,
+}
+
+/// What the values of a statement's literals depended on when it was prepared.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LiteralSettings {
+    /// Microseconds since 2000-01-01 UTC.
+    pub now: i64,
+    pub time_zone: String,
+    pub date_order: LiteralDateOrder,
+    pub sql_standard_intervals: bool,
+    pub array_nulls: bool,
+}
+
+/// The second word of `DateStyle`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LiteralDateOrder {
+    #[default]
+    MonthDayYear,
+    DayMonthYear,
+    YearMonthDay,
 }
 
 impl SessionState {

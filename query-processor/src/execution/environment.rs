@@ -29,6 +29,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult};
 
 use crate::errors;
 use crate::execution::identity;
+use crate::execution::literals::LiteralReading;
 use crate::execution::lock_visibility::CatalogPin;
 use crate::execution::locking::attempt::Attempt;
 use crate::execution::session_cell::{CurrentRole, SessionCell};
@@ -92,6 +93,7 @@ pub struct StatementEnvironment {
     pub vector_lists: Mutex<HashMap<(TableId, u16), Arc<Lists>>>,
     /// How many ordered values this statement has drawn from each sequence.
     pub(super) sequence_draws: Mutex<HashMap<Oid, i64>>,
+    pub(super) literal_reading: Mutex<LiteralReading>,
     touched: Mutex<Vec<Oid>>,
     domains: crate::execution::domains::DomainChecks,
 }
@@ -165,6 +167,7 @@ impl StatementEnvironment {
             targets: Mutex::default(),
             vector_lists: Mutex::default(),
             sequence_draws: Mutex::default(),
+            literal_reading: Mutex::default(),
             touched: Mutex::new(Vec::new()),
             domains: crate::execution::domains::DomainChecks::default(),
         }

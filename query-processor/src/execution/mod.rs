@@ -9,6 +9,7 @@ pub(crate) mod explain;
 pub(crate) mod expression_statistics;
 pub(crate) mod expressions;
 pub(crate) mod identity;
+mod literals;
 pub(crate) mod lock_visibility;
 pub(crate) mod locking;
 mod peers;

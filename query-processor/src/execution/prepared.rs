@@ -6,11 +6,13 @@ use std::sync::{Arc, Weak};
 use catalog::{Catalog, Relation, RelationKind};
 use parking_lot::Mutex;
 use planner::plan::OutputColumn;
+use session::LiteralSettings;
 use syntax::ast::Statement;
 use types::oid::TEXT;
 use types::{Oid, SqlError, SqlResult, SqlType, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::literals::LiteralReading;
 use crate::settings::Settings;
 use crate::statistics::usage::{Counters, Usage};
 
@@ -33,12 +35,14 @@ pub struct Prepared {
     pub columns: Option<Arc<[OutputColumn]>>,
     pub from_sql: bool,
     pub prepared_at: i64,
+    /// Set once it is prepared, so that later plans have the same constants.
+    pub literal_settings: Option<Arc<LiteralSettings>>,
     /// Whether its last execution was quick enough for the connection's own thread.
     pub was_short: Arc<AtomicBool>,
     without_parameters: bool,
     plan: Mutex<Option<CachedPlan>>,
-    /// The plan was made for fixed parameter types, which a new Parse might infer differently.
-    replanned: AtomicBool,
+    /// A new Parse might infer other parameter types than the plan has, or read other constants.
+    differs_from_new: AtomicBool,
     executions: AtomicI64,
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
@@ -78,10 +82,11 @@ impl Prepared {
             columns: None,
             from_sql,
             prepared_at,
+            literal_settings: None,
             was_short: Arc::default(),
             without_parameters: false,
             plan: Mutex::new(None),
-            replanned: AtomicBool::new(false),
+            differs_from_new: AtomicBool::new(false),
             executions: AtomicI64::new(0),
             counters: Mutex::new(None),
         }
@@ -144,7 +149,7 @@ impl Prepared {
     ) -> bool {
         *self.text == *text
             && self.given_types == given_types
-            && !self.replanned.load(Ordering::Relaxed)
+            && !self.differs_from_new.load(Ordering::Relaxed)
             && self.known_plan(environment).is_some()
     }
 
@@ -162,8 +167,15 @@ impl Prepared {
         // Parameters keep the types that the client was told, even if DDL changed their columns since.
         let described: Vec<Oid> = self.parameters.iter().map(|ty| ty.oid).collect();
         let types = if described.is_empty() { &self.given_types } else { &described };
-        let planned = Arc::new(plan(statement, types, self.without_parameters, environment)?);
-        self.replanned.store(!described.is_empty(), Ordering::Relaxed);
+        let settings = self.literal_settings.clone();
+        *environment.literal_reading.lock() =
+            LiteralReading { settings, may_depend_on_clock: false };
+        let planned = plan(statement, types, self.without_parameters, environment);
+        let reading = std::mem::take(&mut *environment.literal_reading.lock());
+        let planned = Arc::new(planned?);
+        let differs =
+            !described.is_empty() || reading.settings.is_some() || reading.may_depend_on_clock;
+        self.differs_from_new.store(differs, Ordering::Relaxed);
         *self.plan.lock() = Some(CachedPlan {
             catalog: Arc::downgrade(&environment.catalog),
             settings_epoch: epoch,

@@ -38,7 +38,8 @@ pub const HELLO: &str = "quorate query processor";
 pub fn protocol() -> String {
     let mut state = SessionState::new(1, "d".to_owned(), "u".to_owned(), 10);
     let columns = Some(vec![ResultColumn::default()]);
-    let prepared = PreparedStatement { columns, ..PreparedStatement::default() };
+    let literal_settings = Some(session::LiteralSettings::default());
+    let prepared = PreparedStatement { columns, literal_settings, ..PreparedStatement::default() };
     state.cursors.insert("c".to_owned(), HeldCursor::default());
     state.last_statement = Some(LastStatement::default());
     state.prepared.insert("p".to_owned(), prepared);

@@ -36,6 +36,7 @@ impl Prepared {
             prepared_at: self.prepared_at,
             parameters: self.parameters.iter().map(|ty| (ty.oid, ty.modifier)).collect(),
             columns: self.columns.as_ref().map(|columns| columns.iter().map(column).collect()),
+            literal_settings: self.literal_settings.as_deref().cloned(),
         }
     }
 
@@ -48,6 +49,7 @@ impl Prepared {
             prepared_at,
             parameters,
             columns,
+            literal_settings,
         } = saved;
         let column = |ResultColumn { name, type_oid, modifier, table, attribute }| OutputColumn {
             name,
@@ -60,6 +62,7 @@ impl Prepared {
         let mut prepared =
             Prepared::new(text.into(), statement, given_types, from_sql, prepared_at);
         prepared.position = position;
+        prepared.literal_settings = literal_settings.map(Arc::new);
         prepared.parameters = parameters.into_iter().map(parameter).collect();
         prepared.columns = columns.map(|columns| columns.into_iter().map(column).collect());
         Arc::new(prepared)

@@ -37,6 +37,7 @@ impl Session {
             let environment = self.environment().await?;
             let plan = guarded(|| prepared.plan(&environment))?;
             prepared.parameters = plan.parameters.clone();
+            prepared.literal_settings = Some(Arc::new(environment.literal_settings()));
             if plan.kind == planner::plan::StatementKind::Select || !plan.root.columns.is_empty() {
                 let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
                 prepared.columns = Some(columns);

@@ -21,6 +21,11 @@ pub trait CatalogView {
     /// The session around constants: literals are read with its settings, as PostgreSQL does while it analyzes.
     fn evaluation(&self) -> &dyn EvalContext;
 
+    /// Reads a literal in the statement's own text. A prepared statement reads it as it did when it was prepared.
+    fn read_literal(&self, type_oid: Oid, text: &str, modifier: i32) -> SqlResult<Datum> {
+        functions::input_output::input(self.evaluation(), type_oid, text, modifier)
+    }
+
     /// A relation by name, along the search path (with the implicit `pg_catalog`) if no schema is given. An error only
     /// for a schema that does not exist (3F000); a relation that does not exist is `None`.
     fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>>;

@@ -95,3 +95,13 @@ fn partly_received_copy_data_counts_against_the_memory_of_the_node() {
         assert_eq!(values(&other.run("select 1")), ["1"]);
     }
 }
+
+#[tokio::test]
+async fn each_parse_of_the_unnamed_statement_reads_its_literals_again() {
+    let server = tests::Server::start(tests::Options::default());
+    let client = tests::connect::connect(&server).await;
+    for _ in 0..3 {
+        let found = client.query_typed("select 'now'::timestamptz = now()", &[]).await;
+        assert!(found.expect("runs")[0].get::<_, bool>(0));
+    }
+}

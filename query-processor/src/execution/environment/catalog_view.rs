@@ -8,7 +8,7 @@ use functions::definition::CastDef;
 use functions::type_catalog::TypeFacts;
 use functions::{EvalContext, TypeCatalog};
 use planner::{CatalogView, Statistics};
-use types::{Oid, SqlError, SqlResult, sqlstate};
+use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::StatementEnvironment;
 
@@ -80,6 +80,10 @@ impl CatalogView for StatementEnvironment {
 
     fn evaluation(&self) -> &dyn EvalContext {
         self
+    }
+
+    fn read_literal(&self, type_oid: Oid, text: &str, modifier: i32) -> SqlResult<Datum> {
+        self.read_statement_literal(type_oid, text, modifier)
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>> {

@@ -141,7 +141,8 @@ impl Binder<'_> {
             {
                 input_output::input(&functions::context::NoSession::default(), ty, text, modifier)
             }
-            _ => input_output::input(evaluation, target.oid, text, modifier),
+            ty if self.in_stored_text => input_output::input(evaluation, ty, text, modifier),
+            ty => self.catalog.read_literal(ty, text, modifier),
         };
         let read = read.map_err(|failure| failure.at(location))?;
         let constant =

@@ -35,6 +35,9 @@ async fn state_survives(options: Options) {
     let prepares = "prepare q as select 'first'; deallocate q; prepare q as select 'accepted';
          prepare q as select 'refused'; prepare q as select 'not reached'";
     assert_eq!(failure(&client, prepares).await, "42P05");
+    run(&client, "set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'").await;
+    run(&client, "prepare opening as select timestamptz '01/03/2024 09:00'").await;
+    run(&client, "set timezone = 'UTC'; reset datestyle").await;
     let typed = client.prepare("select id from t where id = $1").await.expect("valid");
     let first = rows(&client, "select setseed(0.5); select random(); select random()").await;
     run(
@@ -50,6 +53,7 @@ async fn state_survives(options: Options) {
     assert_eq!(rows(&client, described).await, before);
     assert_eq!(value(&client, "select random()").await, first[2]);
     assert_eq!(value(&client, "execute q").await, "accepted");
+    assert_eq!(value(&client, "execute opening").await, "2024-03-01 00:00:00+00");
     assert_eq!(value(&client, "fetch c").await, "3|calm|[1]");
     assert_eq!(value(&client, "fetch replaced").await, "new");
     assert_eq!(failure(&client, "fetch closed").await, "34000");
