@@ -4,7 +4,7 @@ use functions::TypeCatalog;
 use functions::type_catalog::base_type;
 use types::{Datum, Oid, oid};
 
-use super::{Builder, is_view, shown_relations, yes_or_no};
+use super::{Builder, is_column_shown, is_view, owns, shown_relations, shown_types, yes_or_no};
 use crate::definitions;
 use crate::descriptor::{Column, Generated, UserTypeKind};
 use crate::facts::text;
@@ -126,7 +126,9 @@ pub(super) fn columns(builder: &mut Builder<'_>) {
     let wanted = scope.equal_text("column_name");
     for relation in shown_relations(scope) {
         for column in relation.live_columns() {
-            if wanted.is_some_and(|wanted| wanted != column.name) {
+            if wanted.is_some_and(|wanted| wanted != column.name)
+                || !is_column_shown(scope, relation, column.number)
+            {
                 continue;
             }
             let (udt_schema, udt) = udt_name(scope, column.type_oid);
@@ -206,7 +208,7 @@ pub fn column_is_updatable(relation: &crate::Relation, column: i16) -> bool {
 
 pub(super) fn attributes(builder: &mut Builder<'_>) {
     let scope = builder.scope;
-    for user_type in scope.catalog.user_types() {
+    for user_type in shown_types(scope) {
         let UserTypeKind::Composite(fields) = &user_type.kind else { continue };
         for ((name, type_oid, modifier), position) in fields.iter().zip(1_i32..) {
             let (udt_schema, udt) = udt_name(scope, *type_oid);
@@ -232,7 +234,7 @@ pub(super) fn attributes(builder: &mut Builder<'_>) {
 
 pub(super) fn domains(builder: &mut Builder<'_>) {
     let scope = builder.scope;
-    for user_type in scope.catalog.user_types() {
+    for user_type in shown_types(scope) {
         let UserTypeKind::Domain { base, modifier, default, .. } = &user_type.kind else {
             continue;
         };
@@ -266,7 +268,7 @@ pub(super) fn element_types(builder: &mut Builder<'_>) {
             let element = functions::type_catalog::element_type(scope.catalog, column.type_oid);
             let is_array =
                 scope.catalog.facts(column.type_oid).is_some_and(|facts| facts.category == 'A');
-            if element == 0 || !is_array {
+            if element == 0 || !is_array || !is_column_shown(scope, relation, column.number) {
                 continue;
             }
             let (udt_schema, udt) = udt_name(scope, element);
@@ -287,12 +289,31 @@ pub(super) fn element_types(builder: &mut Builder<'_>) {
     }
 }
 
+/// An array type belongs to the owner of its element type, and a row type to that of its relation.
+fn type_owner(scope: &Scope<'_>, type_oid: Oid) -> Oid {
+    let catalog = scope.catalog;
+    let owner = |one: Oid| {
+        let of_relation = || catalog.relation_of_row_type(one).map(|relation| relation.owner);
+        catalog.user_type(one).map(|user_type| user_type.owner).or_else(of_relation)
+    };
+    owner(type_oid)
+        .or_else(|| owner(functions::type_catalog::element_type(catalog, type_oid)))
+        .unwrap_or(crate::BOOTSTRAP_ROLE)
+}
+
 /// Which columns use which types, or which domains.
 pub(super) fn usage(builder: &mut Builder<'_>) {
     let scope = builder.scope;
     let of_domains = scope.relation.name == "column_domain_usage";
     for relation in scope.user_relations() {
         for column in relation.live_columns() {
+            let used_type = match of_domains {
+                true => column.type_oid,
+                false => base_type(scope.catalog, column.type_oid),
+            };
+            if !owns(scope, type_owner(scope, used_type)) {
+                continue;
+            }
             let place = [
                 ("table_catalog", builder.database()),
                 ("table_schema", builder.schema(relation.schema)),

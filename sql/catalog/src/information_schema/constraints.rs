@@ -2,7 +2,7 @@
 
 use types::Datum;
 
-use super::{Builder, yes_or_no};
+use super::{Builder, is_column_shown, may_change, owns, shown_types, yes_or_no};
 use crate::definitions;
 use crate::descriptor::{
     AttributeNumber, Constraint, ConstraintKind, IndexKey, ReferentialAction, Relation,
@@ -53,7 +53,8 @@ fn column_name(relation: &Relation, number: AttributeNumber) -> Datum {
 }
 
 pub(super) fn table_constraints(builder: &mut Builder<'_>) {
-    for relation in tables(builder.scope) {
+    let scope = builder.scope;
+    for relation in tables(scope).into_iter().filter(|table| may_change(scope, table)) {
         let row =
             |builder: &mut Builder<'_>, name: &str, kind: &str, values: [bool; 2], distinct| {
                 builder.row(&[
@@ -104,6 +105,9 @@ pub(super) fn key_column_usage(builder: &mut Builder<'_>) {
                 continue;
             }
             for (number, position) in key_columns(relation, constraint).into_iter().zip(1_i32..) {
+                if !is_column_shown(scope, relation, number) {
+                    continue;
+                }
                 let in_unique = match &constraint.kind {
                     ConstraintKind::ForeignKey(key) => {
                         let parent = scope.catalog.relation(key.parent);
@@ -154,6 +158,9 @@ pub(super) fn constraint_column_usage(builder: &mut Builder<'_>) {
     for relation in tables(builder.scope) {
         for constraint in &relation.constraints {
             let (table, numbers) = used(builder.scope, relation, constraint);
+            if !owns(builder.scope, table.owner) {
+                continue;
+            }
             for number in numbers {
                 builder.row(&[
                     ("table_catalog", builder.database()),
@@ -176,6 +183,9 @@ pub(super) fn constraint_table_usage(builder: &mut Builder<'_>) {
                 continue;
             }
             let (table, _) = used(builder.scope, relation, constraint);
+            if !owns(builder.scope, table.owner) {
+                continue;
+            }
             builder.row(&[
                 ("table_catalog", builder.database()),
                 ("table_schema", builder.schema(table.schema)),
@@ -199,7 +209,8 @@ fn rule(action: ReferentialAction) -> Datum {
 }
 
 pub(super) fn referential_constraints(builder: &mut Builder<'_>) {
-    for relation in tables(builder.scope) {
+    let scope = builder.scope;
+    for relation in tables(scope).into_iter().filter(|table| may_change(scope, table)) {
         for constraint in &relation.constraints {
             let ConstraintKind::ForeignKey(key) = &constraint.kind else { continue };
             let parent = builder.scope.catalog.relation(key.parent);
@@ -239,7 +250,7 @@ pub(super) fn check_constraints(builder: &mut Builder<'_>) {
             ("check_clause", text(clause)),
         ]);
     };
-    for relation in tables(scope) {
+    for relation in tables(scope).into_iter().filter(|table| owns(scope, table.owner)) {
         for constraint in &relation.constraints {
             if let ConstraintKind::Check { sql, .. } = &constraint.kind {
                 let clause =
@@ -252,7 +263,7 @@ pub(super) fn check_constraints(builder: &mut Builder<'_>) {
             row(builder, relation.schema, &name, &format!("{} IS NOT NULL", column.name));
         }
     }
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.catalog.user_types().filter(|one| owns(scope, one.owner)) {
         let UserTypeKind::Domain { checks, base, .. } = &user_type.kind else { continue };
         for (name, sql) in checks {
             let clause = format!("({})", definitions::domain_check(scope, *base, sql, false));
@@ -262,7 +273,7 @@ pub(super) fn check_constraints(builder: &mut Builder<'_>) {
 }
 
 pub(super) fn domain_constraints(builder: &mut Builder<'_>) {
-    for user_type in builder.scope.catalog.user_types() {
+    for user_type in shown_types(builder.scope) {
         let UserTypeKind::Domain { checks, .. } = &user_type.kind else { continue };
         for (name, _) in checks {
             builder.row(&[

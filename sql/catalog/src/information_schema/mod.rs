@@ -9,7 +9,7 @@ mod usage;
 
 use types::{Datum, Oid, Row, oid};
 
-use crate::descriptor::{Relation, RelationKind, UserTypeKind};
+use crate::descriptor::{AttributeNumber, Relation, RelationKind, UserType, UserTypeKind};
 use crate::facts::text;
 use crate::objects;
 use crate::privileges;
@@ -49,13 +49,62 @@ fn yes_or_no(value: bool) -> Datum {
     text(if value { "YES" } else { "NO" })
 }
 
-/// Whether the current role has anything to do with the relation: `information_schema` shows no others.
-fn is_shown(scope: &Scope<'_>, relation: &Relation) -> bool {
+/// Whether the current role has the privileges of an object's owner.
+fn owns(scope: &Scope<'_>, owner: Oid) -> bool {
+    privileges::has_privileges_of(scope.catalog, scope.context.current_role(), owner)
+}
+
+/// Whether the current role owns the relation, or holds one of these privileges on it or on any column.
+fn holds_any(scope: &Scope<'_>, relation: &Relation, wanted: &str) -> bool {
     let role = scope.context.current_role();
-    privileges::has_privileges_of(scope.catalog, role, relation.owner)
-        || "arwdDxt".chars().any(|privilege| {
+    owns(scope, relation.owner)
+        || wanted.chars().any(|privilege| {
             privileges::has_any_column_privilege(scope.catalog, role, relation, privilege, false)
         })
+}
+
+/// As [`holds_any`], for one column.
+fn holds_on_column(
+    scope: &Scope<'_>,
+    relation: &Relation,
+    column: AttributeNumber,
+    wanted: &str,
+) -> bool {
+    let role = scope.context.current_role();
+    owns(scope, relation.owner)
+        || wanted.chars().any(|privilege| {
+            privileges::has_column_privilege(
+                scope.catalog,
+                role,
+                relation,
+                column,
+                privilege,
+                false,
+            )
+        })
+}
+
+/// Whether the current role has anything to do with the relation: `information_schema` shows no others.
+fn is_shown(scope: &Scope<'_>, relation: &Relation) -> bool {
+    holds_any(scope, relation, "arwdDxtU")
+}
+
+fn is_column_shown(scope: &Scope<'_>, relation: &Relation, column: AttributeNumber) -> bool {
+    holds_on_column(scope, relation, column, "arwx")
+}
+
+/// SELECT alone does not show a table's constraints and triggers.
+fn may_change(scope: &Scope<'_>, relation: &Relation) -> bool {
+    holds_any(scope, relation, "awdDxt")
+}
+
+/// The types that the current role owns or may use.
+fn shown_types<'a>(scope: &Scope<'a>) -> Vec<&'a UserType> {
+    let role = scope.context.current_role();
+    let is_usable = |one: &&UserType| {
+        owns(scope, one.owner) || privileges::has_type_privilege(scope.catalog, role, one, false)
+    };
+    scope.catalog.user_types().map(|one| &**one).filter(is_usable).collect()
 }
 
 /// Tables and views that are shown, as far as the query's equalities leave them.
@@ -196,9 +245,8 @@ fn tables(builder: &mut Builder<'_>) {
 
 fn views(builder: &mut Builder<'_>) {
     let scope = builder.scope;
-    let role = scope.context.current_role();
     for relation in shown_relations(scope).into_iter().filter(|relation| is_view(relation)) {
-        let owned = privileges::has_privileges_of(scope.catalog, role, relation.owner);
+        let owned = owns(scope, relation.owner);
         let definition = crate::definitions::view(scope, relation, false).filter(|_| owned);
         let check = relation.view.as_ref().and_then(|view| view.check_option.clone());
         let instead = |event| relation.triggers.iter().any(|trigger| trigger.is_instead_of(event));
@@ -254,7 +302,7 @@ fn sequences(builder: &mut Builder<'_>) {
 }
 
 fn user_defined_types(builder: &mut Builder<'_>) {
-    for user_type in builder.scope.catalog.user_types() {
+    for user_type in shown_types(builder.scope) {
         if matches!(user_type.kind, UserTypeKind::Composite(_)) {
             builder.row(&[
                 ("user_defined_type_catalog", builder.database()),
@@ -275,7 +323,8 @@ fn view_table_usage(builder: &mut Builder<'_>) {
             let Some((schema, name)) = objects::relation_parts(scope.catalog, *used) else {
                 continue;
             };
-            if is_system_schema(schema) {
+            let is_owned = scope.catalog.relation(*used).is_some_and(|one| owns(scope, one.owner));
+            if is_system_schema(schema) || !is_owned {
                 continue;
             }
             builder.row(&[

@@ -2,7 +2,7 @@
 
 use types::Datum;
 
-use super::{Builder, shown_relations};
+use super::{Builder, holds_on_column, may_change, owns, shown_relations};
 use crate::descriptor::Relation;
 use crate::facts::text;
 use crate::scope::opt_text;
@@ -22,14 +22,15 @@ fn order(relation: &Relation, trigger: &Trigger, event: i16) -> i32 {
 
 pub(super) fn triggers(builder: &mut Builder<'_>) {
     let scope = builder.scope;
-    for relation in shown_relations(scope) {
+    for relation in shown_relations(scope).into_iter().filter(|table| may_change(scope, table)) {
         for trigger in &relation.triggers {
             let definition = triggers::definition(scope, trigger.oid, false).unwrap_or_default();
             let at = definition.find("EXECUTE FUNCTION").unwrap_or(0);
             let (head, statement) = definition.split_at(at);
             let condition = head
                 .split_once(" WHEN (")
-                .and_then(|(_, condition)| condition.trim_end().strip_suffix(')'));
+                .and_then(|(_, condition)| condition.trim_end().strip_suffix(')'))
+                .filter(|_| owns(scope, relation.owner));
             for (event, word) in EVENTS.iter().filter(|event| trigger.kind & event.0 != 0) {
                 builder.row(&[
                     ("trigger_catalog", builder.database()),
@@ -56,9 +57,13 @@ pub(super) fn triggers(builder: &mut Builder<'_>) {
 }
 
 pub(super) fn triggered_update_columns(builder: &mut Builder<'_>) {
-    for relation in shown_relations(builder.scope) {
+    let scope = builder.scope;
+    for relation in shown_relations(scope) {
         for trigger in &relation.triggers {
-            let columns = trigger.columns.iter();
+            let columns = trigger
+                .columns
+                .iter()
+                .filter(|number| holds_on_column(scope, relation, **number, "awx"));
             for column in columns.filter_map(|number| relation.column_by_number(*number)) {
                 builder.row(&[
                     ("trigger_catalog", builder.database()),
