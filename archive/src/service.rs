@@ -133,7 +133,7 @@ fn monotonic() -> Duration {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::NotReady(error.to_string()))?
+    runtime::spawn_blocking(work).await.map_err(|error| Error::NotReady(error.to_string()))?
 }
 
 impl BackupService {
@@ -143,7 +143,7 @@ impl BackupService {
         let service = Arc::new(BackupService { config, state, wake_worker, wake_maintenance });
         service.tick();
         let ticking = service.clone();
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             loop {
                 tokio::time::sleep(REPORT_INTERVAL).await;
                 ticking.tick();
@@ -156,7 +156,7 @@ impl BackupService {
     pub async fn activate(self: &Arc<Self>) {
         self.tick();
         let is_first = self.config.cluster.candidates() == [self.config.node];
-        tokio::spawn(worker::run(self.clone()));
+        runtime::spawn(worker::run(self.clone()));
         if is_first {
             self.wait_started().await;
         }
@@ -301,7 +301,7 @@ impl BackupService {
 
     /// A full disk refuses the commit, which must not hold up archiving.
     async fn commit_heartbeat(&self) {
-        let committing = tokio::spawn(self.config.cluster.commit(vec![settings::heartbeat()]));
+        let committing = runtime::spawn(self.config.cluster.commit(vec![settings::heartbeat()]));
         let _ = timeout(REPORT_INTERVAL, committing).await;
     }
 

@@ -118,7 +118,7 @@ impl Node {
         let log = match config.in_task.clone() {
             Some(pace) => Log::open_with(files, log_config, Some(pace))?,
             None => {
-                let opening = tokio::task::spawn_blocking(move || Log::open(files, log_config));
+                let opening = runtime::spawn_blocking(move || Log::open(files, log_config));
                 match opening.await {
                     Ok(log) => log?,
                     Err(panic) => std::panic::resume_unwind(panic.into_panic()),
@@ -184,7 +184,7 @@ impl Node {
             .await
             .map_err(|error| consensus(error.to_string()))?;
         self.receiver.groups.lock().insert(journal, raft.clone());
-        tokio::spawn(follow_membership(
+        runtime::spawn(follow_membership(
             raft.clone(),
             journal,
             config.node,
@@ -192,19 +192,19 @@ impl Node {
             self.closing.subscribe(),
         ));
         let heartbeat = Duration::from_millis(config.heartbeat_ms);
-        tokio::spawn(succession::watch(
+        runtime::spawn(succession::watch(
             raft.clone(),
             transport.clone(),
             heartbeat,
             config.candidacy,
         ));
         if let Some(wanted) = &config.far_readers {
-            tokio::spawn(early::tell(raft.clone(), journal, transport, wanted.clone()));
+            runtime::spawn(early::tell(raft.clone(), journal, transport, wanted.clone()));
         }
         let limits = Limits { appends: config.appends_max, bytes: config.append_bytes_max };
         let (front, queue) = Front::new(journal, limits, raft.clone(), shared.clone(), &self.log);
         let submitter = Submitter { raft: raft.clone(), log: self.log.clone(), queue };
-        tokio::spawn(submitter.run());
+        runtime::spawn(submitter.run());
         let running = Running { raft, loss, machine: shared, front: Arc::new(front) };
         self.running.insert(journal, running);
         Ok(())
@@ -226,7 +226,7 @@ impl Node {
             return;
         }
         let raft = running.raft.clone();
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             // The log is cut at the snapshot by openraft itself. If the group has stopped there is nothing to cut.
             let _ = raft.trigger().snapshot().await;
         });
@@ -270,7 +270,7 @@ impl Node {
             let _ = raft.shutdown().await;
         }
         let log = self.log.clone();
-        let _ = tokio::task::spawn_blocking(move || log.close()).await;
+        let _ = runtime::spawn_blocking(move || log.close()).await;
     }
 }
 

@@ -210,7 +210,7 @@ impl ClockSync {
         let is_urgent = !self.with_estimator(|estimator| estimator.is_settled());
         let probes = self.membership.peers().into_iter().map(|node| {
             let sync = self.clone();
-            tokio::spawn(async move {
+            runtime::spawn(async move {
                 for _ in 0..PROBES {
                     let (report, round_trip) = sync.probe(node, is_urgent).await?;
                     let node = u32::try_from(node).ok()?;

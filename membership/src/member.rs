@@ -248,7 +248,7 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         }
-        tokio::spawn(self.quorum.clone().run());
+        runtime::spawn(self.quorum.clone().run());
         Ok(())
     }
 

@@ -266,7 +266,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             logging::start(&options.log_level);
             let runtime = tokio::runtime::Handle::current();
             let serving =
-                tokio::task::spawn_blocking(move || query_processor::process::child::run(&runtime));
+                runtime::spawn_blocking(move || query_processor::process::child::run(&runtime));
             let served = serving.await.map_err(|error| Exit::failure(error.to_string()))?;
             served.map_err(|error| Exit::failure(format!("query processor: {error}")))?;
             Ok(ExitCode::SUCCESS)

@@ -133,7 +133,7 @@ impl Server {
         let member = match Member::open(config).await? {
             Opened::Running(member) => member,
             Opened::Behind(resync) => {
-                tokio::spawn(async { axum::serve(http_listener, http::resync_router()).await });
+                runtime::spawn(async { axum::serve(http_listener, http::resync_router()).await });
                 return match stops.interrupt(resync.run()).await {
                     None => Ok(None),
                     Some(NodeError::Removed) => Err(removed(&mut directory)),
@@ -313,7 +313,7 @@ fn configure_security(
     }
     let security = identity::security(options)?;
     let access = Arc::new(Access::open(options, &security)?);
-    tokio::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
+    runtime::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
     let transport = TransportConfig {
         detours: options.reach.iter().cloned().collect(),
         ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)

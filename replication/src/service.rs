@@ -119,7 +119,7 @@ pub struct Replication {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(Error::unavailable)?
+    runtime::spawn_blocking(work).await.map_err(Error::unavailable)?
 }
 
 fn nanos(duration: Duration) -> u64 {
@@ -155,7 +155,7 @@ impl Replication {
         service.refresh()?;
         rpc.register(reports::REPORT_SERVICE, Arc::new(reports::ReportService(service.clone())));
         rpc.register(transport::OTHER_CLUSTERS, Arc::new(exchange::PeerService(service.clone())));
-        tokio::spawn(service.clone().tick());
+        runtime::spawn(service.clone().tick());
         Ok(service)
     }
 
@@ -182,8 +182,8 @@ impl Replication {
         if self.record().is_some_and(|record| record.state.is_writable()) {
             self.contact_all(STARTUP_CHECK).await;
         }
-        tokio::spawn(self.clone().coordinate());
-        tokio::spawn(self.clone().follow());
+        runtime::spawn(self.clone().coordinate());
+        runtime::spawn(self.clone().follow());
     }
 
     /// Lets a fenced cluster export its lost transactions.

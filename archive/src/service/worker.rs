@@ -111,7 +111,7 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     if state.settings.destination == settings.destination {
         tracing::info!(archive = %archiver.archive(), "this node archives");
         state.archiver = Some(archiver.clone());
-        tokio::spawn(maintain(service.clone(), archiver));
+        runtime::spawn(maintain(service.clone(), archiver));
     }
     Ok(has_more)
 }

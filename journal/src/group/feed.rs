@@ -65,7 +65,7 @@ impl Feed {
             held.last = last.index;
         } else if self.sink.back_pressure(self.journal).is_some() {
             state.held = Some(Held { first: first.index, last: last.index });
-            tokio::spawn(self.clone().catch_up());
+            runtime::spawn(self.clone().catch_up());
         } else {
             state.delivered = last.position;
             let entries = entries.into_iter().map(|one| (one.position, one.entry));

@@ -100,7 +100,7 @@ pub async fn knock_over(
     let caller = Caller { node, version: introduced.version };
     let pace = Pace::of(config);
     let link = Link::new(introduced.class, true, caller, Services::default(), pace);
-    tokio::spawn(link.clone().run(introduced.io, BytesMut::new()));
+    runtime::spawn(link.clone().run(introduced.io, BytesMut::new()));
     let asked = async {
         let waiting = link.begin(STRANGERS, body, timeout).map_err(CallError::from)?;
         waiting.answer().await
@@ -177,7 +177,7 @@ impl Network {
             may_relay: OnceLock::new(),
         });
         inner.services.register(RELAY_SERVICE, Arc::new(RelayService(Arc::downgrade(&inner))));
-        tokio::spawn(inner.clone().accept_all(listener));
+        runtime::spawn(inner.clone().accept_all(listener));
         Network { inner, address }
     }
 
@@ -298,7 +298,7 @@ impl Inner {
                 continue;
             };
             let inner = self.clone();
-            tokio::spawn(async move {
+            runtime::spawn(async move {
                 let introduced = handshake::accept(&inner.config, stream).await;
                 drop(handshake);
                 match introduced {

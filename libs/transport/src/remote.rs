@@ -46,7 +46,7 @@ impl RemoteLink {
         let caller = Caller { node: introduced.node, version: introduced.version };
         let link =
             Link::new(introduced.class, true, caller, Services::default(), Pace::of(&config));
-        tokio::spawn(link.clone().run(introduced.io, BytesMut::new()));
+        runtime::spawn(link.clone().run(introduced.io, BytesMut::new()));
         Ok(RemoteLink(Arc::new(Open(link))))
     }
 

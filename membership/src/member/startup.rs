@@ -298,17 +298,17 @@ impl Startup {
     }
 
     fn spawn_tasks(&self, member: &Member) {
-        tokio::spawn(member.versions.clone().run());
-        tokio::spawn(self.heartbeats.clone().run());
+        runtime::spawn(member.versions.clone().run());
+        runtime::spawn(self.heartbeats.clone().run());
         if let Some(sync) = self.clock_sync.clone() {
             sync.connect(member.journals().clone());
             let failure = self.failure.clone();
-            tokio::spawn(async move { failure.raise(sync.run().await) });
+            runtime::spawn(async move { failure.raise(sync.run().await) });
         }
         let (changes, homes) = (member.changes.clone(), self.config.identity.home_regions.clone());
-        tokio::spawn(Reconciler::new(member.context.clone(), changes.clone(), homes).run());
+        runtime::spawn(Reconciler::new(member.context.clone(), changes.clone(), homes).run());
         let (membership, address) = (self.membership.clone(), self.config.node_addr.clone());
-        tokio::spawn(view::announce_address(membership, address, move || changes.is_enabled()));
+        runtime::spawn(view::announce_address(membership, address, move || changes.is_enabled()));
     }
 }
 

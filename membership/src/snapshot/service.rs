@@ -86,7 +86,7 @@ impl ResumableSnapshotService {
                 self.kept
                     .lock()
                     .insert(node, Unfinished { label, snapshot, used_at: Instant::now() });
-                tokio::spawn(expire(Arc::downgrade(&self.kept), node, label));
+                runtime::spawn(expire(Arc::downgrade(&self.kept), node, label));
                 (label, chunks)
             }
         };

@@ -47,7 +47,7 @@ async fn send(
         let stream = TokioIo::new(tokio::net::TcpStream::connect(address).await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         // An error of the connection also fails the request or its body.
-        tokio::spawn(connection);
+        runtime::spawn(connection);
         Ok(sender.send_request(request).await?)
     };
     Ok(Reply { address: address.to_owned(), response: in_time(address, exchange).await? })

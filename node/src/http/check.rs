@@ -110,7 +110,7 @@ async fn start(
         let line = serde_json::to_string(&event).expect("plain data") + "\n";
         runtime.block_on(sender.send_timeout(Ok::<_, Infallible>(line), SEND_TIMEOUT)).is_ok()
     });
-    tokio::task::spawn_blocking(move || {
+    runtime::spawn_blocking(move || {
         let result = service.run(request, &mut reporter);
         drop(permit);
         reporter.finish(result);

@@ -52,9 +52,9 @@ pub fn serve(
     let host_names = host_names(options);
     let host = Arc::new(NodeHost { status, host_names, command_token, recorder });
     rpc.register(REPORT_SERVICE, host.clone());
-    tokio::spawn(host.clone().record());
+    runtime::spawn(host.clone().record());
     let report = Router::new().route(REPORT_PATH, post(report_to_demo)).with_state(host.clone());
-    tokio::spawn(web_console::serve(listener, routes.merge(report), host));
+    runtime::spawn(web_console::serve(listener, routes.merge(report), host));
 }
 
 /// Slots follow cluster time, so that the samples of different nodes line up.

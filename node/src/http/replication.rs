@@ -48,7 +48,7 @@ async fn execute(
     let command: Command = serde_json::from_str(&body)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
     let (sender, lines) = futures::channel::mpsc::unbounded();
-    tokio::spawn(async move {
+    runtime::spawn(async move {
         let progress = |progress| drop(sender.unbounded_send(Line::Progress { progress }));
         let report = replication.execute(&command, &progress).await;
         if !command.dry_run {

@@ -363,7 +363,7 @@ pub fn install_metrics() -> Result<PrometheusHandle, Exit> {
         .and_then(PrometheusBuilder::install_recorder)
         .map_err(|error| Exit::failure(format!("metrics: {error}")))?;
     let upkeep = handle.clone();
-    tokio::spawn(async move {
+    runtime::spawn(async move {
         loop {
             tokio::time::sleep(METRICS_UPKEEP).await;
             upkeep.run_upkeep();

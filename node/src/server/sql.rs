@@ -99,7 +99,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         Arc::new(view),
         config,
     );
-    tokio::spawn(garbage.run(services.clone()));
+    runtime::spawn(garbage.run(services.clone()));
     Ok(services)
 }
 

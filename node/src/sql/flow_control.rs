@@ -83,7 +83,7 @@ impl FlowControl {
                 && self.heartbeats.last_response(one.node).is_some()
         });
         let (membership, tau) = (self.membership.clone(), self.storage.watermark());
-        let asking = tokio::spawn(async move {
+        let asking = runtime::spawn(async move {
             let ask = |node: u32| {
                 let route =
                     Route { node: node.into(), class: Class::Reads, service: APPLIED_SERVICE };

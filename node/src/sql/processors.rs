@@ -185,12 +185,12 @@ pub fn serve_control_socket(
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path).map_err(failed)?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
-    tokio::spawn(async move {
+    runtime::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let own = rustix::process::geteuid().as_raw();
             let is_allowed = stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid()));
             if is_allowed {
-                tokio::spawn(handle_request(processors.clone(), stream));
+                runtime::spawn(handle_request(processors.clone(), stream));
             }
         }
     });

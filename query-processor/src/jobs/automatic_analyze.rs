@@ -160,7 +160,7 @@ async fn analyze_slowly(
         services.storage.scan(whole(relation.table_id, tau, None)).map_err(errors::from_read)?;
     let mut reading = Reading { cursor, sample: Sample::new(RowCodec::new(relation)?) };
     loop {
-        let piece = tokio::task::spawn_blocking(move || {
+        let piece = runtime::spawn_blocking(move || {
             let begun = Instant::now();
             let more = reading.read_for_a_while()?;
             Ok((reading, more, begun.elapsed()))

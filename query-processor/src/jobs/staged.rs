@@ -64,7 +64,7 @@ async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> Sq
     for State { id, lease_until, .. } in read(services.fresh_snapshot(Timestamp::ZERO).await?)? {
         if orphans.contains(&id) || !leases.contains(&lease_until) {
             let services = Arc::clone(services);
-            let finished = tokio::task::spawn_blocking(move || finish(&services, id, || Ok(())));
+            let finished = runtime::spawn_blocking(move || finish(&services, id, || Ok(())));
             finished.await.unwrap_or(Ok(()))?;
         }
     }

@@ -123,7 +123,7 @@ impl SystemSession {
         &self,
         work: impl FnOnce() -> SqlResult<T> + Send + 'static,
     ) -> SqlResult<T> {
-        tokio::task::spawn_blocking(move || guarded(work)).await.unwrap_or_else(|error| {
+        runtime::spawn_blocking(move || guarded(work)).await.unwrap_or_else(|error| {
             Err(SqlError::new(sqlstate::INTERNAL_ERROR, format!("job task failed: {error}")))
         })
     }

@@ -128,7 +128,7 @@ async fn follow_statistics(services: Arc<Services>, rpc: Arc<RpcClient>) {
         }
         let comparing = Arc::clone(&services);
         let compared =
-            tokio::task::spawn_blocking(move || comparing.statistics.compare(&comparing).map(drop));
+            runtime::spawn_blocking(move || comparing.statistics.compare(&comparing).map(drop));
         match compared.await {
             Ok(Ok(())) => seen = now,
             Ok(Err(error)) => tracing::warn!(%error, "could not refresh cached statistics"),

@@ -63,7 +63,8 @@ impl Services {
 
     /// Runs something beside the sessions.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.runtime.spawn(work);
+        // Boxed, so that tokio's task code is compiled once for all callers.
+        self.tasks.runtime.spawn(Box::pin(work) as futures::future::BoxFuture<'static, ()>);
     }
 
     /// Waits for a future from code that runs a statement on a thread. Statements run on threads that may block, or on

@@ -65,7 +65,7 @@ impl Session {
     /// Ends the session if its temporary tables cannot be brought to the committed state.
     async fn apply_temporary_writes(&mut self, claims: Claims) {
         let services = Arc::clone(&self.services);
-        let applied = tokio::task::spawn_blocking(move || temporary::apply(&services, claims));
+        let applied = runtime::spawn_blocking(move || temporary::apply(&services, claims));
         let reason = match applied.await {
             Ok(Ok(tau)) => {
                 self.state.last_commit = self.state.last_commit.max(tau);

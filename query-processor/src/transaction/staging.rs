@@ -71,7 +71,7 @@ impl Drop for StagedCommit {
                 tracing::debug!(%error, %id, "left a large transaction to the background job");
             }
         };
-        self.services.spawn(async { drop(tokio::task::spawn_blocking(work)) });
+        self.services.spawn(async { drop(runtime::spawn_blocking(work)) });
     }
 }
 

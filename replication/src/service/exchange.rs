@@ -39,7 +39,7 @@ impl Service for PeerService {
     ) -> BoxFuture<'static, std::result::Result<Bytes, String>> {
         let service = self.0.clone();
         // A transition must not be dropped with a request that times out.
-        let answer = tokio::spawn(async move {
+        let answer = runtime::spawn(async move {
             match service.check_active().and_then(|()| wire::from_json(&body)) {
                 Err(error) => wire::to_json(&Err::<(), Error>(error)),
                 Ok(Request::Describe) => wire::to_json(&service.description().await),
@@ -281,7 +281,7 @@ impl Replication {
         for round in (0..RELAY_EVERY).cycle() {
             if let Some(record) = self.record().filter(|_| self.is_coordinator()) {
                 for cluster in self.due_contacts(&record) {
-                    tokio::spawn(self.clone().contact_periodically(cluster, round == 0));
+                    runtime::spawn(self.clone().contact_periodically(cluster, round == 0));
                 }
                 if let Err(error) = self.maintain(&record).await {
                     tracing::warn!(%error, "could not update the replication state");

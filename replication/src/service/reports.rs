@@ -162,7 +162,7 @@ impl Replication {
         } else if may_be_behind {
             // Without readers the watermark stands still.
             let service = self.clone();
-            tokio::spawn(async move {
+            runtime::spawn(async move {
                 service.store.reach(report.changed_at).await.and_then(|()| service.refresh())
             });
         }

@@ -71,7 +71,7 @@ impl Peer {
             retry_now: Notify::new(),
             round_trip: Mutex::new(None),
         });
-        tokio::spawn(Dialer { network, peer: peer.clone() }.run());
+        runtime::spawn(Dialer { network, peer: peer.clone() }.run());
         peer
     }
 
@@ -206,7 +206,7 @@ impl Dialer {
             };
             let old = std::mem::replace(&mut link, self.publish(next));
             match drain_limit {
-                Some(limit) => draining = Some(tokio::spawn(drain(old, limit))),
+                Some(limit) => draining = Some(runtime::spawn(drain(old, limit))),
                 None => old.close("the link is silent"),
             }
         }
@@ -218,7 +218,7 @@ impl Dialer {
         *self.peer.round_trip.lock() = Some(round_trip);
         let (services, pace) = (self.network.services.clone(), self.network.pace());
         let link = Link::new(class, true, Caller { node, version }, services, pace);
-        tokio::spawn(link.clone().run(io, BytesMut::new()));
+        runtime::spawn(link.clone().run(io, BytesMut::new()));
         self.peer.state.send_replace(State::Up(link.clone(), path));
         if let (Class::Control, Path::Relayed { through }) = (class, path) {
             tracing::warn!(node, through, "no direct link to a node; relaying");

@@ -50,7 +50,7 @@ pub(super) async fn dial(
             peer.send(|link, path| direct(link, path)?.open(RELAY_SERVICE, encode(target)));
         let stream = stream.await.ok()?;
         let (near, far) = tokio::io::duplex(CHUNK_BYTES);
-        tokio::spawn(splice(stream, Box::new(far)));
+        runtime::spawn(splice(stream, Box::new(far)));
         handshake::introduce(&network.config, Box::new(near), target, class).await.ok()
     };
     Some((timeout(network.config.handshake_timeout, connecting).await.ok()??, relay))

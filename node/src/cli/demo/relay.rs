@@ -29,7 +29,7 @@ pub type Link = Arc<watch::Sender<LinkState>>;
 pub async fn open(to: SocketAddr, link: Link) -> std::io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
-    tokio::spawn(async move {
+    runtime::spawn(async move {
         loop {
             let Ok((near, _)) = listener.accept().await else {
                 // No file descriptors are left: others may close some.
@@ -37,7 +37,7 @@ pub async fn open(to: SocketAddr, link: Link) -> std::io::Result<SocketAddr> {
                 continue;
             };
             let state = link.subscribe();
-            tokio::spawn(carry(near, to, state));
+            runtime::spawn(carry(near, to, state));
         }
     });
     Ok(address)

@@ -405,7 +405,7 @@ impl ClusterLocks {
             // Later the lease is over, or renewed for others: the row then says so to whoever reads it.
             for _ in 0..attempts {
                 let services = services.clone();
-                let ended = tokio::task::spawn_blocking(move || match services.upgrade() {
+                let ended = runtime::spawn_blocking(move || match services.upgrade() {
                     Some(services) => Self::release_all(&services, actor, true).is_ok(),
                     None => true,
                 });

@@ -244,7 +244,7 @@ impl AdvisoryLocks {
                 loop {
                     tokio::time::sleep(WATCHING_TICK).await;
                     let Some(locks) = weak.upgrade() else { return };
-                    let told = tokio::task::spawn_blocking(move || locks.tell());
+                    let told = runtime::spawn_blocking(move || locks.tell());
                     if told.await.unwrap_or(true) {
                         return;
                     }

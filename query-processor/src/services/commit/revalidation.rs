@@ -259,7 +259,7 @@ impl Revalidation {
         let tau = probe.map_or_else(|| self.clock.now().latest.max(floor), |(_, tau)| tau);
         catch_up(&*self.storage, tau).await.map_err(|_| refusal.clone())?;
         let this = self.clone();
-        let validating = tokio::task::spawn_blocking(move || {
+        let validating = runtime::spawn_blocking(move || {
             this.validate(&request, tau, probe.map(|(id, _)| id)).map_err(Invalid::into_refusal)?;
             request.tau_start = tau;
             Ok(request)

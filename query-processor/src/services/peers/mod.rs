@@ -134,7 +134,7 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
         Request::OrderedValues(request) => {
             let serve = move || services.shared.sequences.serve_ordered(&services, request);
             // After an error the requester tries by itself, and reports what it meets.
-            Response::OrderedValues(tokio::task::spawn_blocking(serve).await.ok()?.ok()?)
+            Response::OrderedValues(runtime::spawn_blocking(serve).await.ok()?.ok()?)
         }
     })
 }

@@ -70,9 +70,7 @@ pub(super) async fn list(
     let begun = Instant::now();
     loop {
         let listed = match services.peers.processes.get().map(Arc::clone) {
-            Some(processes) => {
-                tokio::task::spawn_blocking(move || processes.sessions()).await.ok()?
-            }
+            Some(processes) => runtime::spawn_blocking(move || processes.sessions()).await.ok()?,
             None => {
                 let shown = |process_id: &i32| Some(services.activity.get(*process_id)?.shown());
                 missing.iter().filter_map(shown).collect()

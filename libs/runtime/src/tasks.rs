@@ -1,0 +1,21 @@
+//! Starts tokio tasks behind a pointer.
+//!
+//! tokio compiles its task code, some 25 KB without optimization, once for each type of future or closure. Through these
+//! functions it is compiled once for each type of result, at the cost of an allocation per task. Tasks that start for every
+//! request use tokio directly.
+
+use std::pin::Pin;
+
+use tokio::task::JoinHandle;
+
+/// As [`tokio::spawn`].
+pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(Box::pin(task) as Pin<Box<dyn Future<Output = T> + Send>>)
+}
+
+/// As [`tokio::task::spawn_blocking`].
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    tokio::task::spawn_blocking(Box::new(work) as Box<dyn FnOnce() -> T + Send>)
+}
