@@ -129,11 +129,19 @@ impl Bank {
         Ok(())
     }
 
+    fn committed(&self) -> u64 {
+        let told = self.told.borrow();
+        told.values().filter(|one| matches!(one, Told::Committed { .. })).count() as u64
+    }
+
+    pub fn has_enough(&self, seconds: u64) -> bool {
+        *self.reads.borrow() >= seconds * 2 && self.committed() >= seconds * 5
+    }
+
     pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
-        let (told, mut findings) = (self.told.into_inner(), self.findings.into_inner());
-        let committed = told.values().filter(|one| matches!(one, Told::Committed { .. })).count();
-        let reads = *self.reads.borrow();
-        if (committed as u64) < seconds * 5 || reads < seconds * 2 {
+        let (committed, reads) = (self.committed(), *self.reads.borrow());
+        let mut findings = self.findings.take();
+        if !self.has_enough(seconds) {
             findings.push(format!("{committed} transfers and {reads} looks are too few"));
         }
         (format!("{reads} looks at all accounts"), findings)

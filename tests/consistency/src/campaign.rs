@@ -18,6 +18,7 @@ use crate::layout::Layout;
 use crate::nemesis::Nemesis;
 use crate::network::Wiring;
 use crate::page;
+use crate::progress::Length;
 use crate::run::{Plan, run};
 use crate::verdict::{Report, name};
 use crate::workload::Workload;
@@ -113,8 +114,8 @@ impl Campaign {
         for nemesis in self.possible(layout) {
             for workloads in &self.groups {
                 let Campaign { concurrency, time, clients, pause, .. } = *self;
-                let workloads = workloads.clone();
-                let plan = Plan { workloads, nemesis, concurrency, time, clients, pause, seed };
+                let (workloads, length) = (workloads.clone(), Length::Time(time));
+                let plan = Plan { workloads, nemesis, concurrency, length, clients, pause, seed };
                 let begun = Instant::now();
                 // On a thread of its own, which may panic, or move into a namespace.
                 let outcome =

@@ -25,6 +25,8 @@ use crate::network::{Network, Ways, Wiring};
 use crate::session::{Entrance, have_written};
 use crate::switchovers::Pair;
 
+/// Of each journal. With fewer nodes only the founder votes.
+const VOTERS: usize = 3;
 /// So long a node whose writes are limited may take to meet the limit; then it is killed.
 const TORN_LIMIT: Duration = Duration::from_secs(2);
 /// Some sync comes within this: somebody writes.
@@ -77,22 +79,26 @@ pub struct Cluster {
 impl Cluster {
     /// Nodes of our own that form a cluster and can suffer the nemesis.
     pub fn start(layout: Layout, nemesis: Nemesis) -> Cluster {
-        Cluster::form(layout, nemesis, None)
+        Cluster::form(layout.seats(), nemesis, None)
+    }
+
+    /// Two nodes. Only the first votes, so it always leads.
+    pub(crate) fn of_voter_and_learner(nemesis: Nemesis) -> Cluster {
+        Cluster::form(&Layout::Three.seats()[..2], nemesis, None)
     }
 
     /// The same with certificates, on which faults take the course of [`crate::bad_days`].
     pub fn for_bad_days(layout: Layout, nemesis: Nemesis, wiring: Wiring) -> Cluster {
-        Cluster::form(layout, nemesis, Some(wiring))
+        Cluster::form(layout.seats(), nemesis, Some(wiring))
     }
 
     pub(crate) fn has_bad_days(&self) -> bool {
         self.authority.is_some()
     }
 
-    fn form(layout: Layout, nemesis: Nemesis, bad_days: Option<Wiring>) -> Cluster {
+    fn form(seats: &[Seat], nemesis: Nemesis, bad_days: Option<Wiring>) -> Cluster {
         let folder = TempDir::new().expect("a temporary directory can be made");
         faults::compile(folder.path());
-        let seats = layout.seats();
         let places = seats.len() + nemesis.spare_places();
         let network = (seats.len() > 1).then(|| match bad_days {
             Some(Wiring::Namespaces) => Network::of_namespaces(places),
@@ -114,8 +120,8 @@ impl Cluster {
             let own = cluster.start_node(*seat, place, cluster.own.first());
             cluster.own.push(own);
         }
-        if cluster.network.is_some() {
-            forming::wait_formed(&cluster.own[0].server, seats.len().min(3));
+        if seats.len() >= VOTERS {
+            forming::wait_formed(&cluster.own[0].server, VOTERS);
         }
         cluster
     }

@@ -1,6 +1,5 @@
-//! Does what a nemesis is for, again and again, until the clients have ended.
+//! Does what a nemesis is for, again and again, until it has reached its count or the clients have ended.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
@@ -13,18 +12,16 @@ use crate::gauges::{self, Gauge};
 use crate::links;
 use crate::nemesis::{CLOCK_BOUND, Nemesis};
 use crate::network::{Way, Ways};
+use crate::progress::Progress;
 use crate::proxy::Switches;
 use crate::timeline::{Fault, Timeline};
 
 /// Between two faults, unless there is more time between them.
 const GAP_MS: std::ops::Range<u64> = 150..900;
-/// So long the end of a run is not seen while there is no fault.
-const SLICE: Duration = Duration::from_millis(200);
-/// So late hears a node whose clock is behind by more than that.
-const LATE: Duration = Duration::from_millis(100);
-const BEHIND: Duration = Duration::from_millis(400);
-/// Spans several clock probes, and many transactions even on a busy machine.
-const BEHIND_FOR: Duration = Duration::from_secs(3);
+/// How often the clients' progress is checked between faults.
+const POLL: Duration = Duration::from_millis(10);
+/// The share of a storm's turns that kill a query processor: those that die in close succession are replaced later and later.
+const STORM_KILLS: f64 = 0.1;
 /// The mixture has fourteen kinds of faults, each of which takes a few seconds at most. So long each may take, with twice the
 /// time between them, for a run to count; more than so many kinds are not asked for.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
@@ -47,6 +44,32 @@ pub struct Deeds {
 }
 
 impl Deeds {
+    /// What counts towards [`crate::Length::Counts`]. `replaced`: the query processors that were replaced during the run.
+    fn counted(&self, nemesis: Nemesis, replaced: impl FnOnce() -> u64) -> u64 {
+        match nemesis {
+            Nemesis::Storm if self.timeline.is_empty() => 0,
+            Nemesis::Recycle | Nemesis::Storm => replaced(),
+            Nemesis::Cancel => self.faults,
+            _ => self.timeline.len() as u64,
+        }
+    }
+
+    /// Waits for the condition or the end of the clients, and samples what the nodes use meanwhile.
+    fn wait_for(
+        &mut self,
+        cluster: &Cluster,
+        progress: &Progress,
+        begun: Instant,
+        condition: impl Fn() -> bool,
+    ) {
+        while !progress.have_clients_ended() && !condition() {
+            if self.gauges.last().is_none_or(|last| begun.elapsed() >= last.at + gauges::TICK) {
+                self.gauges.extend(cluster.gauges(begun.elapsed()));
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
     /// Faults that did not happen as they should have, so that a silent run would say nothing.
     /// `pause`: what there was between two faults at least.
     pub fn vacuity(
@@ -78,33 +101,34 @@ impl Deeds {
     }
 }
 
-/// Disturbs until told to stop, then heals everything. Blocks: it has a thread of its own.
-pub fn disturb(
+/// Injects faults, heals everything, and returns when the clients have ended. Blocks: it has a thread of its own.
+pub(crate) fn disturb(
     nemesis: Nemesis,
     pause: Duration,
     seed: u64,
     mut cluster: Cluster,
     switches: &[Switches],
-    stop: &AtomicBool,
+    progress: &Progress,
 ) -> (Deeds, Cluster) {
     let begun = Instant::now();
     let mut random = StdRng::seed_from_u64(seed);
     let mut deeds = Deeds::default();
     let ways = cluster.ways();
     let mut kinds = kinds(nemesis, ways.is_some());
-    let mut seen = None;
+    let (mut commits, replaced_before) = (progress.commits(), cluster.processors_replaced());
     for turn in 0.. {
         let until = Instant::now() + pause + Duration::from_millis(random.random_range(GAP_MS));
-        while !stop.load(Ordering::Relaxed) && Instant::now() < until {
-            if seen.is_none_or(|seen: Instant| seen.elapsed() >= gauges::TICK) {
-                seen = Some(Instant::now());
-                deeds.gauges.extend(cluster.gauges(begun.elapsed()));
-            }
-            std::thread::sleep(SLICE.min(until.saturating_duration_since(Instant::now())));
-        }
-        if stop.load(Ordering::Relaxed) {
+        let is_due = || Instant::now() >= until && progress.is_fault_due(&commits);
+        deeds.wait_for(&cluster, progress, begun, is_due);
+        // Checked after the gap, because a clock jump lasts until the next one.
+        let is_complete = progress.wanted_faults().is_some_and(|wanted| {
+            let replaced = || cluster.processors_replaced().saturating_sub(replaced_before);
+            !deeds.findings.is_empty() || deeds.counted(nemesis, replaced) >= wanted
+        });
+        if is_complete || progress.have_clients_ended() {
             break;
         }
+        commits = progress.commits();
         // Each kind has its turn before one comes again.
         if turn % kinds.len() == 0 {
             kinds.shuffle(&mut random);
@@ -115,6 +139,14 @@ pub fn disturb(
             true => {
                 bad_days::once(kind, turn, seed, &mut random, &mut cluster, &mut deeds.survival)
                     .map(|()| true)
+            }
+            // The first kill is certain, so that a short storm has one.
+            false
+                if kind == Nemesis::Storm
+                    && !deeds.timeline.is_empty()
+                    && !random.random_bool(STORM_KILLS) =>
+            {
+                Ok(false)
             }
             false => once(kind, &mut random, &mut cluster, switches, &mut deeds.survival),
         };
@@ -141,6 +173,8 @@ pub fn disturb(
         switches.stall_requests(false);
     }
     cluster.heal();
+    progress.mark_healed();
+    deeds.wait_for(&cluster, progress, begun, || false);
     // Each node talks to each other one.
     if let Some(ways) = ways.filter(|ways| ways.opened() < ways.nodes() as u64) {
         deeds.findings.push(format!("only {} connections between nodes", ways.opened()));
@@ -201,7 +235,6 @@ fn once(
         Nemesis::Part | Nemesis::OneWay | Nemesis::Bridge | Nemesis::Slow | Nemesis::Loss => {
             between_nodes(kind, random, &ways.ok_or("there is one node only")?);
         }
-        Nemesis::Behind => behind(random, cluster, &ways.ok_or("there is one node only")?),
         Nemesis::Clock => cluster.clocks(random, CLOCK_BOUND),
         Nemesis::ClockBounds => cluster.clocks_within_own_bounds(random),
         Nemesis::Link | Nemesis::OneWayLink => links::cut(kind, random, cluster, survival)?,
@@ -262,19 +295,6 @@ fn between_nodes(kind: Nemesis, random: &mut StdRng, ways: &Ways) {
         (0..nodes).filter(|index| *index != one).for_each(|index| ways.cut(one, index));
     }
     ways.heal();
-}
-
-/// One node hears late, and takes an early time for the present, for a while.
-fn behind(random: &mut StdRng, cluster: &Cluster, ways: &Ways) {
-    let nodes = ways.nodes();
-    let one = random.random_range(0..nodes);
-    for other in (0..nodes).filter(|index| *index != one) {
-        ways.set(other, one, Way { delay: LATE, ..Way::default() });
-    }
-    cluster.clock_behind(one, BEHIND);
-    std::thread::sleep(BEHIND_FOR);
-    ways.heal();
-    cluster.clock_behind(one, Duration::ZERO);
 }
 
 fn network(kind: Nemesis, random: &mut StdRng, all: &[Switches]) {

@@ -80,10 +80,15 @@ impl Indexes {
         Ok(())
     }
 
+    pub fn has_enough(&self, seconds: u64) -> bool {
+        let (compared, rows) = (*self.compared.borrow(), *self.rows_compared.borrow());
+        compared >= seconds * 3 && rows >= compared
+    }
+
     pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
         let (compared, rows) = (*self.compared.borrow(), *self.rows_compared.borrow());
-        let mut findings = self.findings.into_inner();
-        if compared < seconds * 3 || rows < compared {
+        let mut findings = self.findings.take();
+        if !self.has_enough(seconds) {
             findings.push(format!("{compared} comparisons of {rows} rows are too few"));
         }
         (format!("{compared} snapshots compared, {rows} rows"), findings)

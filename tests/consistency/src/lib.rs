@@ -31,6 +31,8 @@
 //! | [`session`] | one client's connection, and what an end of a transaction means |
 //! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`] | the workloads, each with its judge |
 //! | [`workload`], [`run`] | workloads at the same time under one nemesis, from start to verdict |
+//! | [`progress`] | when a run ends: after a time, or on counts |
+//! | [`stale_reads`] | the negative control: stale reads that the checkers must find |
 //! | [`gauges`] | what nodes use, and when it is too much |
 //! | [`timeline`], [`verdict`] | what clients felt and were told; what came out |
 //! | [`campaign`], [`page`] | all runs, one after the other on each layout; the report as a page |
@@ -60,12 +62,14 @@ pub mod migrations;
 pub mod nemesis;
 pub mod network;
 pub mod page;
+pub mod progress;
 pub mod proxy;
 pub mod registers;
 pub mod row_locks;
 pub mod run;
 pub mod sequences;
 pub mod session;
+pub mod stale_reads;
 mod switchovers;
 pub mod timeline;
 pub mod unique;
@@ -77,6 +81,7 @@ pub use concurrency::Concurrency;
 pub use layout::Layout;
 pub use nemesis::Nemesis;
 pub use network::Wiring;
+pub use progress::Length;
 pub use run::{Plan, run};
 pub use verdict::Report;
 pub use workload::Workload;

@@ -106,12 +106,39 @@ impl Lists {
 
     pub async fn step(&self, session: &mut Session, random: &mut StdRng) {
         let plan = self.plan(random);
-        let table = self.isolation.table();
         let ways: Vec<Way> = plan
             .iter()
             .map(|_| [Way::Key, Way::Index, Way::Range, Way::Join][random.random_range(0..4)])
             .collect();
         let alone = plan.len() == 1 && random.random_bool(0.5);
+        self.execute(session, plan, &ways, alone).await;
+    }
+
+    /// Appends in one session, and reads the key in another as soon as that is acknowledged. True if the read lacks the value.
+    pub(crate) async fn is_append_missed(
+        &self,
+        writer: &mut Session,
+        reader: &mut Session,
+    ) -> bool {
+        let (key, value) = (self.first_key(), self.values.replace_with(|last| *last + 1) + 1);
+        let append = vec![Operation::Append { key, value }];
+        if self.execute(writer, append, &[Way::Key], true).await.is_none() {
+            return false;
+        }
+        let read = vec![Operation::Read { key, list: Box::default() }];
+        let seen = self.execute(reader, read, &[Way::Key], true).await;
+        matches!(seen.as_deref(), Some([Operation::Read { list, .. }]) if !list.contains(&value))
+    }
+
+    /// Runs and records one transaction. Returns what it did and saw, if it committed.
+    async fn execute(
+        &self,
+        session: &mut Session,
+        plan: Vec<Operation>,
+        ways: &[Way],
+        alone: bool,
+    ) -> Option<Vec<Operation>> {
+        let table = self.isolation.table();
         let noted = self.recorder.borrow_mut().invoke(session.process, plan.clone());
         let (outcome, seen) = if alone && self.isolation == Isolation::Snapshot {
             let (outcome, found) = session.alone(&statement(table, &plan[0], ways[0])).await;
@@ -119,7 +146,7 @@ impl Lists {
         } else {
             let body = async |client: &Client| {
                 let mut seen = Vec::new();
-                for (step, way) in plan.iter().zip(&ways) {
+                for (step, way) in plan.iter().zip(ways) {
                     let found = rows(client, &statement(table, step, *way)).await?;
                     seen.extend(understood(step, *way, &found));
                 }
@@ -132,7 +159,8 @@ impl Lists {
             (Outcome::Failed(_), _) => (Status::Failed, plan),
             (Outcome::Committed | Outcome::Unknown, _) => (Status::Unknown, plan),
         };
-        self.recorder.borrow_mut().complete(noted, status, steps);
+        self.recorder.borrow_mut().complete(noted, status, steps.clone());
+        (status == Status::Committed).then_some(steps)
     }
 
     /// Reads every key, so that every append has its place.
@@ -164,6 +192,11 @@ impl Lists {
         Ok(())
     }
 
+    pub fn has_enough(&self, seconds: u64) -> bool {
+        let history = self.recorder.borrow().clone().finish();
+        will_reach(&check(&history, self.isolation.level()), floors(seconds, self.isolation))
+    }
+
     pub fn judge(self, seconds: u64) -> (History, Report, Vec<String>) {
         let history = self.recorder.into_inner().finish();
         let report = check(&history, self.isolation.level());
@@ -185,6 +218,11 @@ fn floors(seconds: u64, isolation: Isolation) -> Floors {
         skews: if isolation == Isolation::Snapshot && seconds >= 10 { 1 } else { 0 },
         failed_per_mille: 5,
     }
+}
+
+/// Whether an unfinished history will be above the floors at its end. Counts only grow, but the share of conflicts needs a margin.
+pub(crate) fn will_reach(report: &Report, floors: Floors) -> bool {
+    report.vacuity(&Floors { failed_per_mille: 2 * floors.failed_per_mille, ..floors }).is_empty()
 }
 
 /// Adds the counters of registers and lists alike to a line of the report.

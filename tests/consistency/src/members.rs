@@ -15,8 +15,6 @@ use crate::cluster::{Cluster, Own};
 
 /// A command may wait for sessions to end and for copies of the data.
 const ORDER_LIMIT: Duration = Duration::from_secs(60);
-/// How often a processor is killed in a storm: those that die in close succession are replaced later and later.
-const KILLED: f64 = 0.1;
 
 impl Cluster {
     /// What `quorate check` finds on each node. The first release has no such command; only the workloads judge it.
@@ -36,7 +34,14 @@ impl Cluster {
                 && text.contains("unrecognized subcommand");
             (!output.status.success() && !is_absent).then(|| format!("quorate check: {text}"))
         };
-        self.own.iter().filter_map(check).collect()
+        std::thread::scope(|scope| {
+            let checks: Vec<_> =
+                self.own.iter().map(|own| scope.spawn(move || check(own))).collect();
+            checks
+                .into_iter()
+                .filter_map(|one| one.join().expect("a check does not panic"))
+                .collect()
+        })
     }
 
     /// The next node is drained, ended, started and taken back.
@@ -56,11 +61,12 @@ impl Cluster {
         taken_back
     }
 
-    /// A new node takes the place of one that leaves for good. Half of the time that one has been lost before.
+    /// A new node takes the place of one that leaves for good. Every other time that one has been lost before.
     pub(crate) fn replace(&mut self, random: &mut StdRng) -> Result<(), String> {
         let index = random.random_range(0..self.own.len());
         let number = self.own[index].number()?;
-        let is_lost = random.random_bool(0.5);
+        let is_lost = self.next.is_multiple_of(2);
+        self.next += 1;
         if is_lost {
             self.own[index].server.kill();
         }
@@ -91,11 +97,8 @@ impl Cluster {
         order(server, &["upgrade", "--binary", &file.display().to_string()])
     }
 
-    /// Now and then some query processor is killed; false if none was.
+    /// Kills some query processor; false if it was gone already.
     pub(crate) fn kill_processor(&mut self, random: &mut StdRng) -> bool {
-        if !random.random_bool(KILLED) {
-            return false;
-        }
         let status = forming::status(&self.pick(random).server);
         let process = status["processors"][0]["pid"].as_i64();
         let process = process.and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));

@@ -95,10 +95,6 @@ pub enum Nemesis {
     Surplus,
     /// All nodes but one are killed, and come back.
     NoQuorum,
-    /// One node has delayed input and a clock that lags beyond its bound. A negative control: the checkers must
-    /// detect the stale reads.
-    #[value(skip)]
-    Behind,
 }
 
 impl Nemesis {
@@ -136,18 +132,15 @@ impl Nemesis {
 
     /// Why it cannot be had with these nodes; without a layout they are those of somebody else.
     pub fn missing(self, layout: Option<Layout>) -> Option<&'static str> {
-        use Nemesis::{
-            Behind, Bridge, Cancel, Cut, FullDisk, Loss, Members, OneWay, Part, Rolling,
-        };
+        use Nemesis::{Bridge, Cancel, Cut, FullDisk, Loss, Members, OneWay, Part, Rolling};
         use Nemesis::{Slow, Stall};
         match (self, layout) {
             // Faults on the way from clients to nodes reach nodes of others as well.
             (Nemesis::None | Cut | Stall | Cancel, _) => None,
             (_, None) => Some("needs nodes of our own"),
-            (
-                Part | OneWay | Bridge | Slow | Loss | Behind | Members | Rolling,
-                Some(Layout::One),
-            ) => Some("needs several nodes"),
+            (Part | OneWay | Bridge | Slow | Loss | Members | Rolling, Some(Layout::One)) => {
+                Some("needs several nodes")
+            }
             (_, Some(Layout::One))
                 if self.is_bad_day_only() || self.cuts_links() || self == Nemesis::ClockBounds =>
             {

@@ -11,7 +11,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 
-use crate::lists::Isolation;
+use crate::lists::{Isolation, will_reach};
 use crate::session::{Failure, Outcome, Row, Session, number, rows};
 
 const KEYS: u64 = 6;
@@ -120,12 +120,12 @@ impl Registers {
         }
     }
 
-    pub fn judge(self, seconds: u64) -> (History, Report, Vec<String>) {
-        let mut findings = Vec::new();
-        let mut history = self.recorder.into_inner().finish();
-        let done = self.done.into_inner();
-        let orders = orders(&done, &mut findings);
-        for one in done {
+    /// The transactions so far, as reads of lists and appends to them.
+    fn history(&self, findings: &mut Vec<String>) -> History {
+        let mut history = self.recorder.borrow().clone().finish();
+        let done = self.done.borrow();
+        let orders = orders(&done, findings);
+        for one in done.iter() {
             let of_reads = |key: u64, value: u64, version: u64| {
                 let order = orders.get(&key);
                 // Versions that nobody told of are those of unknown ends; theirs is a value nobody wrote.
@@ -144,18 +144,32 @@ impl Registers {
             history.transactions[one.noted].operations = operations.collect();
             history.transactions[one.noted].status = one.status;
         }
+        history
+    }
+
+    pub fn has_enough(&self, seconds: u64) -> bool {
+        let report = check(&self.history(&mut Vec::new()), Level::StrongSnapshot);
+        will_reach(&report, floors(seconds))
+    }
+
+    pub fn judge(self, seconds: u64) -> (History, Report, Vec<String>) {
+        let mut findings = Vec::new();
+        let history = self.history(&mut findings);
         let report = check(&history, Level::StrongSnapshot);
-        let floors = Floors {
-            committed: seconds * 10,
-            reads_with_content: seconds * 5,
-            write_write: seconds * 2,
-            write_read: seconds * 2,
-            read_write: seconds * 2,
-            failed_per_mille: 5,
-            ..Floors::default()
-        };
-        findings.extend(report.vacuity(&floors));
+        findings.extend(report.vacuity(&floors(seconds)));
         (history, report, findings)
+    }
+}
+
+fn floors(seconds: u64) -> Floors {
+    Floors {
+        committed: seconds * 10,
+        reads_with_content: seconds * 5,
+        write_write: seconds * 2,
+        write_read: seconds * 2,
+        read_write: seconds * 2,
+        failed_per_mille: 5,
+        ..Floors::default()
     }
 }
 

@@ -1,9 +1,8 @@
 //! Workloads at the same time under one nemesis, from start to verdicts.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
@@ -16,6 +15,7 @@ use crate::concurrency::Concurrency;
 use crate::disturb::{self, Deeds};
 use crate::gauges;
 use crate::nemesis::Nemesis;
+use crate::progress::{Length, Progress};
 use crate::proxy;
 use crate::session::{CancelTokens, Entrance, Outcome, Session};
 use crate::timeline::{Log, Timeline};
@@ -25,12 +25,8 @@ use crate::workload::{Work, Workload};
 /// After the faults the nodes must take everything again within this.
 const HEALED_LIMIT: Duration = Duration::from_secs(60);
 const CANCEL_GAP_MS: std::ops::Range<u64> = 5..60;
-/// So many commits, and more for each undisturbed second, show what floors ask for. On a busy machine clients go on until then,
-/// so much longer than planned at most.
-const ENOUGH: u64 = 15;
-const ENOUGH_PER_SECOND: u64 = 15;
-const MOST_MORE: Duration = Duration::from_secs(60);
-const MORE: Duration = Duration::from_secs(1);
+/// A client that cannot connect checks this often whether the run is over.
+const CONNECT_SLICE: Duration = Duration::from_secs(1);
 
 /// Everything about a run but its nodes.
 #[derive(Clone, Debug)]
@@ -39,8 +35,7 @@ pub struct Plan {
     pub workloads: Vec<Workload>,
     pub nemesis: Nemesis,
     pub concurrency: Concurrency,
-    /// At least.
-    pub time: Duration,
+    pub length: Length,
     /// Of each workload.
     pub clients: usize,
     /// Between two faults at least.
@@ -61,42 +56,32 @@ impl Plan {
         }
         conflicts
     }
-
-    /// Faults take time in which nobody can work: floors hold for a quarter of it.
-    fn undisturbed_seconds(&self) -> u64 {
-        match self.nemesis {
-            Nemesis::None | Nemesis::Recycle => self.time.as_secs(),
-            _ => self.time.as_secs() / 4,
-        }
-    }
-}
-
-/// How far the clients of one workload are.
-struct Progress {
-    committed: Cell<u64>,
-    undisturbed_seconds: u64,
-    latest: Instant,
-    /// Switchovers that are still to be made.
-    remaining: Arc<AtomicU64>,
 }
 
 /// What is left when clients and faults have ended.
-struct Done {
+pub(crate) struct Done {
     /// With the number of transactions that its clients tried.
-    works: Vec<(Work, u64)>,
-    timeline: Timeline,
-    took: Duration,
-    deeds: Deeds,
-    cluster: Cluster,
+    pub works: Vec<(Work, u64)>,
+    pub timeline: Timeline,
+    pub took: Duration,
+    pub deeds: Deeds,
+    pub cluster: Cluster,
 }
 
 /// Runs the plan against the nodes, which are as they were when it ends, and judges what happened.
 pub fn run(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
+    judge(plan, block_on(drive(plan, cluster)))
+}
+
+/// All clients share one thread, so the order of their log is real time.
+pub(crate) fn block_on(clients: impl Future<Output = Done>) -> Done {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime can be made");
-    let done = LocalSet::new().block_on(&runtime, drive(plan, cluster));
+    LocalSet::new().block_on(&runtime.expect("a runtime can be made"), clients)
+}
+
+pub(crate) fn judge(plan: &Plan, done: Done) -> (Report, Cluster) {
     let Done { works, timeline, took: time, deeds, cluster } = done;
-    let seconds = plan.undisturbed_seconds();
+    let seconds = plan.length.undisturbed_seconds(plan.nemesis);
     let judged = plan.workloads.iter().zip(works).map(|(workload, (work, transactions))| Verdict {
         workload: *workload,
         transactions,
@@ -107,7 +92,6 @@ pub fn run(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     findings.extend(timeline.unexcused(plan.nemesis, &plan.conflicts()));
     findings.extend(cluster.damage());
     findings.extend(cluster.panics());
-    findings.extend(deeds.vacuity(plan.nemesis, plan.time, plan.pause, &timeline));
     findings.extend(gauges::findings(&deeds.gauges, time));
     let Plan { nemesis, seed, .. } = *plan;
     let (faults, gauges) = ((deeds.faults, deeds.timeline), deeds.gauges);
@@ -133,56 +117,46 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
     let soon = Instant::now() + HEALED_LIMIT;
     let unjudged: Log = Rc::new(RefCell::new(Timeline::new(Instant::now())));
     let mut first = Session::new(working, cluster.entrances(), tokens.clone(), unjudged, soon);
-    assert!(first.ready().await, "a node takes connections");
-    for workload in &plan.workloads {
-        // Repeated as a user would: leaders may still change, and what it does may be done twice.
-        loop {
-            let outcome = first.alone(&workload.schema()).await.0;
-            if outcome == Outcome::Committed {
-                break;
-            }
-            let ready = first.ready().await;
-            assert!(ready && Instant::now() < soon, "no tables for {workload:?}: {outcome:?}");
-        }
-    }
+    create_tables(&plan.workloads, &mut first).await;
     let begun = Instant::now();
-    let end = begun + plan.time;
+    let end = begun + plan.length.minimum_time();
     let log: Log = Rc::new(RefCell::new(Timeline::new(begun)));
-    let progress = || Progress {
-        committed: Cell::new(0),
-        undisturbed_seconds: plan.undisturbed_seconds(),
-        latest: end + MOST_MORE,
-        remaining: cluster.pair.as_ref().map(|pair| pair.remaining.clone()).unwrap_or_default(),
-    };
-    let progress: Vec<Rc<Progress>> = works.iter().map(|_| Rc::new(progress())).collect();
+    let switchovers = cluster.pair.as_ref().map(|pair| pair.remaining.clone()).unwrap_or_default();
+    let progress = Arc::new(Progress::new(plan.length, plan.nemesis, works.len(), switchovers));
     let mut random = StdRng::seed_from_u64(plan.seed);
     let clients: Vec<_> = (0..working)
         .map(|slot| {
             let mut session = Session::new(slot, proxies.clone(), tokens.clone(), log.clone(), end);
             session.mode = plan.concurrency.mode(slot % plan.clients);
             let workload = slot / plan.clients;
-            let (work, progress) = (works[workload].clone(), progress[workload].clone());
+            let (work, progress) = (works[workload].clone(), progress.clone());
             let seed = random.random();
-            tokio::task::spawn_local(async move { client(&work, session, &progress, seed).await })
+            tokio::task::spawn_local(async move {
+                client(&work, workload, session, &progress, seed).await
+            })
         })
         .collect();
     let canceller = plan
         .nemesis
         .cancels()
         .then(|| tokio::task::spawn_local(cancel(tokens.clone(), working, random.random())));
-    let stop = Arc::new(AtomicBool::new(false));
     let (nemesis, pause, seed) = (plan.nemesis, plan.pause, random.random());
-    let stopped = stop.clone();
+    let shared = progress.clone();
     // Starting and ending processes blocks.
     let disturbing = tokio::task::spawn_blocking(move || {
-        disturb::disturb(nemesis, pause, seed, cluster, &switches, &stopped)
+        disturb::disturb(nemesis, pause, seed, cluster, &switches, &shared)
     });
-    let mut transactions = vec![0; works.len()];
-    for (slot, client) in clients.into_iter().enumerate() {
-        transactions[slot / plan.clients] += client.await.expect("a client does not panic");
+    let mut ended = Vec::new();
+    for client in clients {
+        ended.push(client.await);
     }
     let took = begun.elapsed();
-    stop.store(true, Ordering::Relaxed);
+    // Before a client's panic is passed on: the runtime would wait for the nemesis for ever.
+    progress.mark_clients_ended();
+    let mut transactions = vec![0; works.len()];
+    for (slot, tried) in ended.into_iter().enumerate() {
+        transactions[slot / plan.clients] += tried.expect("a client does not panic");
+    }
     let (mut deeds, cluster) = disturbing.await.expect("the nemesis does not panic");
     if let Some(canceller) = canceller {
         canceller.abort();
@@ -198,31 +172,47 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
     let alone = |work| Rc::into_inner(work).expect("every client has ended");
     let works = works.into_iter().map(alone).zip(transactions).collect();
     let timeline = log.borrow().clone();
+    let vacuity = deeds.vacuity(plan.nemesis, plan.length.minimum_time(), plan.pause, &timeline);
+    deeds.findings.extend(vacuity);
+    deeds.findings.extend(progress.missed_deadline(deeds.timeline.len()));
     Done { works, timeline, took, deeds, cluster }
 }
 
+pub(crate) async fn create_tables(workloads: &[Workload], session: &mut Session) {
+    assert!(session.ready().await, "a node takes connections");
+    for workload in workloads {
+        // Repeated as a user would: leaders may still change, and what it does may be done twice.
+        loop {
+            let outcome = session.alone(&workload.schema()).await.0;
+            if outcome == Outcome::Committed {
+                break;
+            }
+            let may_retry = session.ready().await && Instant::now() < session.until;
+            assert!(may_retry, "no tables for {workload:?}: {outcome:?}");
+        }
+    }
+}
+
 /// One client's life: how many transactions it tried.
-async fn client(work: &Work, mut session: Session, progress: &Progress, seed: u64) -> u64 {
+async fn client(
+    work: &Work,
+    workload: usize,
+    mut session: Session,
+    progress: &Progress,
+    seed: u64,
+) -> u64 {
     let mut random = StdRng::seed_from_u64(seed);
     let mut tried = 0;
-    loop {
-        let now = Instant::now();
-        if now >= session.until {
-            let seconds = progress.undisturbed_seconds;
-            let has_commits = progress.committed.get() >= ENOUGH + seconds * ENOUGH_PER_SECOND;
-            let is_over = now >= progress.latest || work.has_enough(seconds).unwrap_or(has_commits);
-            if is_over && progress.remaining.load(Ordering::Relaxed) == 0 {
-                return tried;
-            }
-            session.until = now + MORE;
-        }
+    while !progress.is_over(workload, work) {
+        session.until = session.until.max(Instant::now() + CONNECT_SLICE);
         if session.ready().await {
             let before = session.committed;
             work.step(&mut session, &mut random).await;
-            progress.committed.set(progress.committed.get() + session.committed - before);
+            progress.add_commits(workload, session.committed - before);
             tried += 1;
         }
     }
+    tried
 }
 
 /// Cancels what some client does, again and again.

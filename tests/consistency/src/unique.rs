@@ -106,11 +106,19 @@ impl Unique {
         Ok(())
     }
 
+    fn committed(&self) -> u64 {
+        let told = self.told.borrow();
+        told.values().filter(|one| matches!(one, Told::Committed { .. })).count() as u64
+    }
+
+    pub fn has_enough(&self, seconds: u64) -> bool {
+        *self.refused.borrow() >= seconds * 5 && self.committed() >= seconds * 5
+    }
+
     pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
-        let (told, mut findings) = (self.told.into_inner(), self.findings.into_inner());
-        let committed = told.values().filter(|one| matches!(one, Told::Committed { .. })).count();
-        let refused = *self.refused.borrow();
-        if (committed as u64) < seconds * 5 || refused < seconds * 5 {
+        let (committed, refused) = (self.committed(), *self.refused.borrow());
+        let mut findings = self.findings.take();
+        if !self.has_enough(seconds) {
             findings.push(format!("{committed} names and {refused} refusals are too few"));
         }
         (format!("{committed} names taken, {refused} refused"), findings)

@@ -157,18 +157,23 @@ impl Work {
         }
     }
 
-    /// Whether the workload has reached its floors; `None` if the number of commits decides that.
-    pub fn has_enough(&self, seconds: u64) -> Option<bool> {
+    /// Whether [`Work::has_enough`] has to run the checker on a history.
+    pub fn has_history(&self) -> bool {
+        matches!(self, Work::Lists(_) | Work::Registers(_))
+    }
+
+    /// Whether the workload has reached its floors.
+    pub fn has_enough(&self, seconds: u64) -> bool {
         match self {
-            Work::Migrations(work) => Some(work.has_enough(seconds)),
-            Work::Advisory(work) => Some(work.has_enough(seconds)),
-            Work::RowLocks(work) => Some(work.has_enough(seconds)),
-            Work::Sequences(work) => Some(work.has_enough(seconds)),
-            Work::Lists(_)
-            | Work::Registers(_)
-            | Work::Bank(_)
-            | Work::Unique(_)
-            | Work::Indexes(_) => None,
+            Work::Lists(work) => work.has_enough(seconds),
+            Work::Registers(work) => work.has_enough(seconds),
+            Work::Bank(work) => work.has_enough(seconds),
+            Work::Unique(work) => work.has_enough(seconds),
+            Work::Indexes(work) => work.has_enough(seconds),
+            Work::Migrations(work) => work.has_enough(seconds),
+            Work::Advisory(work) => work.has_enough(seconds),
+            Work::RowLocks(work) => work.has_enough(seconds),
+            Work::Sequences(work) => work.has_enough(seconds),
         }
     }
 

@@ -1,0 +1,200 @@
+//! When a run ends: after a time, or once enough faults and commits have been counted.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use crate::nemesis::Nemesis;
+use crate::workload::Work;
+
+/// So many commits, and more for each undisturbed second, usually reach the floors.
+const BASE_COMMITS: u64 = 15;
+const COMMITS_PER_SECOND: u64 = 15;
+/// On a busy machine a timed run continues for up to this long to reach its floors.
+const MAX_OVERTIME: Duration = Duration::from_secs(60);
+/// A counted run that has not reached its counts by then fails.
+const COUNTED_DEADLINE: Duration = Duration::from_secs(240);
+/// In a counted run each workload commits this often from the start of one fault to the start of the next, and before the first.
+const COMMITS_PER_FAULT: u64 = 4;
+/// And this often after the last fault is healed.
+const COMMITS_AFTER_FAULTS: u64 = 10;
+
+/// How long a run lasts. Either kind also continues until each workload has reached its floors.
+#[derive(Clone, Copy, Debug)]
+pub enum Length {
+    /// Faults follow each other for at least this long.
+    Time(Duration),
+    /// This many faults are injected and healed, and each workload commits at least this often, on a machine of any speed.
+    Counts { faults: u64, commits: u64 },
+}
+
+impl Length {
+    pub(crate) fn minimum_time(self) -> Duration {
+        match self {
+            Length::Time(time) => time,
+            Length::Counts { .. } => Duration::ZERO,
+        }
+    }
+
+    /// The floors of the workloads are stated per second of undisturbed work. This is how many such seconds the run stands for.
+    pub(crate) fn undisturbed_seconds(self, nemesis: Nemesis) -> u64 {
+        match (self, nemesis) {
+            (Length::Time(time), Nemesis::None | Nemesis::Recycle) => time.as_secs(),
+            // Nobody can work during some faults.
+            (Length::Time(time), _) => time.as_secs() / 4,
+            (Length::Counts { commits, .. }, _) => {
+                commits.saturating_sub(BASE_COMMITS) / COMMITS_PER_SECOND
+            }
+        }
+    }
+}
+
+/// Shared by the clients and the nemesis, which wait for each other.
+pub(crate) struct Progress {
+    length: Length,
+    undisturbed_seconds: u64,
+    begun: Instant,
+    workloads: Vec<WorkloadProgress>,
+    /// The commits of each workload when the last fault was healed.
+    commits_when_healed: OnceLock<Vec<u64>>,
+    remaining_switchovers: Arc<AtomicU64>,
+    have_clients_ended: AtomicBool,
+}
+
+#[derive(Default)]
+struct WorkloadProgress {
+    commits: AtomicU64,
+    /// Stays set, so that all clients end together: the last one alone could cause no conflicts.
+    is_complete: AtomicBool,
+}
+
+impl Progress {
+    pub fn new(
+        length: Length,
+        nemesis: Nemesis,
+        workloads: usize,
+        remaining_switchovers: Arc<AtomicU64>,
+    ) -> Progress {
+        Progress {
+            length,
+            undisturbed_seconds: length.undisturbed_seconds(nemesis),
+            begun: Instant::now(),
+            workloads: (0..workloads).map(|_| WorkloadProgress::default()).collect(),
+            commits_when_healed: OnceLock::new(),
+            remaining_switchovers,
+            have_clients_ended: AtomicBool::new(false),
+        }
+    }
+
+    pub fn add_commits(&self, workload: usize, count: u64) {
+        self.workloads[workload].commits.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Of each workload.
+    pub fn commits(&self) -> Vec<u64> {
+        self.workloads.iter().map(|one| one.commits.load(Ordering::Relaxed)).collect()
+    }
+
+    /// Whether the clients of this workload should end.
+    pub fn is_over(&self, workload: usize, work: &Work) -> bool {
+        let (own, seconds) = (&self.workloads[workload], self.undisturbed_seconds);
+        let (done, elapsed) = (own.commits.load(Ordering::Relaxed), self.begun.elapsed());
+        match self.length {
+            Length::Time(time) => {
+                // Counting the dependencies of a long history would stall all clients.
+                let has_commits = done >= BASE_COMMITS + seconds * COMMITS_PER_SECOND;
+                let has_enough = || match work.has_history() {
+                    true => has_commits,
+                    false => work.has_enough(seconds),
+                };
+                elapsed >= time
+                    && self.remaining_switchovers.load(Ordering::Relaxed) == 0
+                    && (elapsed >= time + MAX_OVERTIME || has_enough())
+            }
+            Length::Counts { commits, .. } => {
+                let healed = self.commits_when_healed.get();
+                let is_complete = own.is_complete.load(Ordering::Relaxed)
+                    || healed.is_some_and(|all| done >= all[workload] + COMMITS_AFTER_FAULTS)
+                        && done >= commits
+                        && work.has_enough(seconds);
+                own.is_complete.store(is_complete, Ordering::Relaxed);
+                is_complete || elapsed >= COUNTED_DEADLINE
+            }
+        }
+    }
+
+    /// Whether the next fault would meet traffic of every workload, given their commits when the previous one began.
+    pub fn is_fault_due(&self, commits_before: &[u64]) -> bool {
+        let has_advanced = |(now, before): (&u64, &u64)| *now >= before + COMMITS_PER_FAULT;
+        matches!(self.length, Length::Time(_))
+            || self.commits().iter().zip(commits_before).all(has_advanced)
+    }
+
+    /// `None` if faults continue until the clients end.
+    pub fn wanted_faults(&self) -> Option<u64> {
+        match self.length {
+            Length::Time(_) => None,
+            Length::Counts { faults, .. } => Some(faults),
+        }
+    }
+
+    pub fn mark_healed(&self) {
+        self.commits_when_healed.get_or_init(|| self.commits());
+    }
+
+    pub fn mark_clients_ended(&self) {
+        self.have_clients_ended.store(true, Ordering::Relaxed);
+    }
+
+    pub fn have_clients_ended(&self) -> bool {
+        self.have_clients_ended.load(Ordering::Relaxed)
+    }
+
+    /// The finding for a counted run that ended at its deadline.
+    pub fn missed_deadline(&self, faults_done: usize) -> Option<String> {
+        let Length::Counts { faults, commits } = self.length else { return None };
+        self.workloads.iter().any(|one| !one.is_complete.load(Ordering::Relaxed)).then(|| {
+            format!(
+                "incomplete after {COUNTED_DEADLINE:?}: {faults_done} of {faults} faults, and {:?} of {commits} commits",
+                self.commits()
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::workload::Workload;
+
+    /// So few commits that the floors are zero.
+    const COUNTS: Length = Length::Counts { faults: 1, commits: 20 };
+
+    #[test]
+    fn a_counted_run_needs_its_commits_and_some_after_the_last_fault() {
+        let work = Work::new(Workload::Bank);
+        let progress = Progress::new(COUNTS, Nemesis::Kill, 2, Arc::default());
+        progress.add_commits(0, 100);
+        assert!(!progress.is_over(0, &work), "a fault remains");
+        progress.mark_healed();
+        assert!(!progress.is_over(0, &work), "nothing has committed since");
+        (0..2).for_each(|workload| progress.add_commits(workload, COMMITS_AFTER_FAULTS));
+        assert!(progress.is_over(0, &work));
+        assert!(!progress.is_over(1, &work), "too few commits in all");
+        assert!(progress.missed_deadline(1).is_some());
+        progress.add_commits(1, 10);
+        assert!(!progress.is_over(1, &Work::new(Workload::Append)), "a history without conflicts");
+        assert!(progress.is_over(1, &work));
+        assert_eq!(progress.missed_deadline(1), None);
+    }
+
+    #[test]
+    fn a_counted_fault_waits_for_commits_of_every_workload() {
+        let progress = Progress::new(COUNTS, Nemesis::Kill, 2, Arc::default());
+        progress.add_commits(0, 100);
+        assert!(!progress.is_fault_due(&[0, 0]));
+        progress.add_commits(1, COMMITS_PER_FAULT);
+        assert!(progress.is_fault_due(&[0, 0]));
+        assert!(!progress.is_fault_due(&progress.commits()));
+    }
+}

@@ -1,0 +1,83 @@
+//! The negative control: causes stale reads, which the checkers must then find in the recorded history.
+//!
+//! A snapshot is the reading node's `latest`, however far its storage has got, and a commit is acknowledged when its leader's
+//! `earliest` has passed its timestamp. So a read misses an acknowledged write exactly if it begins on a node whose clock has not
+//! reached that timestamp. The control arranges this:
+//!
+//! | condition | arrangement |
+//! | --- | --- |
+//! | the reader trusts its wall clock | it has `--max-clock-offset`, and lags by less than makes it measure or exit |
+//! | the commit waits on another clock | of two nodes only the first votes, so the reader never leads |
+//! | the reader's session did not commit the write | the writer is connected to the first node |
+//! | the read begins within the lag | it is sent as soon as the write is acknowledged |
+//!
+//! The lag takes effect at the reader's next clock probe, and a stalled commit can outlast it. So writes and reads alternate until
+//! the client has itself seen enough reads miss their write.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use crate::cluster::Cluster;
+use crate::concurrency::Concurrency;
+use crate::disturb::Deeds;
+use crate::lists::{Isolation, Lists};
+use crate::nemesis::Nemesis;
+use crate::progress::Length;
+use crate::run::{self, Done, Plan};
+use crate::session::{CancelTokens, Session};
+use crate::timeline::{Log, Timeline};
+use crate::verdict::Report;
+use crate::workload::{Work, Workload};
+
+/// A node stops trusting a wall clock that is more than 500 ms and twice its bound from cluster time.
+const LAG: Duration = Duration::from_millis(500);
+const DEADLINE: Duration = Duration::from_secs(120);
+const WRITER: usize = 0;
+const READER: usize = 1;
+
+/// Runs until `count` reads have been stale, and judges the history as that of any other run.
+///
+/// # Panics
+/// If there are fewer by the deadline.
+pub fn provoke(count: u64) -> Report {
+    let plan = Plan {
+        workloads: vec![Workload::Append],
+        nemesis: Nemesis::Clock,
+        concurrency: Concurrency::Optimistic,
+        length: Length::Counts { faults: 1, commits: count },
+        clients: 2,
+        pause: Duration::ZERO,
+        seed: 0,
+    };
+    let cluster = Cluster::of_voter_and_learner(plan.nemesis);
+    run::judge(&plan, run::block_on(drive(&plan, cluster, count))).0
+}
+
+async fn drive(plan: &Plan, mut cluster: Cluster, count: u64) -> Done {
+    let (begun, nodes) = (Instant::now(), cluster.entrances());
+    let tokens: CancelTokens = Rc::new(RefCell::new(vec![None; plan.clients]));
+    let log: Log = Rc::new(RefCell::new(Timeline::new(begun)));
+    let [mut writer, mut reader] = [WRITER, READER].map(|node| {
+        Session::new(node, vec![nodes[node].clone()], tokens.clone(), log.clone(), begun + DEADLINE)
+    });
+    run::create_tables(&plan.workloads, &mut writer).await;
+    cluster.clock_behind(READER, LAG);
+    let lists = Lists::new(Isolation::Snapshot);
+    let (mut stale, mut rounds) = (0, 0);
+    while stale < count {
+        let is_ready = writer.ready().await && reader.ready().await;
+        assert!(
+            is_ready && begun.elapsed() < DEADLINE,
+            "{stale} of {rounds} reads were stale in {DEADLINE:?}: {:?}",
+            log.borrow().codes
+        );
+        stale += u64::from(lists.is_append_missed(&mut writer, &mut reader).await);
+        rounds += 1;
+    }
+    cluster.heal();
+    let work = Work::Lists(lists);
+    let findings = Vec::from_iter(work.finish(&mut writer).await.err());
+    let (deeds, timeline) = (Deeds { findings, ..Deeds::default() }, log.borrow().clone());
+    Done { works: vec![(work, 2 * rounds)], timeline, took: begun.elapsed(), deeds, cluster }
+}
