@@ -350,10 +350,18 @@ async fn a_gateway_serves_rows_of_storage_nodes_that_each_keep_a_share() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn journals_move_to_the_region_that_writes() {
-    let servers =
-        forming::nodes_of(["region=east", "region=west", "region=north"].map(at).to_vec(), None);
-    bank::create(&servers[0]).await.expect("the bank is made");
-    let load = Load::start(&[&servers[2]], &Arc::new(AtomicU64::new(1))).await;
+    // With the default timeout, syncs of 200 ms cause one election after another, and too few commits for a move.
+    let regions = ["region=east", "region=west", "region=north"];
+    let options = regions.map(|region| at(region).with(&["--min-election-timeout", "1s"]));
+    let servers = forming::nodes_of(options.to_vec(), None);
+    // An election may abort the DDL.
+    let created = poll_async(LIMIT, || async {
+        Some(bank::create(&servers[0]).await)
+            .filter(|result| !result.as_ref().is_err_and(|error| sqlstate(error) == "40001"))
+    });
+    created.await.expect("in time").expect("the bank is made");
+    // A region counts only in seconds with five commits. Many writers share each sync, and so reach that on a slow disk too.
+    let load = Load::start(&[&servers[2]; 8], &Arc::new(AtomicU64::new(1))).await;
     let moved = poll(LIMIT * 3, || (forming::leaders(&servers[0]) == [3; 4]).then_some(()));
     assert!(moved.is_some(), "{}", forming::status(&servers[0]));
     load.progress("after the move", &[&servers[2]]).await;
