@@ -3,32 +3,35 @@
 //! Expired votes and a change of leader are not conflicts. The refused attempt can never commit, so the same request is submitted
 //! again under a new id, with the same snapshot or a revalidated one. The ids of all attempts can be derived from any one of them: [`attempt_ids`].
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::adjudication::Commit;
 use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus, Write};
 use protocol::{Timestamp, TransactionId};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::services::commit::CommitFailure;
 use crate::services::commit::revalidation::Revalidation;
 
-/// How often a commit is asked for: with the pauses between, for as long as a leader is without followers on a busy machine.
+/// How often a commit is submitted, unless the last refusal was for want of a leader.
 pub const TRIES: usize = 6;
 /// Applications in locking mode have no retry loop, so their commits outlast the elections of several shards.
 pub const LOCKING_TRIES: usize = 8;
+/// A shard refuses its vote at once until its new leader has synced an entry. The pauses between these tries add up to six seconds.
+const LEADER_TRIES: usize = 8;
 /// Larger ones are not kept for another try, unless they may have to be revalidated.
 const WRITES_MAX: usize = 10_000;
 /// Before the second try without a leader; longer before each later one.
 const PAUSE: Duration = Duration::from_millis(50);
-/// An answer that took longer has waited for a leader already.
-const SLOW_REFUSAL: Duration = Duration::from_secs(1);
-/// In locking mode, a commit waits for leaders until it has taken this long in all.
-const LOCKING_PATIENCE: Duration = Duration::from_secs(10);
+/// A commit waits for leaders until it has taken this long in all. One slow refusal does not mean that the quorum is lost: a leader
+/// with a slow disk may hand over while it holds the request.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The ids of a commit's attempts differ in these bits only.
 const ATTEMPT_MASK: u128 = 0b111;
-const _: () = assert!(TRIES <= LOCKING_TRIES && LOCKING_TRIES as u128 <= ATTEMPT_MASK + 1);
+const _: () = assert!(TRIES <= LOCKING_TRIES && LOCKING_TRIES <= LEADER_TRIES);
+const _: () = assert!(LEADER_TRIES as u128 <= ATTEMPT_MASK + 1);
 
 /// A new commit id. It is a UUIDv7 of cluster time, by which a status query knows whether its outcome is still retained.
 pub fn new_commit_id(time: Timestamp) -> TransactionId {
@@ -57,7 +60,7 @@ fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duratio
     }
 }
 
-/// For the client of a session, if there is one.
+/// For the client of a session, if there is one. If `tries` is one, the caller does all retries.
 pub async fn decide(
     commit: &dyn Commit,
     tries: usize,
@@ -66,11 +69,11 @@ pub async fn decide(
     revalidation: Option<&Revalidation>,
 ) -> Result<Timestamp, CommitFailure> {
     let mut attempt = None;
-    let (mut tries_made, first_begun) = (0, Instant::now());
-    let is_locking = revalidation.is_some_and(|known| known.scope.is_locking);
-    let mut retry_ids = attempt_ids(request.id).take(tries).skip(1);
+    let (mut tries_made, begun) = (0, Instant::now());
+    let max_tries = if tries > 1 { LEADER_TRIES } else { tries };
+    let mut retry_ids = attempt_ids(request.id).take(max_tries).skip(1);
     loop {
-        let (id, begun) = (request.id, Instant::now());
+        let id = request.id;
         let retry_id = retry_ids
             .next()
             .filter(|_| revalidation.is_some() || request.writes.len() <= WRITES_MAX);
@@ -90,16 +93,15 @@ pub async fn decide(
             Outcome::Refused(refusal) => refusal,
         };
         let revalidation = revalidation.filter(|known| known.may_cure(&refusal));
-        let has_waited = match is_locking {
-            true => first_begun.elapsed() > LOCKING_PATIENCE,
-            false => begun.elapsed() > SLOW_REFUSAL,
-        };
+        let has_waited = begun.elapsed() >= LEADER_TIMEOUT;
         let pause = match revalidation {
             // Each new leader refuses snapshots below its own floor, which may be a second ahead.
             Some(_) => Some(PAUSE * (1 << tries_made >> 1)),
             None => pause(&refusal, has_waited, tries_made),
         };
-        let Some((mut again, pause)) = again.zip(pause) else {
+        let has_tries =
+            matches!(refusal, Refusal::Unavailable { .. }) || (tries_made as usize + 1) < tries;
+        let Some((mut again, pause)) = again.zip(pause).filter(|_| has_tries) else {
             return Err(CommitFailure::Refused(refusal));
         };
         if !pause.is_zero() {
@@ -130,6 +132,8 @@ mod tests {
         refused: usize,
         with: Refusal,
         then: Outcome,
+        /// How long each answer takes.
+        delay: Duration,
         asked: Mutex<Vec<TransactionId>>,
         calls: AtomicUsize,
     }
@@ -141,7 +145,11 @@ mod tests {
                 true => Outcome::Refused(self.with.clone()),
                 false => self.then.clone(),
             };
-            Box::pin(std::future::ready(outcome))
+            let delay = tokio::time::sleep(self.delay);
+            Box::pin(async move {
+                delay.await;
+                outcome
+            })
         }
 
         fn status(&self, _: TransactionId) -> BoxFuture<TransactionStatus> {
@@ -154,8 +162,17 @@ mod tests {
         with: Refusal,
         then: Outcome,
     ) -> (Result<Timestamp, CommitFailure>, Vec<TransactionId>) {
+        run_delayed(refused, with, then, Duration::ZERO).await
+    }
+
+    async fn run_delayed(
+        refused: usize,
+        with: Refusal,
+        then: Outcome,
+        delay: Duration,
+    ) -> (Result<Timestamp, CommitFailure>, Vec<TransactionId>) {
         let asked = Mutex::default();
-        let busy = Busy { refused, with, then, asked, calls: AtomicUsize::new(0) };
+        let busy = Busy { refused, with, then, delay, asked, calls: AtomicUsize::new(0) };
         let request = CommitRequest {
             id: TransactionId(Uuid::now_v7()),
             tau_start: Timestamp(1),
@@ -199,12 +216,24 @@ mod tests {
         assert_eq!(attempt, asked.last().copied());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
+    async fn slow_refusals_of_a_deposed_leader_are_retried_until_the_leader_timeout() {
+        let refusal = || Refusal::Unavailable { reason: "leadership lost".to_owned() };
+        let committed = || Outcome::Committed { tau_commit: Timestamp(7) };
+        let (result, asked) = run_delayed(2, refusal(), committed(), Duration::from_secs(3)).await;
+        assert!(matches!(result, Ok(Timestamp(7))) && asked.len() == 3);
+        let (result, asked) = run_delayed(1, refusal(), committed(), LEADER_TIMEOUT).await;
+        assert!(result.is_err() && asked.len() == 1);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn another_leader_is_waited_for_and_space_on_a_disk_is_not() {
         let refusal = |reason: &str| Refusal::Unavailable { reason: reason.to_owned() };
         let committed = Outcome::Committed { tau_commit: Timestamp(7) };
-        let (result, asked) = run(TRIES - 1, refusal("no leader"), committed.clone()).await;
-        assert!(matches!(result, Ok(Timestamp(7))) && asked.len() == TRIES);
+        let (result, asked) = run(LEADER_TRIES - 1, refusal("no leader"), committed.clone()).await;
+        assert!(matches!(result, Ok(Timestamp(7))) && asked.len() == LEADER_TRIES);
+        let (result, asked) = run(LEADER_TRIES, refusal("no leader"), committed.clone()).await;
+        assert!(result.is_err() && asked.len() == LEADER_TRIES);
         let (result, asked) = run(1, Refusal::DiskFull, committed).await;
         assert!(result.is_err() && asked.len() == 1);
     }
