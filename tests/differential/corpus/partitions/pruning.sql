@@ -85,7 +85,10 @@ create table pairs (k pair) partition by list (k);
 create table pairs_1 partition of pairs for values in (null);
 create table pairs_2 partition of pairs default;
 insert into pairs values (null), ('(,)'), ('(1,)'), ('(1,2)');
+-- PostgreSQL's own pruning loses that row. Quorate ignores the setting.
+set enable_partition_pruning = off;
 select count(*) from pairs where k is null;
+reset enable_partition_pruning;
 select count(*) from pairs where k is not null;
 create type mood as enum ('sad', 'fine', 'glad');
 create table moods (k mood) partition by range (k);

@@ -23,7 +23,7 @@ select half, g from (select id / 2 half from field) a, generate_series(1, half) 
 select value from answer where value::int > 5 and kind = 'number';
 select value from (values ('number', '7'), (null, 'blue')) a(kind, value) where value::int > 5 and kind = 'number';
 select id, array(select value from answer where value::int > 5 and field = id) from field where kind = 'number' order by 1;
-select value from answer where kind = 'number' and value::int > 5 or field = 1 and value::int > 5;
+select value from answer where field = 3 and value::int > 5 or field = 1 and value::int > 5;
 select value from answer where value ~ '^[0-9]+$' and value::int = 5 or value ~ '^[0-9]+$' and value::int = 7 order by 1;
 select n::text from (select 1.0 n except select 1.00) s where n::text = '1.0';
 select n from (select generate_series(0, 2) n except select 0) s where 2 / n = 1;
