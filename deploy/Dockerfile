@@ -1,8 +1,8 @@
-# From the root of the repository: docker build -f deploy/Dockerfile -t quorate:0.1.0 .
+# From the root of the repository: docker build -f deploy/Dockerfile -t quorate:0.3.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package node
+RUN cargo build --profile dist --locked --package node
 
 FROM debian:bookworm-slim
 # The CA bundle is for backups to S3. New named volumes inherit the owner of these directories.
@@ -12,7 +12,7 @@ RUN apt-get update \
     && groupadd --gid 65532 quorate \
     && useradd --uid 65532 --gid 65532 --home-dir /var/lib/quorate quorate \
     && install -d -m 0700 -o quorate -g quorate /var/lib/quorate /var/lib/quorate-secrets
-COPY --from=build /source/target/release/quorate /usr/local/bin/quorate
+COPY --from=build /source/target/dist/quorate /usr/local/bin/quorate
 ENV QUORATE_DATA_DIR=/var/lib/quorate/data
 ENV QUORATE_SQL_ADDR=0.0.0.0:5432
 ENV QUORATE_HTTP_ADDR=0.0.0.0:8432

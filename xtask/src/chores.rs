@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
+use serde_json::Value;
+
 use crate::tidy;
 
 /// The folder that holds the workspace's `Cargo.toml`.
@@ -31,8 +33,7 @@ pub fn cargo() -> Command {
 /// The test that holds the pages to the tables writes them when it is told to.
 pub fn docs_sql() -> Result<(), String> {
     let mut tests = cargo();
-    // With the features of the whole workspace: nothing is built twice.
-    tests.args(["test", "--workspace", "--test", "reference"]);
+    tests.args(["test", "--package", "definition", "--test", "reference"]);
     step(tests.env("UPDATE_SQL_REFERENCE", "1"))
 }
 
@@ -47,21 +48,36 @@ pub fn tidy() -> Result<(), String> {
     }
 }
 
-/// Builds the program with optimizations, and says where it is.
+/// What cargo knows of the workspace's own crates.
+pub fn metadata() -> Result<Value, String> {
+    let output = cargo()
+        .args(["metadata", "--format-version", "1", "--no-deps"])
+        .output()
+        .map_err(|error| format!("cargo metadata: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("cargo metadata: {}", String::from_utf8_lossy(&output.stderr)));
+    }
+    serde_json::from_slice(&output.stdout).map_err(|error| format!("cargo metadata: {error}"))
+}
+
+/// Builds the server as the README does, and returns its path.
 pub fn release_program() -> Result<PathBuf, String> {
-    build_program(&["--release"])
+    build_program(&["build", "--release"], "release")
 }
 
-/// Builds the binary as tests use it, and returns its path. Naming a test selects the features that the tests ask of
-/// their libraries; otherwise those libraries, and every crate above them, would be built twice.
+/// Builds the server for packages, with link-time optimization.
+pub fn dist_program() -> Result<PathBuf, String> {
+    build_program(&["build", "--profile", "dist"], "dist")
+}
+
+/// Builds the server as the tests use it.
 pub fn debug_program() -> Result<PathBuf, String> {
-    build_program(&["--workspace", "--test", "statements"])
+    build_program(&["build-server"], "debug")
 }
 
-fn build_program(options: &[&str]) -> Result<PathBuf, String> {
-    step(cargo().args(["build", "--bin", "quorate"]).args(options))?;
-    let profile = if options.contains(&"--release") { "release" } else { "debug" };
-    Ok(target_folder().join(profile).join("quorate"))
+fn build_program(arguments: &[&str], folder: &str) -> Result<PathBuf, String> {
+    step(cargo().args(arguments))?;
+    Ok(target_folder().join(folder).join("quorate"))
 }
 
 /// Where cargo puts what it builds.

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
 
-use crate::chores::{release_program, root, target_folder};
+use crate::chores::{dist_program, root, target_folder};
 
 type Outcome<T = ()> = Result<T, String>;
 
@@ -26,7 +26,7 @@ const UNIT: &str = "lib/systemd/system/quorate.service";
 
 #[derive(Args)]
 pub struct Options {
-    /// Package this binary instead of making a release build. It must run on this machine.
+    /// Package this binary instead of building one with the `dist` profile. It must run on this machine.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Output directory [default: target/dist].
@@ -52,7 +52,7 @@ enum Format {
 pub fn run(options: &Options) -> Outcome {
     let binary = match &options.binary {
         Some(binary) => std::path::absolute(binary).map_err(failed(binary))?,
-        None => release_program()?,
+        None => dist_program()?,
     };
     let printed = output(Command::new(&binary).arg("--version"))?;
     let version = printed.trim().strip_prefix("quorate ");
