@@ -8,6 +8,15 @@ use crate::wait::poll;
 
 const FORMED_LIMIT: Duration = Duration::from_secs(60);
 
+/// For tests that need no election and no expiry of a lock: a stall of up to ten seconds then causes neither.
+pub fn stall_tolerant(options: Options) -> Options {
+    options.with(&[
+        "--min-election-timeout=1min",
+        "--lock-lease=1min",
+        "--advisory-lock-lease=1min",
+    ])
+}
+
 /// Starts so many nodes, the first of which the others join, and waits until all journals are led and voted on by three
 /// (or by all, if there are fewer).
 pub fn nodes(count: usize, options: &Options) -> Vec<Server> {
@@ -66,12 +75,6 @@ pub fn leaders(server: &Server) -> Vec<u64> {
     let status = status(server);
     let journals = status["journals"].as_array().cloned().unwrap_or_default();
     journals.iter().map(|journal| journal["leader"].as_u64().unwrap_or(0)).collect()
-}
-
-/// The Raft term of each journal.
-pub fn terms(server: &Server) -> Vec<u64> {
-    let journals = status(server)["journals"].as_array().cloned().unwrap_or_default();
-    journals.iter().filter_map(|journal| journal["term"].as_u64()).collect()
 }
 
 /// Waits until all journals are led and voted on by so many nodes.

@@ -6,12 +6,15 @@ use tests::connect::{connect, failure, rows, sqlstate};
 use tests::{Options, forming};
 use tokio_postgres::Client;
 
-/// A lease, the time to find out, and a busy machine.
-const FREE_AGAIN: Duration = Duration::from_secs(60);
+/// The dead node's lease, the time to find out, and a busy machine. The survivors' own leases are longer.
+const FREE_AGAIN: Duration = Duration::from_secs(50);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_excludes_sessions_of_all_nodes_until_it_is_given_up_or_its_node_dies() {
-    let mut servers = forming::nodes(3, &Options::default());
+    let stable = forming::stall_tolerant(Options::default());
+    let short_lease =
+        Options::default().with(&["--min-election-timeout", "1min", "--advisory-lock-lease", "5s"]);
+    let mut servers = forming::nodes_of(vec![stable.clone(), stable, short_lease], None);
     let one = connect(&servers[0]).await;
     let two = connect(&servers[1]).await;
     let three = connect(&servers[2]).await;

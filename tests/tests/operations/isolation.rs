@@ -4,17 +4,20 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tests::connect::{config, connect, failure, rows, sqlstate};
 use tests::server::{processors, program};
-use tests::wait::poll;
+use tests::wait::{poll, poll_async};
 use tests::{Options, Server};
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, NoTls};
 
 const LIMIT: Duration = Duration::from_secs(30);
+/// From the second crash on, the supervisor's pause before a restart doubles.
+const KILLS: u32 = 3;
 
 fn isolated(more: &[&str]) -> Server {
     Server::start(Options::default().with(&["--qp-isolation", "process"]).with(more))
@@ -81,13 +84,19 @@ async fn a_killed_processor_takes_open_transactions_with_it_and_nothing_else() {
     assert_eq!(rows(&idle, "select pg_advisory_unlock(7)").await, ["t"]);
 }
 
+#[derive(Default)]
+struct Load {
+    commits: AtomicU32,
+    is_over: AtomicBool,
+}
+
 /// Adds to its own row until the end; returns how many additions were not told truly, and how many ended how.
-async fn add(server: &Server, number: i32, until: Instant) -> Result<[u32; 3], String> {
+async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], String> {
     let mut ended = [0; 3];
     let (mut least, mut most) = (0_i64, 0_i64);
     let mut session = watched(server).await;
     let mut made = 0;
-    while Instant::now() < until {
+    while !load.is_over.load(Ordering::Relaxed) {
         made += 1;
         let one = format!("update counter set n = n + 1 where id = {number}");
         let result = match made % 2 {
@@ -97,6 +106,7 @@ async fn add(server: &Server, number: i32, until: Instant) -> Result<[u32; 3], S
         let Err(error) = result else {
             (least, most) = (least + 1, most + 1);
             ended[0] += 1;
+            load.commits.fetch_add(1, Ordering::Relaxed);
             continue;
         };
         let code = session.code(error).await;
@@ -147,20 +157,33 @@ async fn whatever_dies_when_clients_are_told_the_truth() {
         )
         .await
         .expect("a table");
-    let until = Instant::now() + Duration::from_secs(4);
-    let clients = futures::future::join_all((1..=6).map(|number| add(&server, number, until)));
-    let killing = async {
-        while Instant::now() < until {
-            // Whatever the clients do at that moment.
-            tokio::time::sleep(Duration::from_millis(rand::random_range(50..400))).await;
-            tokio::task::block_in_place(|| kill_serving(&server));
-        }
+    let load = Load::default();
+    let clients = futures::future::join_all((1..=6).map(|number| add(&server, number, &load)));
+    let more_commits = async || {
+        let wanted = load.commits.load(Ordering::Relaxed) + 20;
+        let arrived = || async { (load.commits.load(Ordering::Relaxed) >= wanted).then_some(()) };
+        poll_async(LIMIT, arrived).await
     };
-    let (ended, ()) = tokio::join!(clients, killing);
+    let killing = async {
+        more_commits().await?;
+        for _ in 0..KILLS {
+            // Whatever the clients do at that moment.
+            tokio::time::sleep(Duration::from_millis(rand::random_range(0..100))).await;
+            tokio::task::block_in_place(|| kill_serving(&server));
+            more_commits().await?;
+        }
+        Some(())
+    };
+    let killing = async {
+        let progressed = killing.await;
+        load.is_over.store(true, Ordering::Relaxed);
+        progressed
+    };
+    let (ended, progressed) = tokio::join!(clients, killing);
     let ended: Vec<[u32; 3]> = ended.into_iter().map(|one| one.expect("the truth")).collect();
     let sum = |kind: usize| ended.iter().map(|one| one[kind]).sum::<u32>();
     println!("{} committed, {} failed, {} unknown", sum(0), sum(1), sum(2));
-    assert!(sum(0) > 0 && sum(1) + sum(2) > 0, "{ended:?}");
+    assert!(progressed.is_some() && sum(1) + sum(2) > 0, "{ended:?}");
     assert_eq!(rows(&first, "select count(*) from counter").await, ["6"], "idle all the time");
 }
 

@@ -1,20 +1,32 @@
-//! Query processors are replaced every second or two under load, and no client notices.
+//! Query processors are replaced every second under load, and no client notices.
 //!
 //! Each client has what a session can have between transactions: prepared statements of the protocol and of SQL,
-//! settings, an advisory lock, a temporary table, a held connection. `RECYCLE_SECONDS` is how long it goes on with processors in the node's
-//! process (15 if it is not set); with those in processes of their own it is half of that. `RECYCLE_CLIENTS` is the number of clients (12).
+//! settings, an advisory lock, a temporary table, a held connection.
+//!
+//! | variable | meaning | default |
+//! | --- | --- | --- |
+//! | `RECYCLE_COUNT` | replacements under load | 6 |
+//! | `RECYCLE_SECONDS` | least duration; half of it with process isolation | 0 |
+//! | `RECYCLE_CLIENTS` | clients | 12 |
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tests::connect::{connect, rows, sqlstate};
 use tests::server::starts;
+use tests::wait::poll;
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
+/// Each client checks its session state after this many transactions, and ends with such a check.
+const CHECK_EVERY: u64 = 10;
+const REPLACEMENT_LIMIT: Duration = Duration::from_secs(30);
+
 /// One client's life: returns how many transactions it made and how many of them conflicted.
-async fn work(client: Client, number: i32, until: Instant) -> Result<(u64, u64), String> {
+async fn work(client: Client, number: i32, stop: Arc<AtomicBool>) -> Result<(u64, u64), String> {
     let name = format!("client {number}");
     let failed = |what: &'static str| move |error| format!("{what}: {}", sqlstate(&error));
     client
@@ -33,7 +45,7 @@ async fn work(client: Client, number: i32, until: Instant) -> Result<(u64, u64),
     let read = client.prepare("select n from counter where id = $1").await;
     let read = read.map_err(failed("prepare"))?;
     let (mut made, mut conflicts, mut expected) = (0, 0, 0_i64);
-    while Instant::now() < until {
+    while !stop.load(Ordering::Relaxed) || made % CHECK_EVERY != 0 || made == 0 {
         let in_block = made % 3 == 0;
         if in_block {
             client.batch_execute("begin").await.map_err(failed("begin"))?;
@@ -81,14 +93,14 @@ async fn work(client: Client, number: i32, until: Instant) -> Result<(u64, u64),
             return Err(format!("{name}: read {n}, expected {expected}"));
         }
         made += 1;
-        if made % 10 == 0 {
+        if made % CHECK_EVERY == 0 {
             let executed = rows(&client, &format!("execute own ({number})")).await;
             let kept = rows(&client, "show application_name").await;
             let timeout = rows(&client, "show statement_timeout").await;
             let add = format!("insert into tenths (made) values ({made})");
             client.batch_execute(&add).await.map_err(failed("insert into a temporary table"))?;
             let tenths = rows(&client, "select max(n) || ' ' || count(*) from tenths").await;
-            if tenths != [format!("{0} {0}", made / 10)] {
+            if tenths != [format!("{0} {0}", made / CHECK_EVERY)] {
                 return Err(format!("{name}: the temporary table has {tenths:?} after {made}"));
             }
             if executed != [expected.to_string()] || kept != [name.clone()] {
@@ -110,27 +122,27 @@ async fn work(client: Client, number: i32, until: Instant) -> Result<(u64, u64),
     }
 }
 
-fn seconds() -> u64 {
-    std::env::var("RECYCLE_SECONDS").map_or(15, |n| n.parse().expect("a number"))
+fn variable(name: &str, default: u16) -> u16 {
+    std::env::var(name).map_or(default, |n| n.parse().expect("a number"))
 }
 
-fn clients() -> i32 {
-    std::env::var("RECYCLE_CLIENTS").map_or(12, |n| n.parse().expect("a number"))
+fn least_duration() -> Duration {
+    Duration::from_secs(variable("RECYCLE_SECONDS", 0).into())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clients_do_not_notice_that_query_processors_are_replaced() {
-    recycle(Options::default().with(&["--qp-max-age", "2s"]), seconds()).await;
+    recycle(Options::default().with(&["--qp-max-age", "1s"]), least_duration()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clients_do_not_notice_that_processes_are_replaced() {
     let options = Options::secure().with(&["--qp-max-age", "1s", "--qp-isolation", "process"]);
-    recycle(options, seconds() / 2).await;
+    recycle(options, least_duration() / 2).await;
 }
 
-async fn recycle(options: Options, seconds: u64) {
-    let count = clients();
+async fn recycle(options: Options, least_duration: Duration) {
+    let count = i32::from(variable("RECYCLE_CLIENTS", 12));
     let mut server = Server::start(options);
     let first = connect(&server).await;
     first
@@ -140,12 +152,20 @@ async fn recycle(options: Options, seconds: u64) {
     let values: Vec<String> = (0..=count).map(|id| format!("({id}, 0)")).collect();
     let sql = format!("insert into counter values {}", values.join(", "));
     first.batch_execute(&sql).await.expect("rows");
-    let until = Instant::now() + Duration::from_secs(seconds);
+    let stop = Arc::new(AtomicBool::new(false));
     let mut clients = Vec::new();
     for number in 1..=count {
         let client = connect(&server).await;
-        clients.push(tokio::spawn(work(client, number, until)));
+        clients.push(tokio::spawn(work(client, number, stop.clone())));
     }
+    let started = || starts(&server).expect("/metrics counts query processors");
+    let (began, before, wanted) = (Instant::now(), started(), variable("RECYCLE_COUNT", 6));
+    let is_over = || {
+        let is_done = started() - before >= f64::from(wanted) && began.elapsed() >= least_duration;
+        (is_done || clients.iter().any(|client| client.is_finished())).then_some(())
+    };
+    let over = poll(least_duration + REPLACEMENT_LIMIT * u32::from(wanted), is_over);
+    stop.store(true, Ordering::Relaxed);
     let mut failures = Vec::new();
     let (mut made, mut conflicts) = (0, 0);
     for client in clients {
@@ -159,11 +179,8 @@ async fn recycle(options: Options, seconds: u64) {
     }
     assert!(failures.is_empty(), "{} clients failed:\n{}", failures.len(), failures.join("\n"));
     println!("{made} transactions, {conflicts} conflicts");
-    assert!(made > u64::from(count.unsigned_abs()) * 10, "only {made} transactions");
+    assert!(over.is_some(), "only {} replacements", started() - before);
     // The first session did nothing all the time and is handed over as well.
     assert_eq!(rows(&first, "select count(*) from counter").await, [(count + 1).to_string()]);
-    let recycled = starts(&server).expect("/metrics counts query processors") - 1.0;
-    let least = (seconds / 6) as f64;
-    assert!(recycled >= least, "{recycled} replacements in {seconds} s");
     assert!(server.is_running());
 }

@@ -214,7 +214,7 @@ async fn locks_and_channels_outlive_their_query_processor() {
 
 #[tokio::test]
 async fn in_a_cluster_notifications_reach_every_node() {
-    let servers = forming::nodes(3, &Options::default());
+    let servers = forming::nodes(3, &forming::stall_tolerant(Options::default()));
     let mut listeners: Vec<Wire> = servers.iter().map(Wire::start).collect();
     for listener in &mut listeners {
         listener.run("listen a");

@@ -71,7 +71,8 @@ async fn migrate_under_writers(servers: &[Server]) {
 
 #[tokio::test]
 async fn migrations_finish_and_lose_nothing_with_unequal_clock_bounds() {
-    let node = |bound| Options::default().with(&["--max-clock-offset", bound]);
+    let node =
+        |bound| forming::stall_tolerant(Options::default()).with(&["--max-clock-offset", bound]);
     let servers = forming::nodes_of(["25ms", "25ms", "1ms"].map(node).to_vec(), None);
     migrate_under_writers(&servers).await;
 }
@@ -98,7 +99,7 @@ async fn an_idle_migration_loses_its_lease_and_then_conflicts_if_it_read_rows() 
         ("create view v as table t; lock table v", insert, "40001"),
         ("alter table t add m int", insert, "committed"),
     ];
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::default().with(&["--ddl-lease", "2s"]));
     let mut prepared = Vec::new();
     for (number, (migration, ..)) in cases.iter().enumerate() {
         let (one, two) = (connect(&server).await, connect(&server).await);
@@ -119,7 +120,7 @@ async fn an_idle_migration_loses_its_lease_and_then_conflicts_if_it_read_rows() 
 
 #[tokio::test]
 async fn a_lease_stops_only_commits_on_its_tables_and_ends_at_rollback_to_savepoint() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::default().with(&["--ddl-lease", "15s"]));
     let (one, two) = (connect(&server).await, connect(&server).await);
     run(&one, "create table t (n int); create table other (n int)").await;
     run(&one, "begin; savepoint s; alter table t add m int").await;
@@ -128,7 +129,7 @@ async fn a_lease_stops_only_commits_on_its_tables_and_ends_at_rollback_to_savepo
     run(&two, "select from t").await;
     run(&two, "insert into other values (1)").await;
     run(&one, "rollback to s; insert into other select count(*) from t").await;
-    run(&two, "set lock_timeout = 3000; insert into t values (1)").await;
+    run(&two, "set lock_timeout = 10000; insert into t values (1)").await;
     run(&one, "commit").await;
 }
 

@@ -11,10 +11,12 @@ use super::{TIMEOUT, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_node_loses_its_locks_and_its_queried_transactions() {
-    let servers = forming::nodes(3, &Options::adjudicators(1));
-    // A follower, so that no change of leader refuses the old snapshots anyway.
-    let leader = forming::leaders(&servers[0])[0] as usize;
-    let (frozen, other) = (&servers[leader % 3], connect(&servers[leader - 1]).await);
+    // The founder leads throughout, so that no change of leader refuses the old snapshots anyway.
+    let options = Options::adjudicators(1).with(&["--min-election-timeout", "1min"]);
+    let short_lease = options.clone().with(&["--advisory-lock-lease", "6s"]);
+    let servers = forming::nodes_of(vec![options.clone(), short_lease, options], None);
+    assert_eq!(forming::leaders(&servers[0]), [1]);
+    let (frozen, other) = (&servers[1], connect(&servers[0]).await);
     run(&other, "create table t (who text)").await;
     let (idle, former, queried) =
         (connect(frozen).await, connect(frozen).await, connect(frozen).await);

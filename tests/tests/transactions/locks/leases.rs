@@ -10,6 +10,10 @@ use super::{TIMEOUT, in_processes, locking, run, value};
 const SETUP: &str = "create table t (id int primary key, n int); insert into t values (1, 0)";
 const LOCK: &str = "begin; select n from t where id = 1 for update";
 
+fn short_lease(options: Options) -> Options {
+    locking(options).with(&["--lock-lease", "3s"])
+}
+
 async fn increment(server: &Server) {
     let client = connect(server).await;
     let updating = async {
@@ -23,7 +27,7 @@ async fn increment(server: &Server) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_connection_and_a_killed_query_processor_free_their_locks() {
-    let server = Server::start(locking(in_processes()));
+    let server = Server::start(short_lease(in_processes()));
     let client = connect(&server).await;
     run(&client, SETUP).await;
     run(&client, LOCK).await;
@@ -46,7 +50,7 @@ async fn a_closed_connection_and_a_killed_query_processor_free_their_locks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_whose_node_was_paused_cannot_commit() {
-    let servers = forming::nodes(3, &locking(Options::default()));
+    let servers = forming::nodes(3, &short_lease(Options::default()));
     let holder = connect(&servers[2]).await;
     run(&holder, SETUP).await;
     run(&holder, LOCK).await;

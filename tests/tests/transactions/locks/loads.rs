@@ -6,7 +6,7 @@ use tests::wait::poll;
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
-use super::{TIMEOUT, locking, run, value, with_stable_leaders};
+use super::{TIMEOUT, locking, run, stable_cluster, value};
 
 const CLIENTS: usize = 6;
 const ROUNDS: usize = 4;
@@ -139,8 +139,7 @@ async fn no_pattern_needs_a_retry_on_one_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nor_on_three() {
-    let options = locking(Options::default());
-    with_stable_leaders(&options, async |servers| check(servers, &PATTERNS).await).await;
+    check(&stable_cluster(locking(Options::default())), &PATTERNS).await;
 }
 
 /// Each new leader refuses the snapshot once, and none accepts a commit before it is elected.

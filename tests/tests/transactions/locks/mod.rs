@@ -11,10 +11,8 @@ mod sequences;
 mod visibility;
 mod waits;
 
-use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 
-use futures::FutureExt;
 use tests::connect::rows;
 use tests::script::{Protocol, Script, deviations};
 use tests::{Options, Server, forming};
@@ -31,18 +29,9 @@ fn in_processes() -> Options {
     Options::default().with(&["--qp-isolation", "process"])
 }
 
-/// Runs `test` on three nodes. A new leader has no locks, so a run that fails beside an election is repeated.
-async fn with_stable_leaders(options: &Options, test: impl AsyncFn(&[Server])) {
-    for attempts_left in (0..3).rev() {
-        let servers = forming::nodes(3, options);
-        let terms = || servers.iter().map(forming::terms).collect::<Vec<_>>();
-        let before = terms();
-        match AssertUnwindSafe(test(&servers)).catch_unwind().await {
-            Ok(()) => return,
-            Err(failure) if attempts_left == 0 || terms() == before => resume_unwind(failure),
-            Err(_) => eprintln!("a leader changed; repeating the test on a new cluster"),
-        }
-    }
+/// Three nodes that keep their locks through a stall of the machine.
+fn stable_cluster(options: Options) -> Vec<Server> {
+    forming::nodes(3, &forming::stall_tolerant(options))
 }
 
 async fn run(client: &Client, sql: &str) {

@@ -5,7 +5,7 @@ use tests::wait::poll;
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
-use super::{TIMEOUT, in_processes, locking, run, value, with_stable_leaders};
+use super::{TIMEOUT, in_processes, locking, run, stable_cluster, value};
 
 async fn clients(servers: &[Server]) -> Vec<Client> {
     futures::future::join_all(servers.iter().map(connect)).await
@@ -18,29 +18,27 @@ async fn next(client: &Client) -> i64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn values_have_no_gaps_and_rise_across_nodes() {
     for options in [Options::default(), in_processes()] {
-        with_stable_leaders(&locking(options), async |servers| {
-            let clients = clients(servers).await;
-            run(&clients[0], "create sequence s maxvalue 5000").await;
-            for (expected, client) in (1..=100).zip(clients.iter().cycle()) {
-                assert_eq!(next(client).await, expected);
+        let servers = stable_cluster(locking(options));
+        let clients = clients(&servers).await;
+        run(&clients[0], "create sequence s maxvalue 5000").await;
+        for (expected, client) in (1..=100).zip(clients.iter().cycle()) {
+            assert_eq!(next(client).await, expected);
+        }
+        // The session's next request returns what its batches had left over.
+        let bulk = "select max(nextval('s')) from generate_series(1, 1000)";
+        for (round, client) in (0..).zip(&clients) {
+            assert_eq!(value(client, bulk).await, (1_100 + round * 1_001).to_string());
+            assert_eq!(next(client).await, 1_101 + round * 1_001);
+        }
+        for client in &clients {
+            run(client, "select setval('s', 4997)").await;
+            for (expected, other) in (4_998..).zip(&clients) {
+                assert_eq!(next(other).await, expected);
             }
-            // The session's next request returns what its batches had left over.
-            let bulk = "select max(nextval('s')) from generate_series(1, 1000)";
-            for (round, client) in (0..).zip(&clients) {
-                assert_eq!(value(client, bulk).await, (1_100 + round * 1_001).to_string());
-                assert_eq!(next(client).await, 1_101 + round * 1_001);
-            }
-            for client in &clients {
-                run(client, "select setval('s', 4997)").await;
-                for (expected, other) in (4_998..).zip(&clients) {
-                    assert_eq!(next(other).await, expected);
-                }
-                assert_eq!(failure(client, "select nextval('s')").await, "2200H");
-            }
-            run(&clients[1], "alter sequence s restart with 7").await;
-            assert_eq!((next(&clients[2]).await, next(&clients[0]).await), (7, 8));
-        })
-        .await;
+            assert_eq!(failure(client, "select nextval('s')").await, "2200H");
+        }
+        run(&clients[1], "alter sequence s restart with 7").await;
+        assert_eq!((next(&clients[2]).await, next(&clients[0]).await), (7, 8));
     }
 }
 

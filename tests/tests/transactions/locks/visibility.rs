@@ -3,10 +3,10 @@
 use tests::connect::{connect, rows};
 use tests::script::Script;
 use tests::wait::poll_async;
-use tests::{Options, Server, forming};
+use tests::{Options, Server};
 use tokio_postgres::Client;
 
-use super::{TIMEOUT, check, in_processes, run, value};
+use super::{TIMEOUT, check, in_processes, run, stable_cluster, value};
 
 const SETUP: &str = "create table seat (n int); create table request (n int);
     create function book(wanted int) returns void language plpgsql as $$ begin
@@ -73,7 +73,7 @@ async fn functions_and_triggers_see_the_work_of_earlier_holders() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_see_it_across_nodes_and_processes() {
-    let servers = forming::nodes(3, &in_processes());
+    let servers = stable_cluster(in_processes());
     waiters_see_the_holders_work(&connect(&servers[1]).await, &connect(&servers[2]).await).await;
 }
 

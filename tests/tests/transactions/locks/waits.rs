@@ -5,7 +5,7 @@ use tests::script::Protocol;
 use tests::waits::deviations;
 use tests::{Options, Server};
 
-use super::{in_processes, locking, run, value, with_stable_leaders};
+use super::{in_processes, locking, run, stable_cluster, value};
 
 const READ_COMMITTED: &str = include_str!("read_committed.txt");
 const MIXED_MODES: &str = include_str!("mixed_modes.txt");
@@ -22,11 +22,9 @@ async fn read_committed_is_as_in_postgres() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn so_it_is_across_nodes_and_processes() {
-    with_stable_leaders(&locking(in_processes()), async |servers| {
-        check(servers, READ_COMMITTED, Protocol::Extended).await;
-        check(servers, MIXED_MODES, Protocol::Simple).await;
-    })
-    .await;
+    let servers = stable_cluster(locking(in_processes()));
+    check(&servers, READ_COMMITTED, Protocol::Extended).await;
+    check(&servers, MIXED_MODES, Protocol::Simple).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

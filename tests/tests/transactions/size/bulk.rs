@@ -55,7 +55,7 @@ async fn sorted_builds_spill_and_name_the_duplicate_key() {
 /// The writer begins at a different point of each build, and the sorted build gives way to the one that goes row by row.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_index_is_complete_whenever_a_writer_interrupts_its_sorted_build() {
-    let nodes = forming::nodes(3, &Options::default());
+    let nodes = forming::nodes(3, &forming::stall_tolerant(Options::default()));
     let (builder, writer) = (connect(&nodes[0]).await, connect(&nodes[1]).await);
     run(&builder, &LOAD.replace("20000)", "6000)")).await;
     let began = std::time::Instant::now();

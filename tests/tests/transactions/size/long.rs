@@ -1,7 +1,7 @@
 //! Transactions that outlive the retention of row versions, their query processor and their adjudicator.
 
 use tests::connect::{connect, failure, rows};
-use tests::server::{metric, starts};
+use tests::server::{metric, wait_for_increase};
 use tests::wait::poll_async;
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
@@ -51,11 +51,9 @@ async fn an_imported_snapshot_outlives_its_exporter_recycles_and_a_drop() {
         run(&importer, "rollback").await;
     }
     run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
-    let before = starts(&nodes[1]);
-    outlast_retention(&writer).await;
+    wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 1);
     run(&exporter, "commit").await;
     outlast_retention(&writer).await;
-    assert!(starts(&nodes[1]) > before);
     assert_eq!(
         value(&importer, "select sum(n), (select count(*) from gone) from t").await,
         "0|500"
