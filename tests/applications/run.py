@@ -23,6 +23,14 @@ from nodes import Node, wait_for
 HERE = Path(__file__).resolve().parent
 TIMEOUT_SECONDS = 900
 OUTPUT_LINES_SHOWN = 40
+# No node fails here, so an election or an expired lease could only come from a stall of the
+# machine. Either loses locks, and the application would get 40001.
+NODE_OPTIONS = (
+    "--concurrency=locking",
+    "--min-election-timeout=1min",
+    "--lock-lease=1min",
+    "--advisory-lock-lease=1min",
+)
 TABLE_HEAD = (
     "| program | version | use | Quorate | PostgreSQL 16 |\n| --- | --- | --- | --- | --- |\n"
 )
@@ -80,9 +88,21 @@ def url(port: int, database: str) -> str:
     return f"postgresql://admin@127.0.0.1:{port}/{database}"
 
 
-def has_three_voters(node: Node) -> bool:
-    journals = json.loads(node.get("/api/v1/status") or "{}").get("journals", [])
-    return {(len(one["voters"]), one["is_changing"]) for one in journals} == {(3, False)}
+def is_formed(nodes: list[Node]) -> bool:
+    """Whether each node sees three voters and the same leader in every journal.
+
+    The nodes rank equally as leaders, so no leader moves after that.
+    """
+    journals = [
+        journal
+        for node in nodes
+        for journal in json.loads(node.get("/api/v1/status") or "{}").get("journals") or [None]
+    ]
+    is_settled = all(
+        one and one["leader"] and len(one["voters"]) == 3 and not one["is_changing"]
+        for one in journals
+    )
+    return is_settled and len({one["leader"] for one in journals}) == 1
 
 
 @contextmanager
@@ -91,11 +111,11 @@ def three_nodes() -> Iterator[list[int]]:
         nodes: list[Node] = []
         for zone in "abc":
             join = ["--join", nodes[0].node_addr] if nodes else []
-            options = ["--concurrency", "locking", "--locality", f"region=local,zone={zone}"]
-            nodes.append(Node(Path(folder), *options, *join))
+            locality = f"--locality=region=local,zone={zone}"
+            nodes.append(Node(Path(folder), *NODE_OPTIONS, locality, *join))
             stack.callback(nodes[-1].close)
             nodes[-1].wait_ready()
-        wait_for(lambda: has_three_voters(nodes[0]), "three voters")
+        wait_for(lambda: is_formed(nodes), "three voters that agree on their leader")
         yield [node.port for node in nodes]
 
 
