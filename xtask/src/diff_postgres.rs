@@ -1,27 +1,37 @@
 //! `cargo xtask diff-postgres`: thousands of statements on Quorate and on PostgreSQL 16, and where the answers differ.
 //!
-//! The statements are in `tests/differential/corpus`, a folder per area. Each file runs in a schema of its own, on one
-//! connection to each server. What differs is printed; a difference is fixed, or it is listed with its reason in
-//! `tests/differential/known.toml` and explained in `docs/postgres-differences.md`. The command fails when an area is less
-//! equal than `tests/differential/rates.toml` says it was.
+//! The statements are in `tests/differential/corpus`, a folder per area, and PostgreSQL's answers to them are in
+//! `tests/differential/answers`. `--stored` compares Quorate with those. The live run asks PostgreSQL instead, and checks
+//! that the stored answers are current. Both compare the same canonical form with the same code.
+//!
+//! A difference is fixed, or it is listed with its reason in `tests/differential/known.toml` and explained in
+//! `docs/postgres-differences.md`. The command fails when an area is less equal than `tests/differential/rates.toml` says
+//! it was.
 
+mod answer_file;
+mod answers;
+mod canonical;
 mod compare;
 mod corpus;
 mod known;
 mod random;
 mod report;
+mod runner;
 mod servers;
+mod side;
 mod wire;
 
 use std::path::{Path, PathBuf};
+use std::thread;
 
+use answers::Answers;
+use canonical::Response;
 use clap::Args;
-use compare::{Difference, Outcome, compare, compare_binary};
+use compare::{Difference, compare, compare_binary};
 use corpus::{Script, Statement};
 use known::{Known, Rates};
 use report::{Finding, Report};
-use servers::Servers;
-use wire::{Address, Connection};
+use servers::{Instance, Servers};
 
 use crate::chores;
 
@@ -33,6 +43,12 @@ pub struct Options {
     /// Only these areas, or files as `area/file`.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
+    /// Compare with the stored answers instead of a running PostgreSQL.
+    #[arg(long, conflicts_with_all = ["postgres", "random", "random_changes"])]
+    stored: bool,
+    /// Store PostgreSQL's current answers, without running Quorate.
+    #[arg(long, conflicts_with_all = ["stored", "quorate", "json", "listed", "record", "random", "random_changes"])]
+    update_answers: bool,
     /// A running PostgreSQL 16, as `postgresql://user@host:port/database`; otherwise one is installed and started.
     #[arg(long)]
     postgres: Option<String>,
@@ -57,18 +73,74 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<(), String> {
     if options.random.random || options.random.random_changes {
-        let servers = start(options)?;
-        return random::run(&options.random, &servers);
+        let postgres = start_postgres(options)?;
+        let quorate = start_quorate(options, 1)?.remove(0);
+        return random::run(&options.random, &Servers { postgres, quorate });
     }
     let folder = chores::root().join("tests/differential");
     let scripts = corpus::read(&folder.join("corpus"), &options.only)?;
+    let answers = Answers::in_folder(&folder);
+    if options.update_answers {
+        let postgres = start_postgres(options)?;
+        let changed = answers.update(&scripts, &runner::on_postgres(&scripts, &postgres)?)?;
+        println!("{changed} answer files changed");
+        return Ok(());
+    }
     let known = known::read(&folder)?;
-    let program = options.program.as_deref();
-    let servers = Servers::start(options.postgres.as_deref(), options.quorate.as_deref(), program)?;
+    let server_count = scripts.len().min(options.random.jobs as usize);
+    if options.stored {
+        let expected = answers.read(&scripts)?;
+        let actual = runner::on_quorate(&scripts, &start_quorate(options, server_count)?)?;
+        return judge(options, &folder, &known, &scripts, &expected, &actual);
+    }
+    let postgres = start_postgres(options)?;
+    let quorate = start_quorate(options, server_count)?;
+    let (reference, actual) = thread::scope(|scope| {
+        let reference = scope.spawn(|| runner::on_postgres(&scripts, &postgres));
+        let actual = runner::on_quorate(&scripts, &quorate);
+        (reference.join().expect("the runner does not panic"), actual)
+    });
+    let (reference, actual) = (reference?, actual?);
+    let results = [
+        judge(options, &folder, &known, &scripts, &reference.responses, &actual),
+        answers.check(&scripts, &reference),
+    ];
+    let errors: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+}
+
+fn start_postgres(options: &Options) -> Result<Instance, String> {
+    options.postgres.as_deref().map_or_else(Instance::start_postgres, Instance::at)
+}
+
+/// The given server, or `count` new ones.
+fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, String> {
+    if let Some(url) = &options.quorate {
+        return Ok(vec![Instance::at(url)?]);
+    }
+    let program = options.program.clone().map_or_else(chores::debug_program, Ok)?;
+    (0..count).map(|_| Instance::start_quorate(&program)).collect()
+}
+
+/// Prints the differences, and checks them against `known.toml` and `rates.toml`.
+fn judge(
+    options: &Options,
+    folder: &Path,
+    known: &[Known],
+    scripts: &[Script],
+    postgres: &[Vec<Response>],
+    quorate: &[Vec<Response>],
+) -> Result<(), String> {
     let mut report = Report::default();
     let mut is_used = vec![false; known.len()];
-    for script in &scripts {
-        run_script(script, &servers, &known, &mut is_used, &mut report)?;
+    for ((script, postgres), quorate) in scripts.iter().zip(postgres).zip(quorate) {
+        for ((statement, postgres), quorate) in script.statements.iter().zip(postgres).zip(quorate)
+        {
+            let found = differences(&statement.sql, postgres, quorate);
+            let finding =
+                (!found.is_empty()).then(|| explain(script, statement, found, known, &mut is_used));
+            report.add(&script.area, finding);
+        }
     }
     if options.json {
         println!("{}", report.to_json());
@@ -90,16 +162,11 @@ pub fn run(options: &Options) -> Result<(), String> {
     if options.only.iter().any(|name| name.contains('/')) {
         return Ok(());
     }
-    judge(&report, &folder, options.record)
-}
-
-fn start(options: &Options) -> Result<Servers, String> {
-    let program = options.program.as_deref();
-    Servers::start(options.postgres.as_deref(), options.quorate.as_deref(), program)
+    check_rates(&report, folder, options.record)
 }
 
 /// Holds the rates against the recorded ones.
-fn judge(report: &Report, folder: &Path, record: bool) -> Result<(), String> {
+fn check_rates(report: &Report, folder: &Path, record: bool) -> Result<(), String> {
     let mut rates = Rates::read(folder)?;
     let mut worse = Vec::new();
     for (area, count) in &report.areas {
@@ -120,136 +187,40 @@ fn judge(report: &Report, folder: &Path, record: bool) -> Result<(), String> {
     }
 }
 
-fn run_script(
-    script: &Script,
-    servers: &Servers,
-    known: &[Known],
-    is_used: &mut [bool],
-    report: &mut Report,
-) -> Result<(), String> {
-    let schema = format!("diff_{}", script.name.replace('-', "_"));
-    let mut postgres = Side::open(&servers.postgres, &schema)?;
-    let mut quorate = Side::open(&servers.quorate, &schema)?;
-    for statement in &script.statements {
-        let differences = differences(statement, &mut postgres, &mut quorate);
-        let finding = (!differences.is_empty()).then(|| {
-            let explanation = |difference: &Difference| {
-                known.iter().position(|entry| {
-                    entry.explains(&script.area, &statement.sql, difference.kind.name())
-                })
-            };
-            let found: Vec<Option<usize>> = differences.iter().map(explanation).collect();
-            for index in found.iter().flatten() {
-                is_used[*index] = true;
-            }
-            let is_listed = found.iter().all(Option::is_some);
-            let first = found.first().copied().flatten().filter(|_| is_listed);
-            Finding {
-                area: script.area.clone(),
-                place: format!("{}/{}.sql:{}", script.area, script.name, statement.line),
-                sql: statement.sql.clone(),
-                differences,
-                reason: first.map(|index| known[index].reason.clone()),
-            }
-        });
-        report.add(&script.area, finding);
-    }
-    postgres.clean();
-    quorate.clean();
-    Ok(())
-}
-
-fn differences(statement: &Statement, postgres: &mut Side, quorate: &mut Side) -> Vec<Difference> {
-    let copy = statement.copy.as_deref();
-    let left = postgres.run(|open| open.simple(&statement.sql, copy));
-    let right = quorate.run(|open| open.simple(&statement.sql, copy));
-    let mut found = compare(&statement.sql, &left, &right);
-    let answered = |outcome: &Outcome| {
-        outcome.as_ref().is_ok_and(|answer| answer.error.is_none() && !answer.columns.is_empty())
-    };
-    if found.is_empty() && answered(&left) && is_repeatable(statement) {
-        let left = postgres.run(|open| open.binary(&statement.sql));
-        let right = quorate.run(|open| open.binary(&statement.sql));
-        found.extend(compare_binary(&statement.sql, &left, &right));
+fn differences(sql: &str, postgres: &Response, quorate: &Response) -> Vec<Difference> {
+    let mut found = compare(sql, &postgres.text, &quorate.text);
+    // Rows that differ as text would be reported twice.
+    if found.is_empty()
+        && let (Some(postgres), Some(quorate)) = (&postgres.binary, &quorate.binary)
+    {
+        found.extend(compare_binary(postgres, quorate));
     }
     found
 }
 
-/// Whether a statement can be run once more for its binary format.
-fn is_repeatable(statement: &Statement) -> bool {
-    let sql = statement.sql.to_ascii_lowercase();
-    let reads = ["select", "values", "table", "with", "("].iter().any(|word| sql.starts_with(word));
-    // Two statements in one string are for the simple protocol only.
-    let writes = ["nextval", "setval", "insert", "update ", "delete", "merge", " into ", ";"];
-    reads && !statement.flags.is_text_only && !writes.iter().any(|word| sql.contains(word))
-}
-
-/// One connection, opened again when it is lost.
-struct Side {
-    address: Address,
-    schema: String,
-    connection: Option<Connection>,
-}
-
-impl Side {
-    fn open(address: &Address, schema: &str) -> Result<Side, String> {
-        let mut side =
-            Side { address: address.clone(), schema: schema.to_owned(), connection: None };
-        side.connect(true)?;
-        Ok(side)
+/// Looks a statement's differences up in `known`, and marks the entries that match.
+fn explain(
+    script: &Script,
+    statement: &Statement,
+    differences: Vec<Difference>,
+    known: &[Known],
+    is_used: &mut [bool],
+) -> Finding {
+    let explanation = |difference: &Difference| {
+        let kind = difference.kind.name();
+        known.iter().position(|entry| entry.explains(&script.area, &statement.sql, kind))
+    };
+    let found: Vec<Option<usize>> = differences.iter().map(explanation).collect();
+    for index in found.iter().flatten() {
+        is_used[*index] = true;
     }
-
-    fn connect(&mut self, is_new: bool) -> Result<(), String> {
-        let place = format!("{}:{}", self.address.host, self.address.port);
-        let failed = |error: std::io::Error| format!("{place}: {error}");
-        let mut connection = Connection::open(&self.address).map_err(failed)?;
-        let schema = &self.schema;
-        let mut preparation = vec![
-            "set timezone = 'UTC'".to_owned(),
-            "set datestyle = 'ISO, MDY'".to_owned(),
-            "set intervalstyle = 'postgres'".to_owned(),
-            // PostgreSQL 16 keeps rows of a lateral subquery under fewer columns than they depend on, and then drops rows.
-            "set enable_memoize = off".to_owned(),
-            "set statement_timeout = '30s'".to_owned(),
-            format!("set search_path = {schema}"),
-        ];
-        if is_new {
-            preparation.insert(0, format!("drop schema if exists {schema} cascade"));
-            preparation.insert(1, format!("create schema {schema}"));
-        }
-        for sql in preparation {
-            if let Some(error) = connection.simple(&sql, None).map_err(failed)?.error {
-                return Err(format!("{place}: {sql}: {error}"));
-            }
-        }
-        self.connection = Some(connection);
-        Ok(())
-    }
-
-    fn run(
-        &mut self,
-        action: impl FnOnce(&mut Connection) -> std::io::Result<wire::Answer>,
-    ) -> Outcome {
-        if self.connection.is_none() {
-            self.connect(false)?;
-        }
-        let connection = self.connection.as_mut().expect("it was just opened");
-        let outcome = action(connection);
-        let is_lost = match &outcome {
-            Ok(answer) => answer.error.as_ref().is_some_and(|error| error.severity == "FATAL"),
-            Err(_) => true,
-        };
-        if is_lost {
-            self.connection = None;
-        }
-        outcome.map_err(|error| error.to_string())
-    }
-
-    fn clean(&mut self) {
-        if let Some(connection) = &mut self.connection {
-            // Leftovers are in nobody's way; the next run removes them too.
-            let _ = connection.simple("rollback", None);
-            let _ = connection.simple(&format!("drop schema {} cascade", self.schema), None);
-        }
+    let is_listed = found.iter().all(Option::is_some);
+    let first = found.first().copied().flatten().filter(|_| is_listed);
+    Finding {
+        area: script.area.clone(),
+        place: format!("{}:{}", script.path(), statement.line),
+        sql: statement.sql.clone(),
+        differences,
+        reason: first.map(|index| known[index].reason.clone()),
     }
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use super::wire::{Answer, Column, Complaint, Row};
 
 /// OIDs from here on belong to extensions and users, so they differ between servers.
-const FIRST_OWN_OID: u32 = 15_000;
+pub const FIRST_OWN_OID: u32 = 15_000;
 
 /// In what two answers differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,42 +132,31 @@ fn compare_notices(left: &Answer, right: &Answer, found: &mut Vec<Difference>) {
     found.push(difference(if agree { Kind::Message } else { Kind::Notice }, postgres, quorate));
 }
 
-/// Compares rows in binary format; columns whose bytes hold OIDs of a server's own are left out.
-pub fn compare_binary(sql: &str, postgres: &Outcome, quorate: &Outcome) -> Option<Difference> {
+/// Compares the rows and SQLSTATEs of two canonical answers in binary format.
+pub fn compare_binary(postgres: &Outcome, quorate: &Outcome) -> Option<Difference> {
     let (left, right) = match (postgres, quorate) {
         (Ok(left), Ok(right)) => (left, right),
         _ => return Some(difference(Kind::Lost, shown(postgres), shown(quorate))),
     };
-    let (Some(columns), Some(_)) = (left.columns.first(), right.columns.first()) else {
-        let differs = left.error.as_ref().map(|error| &error.code)
-            != right.error.as_ref().map(|error| &error.code);
-        return differs.then(|| difference(Kind::Binary, shown(postgres), shown(quorate)));
-    };
-    let has_record = |column: &Column| {
-        column.type_oid >= FIRST_OWN_OID || matches!(column.type_oid, 2249 | 2287)
-    };
-    if columns.iter().any(has_record) {
+    let codes = [left, right].map(|answer| answer.error.as_ref().map(|error| &error.code));
+    if codes[0] != codes[1] {
+        return Some(difference(Kind::Binary, shown(postgres), shown(quorate)));
+    }
+    if left.rows == right.rows {
         return None;
     }
-    let rows = [left, right].map(|answer| arrange(sql, &answer.rows));
-    if rows[0] == rows[1] && left.error.is_some() == right.error.is_some() {
-        return None;
-    }
-    let hex = |rows: &[Row]| {
-        let lines = rows.iter().take(3).map(|row| {
-            let fields = row.iter().map(|field| match field {
-                None => "∅".to_owned(),
-                Some(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
-            });
-            fields.collect::<Vec<String>>().join("|")
-        });
-        lines.collect::<Vec<String>>().join("\n")
-    };
-    let show = |answer: &Answer, rows: &[Row]| match &answer.error {
-        Some(error) => error.to_string(),
-        None => hex(rows),
-    };
-    Some(difference(Kind::Binary, show(left, &rows[0]), show(right, &rows[1])))
+    let [left, right] = [left, right].map(|answer| {
+        let row = |row: &Row| -> Row {
+            row.iter().map(|field| field.as_deref().map(|bytes| hex(bytes).into_bytes())).collect()
+        };
+        answer.rows.iter().map(row).collect::<Vec<Row>>()
+    });
+    let (postgres, quorate) = show_rows(&left, &right);
+    Some(difference(Kind::Binary, postgres, quorate))
+}
+
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Rows in the order that means something: as they came where the statement orders them, else sorted.
@@ -211,7 +200,7 @@ fn columns_agree(left: &[Vec<Column>], right: &[Vec<Column>]) -> bool {
         })
 }
 
-/// Whether two messages say the same; OIDs of objects aside.
+/// Whether two messages say the same.
 fn texts_agree(one: &Complaint, two: &Complaint) -> bool {
     one.severity == two.severity
         && one.message == two.message
@@ -300,6 +289,15 @@ mod tests {
         assert_eq!(kinds("select x from t", &left, &right), []);
         assert_eq!(kinds("select x from t order by x", &left, &right), [Kind::Rows]);
         assert_eq!(kinds("select x, (select y order by z), 'order by'", &left, &right), []);
+    }
+
+    #[test]
+    fn binary_answers_differ_by_bytes_and_by_sqlstate() {
+        assert!(compare_binary(&answer(&["a", "b"]), &answer(&["a", "b"])).is_none());
+        let found = compare_binary(&answer(&["a", "b"]), &answer(&["a", "c"])).expect("differs");
+        assert_eq!((found.postgres.as_str(), found.quorate.as_str()), ("62", "63"));
+        let failed = Ok(Answer { error: Some(Complaint::default()), ..Answer::default() });
+        assert!(compare_binary(&answer(&[]), &failed).is_some());
     }
 
     #[test]

@@ -18,7 +18,7 @@ const MOST_FROM_ONE: usize = 5_000;
 /// What a line `--! …` says about the statement below it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// `text-only`: the statement is not run a second time for the binary format, because running it changes something.
+    /// `text-only`: the statement is not run a second time for the binary format, because that would change something or answer differently.
     pub is_text_only: bool,
 }
 
@@ -31,12 +31,31 @@ pub struct Statement {
     pub line: usize,
 }
 
+impl Statement {
+    /// Whether the statement can run a second time, for its binary format.
+    pub fn is_repeatable(&self) -> bool {
+        let sql = self.sql.to_ascii_lowercase();
+        let reads =
+            ["select", "values", "table", "with", "("].iter().any(|word| sql.starts_with(word));
+        // Two statements in one string are for the simple protocol only.
+        let writes = ["nextval", "setval", "insert", "update ", "delete", "merge", " into ", ";"];
+        reads && !self.flags.is_text_only && !writes.iter().any(|word| sql.contains(word))
+    }
+}
+
 /// A file of an area.
 #[derive(Debug)]
 pub struct Script {
     pub area: String,
     pub name: String,
     pub statements: Vec<Statement>,
+}
+
+impl Script {
+    /// The file's path below the corpus folder.
+    pub fn path(&self) -> String {
+        format!("{}/{}.sql", self.area, self.name)
+    }
 }
 
 /// Reads the areas below a folder, in order; `only` names those that are wanted, or `area/file`.
@@ -62,7 +81,8 @@ pub fn read(folder: &Path, only: &[String]) -> Result<Vec<Script>, String> {
     Ok(scripts)
 }
 
-fn names(folder: &Path) -> Result<Vec<String>, String> {
+/// The names in a folder, sorted.
+pub fn names(folder: &Path) -> Result<Vec<String>, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
     let mut names = Vec::new();
     for entry in fs::read_dir(folder).map_err(failed)? {
@@ -74,7 +94,7 @@ fn names(folder: &Path) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-fn parse(text: &str) -> Result<Vec<Statement>, String> {
+pub fn parse(text: &str) -> Result<Vec<Statement>, String> {
     let mut statements = Vec::new();
     let mut tables: Vec<(String, Vec<String>)> = Vec::new();
     let mut flags = Flags::default();

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use generate::Generator;
 
-use super::Side;
 use super::compare::{Outcome, compare};
 use super::servers::Servers;
+use super::side::Side;
 use super::wire::{Answer, Row};
 
 /// Queries of one round. Rounds are short, so that a replay is.
@@ -49,9 +49,9 @@ pub struct Options {
     /// End after so many rounds.
     #[arg(long, default_value_t = u64::MAX)]
     rounds: u64,
-    /// Rounds that run at the same time.
+    /// Random rounds that run at the same time, or Quorate servers that share the corpus.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
-    jobs: u32,
+    pub jobs: u32,
     /// End after so many findings.
     #[arg(long, default_value_t = 20)]
     findings: usize,
@@ -107,7 +107,7 @@ pub fn run(options: &Options, servers: &Servers) -> Result<(), String> {
     let rounds = progress.next_round.load(Ordering::Relaxed);
     let seconds = begun.elapsed().as_secs_f64();
     println!("{queries} queries in {rounds} rounds, {seconds:.0} s; {refused} refused by both");
-    if let Some(peak) = servers.quorate_memory() {
+    if let Some(peak) = servers.quorate.memory() {
         println!("quorate's memory: {peak}");
     }
     if let Some(error) = progress.stopped.into_inner().expect("no job panics") {
@@ -155,8 +155,8 @@ fn run_job(
         let mut open = Round {
             seed: round_seed,
             generator: Generator::new(round_seed),
-            postgres: Side::open(&servers.postgres, &schema)?,
-            quorate: Side::open(&servers.quorate, &schema)?,
+            postgres: Side::open(&servers.postgres.address, &schema)?,
+            quorate: Side::open(&servers.quorate.address, &schema)?,
             progress,
         };
         open.run(&is_done)?;

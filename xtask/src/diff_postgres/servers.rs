@@ -1,7 +1,7 @@
-//! The two servers that are compared: those given by their addresses, or ones of our own.
+//! The servers that are compared: those given by their addresses, or ones of our own.
 //!
-//! `tests/setup` finds PostgreSQL 16, or installs it once. It runs as another user than
-//! root, as it insists to.
+//! `tests/setup` finds PostgreSQL 16, or installs it once. PostgreSQL refuses to run as root, so root starts it as
+//! another user.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
+use tempfile::TempDir;
 
 use super::random::peak_memory;
 use super::wire::{Address, Connection};
@@ -21,98 +22,105 @@ use crate::versus_postgres::servers::{Server, free_port, output, server_user};
 /// How long a server may take to answer for the first time.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// Two servers, and the folder and processes that end with this.
+/// One server of each kind.
 pub struct Servers {
-    pub postgres: Address,
-    pub quorate: Address,
-    // Processes end before their folder goes away: fields are dropped in this order.
-    _processes: Vec<Server>,
-    quorate_process: Option<u32>,
-    _folder: tempfile::TempDir,
+    pub postgres: Instance,
+    pub quorate: Instance,
 }
 
-impl Servers {
-    pub fn start(
-        postgres: Option<&str>,
-        given_quorate: Option<&str>,
-        program: Option<&Path>,
-    ) -> Result<Servers, String> {
-        let folder = tempfile::Builder::new()
-            .prefix("quorate-diff-")
-            .permissions(fs::Permissions::from_mode(0o755))
-            .tempdir()
-            .map_err(|error| format!("temporary folder: {error}"))?;
-        let mut processes = Vec::new();
-        let postgres = match postgres {
-            Some(url) => Address::parse(url)?,
-            None => start_postgres(folder.path(), &mut processes)?,
-        };
-        let quorate = match given_quorate {
-            Some(url) => Address::parse(url)?,
-            None => start_quorate(program, folder.path(), &mut processes)?,
-        };
-        // The one that was started last, if it was started here.
-        let is_own = given_quorate.is_none();
-        let quorate_process = processes.last().map(Server::id).filter(|_| is_own);
-        await_answer(&postgres)?;
-        await_answer(&quorate)?;
-        Ok(Servers { postgres, quorate, _processes: processes, quorate_process, _folder: folder })
-    }
-
-    /// What memory Quorate takes and took, if it is a process of ours.
-    pub fn quorate_memory(&self) -> Option<String> {
-        self.quorate_process.and_then(peak_memory)
-    }
+/// A server that answers. One that was started here stops when this is dropped.
+pub struct Instance {
+    pub address: Address,
+    // The process ends before its folder goes away: a tuple is dropped in order.
+    started: Option<(Server, TempDir)>,
 }
 
-fn start_quorate(
-    program: Option<&Path>,
-    folder: &Path,
-    processes: &mut Vec<Server>,
-) -> Result<Address, String> {
-    let program = match program {
-        Some(program) => program.to_owned(),
-        None => chores::debug_program()?,
-    };
-    let port = free_port()?;
-    let address = |port: u16| format!("127.0.0.1:{port}");
-    let mut command = Command::new(program);
-    command.args(["start", "--insecure", "--data-dir"]).arg(folder.join("quorate"));
-    command.args(["--sql-addr", &address(port)]);
-    command.args(["--http-addr", &address(free_port()?)]);
-    command.args(["--node-addr", &address(free_port()?)]);
-    processes.push(Server::spawn(&mut command, &folder.join("quorate.log"), Signal::TERM)?);
-    Ok(local(port))
-}
-
-fn start_postgres(folder: &Path, processes: &mut Vec<Server>) -> Result<Address, String> {
-    let programs = programs()?;
-    let base = folder.join("postgres");
-    let failed = |error: std::io::Error| format!("{}: {error}", base.display());
-    fs::create_dir(&base).map_err(failed)?;
-    let user = server_user()?;
-    if let Some((user, group)) = user {
-        chown(&base, Some(user), Some(group)).map_err(failed)?;
+impl Instance {
+    pub fn at(url: &str) -> Result<Instance, String> {
+        let address = Address::parse(url)?;
+        await_answer(&address)?;
+        Ok(Instance { address, started: None })
     }
-    let command = |name: &str| {
-        let mut command = Command::new(programs.join(name));
-        command.current_dir(&base);
-        if let Some((user, group)) = user {
-            command.uid(user).gid(group);
+
+    pub fn start_quorate(program: &Path) -> Result<Instance, String> {
+        let folder = temporary_folder()?;
+        let [sql, http, node] = distinct_ports()?;
+        let mut command = Command::new(program);
+        command.args(["start", "--insecure", "--data-dir"]).arg(folder.path().join("data"));
+        for (option, port) in [("--sql-addr", sql), ("--http-addr", http), ("--node-addr", node)] {
+            command.args([option, &format!("127.0.0.1:{port}")]);
         }
-        command
-    };
-    let cluster = base.join("cluster");
-    let mut initdb = command("initdb");
-    initdb.args(["-A", "trust", "-U", "admin", "-E", "UTF8", "--locale=C", "-N", "-D"]);
-    output(initdb.arg(&cluster), "initdb")?;
-    let port = free_port()?;
-    let mut server = command("postgres");
-    server.arg("-D").arg(&cluster).arg("-k").arg(&base);
-    server.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-c", "fsync=off"]);
-    // SIGINT is PostgreSQL's fast shutdown.
-    processes.push(Server::spawn(&mut server, &folder.join("postgres.log"), Signal::INT)?);
-    Ok(local(port))
+        Instance::spawn(&mut command, Signal::TERM, sql, folder)
+    }
+
+    pub fn start_postgres() -> Result<Instance, String> {
+        let programs = programs()?;
+        let folder = temporary_folder()?;
+        let base = folder.path().join("postgres");
+        let failed = |error: std::io::Error| format!("{}: {error}", base.display());
+        fs::create_dir(&base).map_err(failed)?;
+        let user = server_user()?;
+        if let Some((user, group)) = user {
+            chown(&base, Some(user), Some(group)).map_err(failed)?;
+        }
+        let command = |name: &str| {
+            let mut command = Command::new(programs.join(name));
+            // These variables set the defaults that RESET returns to.
+            command.current_dir(&base).env("TZ", "UTC").env_remove("PGDATESTYLE");
+            if let Some((user, group)) = user {
+                command.uid(user).gid(group);
+            }
+            command
+        };
+        let cluster = base.join("cluster");
+        let mut initdb = command("initdb");
+        initdb.args(["-A", "trust", "-U", "admin", "-E", "UTF8", "--locale=C", "-N", "-D"]);
+        output(initdb.arg(&cluster), "initdb")?;
+        let port = free_port()?;
+        let mut server = command("postgres");
+        server.arg("-D").arg(&cluster).arg("-k").arg(&base);
+        server.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-c", "fsync=off"]);
+        // An ANALYZE in the background would make plans, and so the order of rows, depend on timing.
+        server.args(["-c", "autovacuum=off"]);
+        // SIGINT is PostgreSQL's fast shutdown.
+        Instance::spawn(&mut server, Signal::INT, port, folder)
+    }
+
+    fn spawn(
+        command: &mut Command,
+        stop: Signal,
+        port: u16,
+        folder: TempDir,
+    ) -> Result<Instance, String> {
+        let log = folder.path().join("log");
+        let process = Server::spawn(command, &log, stop)?;
+        let instance = Instance { address: local(port), started: Some((process, folder)) };
+        await_answer(&instance.address)
+            .map_err(|error| format!("{error}\n{}", fs::read_to_string(log).unwrap_or_default()))?;
+        Ok(instance)
+    }
+
+    /// The server's current and peak memory, if it was started here.
+    pub fn memory(&self) -> Option<String> {
+        self.started.as_ref().and_then(|(process, _)| peak_memory(process.id()))
+    }
+}
+
+fn temporary_folder() -> Result<TempDir, String> {
+    tempfile::Builder::new()
+        .prefix("quorate-diff-")
+        .permissions(fs::Permissions::from_mode(0o755))
+        .tempdir()
+        .map_err(|error| format!("temporary folder: {error}"))
+}
+
+fn distinct_ports() -> Result<[u16; 3], String> {
+    loop {
+        let ports @ [first, second, third] = [free_port()?, free_port()?, free_port()?];
+        if first != second && first != third && second != third {
+            return Ok(ports);
+        }
+    }
 }
 
 /// The folder of PostgreSQL's programs, installed on first use.

@@ -133,7 +133,9 @@ impl Connection {
     pub fn binary(&mut self, sql: &str) -> io::Result<Answer> {
         let mut packet = Vec::new();
         message(&mut packet, b'P', &[b"\0", sql.as_bytes(), b"\0\0\0"].concat());
-        message(&mut packet, b'B', b"\0\0\0\0\0\0\0\0\x01\0\x01");
+        // The unnamed portal and statement, no parameter formats, no parameters, and one result format: binary.
+        let counts = [0_i16, 0, 1, 1].map(i16::to_be_bytes);
+        message(&mut packet, b'B', &[b"\0\0", counts.as_flattened()].concat());
         message(&mut packet, b'D', b"P\0");
         message(&mut packet, b'E', b"\0\0\0\0\0");
         message(&mut packet, b'S', b"");

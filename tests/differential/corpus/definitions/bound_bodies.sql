@@ -13,6 +13,7 @@ ALTER TABLE shelf RENAME CONSTRAINT stock_pkey TO shelf_key;
 ALTER TABLE log ADD amount int;
 SELECT put(1), put(1);
 CALL audit();
+--! text-only
 SELECT touch();
 SELECT take(5);
 SELECT * FROM shelf LEFT JOIN log USING (id) ORDER BY id;

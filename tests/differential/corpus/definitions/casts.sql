@@ -87,3 +87,4 @@ select count(*) from pg_cast where oid >= 16384;
 drop table ca, prices, codes;
 drop type code cascade;
 drop domain ca_domain;
+drop cast (int as text);

@@ -47,3 +47,4 @@ alter table drawn drop s;
 select to_regclass('drawn_s_seq');
 create schema yard create view seen as select * from bone create table bone (id int primary key, next int references bone);
 select * from yard.seen;
+drop schema yard cascade;

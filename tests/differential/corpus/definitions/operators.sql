@@ -100,7 +100,7 @@ drop operator !~~~ (pt, pt);
 reset role;
 drop role op_user;
 drop operator op_other.~~~ (pt, pt);
-select oprnegate from pg_operator where oprname = '!~~~';
+select oprnegate::regoperator from pg_operator where oprname = '!~~~';
 drop role op_user;
 -- what goes with its parts
 drop type pt;
@@ -113,3 +113,4 @@ select * from op_v;
 drop table op_t cascade;
 drop schema op_schema cascade;
 drop schema op_other;
+drop function op_mod(int, int);

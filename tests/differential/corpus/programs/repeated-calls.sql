@@ -91,3 +91,6 @@ select legacy(), legacy_sql(), legacy_dynamic();
 do $$ begin raise notice 'it\'s'; end $$;
 reset standard_conforming_strings;
 select legacy_dynamic();
+drop function spread(int[]), spread(int, int), legacy(), legacy_sql(), legacy_dynamic();
+drop schema east cascade;
+drop schema west cascade;

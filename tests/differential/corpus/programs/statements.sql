@@ -70,3 +70,5 @@ show work_mem;
 select tune(false);
 show work_mem;
 reset work_mem;
+drop function reveal(), peek(), escape(), tune(bool);
+drop schema "Vault" cascade;

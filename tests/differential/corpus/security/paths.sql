@@ -187,3 +187,5 @@ grant select on wo to sec_p2;
 set role sec_p2;
 select a from wo for update;
 reset role;
+drop owned by sec_p1, sec_p2 cascade;
+drop role sec_p1, sec_p2;

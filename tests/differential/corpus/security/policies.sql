@@ -167,3 +167,5 @@ reset role;
 set row_security = off;
 select count(*) from docs;
 reset row_security;
+drop owned by sec_ann, sec_bob, sec_staff, sec_auditor cascade;
+drop role sec_ann, sec_bob, sec_staff, sec_auditor;

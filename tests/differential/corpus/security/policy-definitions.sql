@@ -91,3 +91,5 @@ select relname, relrowsecurity, relforcerowsecurity from pg_class where relname 
 select pg_describe_object('pg_policy'::regclass, oid, 0) from pg_policy where polname = 'ins';
 drop table things cascade;
 select count(*) from pg_policy where polname in ('ins', 'sel');
+drop owned by sec_d1 cascade;
+drop role sec_d1;

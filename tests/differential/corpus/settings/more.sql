@@ -83,3 +83,4 @@ select count(*) > 200 from pg_settings;
 select name from pg_settings where source = 'session' and name = 'work_mem';
 select pg_reload_conf() is not null;
 select setting, source from pg_settings where name = 'application_name';
+drop function fs(), fl();

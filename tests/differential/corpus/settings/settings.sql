@@ -1,7 +1,16 @@
 -- SET, SHOW and RESET.
---! let name = timezone // datestyle // intervalstyle // search_path // client_encoding // server_encoding // standard_conforming_strings // work_mem // statement_timeout // lock_timeout // application_name // extra_float_digits // bytea_output // client_min_messages // default_transaction_isolation // transaction_isolation // transaction_read_only // default_transaction_read_only // enable_seqscan // enable_hashjoin // random_page_cost // max_connections // server_version // server_version_num // integer_datetimes // is_superuser // session_authorization // lc_collate // nope // my.setting // idle_in_transaction_session_timeout // default_statistics_target // row_security // check_function_bodies // constraint_exclusion // from_collapse_limit // jit // xmloption // array_nulls // max_parallel_workers_per_gather // synchronous_commit // default_table_access_method // default_tablespace // temp_tablespaces // escape_string_warning // transform_null_equals // quote_all_identifiers // password_encryption // log_statement // wal_level // ssl // port
+--! let name = timezone // datestyle // intervalstyle // search_path // client_encoding // server_encoding // standard_conforming_strings // work_mem // statement_timeout // lock_timeout // application_name // extra_float_digits // bytea_output // client_min_messages // default_transaction_isolation // transaction_isolation // transaction_read_only // default_transaction_read_only // enable_seqscan // enable_hashjoin // random_page_cost // max_connections // integer_datetimes // is_superuser // session_authorization // lc_collate // nope // my.setting // idle_in_transaction_session_timeout // default_statistics_target // row_security // check_function_bodies // constraint_exclusion // from_collapse_limit // jit // xmloption // array_nulls // max_parallel_workers_per_gather // synchronous_commit // default_table_access_method // default_tablespace // temp_tablespaces // escape_string_warning // transform_null_equals // quote_all_identifiers // password_encryption // log_statement // wal_level // ssl
 --! text-only
 show @name@;
+-- The minor version and the port differ between installations, so only their form is compared.
+do $$ declare version text; number int; port int; begin
+  execute 'show server_version' into version;
+  execute 'show server_version_num' into number;
+  execute 'show port' into port;
+  raise notice 'major version %', number / 10000;
+  assert split_part(version, ' ', 1) = format('%s.%s', number / 10000, number % 10000);
+  assert port = inet_server_port();
+end $$;
 --! let value = on // off // true // 1 // 0 // 10 // -1 // '1s' // '100MB' // 'x' // default // 1.5
 set lock_timeout = @value@;
 set enable_seqscan = @value@;
@@ -25,6 +34,7 @@ set statement_timeout = '30s';
 set timezone = 'UTC';
 --! let time = '5min' // '1h' // '1d' // '100us' // '1.5s' // 1500 // '2 s' // '1y' // '99999999999' // ''
 set idle_in_transaction_session_timeout = @time@;
+reset idle_in_transaction_session_timeout;
 --! let memory = '64kB' // '1 MB' // '1GB' // 64 // 63 // '10TB' // '1.5MB' // '1KB'
 set work_mem = @memory@;
 set bytea_output = 'escape';

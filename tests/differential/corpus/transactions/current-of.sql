@@ -44,7 +44,7 @@ fetch 1 from c;
 delete from w where current of c;
 rollback;
 begin;
-declare c cursor for select w.id from w join nokey n on n.a = w.id for update;
+declare c cursor for select w.id from w join nokey n on n.a = w.id where w.id = 2 for update;
 fetch 1 from c;
 update nokey set b = 77 where current of c;
 update w set v = 77 where current of c;

@@ -30,6 +30,8 @@ move 0 from s;
 fetch first from s;
 fetch -1 from s;
 fetch backward -2 from s;
+-- In the extended protocol, PostgreSQL would also list the query's own portal.
+--! text-only
 select name, is_holdable, is_scrollable, is_binary from pg_cursors order by name;
 close s;
 declare n no scroll cursor for select id from c order by id;
@@ -51,6 +53,7 @@ commit;
 fetch 3 from kept;
 fetch backward 1 from kept;
 fetch 1 from gone;
+--! text-only
 select name, is_holdable, is_scrollable from pg_cursors order by name;
 begin;
 fetch 1 from kept;
@@ -65,4 +68,5 @@ close alone;
 close kept;
 fetch 1 from kept;
 declare e cursor with hold for select 1 / (id - 3) from c;
+--! text-only
 select count(*) from pg_cursors;

@@ -56,7 +56,8 @@ impl Runner<'_> {
     fn run(&self, steps: &[String]) -> Result<Summary, String> {
         let open =
             |address| Side::open(address, self.schema).map(|side| Client { side, in_block: false });
-        let mut clients = [open(&self.servers.postgres)?, open(&self.servers.quorate)?];
+        let Servers { postgres, quorate } = self.servers;
+        let mut clients = [open(&postgres.address)?, open(&quorate.address)?];
         for client in &mut clients {
             // The role is left over from the previous round, unless this is the first.
             client.send(&format!("create role {}", self.role))?;
