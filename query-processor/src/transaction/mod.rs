@@ -86,8 +86,6 @@ struct Inner {
     ranges: Vec<RangeCheck>,
     /// Checked whatever the isolation level: where exclusion constraints looked for other rows.
     guards: Vec<RangeCheck>,
-    /// How often `guards` were merged, which makes earlier positions among them meaningless.
-    guard_merges: usize,
     read_keys: BTreeSet<Bytes>,
     schema: Vec<SchemaUse>,
     deferred: Vec<DeferredCheck>,
@@ -178,8 +176,6 @@ pub struct Mark {
     bytes: usize,
     locks: usize,
     table_locks: usize,
-    guards: usize,
-    guard_merges: usize,
     bulk_commits: usize,
     concurrency: ConcurrencyMark,
 }
@@ -235,7 +231,6 @@ impl Transaction {
                 has_staged: false,
                 ranges: Vec::new(),
                 guards: Vec::new(),
-                guard_merges: 0,
                 read_keys: BTreeSet::new(),
                 schema: Vec::new(),
                 deferred: Vec::new(),
@@ -605,7 +600,8 @@ impl Transaction {
         }
     }
 
-    /// Refuses the commit if somebody else has written a key of this range since the snapshot.
+    /// Refuses the commit if somebody else has written a key of this range since the snapshot. It stays if the statement is
+    /// undone: one check too many is no harm.
     pub fn guard(&self, start: Bytes, end: Bytes) {
         let mut inner = self.inner.lock();
         let guard = RangeCheck { start, end };
@@ -628,7 +624,6 @@ impl Transaction {
             guards.sort_by(|left, right| left.start.cmp(&right.start));
             guards.dedup();
             inner.guards = guards;
-            inner.guard_merges += 1;
         }
         inner.guards.push(guard);
     }
@@ -705,8 +700,6 @@ impl Transaction {
             bytes: inner.bytes,
             locks: inner.locks.len(),
             table_locks: self.tables.mark(),
-            guards: inner.guards.len(),
-            guard_merges: inner.guard_merges,
             bulk_commits: inner.bulk_commits,
             concurrency,
         }
@@ -731,9 +724,6 @@ impl Transaction {
         let inner = &mut *guard;
         inner.writes.roll_back_to(mark.step);
         inner.checks.roll_back_to(mark.step);
-        if inner.guard_merges == mark.guard_merges {
-            inner.guards.truncate(mark.guards);
-        }
         while inner.undo.len() > mark.undo {
             match inner.undo.pop().expect("longer than the mark") {
                 Undo::Schema => {

@@ -3,8 +3,7 @@
 //! Their rows have entries in an index that begins with what must be equal. A new row is compared with those whose entries lie
 //! where a conflicting one would. So that two transactions cannot each miss what the other inserts, the part of the
 //! index that was looked at is checked again at COMMIT, whatever the isolation level: an entry that another transaction
-//! has written there since is a conflict (40001). Locking transactions avoid that: whoever adds an entry locks its
-//! *group*, the entries that agree in what must be equal, and whoever removes one waits for those who have compared it.
+//! has written there since is a conflict (40001). Locking transactions avoid that by locking the beginning of that part.
 //!
 //! Mostly one entry is enough. With `=` and one `&&` of ranges, the ranges of rows that are equal otherwise never
 //! overlap, so the last that begins before the new one ends is the only one that can:
@@ -29,7 +28,6 @@ use crate::context::{internal, read_error};
 use crate::environment::{Environment, ReadRequest};
 use crate::evaluate::{Scope, holds};
 use crate::locking::{self, Mode};
-use crate::row_versions::is_own;
 use crate::rows::{RowCodec, split_entry};
 
 /// Entries looked at in one go.
@@ -43,46 +41,16 @@ struct Place {
     last_decides: bool,
 }
 
-/// What the entries of a group start with; `None` if a NULL makes these values equal to no others.
-fn group(codec: &RowCodec, exclusion: &Exclusion, values: &[Datum]) -> SqlResult<Option<Bytes>> {
+fn place(codec: &RowCodec, exclusion: &Exclusion, values: &[Datum]) -> SqlResult<Option<Place>> {
     let index = codec.index(exclusion.index)?;
     let mut start = prefix(codec.relation().table_id, index.number).to_vec();
     for (value, column) in values.iter().zip(&index.columns).take(exclusion.equal) {
-        if value.is_null() && !exclusion.keys.index.nulls_not_distinct {
-            return Ok(None);
-        }
         key::encode_column(value, column, &mut start)?;
     }
-    Ok(Some(start.into()))
-}
-
-/// Waits for the transactions that have compared a new row with this entry, whose COMMIT its removal would fail.
-pub(super) fn lock_for_removal(
-    env: &dyn Environment,
-    codec: &RowCodec,
-    exclusion: &Exclusion,
-    values: &[Datum],
-    entry: &Bytes,
-) -> SqlResult<()> {
-    if locking::for_writes(env).is_some()
-        && let Some(group) = group(codec, exclusion, values)?
-    {
-        locking::lock_key(env, if exclusion.is_ordered { entry } else { &group }, Mode::KeyWrite)?;
-    }
-    Ok(())
-}
-
-fn place(
-    codec: &RowCodec,
-    exclusion: &Exclusion,
-    values: &[Datum],
-    start: Bytes,
-) -> SqlResult<Option<Place>> {
-    let index = codec.index(exclusion.index)?;
     let whole = || prefix_end(&start).ok_or_else(|| internal("index range has no upper bound"));
     if !exclusion.is_ordered {
         let end = whole()?;
-        return Ok(Some(Place { start, end: end.into(), last_decides: false }));
+        return Ok(Some(Place { start: start.into(), end: end.into(), last_decides: false }));
     }
     let Some(Datum::Range(range)) = values.get(exclusion.equal) else {
         return Err(internal("an exclusion constraint is not over ranges"));
@@ -97,7 +65,7 @@ fn place(
             let lower = Bound { value: Some(value.clone()), inclusive: !range.upper.inclusive };
             let beyond =
                 Range { element: range.element, is_empty: false, lower, upper: Bound::default() };
-            let mut end = start.to_vec();
+            let mut end = start.clone();
             key::encode_column(
                 &Datum::Range(beyond.into()),
                 &index.columns[exclusion.equal],
@@ -108,7 +76,7 @@ fn place(
             end
         }
     };
-    Ok(Some(Place { start, end: end.into(), last_decides: true }))
+    Ok(Some(Place { start: start.into(), end: end.into(), last_decides: true }))
 }
 
 /// The key and the values of a row that excludes one with these values; `own` are keys of the row itself.
@@ -120,24 +88,19 @@ pub fn conflicting(
     own: &[&Bytes],
     scope: &Scope<'_>,
 ) -> SqlResult<Option<(Bytes, Row)>> {
-    let Some(group) = group(codec, exclusion, values)? else { return Ok(None) };
-    // Also for a row that conflicts with nothing: its entry can lie in what another transaction has looked at.
-    locking::lock_key(env, &group, Mode::KeyWrite)?;
     if !exclusion.keys.index.nulls_not_distinct && values.iter().any(Datum::is_null) {
         return Ok(None);
     }
-    let Some(place) = place(codec, exclusion, values, group)? else { return Ok(None) };
-    let open = || {
-        env.scan_latest(ReadRequest {
-            start: place.start.clone(),
-            end: place.end.clone(),
-            direction: Direction::Descending,
-            filter: None,
-            limit: None,
-        })
-    };
-    let mut cursor = open()?;
-    'batches: loop {
+    let Some(place) = place(codec, exclusion, values)? else { return Ok(None) };
+    locking::lock_key(env, &place.start, Mode::KeyWrite)?;
+    let mut cursor = env.scan_latest(ReadRequest {
+        start: place.start.clone(),
+        end: place.end.clone(),
+        direction: Direction::Descending,
+        filter: None,
+        limit: None,
+    })?;
+    loop {
         env.check_interrupts()?;
         let mut batch = Vec::new();
         let more = cursor.next_batch(&mut batch, BATCH_ENTRIES).map_err(read_error)?;
@@ -147,13 +110,6 @@ pub fn conflicting(
                 continue;
             }
             let Some(row) = env.get_latest(&row_key)? else { continue };
-            if exclusion.is_ordered
-                && !is_own(env, &row)?
-                && locking::lock_key(env, &entry.key, Mode::KeyShare)?
-            {
-                cursor = open()?;
-                continue 'batches;
-            }
             let row = codec.decode(&row)?;
             let bound = Some(&exclusion.keys);
             let Some(other) = index_values(codec, bound, exclusion.index, &row, scope)? else {

@@ -463,9 +463,7 @@ impl<'a> TableWriter<'a> {
         locking::lock_key(self.env, key, Mode::KeyWrite)?;
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
         for &position in &self.secondary {
-            let Some((entries, values)) = self.entries(position, old, key)? else { continue };
-            for entry in entries {
-                self.lock_for_removal(position, &entry, &values)?;
+            for entry in self.entries(position, old, key)?.into_iter().flat_map(|found| found.0) {
                 self.remove_entry(position, entry)?;
             }
         }

@@ -201,21 +201,6 @@ impl TableWriter<'_> {
         self.write(entry.key, Some(entry.value), class)
     }
 
-    /// As [`exclusion::lock_for_removal`], if the index is that of such a constraint.
-    pub(super) fn lock_for_removal(
-        &self,
-        position: usize,
-        entry: &IndexEntry,
-        values: &[Datum],
-    ) -> SqlResult<()> {
-        match self.target.exclusions.iter().find(|known| known.index == position) {
-            Some(found) => {
-                exclusion::lock_for_removal(self.env, &self.codec, found, values, &entry.key)
-            }
-            None => Ok(()),
-        }
-    }
-
     pub(super) fn remove_entry(&self, position: usize, entry: IndexEntry) -> SqlResult<()> {
         if self.is_of_another_row(position, &entry)? {
             return Ok(());
@@ -242,11 +227,6 @@ impl TableWriter<'_> {
     ) -> SqlResult<()> {
         let (before, old_values) = before.unwrap_or_default();
         let (after, values) = after.unwrap_or_default();
-        if let [entry] = before.as_slice()
-            && before != after
-        {
-            self.lock_for_removal(position, entry, &old_values)?;
-        }
         if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
             // A background job may have moved the entry to the list of the old vector.
             if self.codec.index(position)?.vector.is_some()
