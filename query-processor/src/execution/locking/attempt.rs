@@ -131,20 +131,24 @@ impl Attempt {
     }
 
     /// Which row has moved where is not known, so every row of a table with key changes counts. `key_changes` finds these
-    /// tables, given the snapshot of the candidates.
+    /// tables, given the snapshot and the keys of the candidates. If it cannot tell, all rows count.
     pub(super) fn is_candidate(
         &self,
         key: &Bytes,
-        key_changes: impl FnOnce(Timestamp) -> SqlResult<BTreeSet<TableId>>,
+        key_changes: impl FnOnce(Timestamp, Vec<Bytes>) -> SqlResult<Option<BTreeSet<TableId>>>,
     ) -> SqlResult<bool> {
         let state = &mut *self.state.lock();
         state.seen.take_if(|seen| seen.len() >= MAXIMUM_LOCKS);
         state.seen.iter_mut().for_each(|seen| seen.push(key.clone()));
         let others = state.candidates.as_ref().filter(|candidates| !candidates.keys.contains(key));
         let Some(candidates) = others else { return Ok(true) };
-        let tables = match &mut state.key_changes {
-            Some(tables) => tables,
-            unread @ None => unread.insert(key_changes(candidates.snapshot)?),
+        if state.key_changes.is_none() {
+            let keys = candidates.keys.iter().cloned().collect();
+            state.key_changes = key_changes(candidates.snapshot, keys)?;
+        }
+        let Some(tables) = &state.key_changes else {
+            state.candidates = None;
+            return Ok(true);
         };
         Ok(table_of(key).is_some_and(|table| tables.contains(&table)))
     }

@@ -200,9 +200,17 @@ impl Locks for StatementEnvironment {
     }
 
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
-        self.attempt.is_candidate(key, |since| {
-            key_changes::tables(&self.services.storage, (since, self.snapshot()))
-                .map_err(errors::from_read)
+        self.attempt.is_candidate(key, |since, mut keys| {
+            let (storage, now) = (&self.services.storage, self.snapshot());
+            // A node of release 0.2.0 moves rows without a marker, and no cluster version rules such nodes out.
+            if self.services.node.others_commit() && since < now {
+                keys.sort_unstable();
+                let changed = storage.changed_keys(&self.shared_keys(&keys), since, now);
+                if changed.map_err(errors::from_read)?.iter().any(|one| one.is_deleted) {
+                    return Ok(None);
+                }
+            }
+            key_changes::tables(storage, (since, now)).map(Some).map_err(errors::from_read)
         })
     }
 
