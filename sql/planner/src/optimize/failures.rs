@@ -16,6 +16,19 @@ pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
 }
 
+/// As [`may_fail_for`], apart from sums, differences and products of integers that overflow.
+pub fn may_fail_without_overflow(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    let is_integer = |ty: &types::Oid| matches!(*ty, oid::INT2 | oid::INT4 | oid::INT8);
+    let only_overflows = |part: &Expr| {
+        matches!(part, Expr::Call(call)
+            if matches!(operator_name(call.function.oid), Some("+" | "-" | "*"))
+                && call.function.arguments.iter().all(is_integer))
+    };
+    walk::any(expr, &|part| {
+        !is_total(part) && !only_overflows(part) && !walk::all_columns(part, &|id| !of(id))
+    })
+}
+
 /// Whether it fails for some rows and not for others.
 pub fn may_fail(expr: &Expr) -> bool {
     may_fail_for(expr, &|_| true)

@@ -95,6 +95,15 @@ fn is_plain(node: &Logical) -> bool {
     }
 }
 
+/// Whether the tree ends in the join that an EXISTS or IN has become.
+fn is_filtered_by_subquery(mut node: &Logical) -> bool {
+    while let Logical::Project { input, .. } | Logical::Filter { input, .. } = node {
+        node = input;
+    }
+    matches!(node, Logical::Join(join)
+        if matches!(join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti))
+}
+
 struct Lift<'a> {
     subqueries: &'a mut [Option<Subquery>],
     /// From the top down.
@@ -122,6 +131,8 @@ impl Lift<'_> {
                 || !walk::all_columns(&value, &|used| input.makes(used))
                 || tree::is_volatile_expression(&value, self.subqueries)
                 || is_null_extended && !is_strict(&value)
+                // The join could then be ordered ahead of the subquery that protects the value.
+                || is_filtered_by_subquery(input) && may_fail(&value) && is_tested()
                 // It would run twice.
                 || walk::has_subplan(&value) && is_tested();
             if stays {

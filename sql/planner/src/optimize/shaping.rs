@@ -127,8 +127,9 @@ impl Planner<'_> {
     ) -> SqlResult<Physical> {
         let crate::logical::Aggregation { input, keys, sets, mut aggregates, mask, failed } =
             aggregation;
-        aggregates
-            .retain(|call| need.has(call.0) || call.1.arguments.iter().any(walk::is_volatile));
+        aggregates.retain(|(id, call)| {
+            need.has(*id) || call.arguments.iter().chain(&call.filter).any(walk::is_volatile)
+        });
         let mut used: Vec<Expr> = keys.iter().map(|key| key.1.clone()).collect();
         for (_, call) in &mut aggregates {
             walk::aggregate_mut(call, &mut |expr| used.push(expr.clone()));

@@ -4,7 +4,7 @@
 
 use types::{Datum, SqlType};
 
-use super::failures::{may_fail, may_fail_for};
+use super::failures::{may_fail, may_fail_for, may_fail_without_overflow};
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
 use super::{decorrelate, postpone};
@@ -152,7 +152,9 @@ fn correlated_in(
     let mut terms = Vec::new();
     extract(input, &|term| uses_any_of(term, is_outer) || is_fallible_filter(term), &mut terms);
     let (mut fallible, correlation): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(fails);
-    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) = tests.into_iter().partition(fails);
+    // Without the test as a key, the join is quadratic in the rows that share a value of the correlation.
+    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) =
+        tests.into_iter().partition(|test| may_fail_without_overflow(test, &|id| !is_outer(id)));
     fallible.extend(fallible_tests);
     if !correlation.is_empty() && !fallible.is_empty() {
         let ty = SqlType::new(types::oid::BOOL);

@@ -15,6 +15,15 @@ select n from numbers join field f on f.id = field and n > f.id * 6 where f.kind
 with a as (select field, value::int n from answer) select sum(n) from a, field where id = field and kind = 'number';
 select v from (select id, (select value from answer where field = id) v from field) s join (values (3)) w(id) using (id);
 select n from numbers join field f on f.id = field order by 1;
+-- A join key is computed after the subquery that protects it.
+create table ticket (id int primary key, reference text, state int);
+create table open_state (id int primary key);
+create table invoice (id int primary key);
+insert into ticket select i, case when i % 2 = 0 then i::text else 'x' end, i from generate_series(1, 10) i;
+insert into open_state select i * 2 from generate_series(1, 500) i;
+insert into invoice select generate_series(1, 300);
+analyze ticket, open_state, invoice;
+select count(*) from (select reference::int n from ticket where state in (select id from open_state)) t join invoice on id = n;
 -- Columns that are computed later keep their values.
 select id, one, next from field left join (select field, 1 one, coalesce(field / 1, 0) + 1 next from answer where field = 1) a on id = field order by 1;
 select a.half, b.half from (select id / 2 half from field) a full join (select id / 2 + 1 half from field) b on a.half = b.half order by 1, 2;
@@ -40,3 +49,7 @@ select count(*) from (select sum(value::int) from answer) s;
 select field, n from (select field, count(*) over () n, sum(value::int) over (), max(value::int) over (order by kind) from answer) s order by 1;
 select 6 / (3 - g) from generate_series(1, 5) g limit 2;
 select n + 1 from (select 6 / (4 - g) n from generate_series(1, 5) g) s limit 2 offset 1;
+-- An unread aggregate still runs its volatile FILTER.
+create sequence drawn;
+select count(*) from (select sum(id) filter (where nextval('drawn') > 0) from field) s;
+select nextval('drawn');
