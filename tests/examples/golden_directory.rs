@@ -1,34 +1,215 @@
-//! Has the release that `QUORATE_BIN` names write a golden data directory, and records its answers. See `golden/README.md`.
+//! Has the release that `QUORATE_BIN` names write golden data, and records its answers. See `golden/README.md`.
 
-use std::process::Command;
+use std::time::Duration;
 
-use tests::{Options, Server, golden};
+use tests::connect::{connect, rows};
+use tests::golden::{self, ARCHIVE, ARCHIVE_KEY, Deployment, Sessions};
+use tests::wait::poll_async;
+use tests::{Server, forming, global};
+
+const USAGE: &str =
+    "usage: golden_directory RELEASE node|cluster|roles|standby|backup|encrypted|answers";
+/// What the scripts ask for.
+const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
+const HOMES: [&str; 2] = ["--home-regions", "east,west"];
+const OBJECTS: [&str; 7] =
+    ["homes", "objects", "objects-5", "options", "expressions", "bulk", "spread"];
+const CRASH: [&str; 2] = ["open-work", "large-commits"];
+/// Longer than a node takes to make storage durable, and to archive its commits.
+const SETTLE: Duration = Duration::from_secs(3);
 
 #[tokio::main]
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [archive, scripts, flags @ ..] = &arguments[..] else {
-        panic!("usage: golden_directory ARCHIVE SCRIPT[,SCRIPT] [FLAGS OF THE NODE]");
-    };
-    let file = golden::path(&format!("{archive}.tar.gz"));
-    assert!(!file.exists(), "{} exists, and an archive is never rewritten", file.display());
-    let mut server = Server::start(Options { more: flags.to_vec(), ..Options::default() });
-    for script in scripts.split(',') {
-        let mut failures = golden::run(&server, script).await;
-        failures.retain(|(_, result)| result.is_err());
-        assert!(failures.is_empty(), "{failures:#?}");
+    let [release, kind] = &arguments[..] else { panic!("{USAGE}") };
+    let (archive, deployment) = (format!("{release}-{kind}"), Deployment::empty());
+    match kind.as_str() {
+        "node" => node(deployment, &archive).await,
+        "cluster" => cluster(deployment, &archive).await,
+        "roles" => roles(deployment, &archive).await,
+        "standby" => standby(deployment, &archive).await,
+        "backup" => backup(deployment, &archive).await,
+        "encrypted" => encrypted(deployment, &archive).await,
+        "answers" => record_answers(release).await,
+        _ => panic!("{USAGE}"),
     }
-    server.kill();
-    let mut tar = Command::new("tar");
-    tar.args(["--sparse", "--exclude=running.json", "-czf"]).arg(file);
-    assert!(
-        tar.arg("-C").arg(server.data_directory()).arg(".").status().expect("tar runs").success()
-    );
-    let server = golden::open(archive, Options::default());
-    for script in scripts.split(',').map(|script| format!("{script}-use")) {
-        if golden::path(&format!("{script}.sql")).exists() {
-            let transcript = golden::transcript(&server, &script).await;
-            std::fs::write(golden::path(&format!("{script}.out")), transcript).expect("written");
+}
+
+async fn node(mut deployment: Deployment, archive: &str) {
+    let arguments = [&LIMITS[..], &HOMES, &["--locality", "region=east,zone=a"]].concat();
+    let mut node = deployment.prepare("node", true, &arguments);
+    node.restart();
+    write(&node, &OBJECTS).await;
+    write(&node, &["objects-late"]).await;
+    let sessions = write(&node, &CRASH).await;
+    crash([&mut node], sessions).await;
+    deployment.pack(archive, &[("node", &node)]);
+}
+
+async fn cluster(mut deployment: Deployment, archive: &str) {
+    let nodes = [("one", "east,zone=a"), ("two", "east,zone=b"), ("three", "west,zone=a")];
+    let [mut one, mut two, mut three] = nodes.map(|(name, place)| {
+        let locality = ["--locality", &format!("region={place}"), "--tags", name];
+        deployment.prepare(name, false, &[&LIMITS[..], &HOMES, &locality].concat())
+    });
+    // The others then begin with a copy of storage, which they write as SSTables.
+    one.restart();
+    write(&one, &OBJECTS).await;
+    start_with(&mut two, "--join", &one);
+    start_with(&mut three, "--join", &one);
+    forming::wait_formed(&one, 3);
+    deployment.run(&one, &["cluster", "set", "--leader-region", "east,west"]);
+    write(&three, &["objects-late"]).await;
+    let sessions = write(&two, &CRASH).await;
+    crash([&mut two, &mut one, &mut three], sessions).await;
+    deployment.pack(archive, &[("one", &one), ("two", &two), ("three", &three)]);
+}
+
+async fn roles(mut deployment: Deployment, archive: &str) {
+    let nodes: [(&str, &[&str]); 7] = [
+        ("full", &["--adjudicators", "2"]),
+        ("lower", &["--role", "storage", "--share", "1/2"]),
+        ("upper", &["--role", "storage", "--share", "2/2"]),
+        ("witness", &["--role", "witness"]),
+        ("gateway", &["--role", "gateway"]),
+        ("reader", &["--role", "reader", "--tags", "reports"]),
+        ("removed", &["--role", "reader"]),
+    ];
+    let mut servers = nodes.map(|(name, arguments)| deployment.prepare(name, false, arguments));
+    let [full, others @ ..] = &mut servers;
+    full.restart();
+    others.iter_mut().for_each(|other| start_with(other, "--join", full));
+    let [full, _, _, _, gateway, _, _] = &servers;
+    forming::wait_formed(full, 3);
+    deployment.run(full, &["node", "decommission", "7"]);
+    deployment.run(full, &["node", "drain", "4"]);
+    deployment.run(full, &["cluster", "hold"]);
+    tokio::time::sleep(SETTLE).await;
+    write(gateway, &["spread"]).await;
+    servers.iter_mut().for_each(Server::kill);
+    let named: Vec<_> = nodes.iter().map(|(name, _)| *name).zip(&servers).collect();
+    deployment.pack(archive, &named[..6]);
+}
+
+/// A switchover gives both clusters a history of two epochs.
+async fn standby(mut deployment: Deployment, archive: &str) {
+    let [mut standby, mut primary] =
+        ["standby", "primary"].map(|name| deployment.prepare(name, false, &[]));
+    standby.restart();
+    start_with(&mut primary, "--standby-of", &standby);
+    global::wait_role(&primary, "standby", 1);
+    global::switchover(&primary);
+    global::wait_role(&standby, "standby", 2);
+    deployment.run(&primary, &["cluster", "set", "--rpo-limit", "1h"]);
+    write(&primary, &["spread"]).await;
+    step(&primary, 1).await;
+    global::converge(&primary, &standby, "table steps").await;
+    tokio::time::sleep(SETTLE).await;
+    standby.kill();
+    step(&primary, 2).await;
+    primary.kill();
+    deployment.pack(archive, &[("primary", &primary), ("standby", &standby)]);
+}
+
+async fn backup(mut deployment: Deployment, archive: &str) {
+    let arguments = [&LIMITS[..], &HOMES, &["--archive", ARCHIVE, "--archive-retention", "35d"]];
+    let mut source = deployment.prepare("source", false, &arguments.concat());
+    source.restart();
+    write(&source, &OBJECTS).await;
+    write(&source, &["objects-late"]).await;
+    first_steps(&mut deployment, &source).await;
+    write(&source, &["churn"]).await;
+    tokio::time::sleep(SETTLE * 5).await;
+    step(&source, 3).await;
+    let observer = connect(&source).await;
+    let _sessions = write(&source, &CRASH).await;
+    deployment.record_time("large-commits", &rows(&observer, "select now()").await[0]);
+    let is_committed = || async { rows(&observer, "select from unpublished limit 1").await.pop() };
+    poll_async(global::LIMIT, is_committed).await.expect("the second large transaction commits");
+    last_step(&mut source, 4).await;
+    // The source's directory would only repeat that of `node`, with all the churn in its log.
+    deployment.pack(archive, &[]);
+}
+
+/// Also packs the source, a clone and a restored cluster.
+async fn encrypted(mut deployment: Deployment, archive: &str) {
+    std::fs::write(deployment.path("archive.key"), "0123456789abcdef".repeat(4)).expect("written");
+    let access = ["--archive", ARCHIVE, "--archive-key-file", ARCHIVE_KEY];
+    let arguments = [&access[..], &["--archive-retention", "35d"]].concat();
+    let mut source = deployment.prepare("source", false, &arguments);
+    source.restart();
+    write(&source, &["spread"]).await;
+    first_steps(&mut deployment, &source).await;
+    let mut forks = Vec::new();
+    for method in ["clone", "restore"] {
+        let mut fork = deployment.prepare(method, false, &[]);
+        deployment.run(&fork, &[&[method, "--to", "named"], &access[..]].concat());
+        fork.restart();
+        step(&fork, 10).await;
+        fork.kill();
+        forks.push(fork);
+    }
+    last_step(&mut source, 3).await;
+    deployment.pack(archive, &[("source", &source), ("clone", &forks[0]), ("restore", &forks[1])]);
+}
+
+/// Writes the answers that are missing. The tests compare the others, when they are run on the release.
+async fn record_answers(release: &str) {
+    let deployment = Deployment::unpack(&format!("{release}-node"), &[]);
+    let [node] = deployment.open(["node"]);
+    for script in CRASH.iter().chain(&OBJECTS) {
+        let file = golden::path(&format!("{script}-use.out"));
+        if !file.exists() {
+            let transcript = golden::transcript(&node, &format!("{script}-use")).await;
+            std::fs::write(file, transcript).expect("written");
         }
     }
+}
+
+async fn write(server: &Server, scripts: &[&str]) -> Vec<Sessions> {
+    let mut sessions = Vec::new();
+    for script in scripts {
+        sessions.push(Sessions::write(server, script).await);
+    }
+    sessions
+}
+
+async fn crash<const N: usize>(servers: [&mut Server; N], sessions: Vec<Sessions>) {
+    servers.iter().for_each(|server| server.signal(rustix::process::Signal::KILL));
+    servers.into_iter().for_each(Server::kill);
+    for script in sessions {
+        script.assert_interrupted().await;
+    }
+}
+
+/// The option is for the first start only, and is not packed.
+fn start_with(server: &mut Server, option: &str, peer: &Server) {
+    server.options_mut().more.extend([option.to_owned(), peer.node_address().to_string()]);
+    server.restart();
+}
+
+/// Table `steps` tells the instants of a deployment apart. Returns a time after the step.
+async fn step(server: &Server, number: u32) -> String {
+    let client = connect(server).await;
+    rows(&client, "create table if not exists steps (step int primary key)").await;
+    rows(&client, &format!("insert into steps values ({number})")).await;
+    rows(&client, "select now()").await.remove(0)
+}
+
+/// Step 1 has a named snapshot, and step 2 a recorded time.
+async fn first_steps(deployment: &mut Deployment, source: &Server) {
+    step(source, 1).await;
+    deployment.run(source, &["backup", "create", "named"]);
+    deployment.run(source, &["backup", "create", "deleted"]);
+    deployment.run(source, &["backup", "delete", "deleted"]);
+    deployment.record_time("step 2", &step(source, 2).await);
+}
+
+async fn last_step(source: &mut Server, number: u32) {
+    let time = step(source, number).await;
+    let query = format!("select from sys.backups where kind = 'continuous' and latest >= '{time}'");
+    let client = connect(source).await;
+    let is_archived = poll_async(global::LIMIT, || async { rows(&client, &query).await.pop() });
+    is_archived.await.expect("the step is archived");
+    source.kill();
 }

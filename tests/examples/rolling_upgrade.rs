@@ -1,12 +1,10 @@
 //! Upgrades three nodes one by one under pgbench and bank transfers, rolls one back, and finalizes the cluster version.
 //!
-//! ```sh
-//! cargo build --release --package node
-//! QUORATE_BIN=$PWD/target/release/quorate cargo run --package tests --example rolling_upgrade -- OLD
-//! ```
+//! `cargo xtask rolling-upgrade` runs it, with the old release's binary as the argument and the new one in `QUORATE_BIN`.
 //!
-//! OLD is a release with an older cluster version. Clients of other nodes must notice nothing, those of the restarted node
-//! reconnect, and nothing acknowledged may be lost. After each step every node runs DDL, and uses a sequence and an advisory lock.
+//! Clients of other nodes must notice nothing, those of the restarted node reconnect, and nothing acknowledged may be lost. After
+//! each step every node runs DDL, and uses a sequence and an advisory lock. If the old release has the same cluster version, there
+//! is nothing to finalize, and all nodes must be able to go back to it at the end.
 
 #![expect(clippy::print_stdout, reason = "the figures are what it is for")]
 
@@ -37,12 +35,19 @@ struct Cluster {
 async fn main() {
     let old = std::env::args_os().nth(1).map(PathBuf::from).expect("usage: rolling_upgrade OLD");
     let mut cluster = Cluster::start(&old).await;
+    let before = version(&cluster.servers[0], "active");
     for index in 0..cluster.servers.len() {
         cluster.restart(index, None).await;
     }
+    let after = version(&cluster.servers[0], "supported");
+    println!("cluster version {before} before the upgrade, {after} after it");
     cluster.restart(0, Some(&old)).await;
+    if before == after {
+        return without_new_version(cluster, &old).await;
+    }
     assert!(!cluster.try_finalize(), "finalized although a node runs the old binary");
     cluster.restart(0, None).await;
+    assert!(cluster.servers.iter().all(|one| version(one, "active") == before), "finalized early");
     cluster.finalize().await;
     let mut servers = cluster.verify().await;
     servers[0].stop();
@@ -50,6 +55,23 @@ async fn main() {
     servers[0].spawn();
     assert_eq!(servers[0].wait_exit().code(), Some(EXIT_DATA_DIRECTORY));
     println!("the old binary refuses the finalized data directory");
+}
+
+/// The old binary must read whatever the new one has written, even after `quorate cluster finalize`.
+async fn without_new_version(mut cluster: Cluster, old: &Path) {
+    cluster.restart(0, None).await;
+    cluster.finalize().await;
+    for index in 0..cluster.servers.len() {
+        cluster.restart(index, Some(old)).await;
+    }
+    cluster.verify().await;
+}
+
+/// The `active` or `supported` cluster version. Release 0.1.0 reports neither.
+fn version(server: &Server, field: &str) -> u64 {
+    let status = forming::status(server);
+    assert!(status.is_object(), "the node does not answer");
+    status["cluster_version"][field].as_u64().unwrap_or(1)
 }
 
 impl Cluster {
@@ -122,11 +144,7 @@ impl Cluster {
     }
 
     async fn finalize(&mut self) {
-        let is_final = |server: &Server| {
-            let version = &forming::status(server)["cluster_version"];
-            !version["active"].is_null() && version["active"] == version["supported"]
-        };
-        assert!(!self.servers.iter().any(is_final), "finalized too early");
+        let is_final = |server: &Server| version(server, "active") == version(server, "supported");
         poll(TIMEOUT, || self.try_finalize().then_some(())).expect("the version is finalized");
         poll(TIMEOUT, || self.servers.iter().all(is_final).then_some(())).expect("all learn of it");
         println!("cluster version finalized");

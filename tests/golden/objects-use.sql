@@ -1,7 +1,6 @@
--- Reads and then changes what objects.sql has made.
+-- Reads and then changes what objects.sql and objects-late.sql have made.
 select type, stored(samples) from samples order by 1;
 select * from shapes;
-select count(*), sum(length(v)) from filler;
 select * from shop.customers order by name;
 select count(*), md5(string_agg(o::text, ',' order by id)) from shop.orders o;
 select tableoid::regclass, * from shop.events order by n;

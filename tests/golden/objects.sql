@@ -199,11 +199,3 @@ alter database other set timezone = 'Asia/Tokyo';
 create table notes (id bigserial primary key, at timestamptz);
 insert into notes (at) values ('2020-01-01 00:00+00');
 \connect postgres
-
--- Fills a memtable, so that everything above is in an SSTable and everything below is not.
-create table filler (v text);
-do $$ begin for i in 1..70 loop insert into filler values (repeat('x', 1000000)); commit; end loop; end $$;
-select pg_sleep(5);
-update shop.customers set visits = visits + 5 where id = 1;
-update shop.orders set note = 'Changed cats', tags = '{new}' where id = 2;
-delete from shop.orders where id = 3;

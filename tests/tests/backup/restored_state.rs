@@ -113,7 +113,7 @@ async fn a_released_data_directory_is_backed_up_before_its_upgrade_is_finalized(
     assert_eq!(forming::status(&source)["cluster_version"]["active"], 1);
     drop(source);
     let restored = store.fork(&["restore"], options());
-    for script in ["homes-use", "objects-use"] {
+    for script in ["homes-use", "filler-use", "objects-use"] {
         let expected =
             std::fs::read_to_string(golden::path(&format!("{script}.out"))).expect("recorded");
         assert_eq!(golden::transcript(&restored, script).await, expected);

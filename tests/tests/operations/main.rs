@@ -7,7 +7,6 @@ mod crash;
 mod definitions;
 mod disk;
 mod fake_kernel;
-mod formats;
 mod initialization;
 mod isolation;
 mod open_files;

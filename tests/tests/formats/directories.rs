@@ -1,6 +1,4 @@
-//! Data directories of earlier releases open whole and stay usable. `golden/README.md` describes the archives.
-//!
-//! Checks: D1
+//! Single data directories of release 0.1.0 and of builds between releases.
 
 use tests::command::{self, assert_intact};
 use tests::connect::{connect, failure, rows};
@@ -19,20 +17,20 @@ async fn a_data_directory_of_format_3_is_read_and_written() {
 #[tokio::test]
 async fn every_object_and_type_of_format_3_works_before_the_version_is_finalized() {
     let server = golden::open("format-3-objects", Options::default());
-    works_as_in_the_release(server, &["objects-use"]).await;
+    works_as_in_the_release(server, &["filler", "objects"]).await;
 }
 
 #[tokio::test]
 async fn every_object_and_type_of_format_4_works_after_the_version_is_finalized() {
     let server = golden::open("format-4-objects", Options::default());
     finalize(&server);
-    works_as_in_the_release(server, &["homes-use", "objects-use"]).await;
+    works_as_in_the_release(server, &["homes", "filler", "objects"]).await;
 }
 
 #[tokio::test]
 async fn every_object_and_type_of_format_5_works() {
     let server = golden::open("format-5-objects", Options::default());
-    works_as_in_the_release(server, &["homes-use", "objects-use", "objects-5-use"]).await;
+    works_as_in_the_release(server, &["homes", "filler", "objects", "objects-5"]).await;
 }
 
 #[tokio::test]
@@ -53,15 +51,7 @@ fn finalize(server: &Server) {
 async fn works_as_in_the_release(mut server: Server, scripts: &[&str]) {
     let checked = &assert_intact(&server)["checked"];
     assert!(checked["storage_bytes"].as_u64() > Some(0), "the archive has an SSTable: {checked}");
-    for script in scripts {
-        let expected = std::fs::read_to_string(golden::path(&format!("{script}.out")));
-        let expected = expected.expect("the answers are recorded");
-        let found = golden::transcript(&server, script).await;
-        for (line, (found, expected)) in (1..).zip(found.lines().zip(expected.lines())) {
-            assert_eq!(found, expected, "line {line} of {script}.out");
-        }
-        assert_eq!(found, expected);
-    }
+    golden::assert_answers(&server, scripts).await;
     finalize(&server);
     server.kill();
     server.restart();

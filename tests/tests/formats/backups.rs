@@ -1,0 +1,105 @@
+//! Backup archives of release 0.2.0, and the data directories that belong to one.
+
+use tests::golden::{ARCHIVE, ARCHIVE_KEY, Deployment, assert_answers};
+use tests::wait::poll;
+use tests::{Server, global};
+
+use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
+
+/// Starts a node on what `quorate restore` or `quorate clone` has prepared.
+fn fork(deployment: &Deployment, method: &str, to: &str) -> Server {
+    let mut server = Server::prepare(deployment.options());
+    let mut arguments = vec![method, "--to", to, "--archive", ARCHIVE];
+    if deployment.path("archive.key").exists() {
+        arguments.extend(["--archive-key-file", ARCHIVE_KEY]);
+    }
+    deployment.run(&server, &arguments);
+    server.restart();
+    server
+}
+
+async fn assert_usable(server: Server, scripts: &[&str]) {
+    assert_answers(&server, scripts).await;
+    let mut nodes = [server];
+    crash(&mut nodes);
+    assert_keeps_new_rows(&nodes[0]).await;
+}
+
+#[tokio::test]
+async fn archive_of_0_2_0_restores_to_latest() {
+    let deployment = Deployment::unpack("0.2.0-backup", &[]);
+    let restored = fork(&deployment, "restore", "latest");
+    assert_eq!(steps(&restored).await, ["1", "2", "3", "4"]);
+    assert_eq!(sql(&restored, "select count(*) from unpublished").await, ["1200"]);
+    assert_answers(&restored, &["open-work"]).await;
+    assert_usable(restored, &OBJECTS).await;
+}
+
+#[tokio::test]
+async fn archive_of_0_2_0_restores_to_the_middle_of_large_commits() {
+    let deployment = Deployment::unpack("0.2.0-backup", &[]);
+    let restored = fork(&deployment, "restore", deployment.time("large-commits"));
+    assert_eq!(steps(&restored).await, ["1", "2", "3"]);
+    assert_answers(&restored, &CRASH).await;
+    assert_usable(restored, &["spread"]).await;
+}
+
+#[tokio::test]
+async fn archive_of_0_2_0_restores_a_named_snapshot() {
+    let deployment = Deployment::unpack("0.2.0-backup", &[]);
+    let restored = fork(&deployment, "restore", "named");
+    assert_eq!(steps(&restored).await, ["1"]);
+    assert_usable(restored, &OBJECTS).await;
+}
+
+#[tokio::test]
+async fn archive_of_0_2_0_is_cloned_at_a_point_in_time() {
+    let deployment = Deployment::unpack("0.2.0-backup", &[]);
+    let clone = fork(&deployment, "clone", deployment.time("step 2"));
+    assert_eq!(steps(&clone).await, ["1", "2"]);
+    assert_usable(clone, &OBJECTS).await;
+}
+
+#[tokio::test]
+async fn encrypted_archive_of_0_2_0_restores_each_point() {
+    let deployment = Deployment::unpack("0.2.0-encrypted", &["archive", "archive.key"]);
+    let all = ["1", "2", "3"];
+    for (to, count) in [("named", 1), (deployment.time("step 2"), 2), ("latest", 3)] {
+        let restored = fork(&deployment, "restore", to);
+        assert_eq!(steps(&restored).await, all[..count], "at {to}");
+        assert_usable(restored, &["spread"]).await;
+    }
+}
+
+#[tokio::test]
+async fn clone_and_restored_directory_of_0_2_0_open() {
+    let deployment = Deployment::unpack("0.2.0-encrypted", &[]);
+    for node in deployment.open(["clone", "restore"]) {
+        assert_eq!(steps(&node).await, ["1", "10"]);
+        assert_usable(node, &["spread"]).await;
+    }
+}
+
+#[tokio::test]
+async fn node_of_0_2_0_continues_its_backup() {
+    let deployment = Deployment::unpack("0.2.0-encrypted", &[]);
+    let [source] = deployment.open(["source"]);
+    assert_answers(&source, &["spread"]).await;
+    // A node that was stopped for more than a day first uploads a new snapshot.
+    let create = || deployment.command(&source, &["backup", "create", "continued"]);
+    let created = poll(global::LIMIT, || (create().code == Some(0)).then_some(()));
+    assert!(created.is_some(), "{:?}", create());
+    assert_eq!(
+        deployment.run(&source, &["backup", "verify", "--json"])["compared_with"],
+        "cluster"
+    );
+    assert_keeps_new_rows(&source).await;
+
+    let continued = fork(&deployment, "restore", "continued");
+    assert_eq!(steps(&continued).await, ["1", "2", "3"]);
+    assert_keeps_new_rows(&continued).await;
+    // The old window may have expired by now, but not what is pinned.
+    assert_eq!(steps(&fork(&deployment, "restore", "named")).await, ["1"]);
+    let [clone] = deployment.open(["clone"]);
+    assert_eq!(steps(&clone).await, ["1", "10"]);
+}

@@ -1,0 +1,81 @@
+//! `cargo xtask rolling-upgrade`: builds an earlier release from the git history, and upgrades a cluster from it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::chores::{cargo, release_program, root, step, target_folder};
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Release {
+    #[value(name = "0.2.0")]
+    V0_2_0,
+    #[value(name = "0.1.0")]
+    V0_1_0,
+}
+
+impl Release {
+    fn commit(self) -> &'static str {
+        match self {
+            Release::V0_2_0 => "4fd209b97b1858b6a96394decdc764f302370105",
+            Release::V0_1_0 => "1cf666c99c2514af0916da09293c88ba596b49bf",
+        }
+    }
+}
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// The release to upgrade from. It is built once, into target/releases.
+    #[arg(long, value_name = "RELEASE", default_value = "0.2.0")]
+    from: Release,
+    /// Upgrade from this binary instead.
+    #[arg(long, value_name = "PATH", conflicts_with = "from")]
+    old_bin: Option<PathBuf>,
+    /// The program under test; otherwise it is built with optimizations.
+    #[arg(long, env = "QUORATE_BIN")]
+    program: Option<PathBuf>,
+}
+
+pub fn run(options: &Options) -> Result<(), String> {
+    let old = options.old_bin.as_deref().map_or_else(|| build(options.from.commit()), existing)?;
+    let new = options.program.as_deref().map_or_else(release_program, existing)?;
+    let mut test = cargo();
+    test.args(["run", "--package", "tests", "--example", "rolling_upgrade", "--"]);
+    step(test.arg(old).env("QUORATE_BIN", new))
+}
+
+/// An absolute path, because the test runs in the workspace's root.
+fn existing(path: &Path) -> Result<PathBuf, String> {
+    path.canonicalize().map_err(|error| failed(path, &error))
+}
+
+fn failed(path: &Path, error: &std::io::Error) -> String {
+    format!("{}: {error}", path.display())
+}
+
+/// Keeps only the binary. An interrupted build continues, because an export gives the files the time of their commit.
+fn build(commit: &str) -> Result<PathBuf, String> {
+    let folder = target_folder().join("releases").join(&commit[..7]);
+    let (program, source) = (folder.join("quorate"), folder.join("source"));
+    if program.exists() {
+        return Ok(program);
+    }
+    export(commit, &source)?;
+    let mut build = cargo();
+    build.args(["build", "--release", "--locked", "--bin", "quorate", "--target-dir", "target"]);
+    step(build.current_dir(&source))?;
+    let built = source.join("target/release/quorate");
+    std::fs::rename(&built, &program).map_err(|error| failed(&built, &error))?;
+    std::fs::remove_dir_all(&source).map_err(|error| failed(&source, &error))?;
+    Ok(program)
+}
+
+fn export(commit: &str, folder: &Path) -> Result<(), String> {
+    std::fs::create_dir_all(folder).map_err(|error| failed(folder, &error))?;
+    let tarball = folder.join("export.tar");
+    let mut git = Command::new("git");
+    git.current_dir(root()).args(["archive", "--output"]).arg(&tarball).arg(commit);
+    step(&mut git).map_err(|error| {
+        format!("{error}\nthe git history lacks that commit: fetch all of it, or use --old-bin")
+    })?;
+    step(Command::new("tar").arg("-xf").arg(&tarball).arg("-C").arg(folder))
+}
