@@ -1,50 +1,119 @@
 //! The steps of `cargo xtask check`, `test` and `ci`.
 //!
-//! `ci` overlaps steps, because the tests spend much of their time waiting for elections and timeouts:
+//! The fault and client tests spend much of their time waiting for elections and timeouts, so the lints run beside them:
 //!
 //! ```text
-//! set-up ─ tidy ─ rustfmt ─ build ─┬─ Rust tests ─┬─ psql, catalogs, drivers, pgbench ─┬─ doc tests
-//!                                  │              └─ ORMs, apps, deployment, diffs ────┤
-//!                                  └─ clippy and type check, at the lowest priority ───┘
+//! base tier ─ tidy ─ rustfmt ─┬─ build ──┬─┬─ faults tier ─ compat tier ──────────────────┬─
+//!                             └─ set-up ─┘ └─ clippy and type check, at the lowest priority ─┘
 //! ```
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
+use clap::Args;
+
 use crate::chores::{self, cargo, root, step};
-use crate::test_report;
+use crate::rust_tests::RustTests;
+use crate::tiers::{self, Tier};
 
 type Outcome = Result<(), String>;
 
 const LOWEST_PRIORITY: i32 = 19;
+
+/// What to run instead of the base tier.
+#[derive(Args)]
+pub struct Options {
+    /// Real nodes and clusters under kills, cut links, bad clocks and failing disks.
+    #[arg(long)]
+    faults: bool,
+    /// Third-party clients and the live comparison with PostgreSQL. Installs what they need.
+    #[arg(long)]
+    compat: bool,
+    /// The steps of `cargo xtask check`, beside the tests.
+    #[arg(long)]
+    check: bool,
+}
 
 pub fn check() -> Outcome {
     style()?;
     lints()
 }
 
-pub fn test() -> Outcome {
-    let build = Build::run()?;
-    combine([build.rust_tests(), doc_tests()])
+pub fn test(options: &Options) -> Outcome {
+    if options.faults || options.compat || options.check {
+        other_tiers(options)
+    } else {
+        base_tier()
+    }
 }
 
 pub fn all() -> Outcome {
-    step(&mut Command::new(root().join("tests/setup")))?;
-    style()?;
-    let build = Build::run()?;
-    let tests = || combine([build.rust_tests(), client_tests(&build.binary)]);
-    if build.nextest_metadata.is_none() {
-        // `cargo test` would wait for clippy's lock on the target directory.
-        return combine([lints(), tests(), doc_tests()]);
+    combine([base_tier(), other_tiers(&Options { faults: true, compat: true, check: true })])
+}
+
+fn base_tier() -> Outcome {
+    let metadata = chores::metadata()?;
+    let tests = RustTests::build(Tier::Base, &metadata)?;
+    let server = server()?;
+    let mut doc_tests = cargo();
+    doc_tests.args(["test", "--doc"]);
+    for (package, _) in tiers::targets(&metadata).filter(|(_, target)| target["doctest"] == true) {
+        doc_tests.args(["--package", tiers::name(package)]);
     }
-    let background_lints = || {
-        // On Linux the priority belongs to this thread and the processes that it starts.
-        rustix::process::setpriority_process(None, LOWEST_PRIORITY)
-            .map_err(|error| format!("could not lower the priority: {error}"))?;
-        lints()
+    combine([
+        tests.run(&server),
+        xtask(&server, &["diff-postgres", "--stored"]),
+        step(&mut doc_tests),
+    ])
+}
+
+fn other_tiers(options: &Options) -> Outcome {
+    if options.check {
+        style()?;
+    }
+    let set_up = || step(&mut Command::new(root().join("tests/setup")));
+    let mut built = Vec::new();
+    let build = || {
+        let metadata = chores::metadata()?;
+        if options.compat {
+            // The Rust driver's example, which `tests/run failover` starts.
+            step(cargo().args(["build", "--workspace", "--tests", "--example", "transfers"]))?;
+        }
+        for (tier, is_chosen) in [(Tier::Faults, options.faults), (Tier::Compat, options.compat)] {
+            if is_chosen {
+                built.push(RustTests::build(tier, &metadata)?);
+            }
+        }
+        Ok(())
     };
-    combine([in_parallel(tests, background_lints), doc_tests()])
+    in_parallel(build, || if options.compat { set_up() } else { Ok(()) })?;
+    let server = server()?;
+    let tests = || {
+        let rust = combine(built.iter().map(|tests| tests.run(&server)));
+        combine([rust, if options.compat { client_tests(&server) } else { Ok(()) }])
+    };
+    if !options.check {
+        tests()
+    } else if built.iter().any(RustTests::needs_build_lock) {
+        combine([lints(), tests()])
+    } else {
+        in_parallel(tests, background_lints)
+    }
+}
+
+/// The server under test: `QUORATE_BIN`, or a debug build.
+fn server() -> Result<PathBuf, String> {
+    std::env::var_os("QUORATE_BIN").map_or_else(chores::debug_program, |path| {
+        std::path::absolute(path).map_err(|error| format!("QUORATE_BIN: {error}"))
+    })
+}
+
+fn background_lints() -> Outcome {
+    // On Linux the priority belongs to this thread and the processes that it starts.
+    rustix::process::setpriority_process(None, LOWEST_PRIORITY)
+        .map_err(|error| format!("could not lower the priority: {error}"))?;
+    lints()
 }
 
 fn style() -> Outcome {
@@ -54,7 +123,7 @@ fn style() -> Outcome {
 
 fn lints() -> Outcome {
     step(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
-    // A release build has neither debug assertions nor the simulator's features. Dependencies keep their settings here,
+    // A release build has neither debug assertions nor the features of `workspace-hack`. Dependencies keep their settings here,
     // so that clippy's results for them are reused.
     let mut release = cargo();
     release.args(["check", "--bin", "quorate"]);
@@ -68,75 +137,24 @@ fn lints() -> Outcome {
     step(&mut release)
 }
 
-fn doc_tests() -> Outcome {
-    step(cargo().args(["test", "--workspace", "--doc"]))
-}
-
-/// Other people's clients, and the comparisons with PostgreSQL.
-fn client_tests(binary: &Path) -> Outcome {
-    let run = |program: PathBuf, arguments: &[&str]| {
-        step(Command::new(program).args(arguments).current_dir(root()).env("QUORATE_BIN", binary))
-    };
-    let clients = |parts| run(root().join("tests/run"), parts);
-    let xtask = |arguments: &[&str]| run(chores::target_folder().join("debug/xtask"), arguments);
+/// Third-party clients, and the comparisons with PostgreSQL.
+fn client_tests(server: &Path) -> Outcome {
+    let clients = |parts| run(&root().join("tests/run"), parts, server);
+    let [first, second] = tiers::CLIENT_PARTS;
     let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
     in_parallel(
-        || {
-            combine([
-                clients(&["psql", "catalogs", "drivers", "failover", "pgbench", "recycle"]),
-                xtask(&random_changes),
-            ])
-        },
-        || {
-            combine([
-                clients(&["orms", "deploy", "console", "applications-quick"]),
-                xtask(&["diff-postgres"]),
-            ])
-        },
+        || combine([clients(first), xtask(server, &random_changes)]),
+        || combine([clients(second), xtask(server, &["diff-postgres"])]),
     )
 }
 
-/// The compiled server and tests.
-struct Build {
-    binary: PathBuf,
-    /// The list of test binaries, with which cargo-nextest does not call `cargo test`. `None` without cargo-nextest.
-    nextest_metadata: Option<PathBuf>,
+/// Runs this program without cargo, which could wait for the lock that the lints hold.
+fn xtask(server: &Path, arguments: &[&str]) -> Outcome {
+    run(&chores::target_folder().join("debug/xtask"), arguments, server)
 }
 
-impl Build {
-    fn run() -> Result<Build, String> {
-        let targets = ["--bin", "quorate", "--tests", "--example", "transfers"];
-        step(cargo().args(["build", "--workspace"]).args(targets))?;
-        let target = chores::target_folder();
-        let binary = std::env::var_os("QUORATE_BIN")
-            .map_or_else(|| target.join("debug/quorate"), PathBuf::from);
-        let version = cargo().args(["nextest", "--version"]).output();
-        if !version.is_ok_and(|output| output.status.success()) {
-            return Ok(Build { binary, nextest_metadata: None });
-        }
-        let path = target.join("test-binaries.json");
-        let file =
-            std::fs::File::create(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let mut list = cargo();
-        list.args(["nextest", "list", "--workspace", "--tests"]);
-        step(list.args(["--list-type", "binaries-only", "--message-format", "json"]).stdout(file))?;
-        Ok(Build { binary, nextest_metadata: Some(path) })
-    }
-
-    fn rust_tests(&self) -> Outcome {
-        let mut tests = cargo();
-        match &self.nextest_metadata {
-            Some(metadata) => {
-                let threads = thread::available_parallelism().map_or(2, |cores| cores.get() + 1);
-                tests.args(["nextest", "run", "--binaries-metadata"]).arg(metadata);
-                tests.args(["--test-threads", &threads.to_string()])
-            }
-            None => tests.args(["test", "--workspace", "--tests"]),
-        };
-        test_report::remove();
-        step(tests.arg("--no-fail-fast").env("QUORATE_BIN", &self.binary))
-            .map_err(|error| error + &test_report::failures())
-    }
+fn run(program: &Path, arguments: &[&str], server: &Path) -> Outcome {
+    step(Command::new(program).args(arguments).current_dir(root()).env("QUORATE_BIN", server))
 }
 
 fn in_parallel(
@@ -150,7 +168,7 @@ fn in_parallel(
 }
 
 /// Fails with the message of every step that failed.
-fn combine<const N: usize>(outcomes: [Outcome; N]) -> Outcome {
+fn combine(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
     let failures: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
 }

@@ -1,6 +1,6 @@
 //! The chores of the project, one entry for all: `cargo xtask check | test | tidy | sim | blackbox | soak | docs-sql | diff-postgres | bench | dist | ci`.
 //!
-//! Continuous integration runs `ci` and nothing else, so what passes here passes there.
+//! `.ci/run` runs the same steps as `ci`.
 #![expect(clippy::print_stdout, reason = "a program whose output is its purpose")]
 
 mod backup;
@@ -10,10 +10,13 @@ mod ci;
 mod diff_postgres;
 mod dist;
 mod peers;
+mod rolling_upgrade;
+mod rust_tests;
 mod simulate;
 mod speed;
 mod test_report;
 mod tidy;
+mod tiers;
 mod versus_postgres;
 
 use std::process::ExitCode;
@@ -31,11 +34,11 @@ struct Arguments {
 enum Chore {
     /// Check formatting, lints and project rules, without running tests.
     Check,
-    /// Unit, integration and documentation tests of all crates.
-    Test,
+    /// Run the base tier, which needs only Rust: unit, simulator, SQL, wire and smoke tests. Options choose other tiers.
+    Test(ci::Options),
     /// Check project rules: file headers and sizes, dependencies, wording and links.
     Tidy,
-    /// Install what the tests need, then run every check and test.
+    /// Run every tier and check.
     Ci,
     /// Make a tarball and a Debian package.
     Dist(dist::Options),
@@ -49,6 +52,8 @@ enum Chore {
     Blackbox(blackbox::Options),
     /// The same workloads for a long time, with a fault a minute, and what nodes use meanwhile.
     Soak(blackbox::SoakOptions),
+    /// Upgrade three nodes from an earlier release under load, and roll them back.
+    RollingUpgrade(rolling_upgrade::Options),
     /// Measurements against goals and against other systems.
     Bench {
         #[command(subcommand)]
@@ -73,7 +78,7 @@ enum Bench {
 fn main() -> ExitCode {
     let result = match Arguments::parse().chore {
         Chore::Check => ci::check(),
-        Chore::Test => ci::test(),
+        Chore::Test(options) => ci::test(&options),
         Chore::Tidy => chores::tidy(),
         Chore::Ci => ci::all(),
         Chore::Dist(options) => dist::run(&options),
@@ -82,6 +87,7 @@ fn main() -> ExitCode {
         Chore::Sim(options) => simulate::run(&options),
         Chore::Blackbox(options) => blackbox::run(&options),
         Chore::Soak(options) => blackbox::soak(&options),
+        Chore::RollingUpgrade(options) => rolling_upgrade::run(&options),
         Chore::Bench { bench: Bench::VsPostgres(options) } => versus_postgres::run(&options),
         Chore::Bench { bench: Bench::Backup(options) } => backup::run(&options),
         Chore::Bench { bench: Bench::Cluster(measurement) } => speed::run(&measurement),

@@ -5,6 +5,8 @@
 //! | [`headers`] | a Rust file that does not say in its first line what it is |
 //! | [`sizes`] | a Rust file above 1,000 lines that is not on the list of reasons |
 //! | [`dependencies`] | a crate that imports one it must not know; a library without its line in the decision log |
+//! | [`features`] | an unused dependency; a crate or feature that would make `cargo test -p CRATE` a second build |
+//! | [`tiers`] | a test that no tier runs |
 //! | [`layers`] | a module of the query processor that uses one above it |
 //! | [`words`] | words that promise, blur or say nothing; folders and files named after nothing |
 //! | [`properties`] | a property that is upheld but not checked, checked but not upheld, or unknown |
@@ -16,6 +18,7 @@
 
 mod commands;
 mod dependencies;
+mod features;
 mod files;
 mod headers;
 mod layers;
@@ -23,12 +26,14 @@ mod links;
 mod properties;
 mod seams;
 mod sizes;
+mod tiers;
 mod words;
 
 use std::fmt;
 use std::path::Path;
 
 pub use files::SourceFile;
+use serde_json::Value;
 
 /// Where a rule is broken, and how.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +63,13 @@ impl fmt::Display for Finding {
     }
 }
 
+/// A path from the output of `cargo metadata`, relative to the root.
+fn relative<'a>(metadata: &Value, path: &'a Value) -> &'a str {
+    let root = metadata["workspace_root"].as_str().unwrap_or_default();
+    let path = path.as_str().unwrap_or_default();
+    path.strip_prefix(root).unwrap_or(path).trim_start_matches('/')
+}
+
 /// All findings below `root`, in order of path and line.
 pub fn run(root: &Path) -> Result<Vec<Finding>, String> {
     let files = files::read(root)?;
@@ -70,7 +82,12 @@ pub fn run(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(commands::check(&files));
     findings.extend(seams::check(&files));
     findings.extend(layers::check(&files));
-    findings.extend(dependencies::check(&dependencies::metadata()?, &files));
+    let metadata = crate::chores::metadata()?;
+    findings.extend(dependencies::check(&metadata, &files));
+    findings.extend(features::check(&metadata, &files));
+    findings.extend(tiers::check(&metadata, &files));
+    let script = std::fs::read_to_string(root.join(tiers::CLIENT_SCRIPT));
+    findings.extend(tiers::check_client_parts(&script.map_err(|error| error.to_string())?));
     findings.sort();
     findings.dedup();
     Ok(findings)

@@ -240,16 +240,20 @@ async fn three_nodes_on_a_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_nodes_on_s3() {
-    on_three_nodes(Store::s3()).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn witness_home_regions_and_storage_nodes_on_a_directory() {
     on_mixed_roles(Store::directory()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn witness_home_regions_and_storage_nodes_on_s3() {
-    on_mixed_roles(Store::s3()).await;
+mod needs_setup {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn three_nodes_on_s3() {
+        on_three_nodes(Store::s3()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn witness_home_regions_and_storage_nodes_on_s3() {
+        on_mixed_roles(Store::s3()).await;
+    }
 }

@@ -84,11 +84,6 @@ async fn a_store_that_never_answers_stops_neither_start_commits_nor_shutdown() {
     assert!(node.stop().success());
 }
 
-#[test]
-fn a_full_store_holds_the_journal_up_to_its_limit_and_then_leaves_a_gap() {
-    tests::setup::as_root(fill_the_store);
-}
-
 #[tokio::main]
 async fn fill_the_store() {
     let disk = Disk::mount(32).expect("a tmpfs can be mounted");
@@ -148,4 +143,13 @@ async fn nodes_that_do_not_see_the_directory_keep_the_journal_and_start_no_secon
     nodes[0].restart();
     archived(&nodes[0]).await;
     assert_eq!(sql(&store.fork(&["restore", "--to", &during], options()), "table t").await, ["7"]);
+}
+
+mod needs_setup {
+    use super::*;
+
+    #[test]
+    fn a_full_store_holds_the_journal_up_to_its_limit_and_then_leaves_a_gap() {
+        tests::setup::as_root(fill_the_store);
+    }
 }

@@ -14,11 +14,6 @@ use tests::{Options, Server};
 
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
-#[test]
-fn a_full_disk_stops_writes_keeps_reads_and_recovers() {
-    as_root(fill_and_free_the_disk);
-}
-
 #[tokio::main(flavor = "current_thread")]
 async fn fill_and_free_the_disk() {
     let disk = Disk::mount(600).expect("a tmpfs can be mounted");
@@ -68,11 +63,6 @@ async fn fill_and_free_the_disk() {
     client.batch_execute("insert into t values (-1, 'after')").await.expect("and on");
 }
 
-#[test]
-fn a_disk_that_cannot_be_written_is_named() {
-    as_root(start_on_a_read_only_disk);
-}
-
 fn start_on_a_read_only_disk() {
     let disk = Disk::mount(64).expect("a tmpfs can be mounted");
     disk.make_read_only();
@@ -85,4 +75,18 @@ fn start_on_a_read_only_disk() {
     assert_eq!(output.status.code(), Some(6), "{said}");
     assert_eq!(said.trim().lines().count(), 1, "one line: {said}");
     assert!(said.contains("data") && said.to_lowercase().contains("read-only"), "{said}");
+}
+
+mod needs_setup {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_stops_writes_keeps_reads_and_recovers() {
+        as_root(fill_and_free_the_disk);
+    }
+
+    #[test]
+    fn a_disk_that_cannot_be_written_is_named() {
+        as_root(start_on_a_read_only_disk);
+    }
 }

@@ -216,8 +216,7 @@ fn console_sessions_have_their_roles_privileges_and_end() {
     assert!(!server.log().contains("pässword"));
 }
 
-#[test]
-fn console_needs_tls_from_the_network_and_applies_access_rules_to_the_browser() {
+fn sign_in_from_the_network() {
     // In a network of its own, connections to this address also come from it, and not from loopback.
     let host = Ipv4Addr::new(10, 77, 0, 1);
     let (namespace, _device) = Namespace::create(host).expect("a network namespace");
@@ -332,4 +331,11 @@ fn console_of_one_node_adds_up_the_commits_of_all() {
     };
     watcher.value("INSERT INTO t VALUES (2)");
     assert!(poll(LIMIT, || shown().filter(|sum| *sum == 22.0)).is_some(), "{:?}", shown());
+}
+
+mod needs_setup {
+    #[test]
+    fn console_needs_tls_from_the_network_and_applies_access_rules_to_the_browser() {
+        tests::setup::as_root(super::sign_in_from_the_network);
+    }
 }

@@ -41,6 +41,7 @@ fn find(command: &str, files: &[SourceFile]) -> Result<(), String> {
     while let Some(word) = words.next() {
         match word {
             "--test" => place += &format!("tests/{}", words.next().unwrap_or_default()),
+            "--profile" => _ = words.next(),
             option if option.starts_with("--") => {}
             name => names.push(name),
         }

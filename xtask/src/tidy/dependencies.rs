@@ -12,8 +12,8 @@
 
 use serde_json::Value;
 
+use super::features::WORKSPACE_HACK;
 use super::{Finding, SourceFile};
-use crate::chores;
 
 const RULE: &str = "dependency";
 const DECISION: &str = "docs/decisions/dependencies.md";
@@ -94,18 +94,6 @@ fn may_import(importer: Layer, imported: Layer) -> bool {
     }
 }
 
-/// What cargo knows of the workspace's own crates.
-pub fn metadata() -> Result<Value, String> {
-    let output = chores::cargo()
-        .args(["metadata", "--format-version", "1", "--no-deps"])
-        .output()
-        .map_err(|error| format!("cargo metadata: {error}"))?;
-    if !output.status.success() {
-        return Err(format!("cargo metadata: {}", String::from_utf8_lossy(&output.stderr)));
-    }
-    serde_json::from_slice(&output.stdout).map_err(|error| format!("cargo metadata: {error}"))
-}
-
 pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
     let root = metadata["workspace_root"].as_str().unwrap_or_default();
     let decision = files.iter().find(|file| file.path == DECISION).map_or("", |file| &file.text);
@@ -128,6 +116,7 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
             let name = dependency["name"].as_str().unwrap_or_default();
             let line = line_of(files, &manifest, name);
             match dependency["path"].as_str() {
+                Some(_) if name == WORKSPACE_HACK => {}
                 Some(path) => {
                     let imported = within(path).and_then(|folder| layer(&folder));
                     if !imported.is_some_and(|imported| may_import(importer, imported)) {

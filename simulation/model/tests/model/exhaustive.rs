@@ -1,6 +1,6 @@
 //! Every interleaving of every scenario, with the adjudicator as it is.
 //!
-//! `MODEL_STATES=20000000 cargo test -p model --release --test model exhaustive -- --nocapture` goes on to the scenarios with
+//! `MODEL_STATES=20000000 cargo test -p model --profile simulation --test model exhaustive -- --nocapture` goes on to the scenarios with
 //! all faults at once, up to that many states of each.
 #![allow(clippy::print_stdout)]
 

@@ -160,7 +160,7 @@ fn turn_round(packet: &mut [u8]) {
 }
 
 #[cfg(test)]
-mod tests {
+mod needs_setup {
     use std::io::{ErrorKind, Read, Write};
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;

@@ -143,8 +143,7 @@ fn number(variable: &str) -> Option<usize> {
     Some(if text == "all" { usize::MAX } else { text.parse().expect("a number") })
 }
 
-#[tokio::test]
-async fn racing_transactions_leave_the_state_of_a_serial_order() {
+async fn run_races() {
     let mut races: Vec<(usize, Race)> = all_races().into_iter().enumerate().collect();
     races.retain(|(id, _)| number("RACE").is_none_or(|only| only == *id));
     races.shuffle(&mut StdRng::seed_from_u64(number("SEED").unwrap_or(1) as u64));
@@ -185,4 +184,11 @@ async fn racing_transactions_leave_the_state_of_a_serial_order() {
     println!("races in which 0, 1 and 2 transactions committed: {outcomes:?}");
     assert_eq!(wrong, [0; 0], "these races match no serial order");
     assert!(outcomes[0] * 10 < outcomes[1] + outcomes[2], "both sides were refused too often");
+}
+
+mod needs_setup {
+    #[tokio::test]
+    async fn racing_transactions_leave_the_state_of_a_serial_order() {
+        super::run_races().await;
+    }
 }

@@ -1,0 +1,59 @@
+//! Builds and runs the Rust tests of one tier, with cargo-nextest if it is installed.
+
+use std::path::{Path, PathBuf};
+use std::thread;
+
+use serde_json::Value;
+
+use crate::chores::{cargo, step, target_folder};
+use crate::test_report;
+use crate::tiers::Tier;
+
+pub struct RustTests {
+    tier: Tier,
+    targets: Vec<String>,
+    /// The list of test binaries, with which cargo-nextest does not call `cargo test`.
+    nextest_binaries: Option<PathBuf>,
+}
+
+impl RustTests {
+    pub fn build(tier: Tier, metadata: &Value) -> Result<RustTests, String> {
+        let targets = tier.cargo_targets(metadata)?;
+        step(cargo().args(["test", "--no-run"]).args(&targets))?;
+        let has_nextest = cargo().args(["nextest", "--version"]).output();
+        if !has_nextest.is_ok_and(|output| output.status.success()) {
+            return Ok(RustTests { tier, targets, nextest_binaries: None });
+        }
+        let path = target_folder().join(format!("test-binaries-{tier:?}.json"));
+        let file =
+            std::fs::File::create(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let mut list = cargo();
+        list.args(["nextest", "list"]).args(&targets);
+        step(list.args(["--list-type", "binaries-only", "--message-format", "json"]).stdout(file))?;
+        Ok(RustTests { tier, targets, nextest_binaries: Some(path) })
+    }
+
+    /// Whether [`RustTests::run`] waits while another cargo command builds.
+    pub fn needs_build_lock(&self) -> bool {
+        self.nextest_binaries.is_none()
+    }
+
+    pub fn run(&self, server: &Path) -> Result<(), String> {
+        // Tests spend part of their time waiting for elections and disks.
+        let threads = thread::available_parallelism().map_or(2, |cores| cores.get() + 1);
+        let threads = ["--test-threads", &threads.to_string()];
+        let mut tests = cargo();
+        match &self.nextest_binaries {
+            Some(list) => {
+                tests.args(["nextest", "run", "--no-fail-fast", "--binaries-metadata"]).arg(list);
+                tests.args(threads).arg("--")
+            }
+            None => {
+                tests.args(["test", "--no-fail-fast"]).args(&self.targets).arg("--").args(threads)
+            }
+        };
+        test_report::remove();
+        step(tests.args(self.tier.filter()).env("QUORATE_BIN", server))
+            .map_err(|error| error + &test_report::failures())
+    }
+}

@@ -1,0 +1,166 @@
+//! Every test is run by a tier.
+//!
+//! A test could escape in four ways: its target is in no tier, no tested target includes its file, it is a documentation
+//! example in a crate without doc tests, or it is a part of `tests/run` that nothing names. `words` refuses ignored tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::{Finding, SourceFile, relative};
+use crate::tiers::{self, CLIENT_PARTS, OTHER_CLIENT_PARTS, name};
+
+const RULE: &str = "tier";
+pub const CLIENT_SCRIPT: &str = "tests/run";
+/// The info strings of code blocks that rustdoc compiles.
+const RUST_BLOCKS: &[&str] = &["", "rust", "no_run", "should_panic", "compile_fail"];
+
+pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
+    let by_path: BTreeMap<&str, &SourceFile> =
+        files.iter().map(|file| (file.path.as_str(), file)).collect();
+    let (mut tested, mut doc_tested) = (BTreeSet::new(), BTreeSet::new());
+    let mut findings = Vec::new();
+    for (package, target) in tiers::targets(metadata) {
+        let root = relative(metadata, &target["src_path"]);
+        let is_in_tier = match target["kind"][0].as_str() {
+            Some("test") => tiers::of_target(name(package), name(target)).is_some(),
+            kind => matches!(kind, Some("lib" | "bin")),
+        };
+        if target["test"] == true && is_in_tier {
+            add_modules(root, true, &by_path, &mut tested);
+        } else if target["test"] == true {
+            findings.push(Finding::new(root, 1, RULE, "add this target to xtask/src/tiers.rs"));
+        }
+        if target["doctest"] == true {
+            add_modules(root, true, &by_path, &mut doc_tested);
+        }
+    }
+    for file in files.iter().filter(|file| file.has_ending("rs")) {
+        if let Some(line) = first_test(file).filter(|_| !tested.contains(&file.path)) {
+            findings.push(Finding::new(&file.path, line, RULE, "no tier compiles this test"));
+        }
+        if let Some(line) = first_doc_test(file).filter(|_| !doc_tested.contains(&file.path)) {
+            let message = "no tier runs this example; the crate has `doctest = false`";
+            findings.push(Finding::new(&file.path, line, RULE, message));
+        }
+    }
+    findings
+}
+
+/// Adds a file and the files of its `mod` items. `owns_folder`: they are beside it, not in a folder of its name.
+fn add_modules(
+    path: &str,
+    owns_folder: bool,
+    files: &BTreeMap<&str, &SourceFile>,
+    found: &mut BTreeSet<String>,
+) {
+    let Some(file) = files.get(path).filter(|_| found.insert(path.to_owned())) else { return };
+    let beside = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let folder = if owns_folder { beside } else { path.trim_end_matches(".rs") };
+    let mut explicit = None;
+    for line in file.text.lines() {
+        if let Some(rest) = line.strip_prefix("#[path = \"") {
+            explicit = rest.strip_suffix("\"]");
+        }
+        let declared = line.strip_suffix(';').and_then(|line| line.split_once("mod "));
+        let Some((_, module)) =
+            declared.filter(|(before, _)| before.is_empty() || before.starts_with("pub"))
+        else {
+            continue;
+        };
+        if let Some(explicit) = explicit.take() {
+            add_modules(&format!("{beside}/{explicit}"), true, files, found);
+        } else {
+            let module = module.trim_start_matches("r#");
+            add_modules(&format!("{folder}/{module}.rs"), false, files, found);
+            add_modules(&format!("{folder}/{module}/mod.rs"), true, files, found);
+        }
+    }
+}
+
+fn first_test(file: &SourceFile) -> Option<usize> {
+    let is_test = |text: &str| text.starts_with("#[test]") || text.starts_with("#[tokio::test");
+    file.lines().find(|(_, text)| is_test(text.trim_start())).map(|(line, _)| line)
+}
+
+fn first_doc_test(file: &SourceFile) -> Option<usize> {
+    let fences = file.lines().filter_map(|(line, text)| {
+        let text = text.trim_start();
+        let comment = text.strip_prefix("///").or_else(|| text.strip_prefix("//!"))?;
+        Some((line, comment.trim().strip_prefix("```")?))
+    });
+    let is_rust = |info: &str| info.split(',').all(|word| RUST_BLOCKS.contains(&word));
+    fences.step_by(2).find(|(_, info)| is_rust(info)).map(|(line, _)| line)
+}
+
+/// The arms of the script's `case $one in` are its parts.
+pub fn check_client_parts(script: &str) -> Vec<Finding> {
+    let arms = script.lines().map(str::trim).skip_while(|line| *line != "case $one in");
+    let parts: BTreeSet<&str> = arms
+        .take_while(|line| *line != "*)")
+        .filter_map(|line| Some(line.split_once(") ")?.0))
+        .collect();
+    let listed: BTreeSet<&str> =
+        CLIENT_PARTS.into_iter().flatten().chain(OTHER_CLIENT_PARTS).copied().collect();
+    let report = |part| {
+        let message = format!("part `{part}` is either only here or only in xtask/src/tiers.rs");
+        Finding::new(CLIENT_SCRIPT, 1, RULE, message)
+    };
+    parts.symmetric_difference(&listed).map(report).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const TEST: &str = "#[test]\nfn t() {}\n";
+
+    fn paths(package: &str, kind: &str, files: &[(&str, &str)]) -> Vec<String> {
+        let target = json!({
+            "name": "new", "kind": [kind], "test": true, "doctest": false, "src_path": "/w/a/main.rs",
+        });
+        let metadata = json!({
+            "workspace_root": "/w", "packages": [{ "name": package, "targets": [target] }],
+        });
+        let files: Vec<_> = files.iter().map(|(path, text)| SourceFile::new(path, text)).collect();
+        check(&metadata, &files).into_iter().map(|finding| finding.path).collect()
+    }
+
+    #[test]
+    fn a_test_file_that_no_module_declares_is_found() {
+        let files = [
+            ("a/main.rs", "mod b;\npub(crate) mod c;\n// mod lost;\n"),
+            ("a/b.rs", "mod d;\n#[path = \"b_tests.rs\"]\nmod tests;\n"),
+            ("a/b/d.rs", TEST),
+            ("a/b_tests.rs", TEST),
+            ("a/c/mod.rs", "mod e;\n"),
+            ("a/c/e.rs", TEST),
+            ("a/c/d.rs", TEST),
+            ("a/lost.rs", TEST),
+        ];
+        assert_eq!(paths("storage", "lib", &files), ["a/c/d.rs", "a/lost.rs"]);
+    }
+
+    #[test]
+    fn a_server_test_target_must_be_listed() {
+        assert_eq!(paths("storage", "test", &[("a/main.rs", "")]), [""; 0]);
+        assert_eq!(paths("tests", "test", &[("a/main.rs", "")]), ["a/main.rs"]);
+    }
+
+    #[test]
+    fn an_example_needs_doc_tests() {
+        let found = |text| paths("storage", "lib", &[("a/main.rs", text)]).len();
+        assert_eq!(found("//! ```text\n//! picture\n//! ```\n"), 0);
+        assert_eq!(found("/// ```\n/// assert!(true);\n/// ```\n"), 1);
+    }
+
+    #[test]
+    fn an_unlisted_client_part_is_found() {
+        let script = include_str!("../../../tests/run");
+        assert_eq!(check_client_parts(script), []);
+        let more = script.replace("case $one in\n", "case $one in\n new) new ;;\n");
+        assert_eq!(check_client_parts(&more).len(), 1);
+    }
+}

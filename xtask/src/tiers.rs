@@ -1,0 +1,118 @@
+//! Which tier runs which test.
+//!
+//! A Rust test belongs to the tier of its target. The exception is a test in a module named `needs_setup`, which belongs
+//! to [`Tier::Compat`] wherever it is. `tidy/tiers.rs` checks these tables against the tree.
+
+use serde_json::Value;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tier {
+    /// Needs only Rust and a C compiler.
+    Base,
+    /// Real nodes under faults.
+    Faults,
+    /// Needs what `tests/setup` installs, or root.
+    Compat,
+}
+
+/// The test filter for tests that need third-party programs, mounts or network namespaces.
+pub const NEEDS_SETUP: &str = "needs_setup::";
+
+/// The integration tests that start real nodes. Those of other packages, and all unit tests, are in [`Tier::Base`].
+pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
+    ("tests", "formats", Tier::Base),
+    ("tests", "smoke", Tier::Base),
+    ("tests", "sql", Tier::Base),
+    ("tests", "wire", Tier::Base),
+    ("tests", "backup", Tier::Faults),
+    ("tests", "cluster", Tier::Faults),
+    ("tests", "operations", Tier::Faults),
+    ("tests", "transactions", Tier::Faults),
+    ("consistency", "bounded", Tier::Faults),
+];
+
+/// The parts of `tests/run` in [`Tier::Compat`], as two sequences that run side by side.
+pub const CLIENT_PARTS: [&[&str]; 2] = [
+    &["psql", "catalogs", "drivers", "failover", "pgbench", "recycle", "applications-quick"],
+    &["orms", "deploy", "console"],
+];
+
+/// The other parts: `orms` includes `dumps`, and the rest are long campaigns.
+pub const OTHER_CLIENT_PARTS: &[&str] = &["dumps", "crates", "applications"];
+
+/// The tier of an integration test target; `None` if [`SERVER_TESTS`] should list it and does not.
+pub fn of_target(package: &str, target: &str) -> Option<Tier> {
+    let mut listed = SERVER_TESTS.iter().filter(|entry| entry.0 == package).peekable();
+    if listed.peek().is_none() {
+        return Some(Tier::Base);
+    }
+    listed.find(|entry| entry.1 == target).map(|entry| entry.2)
+}
+
+/// Every target in the output of `cargo metadata`, with its package.
+pub fn targets(metadata: &Value) -> impl Iterator<Item = (&Value, &Value)> {
+    metadata["packages"].as_array().into_iter().flatten().flat_map(|package| {
+        package["targets"].as_array().into_iter().flatten().map(move |target| (package, target))
+    })
+}
+
+/// The `name` of a package, target or dependency.
+pub fn name(value: &Value) -> &str {
+    value["name"].as_str().unwrap_or_default()
+}
+
+impl Tier {
+    /// Cargo's arguments for the targets that hold this tier's tests.
+    pub fn cargo_targets(self, metadata: &Value) -> Result<Vec<String>, String> {
+        let mut arguments = vec!["--workspace"];
+        match self {
+            Tier::Base => arguments.extend(["--lib", "--bins"]),
+            Tier::Faults => {}
+            Tier::Compat => return Ok(vec!["--workspace".to_owned(), "--tests".to_owned()]),
+        }
+        for (package, target) in targets(metadata).filter(|(_, target)| target["kind"][0] == "test")
+        {
+            let tier = of_target(name(package), name(target));
+            if tier.ok_or_else(|| format!("test target {} is in no tier", name(target)))? == self {
+                arguments.extend(["--test", name(target)]);
+            }
+        }
+        Ok(arguments.into_iter().map(str::to_owned).collect())
+    }
+
+    /// The test harness's arguments that select this tier's tests within those targets.
+    pub fn filter(self) -> &'static [&'static str] {
+        match self {
+            Tier::Base | Tier::Faults => &["--skip", NEEDS_SETUP],
+            Tier::Compat => &[NEEDS_SETUP],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn metadata(server_test: &str) -> Value {
+        let test = |name: &str| json!({ "name": name, "kind": ["test"] });
+        json!({ "packages": [
+            { "name": "storage", "targets": [{ "name": "storage", "kind": ["lib"] }, test("model")] },
+            { "name": "tests", "targets": [test("wire"), test(server_test)] },
+        ]})
+    }
+
+    #[test]
+    fn each_target_is_selected_by_one_tier() {
+        let selected = |tier: Tier| tier.cargo_targets(&metadata("backup")).unwrap().join(" ");
+        assert_eq!(selected(Tier::Base), "--workspace --lib --bins --test model --test wire");
+        assert_eq!(selected(Tier::Faults), "--workspace --test backup");
+    }
+
+    #[test]
+    fn an_unlisted_server_test_is_an_error() {
+        let error = Tier::Base.cargo_targets(&metadata("new")).unwrap_err();
+        assert_eq!(error, "test target new is in no tier");
+    }
+}
