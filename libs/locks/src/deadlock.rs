@@ -1,7 +1,12 @@
 //! Deadlock detection over the waits of all nodes.
 //!
-//! Each waiter checks for itself. All members of a cycle compute the same victim, the one that PostgreSQL would choose:
-//! the first whose `deadlock_timeout` expires after the cycle has closed.
+//! Each waiter checks for itself, and all members of a cycle compute what PostgreSQL would do:
+//!
+//! | cycle | resolution |
+//! | --- | --- |
+//! | two holders of a table lock ask for a stronger mode | the second to ask fails, whatever its `deadlock_timeout` |
+//! | every member waits for a holder | the first whose `deadlock_timeout` expires after the cycle has closed fails |
+//! | some members wait only for earlier waiters | counted from that same member, the last of these overtakes |
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,42 +14,75 @@ use crate::message::{Entry, Waiting};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
+    /// There is no cycle, or no `deadlock_timeout` that would reveal it has expired.
     NoCycle,
-    /// A cycle may depend on the waiter's place in a queue, so it should overtake.
-    Overtake,
+    /// A cycle depends on the order of queues, and ends if this process overtakes.
+    Overtake { process_id: i32 },
     /// The process ids in the order in which they wait for each other, starting with the waiter that asked.
-    Deadlock {
-        cycle: Vec<i32>,
-        victim: i32,
-    },
+    Deadlock { cycle: Vec<i32>, victim: i32 },
 }
 
-/// `other_blockers` names whom a process waits for outside the lock tables.
+type Waits<'a> = BTreeMap<i32, (&'a Entry, &'a Waiting)>;
+
+/// `now` is on the scale of [`Waiting::since`]. `other_blockers` names whom a process waits for outside the lock tables.
 pub fn check(
     process_id: i32,
     entries: &[Entry],
+    now: i64,
     other_blockers: impl Fn(i32) -> Vec<i32>,
 ) -> Verdict {
     let waits =
-        entries.iter().filter_map(|one| Some((one.owner.process_id, one.waiting.as_ref()?)));
-    let waits: BTreeMap<i32, &Waiting> = waits.filter(|(_, wait)| !wait.is_optional).collect();
-    let Some(own) = waits.get(&process_id) else { return Verdict::NoCycle };
+        entries.iter().filter_map(|one| Some((one.owner.process_id, (one, one.waiting.as_ref()?))));
+    let waits: Waits<'_> = waits.filter(|(_, (_, wait))| !wait.is_optional).collect();
+    let Some((_, own)) = waits.get(&process_id) else { return Verdict::NoCycle };
     let blockers = |process_id, with_queues: bool| match waits.get(&process_id) {
-        Some(wait) if with_queues => [&wait.holders[..], &wait.ahead].concat(),
-        Some(wait) => wait.holders.clone(),
+        Some((_, wait)) if with_queues => [&wait.holders[..], &wait.ahead].concat(),
+        Some((_, wait)) => wait.holders.clone(),
         None => other_blockers(process_id),
     };
     if let Some(cycle) = shortest_cycle(process_id, |one| blockers(one, false)) {
-        let members = || cycle.iter().filter_map(|member| Some((*member, *waits.get(member)?)));
-        let closed_at = members().map(|(_, wait)| wait.since).max().unwrap_or_default();
-        let first = members()
-            .min_by_key(|(member, wait)| (wait.check_at < closed_at, wait.check_at, *member));
-        return Verdict::Deadlock { victim: first.map_or(process_id, |(member, _)| member), cycle };
+        let first = first_to_check(&cycle, &waits).filter(|_| own.check_at <= now);
+        let victim = second_to_upgrade(&cycle, &waits).or(first.map(|(member, _)| member));
+        return victim.map_or(Verdict::NoCycle, |victim| Verdict::Deadlock { cycle, victim });
     }
-    match !own.ahead.is_empty() && shortest_cycle(process_id, |one| blockers(one, true)).is_some() {
-        true => Verdict::Overtake,
-        false => Verdict::NoCycle,
+    if own.ahead.is_empty() {
+        return Verdict::NoCycle;
     }
+    let cycle = shortest_cycle(process_id, |one| blockers(one, true));
+    let overtaker = cycle.and_then(|cycle| last_in_a_queue(cycle, &waits, now));
+    overtaker.map_or(Verdict::NoCycle, |process_id| Verdict::Overtake { process_id })
+}
+
+/// The member whose `deadlock_timeout` reveals the cycle, and when it expires.
+fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
+    let members = || cycle.iter().filter_map(|member| Some((*member, waits.get(member)?.1)));
+    let closed_at = members().map(|(_, wait)| wait.since).max()?;
+    let checks = members().map(|(member, wait)| (member, wait.check_at));
+    checks.min_by_key(|(member, check_at)| (*check_at < closed_at, *check_at, *member))
+}
+
+/// Of two members that both hold the table that they wait for, the one that asked later.
+fn second_to_upgrade(cycle: &[i32], waits: &Waits<'_>) -> Option<i32> {
+    let [one, other] = *cycle else { return None };
+    let ((entry, wait), (other_entry, other_wait)) = (waits.get(&one)?, waits.get(&other)?);
+    let (_, second) = (wait.since, one).max((other_wait.since, other));
+    (entry.mode.is_for_table() && entry.key == other_entry.key).then_some(second)
+}
+
+/// The last member that waits for the next one only because of its place in a queue.
+fn last_in_a_queue(mut cycle: Vec<i32>, waits: &Waits<'_>, now: i64) -> Option<i32> {
+    let is_due = |member| waits.get(member).is_some_and(|(_, wait)| wait.check_at <= now);
+    if !cycle.iter().any(is_due) {
+        return None;
+    }
+    let (first, _) = first_to_check(&cycle, waits)?;
+    let start = cycle.iter().position(|member| *member == first)?;
+    cycle.rotate_left(start);
+    let edges = cycle.iter().zip(cycle.iter().cycle().skip(1));
+    let queued = edges.filter(|(waiter, next)| {
+        waits.get(*waiter).is_some_and(|(_, wait)| !wait.holders.contains(next))
+    });
+    queued.last().map(|(waiter, _)| *waiter)
 }
 
 fn shortest_cycle(start: i32, blockers: impl Fn(i32) -> Vec<i32>) -> Option<Vec<i32>> {
@@ -71,6 +109,9 @@ fn shortest_cycle(start: i32, blockers: impl Fn(i32) -> Vec<i32>) -> Option<Vec<
 mod tests {
     use super::*;
     use crate::{Mode, Owner};
+
+    /// After every `deadlock_timeout`.
+    const LATE: i64 = 1_000;
 
     fn waits(process_id: i32, since: i64, holders: &[i32], ahead: &[i32]) -> Entry {
         let (holders, ahead) = (holders.to_vec(), ahead.to_vec());
@@ -100,21 +141,57 @@ mod tests {
             waits(3, 20, &[1], &[]),
             waits(4, 0, &[1], &[]),
         ];
-        assert_eq!(check(1, &entries, none), Verdict::Deadlock { cycle: vec![1, 2, 3], victim: 2 });
-        assert_eq!(check(3, &entries, none), Verdict::Deadlock { cycle: vec![3, 1, 2], victim: 2 });
-        assert_eq!(check(4, &entries, none), Verdict::NoCycle);
+        assert_eq!(
+            check(1, &entries, LATE, none),
+            Verdict::Deadlock { cycle: vec![1, 2, 3], victim: 2 }
+        );
+        assert_eq!(
+            check(3, &entries, LATE, none),
+            Verdict::Deadlock { cycle: vec![3, 1, 2], victim: 2 }
+        );
+        assert_eq!(check(4, &entries, LATE, none), Verdict::NoCycle);
     }
 
     #[test]
     fn a_cycle_may_pass_through_an_advisory_lock() {
-        let verdict = check(1, &[waits(1, 0, &[2], &[])], |_| vec![1]);
+        let verdict = check(1, &[waits(1, 0, &[2], &[])], LATE, |_| vec![1]);
         assert_eq!(verdict, Verdict::Deadlock { cycle: vec![1, 2], victim: 1 });
     }
 
     #[test]
     fn a_cycle_through_a_queue_has_no_victim() {
         let entries = [waits(1, 0, &[3], &[]), waits(2, 0, &[1], &[]), waits(3, 0, &[], &[2])];
-        assert_eq!(check(3, &entries, none), Verdict::Overtake);
-        assert_eq!(check(1, &entries, none), Verdict::NoCycle);
+        assert_eq!(check(3, &entries, LATE, none), Verdict::Overtake { process_id: 3 });
+        assert_eq!(check(1, &entries, LATE, none), Verdict::NoCycle);
+    }
+
+    #[test]
+    fn a_waiter_finds_no_cycle_before_a_timeout_expires() {
+        let hard = [waits(1, 0, &[2], &[]), waits(2, 5, &[1], &[])];
+        assert_eq!(check(1, &hard, 9, none), Verdict::NoCycle);
+        let soft = [waits(1, 0, &[3], &[]), waits(2, 1, &[1], &[]), waits(3, 2, &[], &[2])];
+        assert_eq!(check(3, &soft, 9, none), Verdict::NoCycle);
+        assert_eq!(check(3, &soft, 10, none), Verdict::Overtake { process_id: 3 });
+    }
+
+    #[test]
+    fn members_in_two_queues_agree_on_who_overtakes() {
+        let entries = [
+            waits(1, 0, &[3], &[]),
+            waits(2, 1, &[4], &[]),
+            waits(3, 15, &[], &[2]),
+            waits(4, 30, &[], &[1]),
+        ];
+        for member in [3, 4] {
+            assert_eq!(check(member, &entries, LATE, none), Verdict::Overtake { process_id: 3 });
+        }
+    }
+
+    #[test]
+    fn the_second_upgrade_of_a_table_lock_fails_without_a_timeout() {
+        let upgrade = |entry| Entry { mode: Mode::AccessExclusive, ..entry };
+        let entries = [waits(2, 0, &[1], &[]), waits(1, 5, &[2], &[])].map(upgrade);
+        assert_eq!(check(1, &entries, 5, none), Verdict::Deadlock { cycle: vec![1, 2], victim: 1 });
+        assert_eq!(check(2, &entries, 5, none), Verdict::Deadlock { cycle: vec![2, 1], victim: 1 });
     }
 }

@@ -151,7 +151,7 @@ impl World {
         let Some(request) = self.open_request(transaction, sequence) else { return };
         let waits: Vec<_> = self.nodes.iter().flat_map(|node| node.locks.list(false)).collect();
         let own = request.owner.process_id;
-        if matches!(deadlock::check(own, &waits, |_| Vec::new()), Verdict::Deadlock { victim, .. } if victim == own)
+        if matches!(deadlock::check(own, &waits, i64::MAX, |_| Vec::new()), Verdict::Deadlock { victim, .. } if victim == own)
         {
             self.mark("locks: deadlock");
             return self.complete(transaction, Ended::Failed, Told::Refused);

@@ -24,8 +24,10 @@ const STALLED_HOLDER: Duration = Duration::from_secs(1);
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between requests while a shard has no leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Members of overlapping cycles may each choose another victim. A waiter that has found this many gives up itself.
+/// Members of overlapping cycles may each choose another. A waiter that has found this many gives up or overtakes itself.
 const MAXIMUM_DETECTIONS: u32 = 3;
+/// A table lock is checked at least this often, because another waiter's shorter `deadlock_timeout` may make it overtake.
+const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Statements that may wait on threads of their own, per core. It leaves threads for the holders.
 const WAITING_THREADS_PER_CORE: usize = 192;
 
@@ -75,6 +77,7 @@ pub enum Outcome {
 struct Waiting {
     began: Instant,
     next_check: Instant,
+    check_interval: Duration,
     detections: u32,
     session: Option<Arc<LiveSession>>,
 }
@@ -231,7 +234,7 @@ impl StatementEnvironment {
                     self.transaction.tables.lease().inspect(|lease| lease.note_wait());
                     if Instant::now() >= waiting.next_check {
                         self.check_for_deadlock(request, waiting).await?;
-                        waiting.next_check = Instant::now() + check_after;
+                        waiting.next_check = Instant::now() + waiting.check_interval;
                     }
                 }
                 Status::Granted | Status::Queued(..) => (current, request.wait) = (None, wait),
@@ -248,7 +251,17 @@ impl StatementEnvironment {
         let kind = if request.mode.is_for_table() { "relation" } else { "transactionid" };
         session.iter().for_each(|session| session.set_awaited_lock(Some(kind)));
         let began = Instant::now();
-        Waiting { began, next_check: began + check_after, detections: 0, session }
+        let check_interval = match request.mode.is_for_table() {
+            true => check_after.min(TABLE_CHECK_INTERVAL),
+            false => check_after,
+        };
+        Waiting {
+            began,
+            next_check: began + check_interval,
+            check_interval,
+            detections: 0,
+            session,
+        }
     }
 
     async fn check_for_deadlock(
@@ -257,8 +270,10 @@ impl StatementEnvironment {
         waiting: &mut Waiting,
     ) -> SqlResult<()> {
         let (own, services) = (self.handle.process_id, &self.services);
+        // Measured, so that a step of the clock cannot postpone the check.
+        let now = request.since + i64::try_from(waiting.began.elapsed().as_micros()).unwrap_or(0);
         let check = |entries: &[Entry]| {
-            deadlock::check(own, entries, |other| services.shared.locks.blockers_of(other))
+            deadlock::check(own, entries, now, |other| services.shared.locks.blockers_of(other))
         };
         let entries = services.locks.list(false).await;
         let verdict = check(&entries);
@@ -275,13 +290,17 @@ impl StatementEnvironment {
                     .map(since)
                     .eq(again.iter().filter(is_member).map(since))
         };
+        waiting.detections = if verdict == Verdict::NoCycle { 0 } else { waiting.detections + 1 };
+        let is_overdue = waiting.detections >= MAXIMUM_DETECTIONS
+            && waiting.began.elapsed() >= STALLED_HOLDER * MAXIMUM_DETECTIONS;
         match &verdict {
-            Verdict::NoCycle => waiting.detections = 0,
-            Verdict::Overtake => request.wait = Wait::Overtake,
+            Verdict::NoCycle => {}
+            Verdict::Overtake { process_id } => {
+                if *process_id == own || is_overdue {
+                    request.wait = Wait::Overtake;
+                }
+            }
             Verdict::Deadlock { cycle, victim } => {
-                waiting.detections += 1;
-                let is_overdue = waiting.detections >= MAXIMUM_DETECTIONS
-                    && waiting.began.elapsed() >= STALLED_HOLDER * MAXIMUM_DETECTIONS;
                 if (*victim == own || is_overdue) && is_confirmed(cycle).await {
                     return Err(self.deadlock_error(cycle, &entries));
                 }

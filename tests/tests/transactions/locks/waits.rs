@@ -8,6 +8,7 @@ use tests::{Options, Server};
 use super::{in_processes, locking, run, stable_cluster, value};
 
 const READ_COMMITTED: &str = include_str!("read_committed.txt");
+const TABLE_LOCKS: &str = include_str!("table_locks.txt");
 const MIXED_MODES: &str = include_str!("mixed_modes.txt");
 
 async fn check(servers: &[Server], cases: &'static str, protocol: Protocol) {
@@ -30,6 +31,16 @@ async fn so_it_is_across_nodes_and_processes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn optimistic_and_locking_transactions_share_rows() {
     check(&[Server::start(locking(Options::default()))], MIXED_MODES, Protocol::Extended).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_locks_order_ddl_and_writers() {
+    check(&[Server::start(locking(Options::default()))], TABLE_LOCKS, Protocol::Simple).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_locks_order_ddl_and_writers_across_nodes() {
+    check(&stable_cluster(locking(Options::default())), TABLE_LOCKS, Protocol::Extended).await;
 }
 
 #[tokio::test]
