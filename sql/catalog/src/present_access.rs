@@ -46,6 +46,11 @@ impl Catalog {
         self.version.max(self.present_access.version)
     }
 
+    /// The catalog without the open transaction's own changes.
+    pub fn committed(&self) -> &Catalog {
+        self.present_access.committed.as_deref().unwrap_or(self)
+    }
+
     /// Whether [`Catalog::with_access_of`] has made this catalog.
     pub fn is_past(&self) -> bool {
         self.present_access.is_past

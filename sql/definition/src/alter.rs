@@ -326,11 +326,20 @@ impl Run<'_> {
             return Ok(());
         }
         constraint.validated = true;
-        if let ConstraintKind::ForeignKey(key) = &constraint.kind {
-            let parent = key.parent;
-            self.changes_definition(parent, true);
+        let parent = match &constraint.kind {
+            ConstraintKind::ForeignKey(key) => Some(key.parent),
+            _ => None,
+        };
+        // Writers obey a constraint once it is committed, so rows that are valid in one snapshot stay valid.
+        let committed = self.context.catalog().committed().relation(table_oid);
+        let is_enforced = committed
+            .is_some_and(|table| table.constraints.iter().any(|one| one.oid == constraint_oid));
+        for scanned in parent.into_iter().chain([table_oid]) {
+            match is_enforced {
+                true => self.uses_definition(scanned),
+                false => self.changes_definition(scanned, true),
+            }
         }
-        self.changes_definition(table_oid, true);
         self.work(work);
         self.put_relation(table);
         Ok(())

@@ -10,12 +10,13 @@ use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use functions::TypeCatalog;
 use protocol::transaction::SchemaUse;
 use syntax::ast::LockMode::{
-    self, AccessExclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
+    self, AccessExclusive, RowExclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
 };
 use syntax::ast::{AlterColumnAction, AlterTableAction, ConstraintKind, Statement};
 use types::Oid;
 
 use crate::Definition;
+use crate::storage_parameters::has_no_effect;
 
 /// What a DDL statement must be ordered against.
 #[derive(Debug, Default)]
@@ -48,12 +49,21 @@ fn statement_mode(statement: &Statement) -> LockMode {
     }
 }
 
-fn action_mode(action: &AlterTableAction) -> LockMode {
+pub(crate) fn action_mode(action: &AlterTableAction) -> LockMode {
     match action {
         AlterTableAction::ValidateConstraint(_)
         | AlterTableAction::ClusterOn(_)
         | AlterTableAction::SetWithoutCluster
-        | AlterTableAction::AlterColumn { action: AlterColumnAction::SetStatistics(_), .. } => {
+        | AlterTableAction::AlterColumn {
+            action:
+                AlterColumnAction::SetStatistics(_)
+                | AlterColumnAction::SetOptions(_)
+                | AlterColumnAction::ResetOptions(_),
+            ..
+        } => ShareUpdateExclusive,
+        AlterTableAction::SetOptions(options) | AlterTableAction::ResetOptions(options)
+            if options.iter().all(has_no_effect) =>
+        {
             ShareUpdateExclusive
         }
         AlterTableAction::Trigger { .. } => ShareRowExclusive,
@@ -125,8 +135,12 @@ impl Locks {
             }
         }
         for used in made.schema.iter().filter(|used| before.relation(used.table().0).is_some()) {
-            let scans_rows = matches!(used, SchemaUse::DefinitionAndRows(_));
-            locks.take(used.table().0, if scans_rows { stronger(mode, Share) } else { mode });
+            let mode = match used {
+                SchemaUse::Rows(_) => RowExclusive,
+                SchemaUse::Definition(_) => mode,
+                SchemaUse::DefinitionAndRows(_) => stronger(mode, Share),
+            };
+            locks.take(used.table().0, mode);
         }
         locks.extend_to_partitions(before, after);
         let is_stored = |change: &DescriptorChange| matches!(change, DescriptorChange::Put(new) if !new.is_temporary());

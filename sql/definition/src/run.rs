@@ -211,6 +211,14 @@ impl<'a> Run<'a> {
         self.done.schema.push(if rows { strong } else { SchemaUse::Definition(table) });
     }
 
+    /// Orders the statement as a writer of the relation: against changes of its definition, but not against other writers.
+    pub fn uses_definition(&mut self, relation: Oid) {
+        let table = TableId(relation);
+        if self.done.schema.iter().all(|earlier| earlier.table() != table) {
+            self.done.schema.push(SchemaUse::Rows(table));
+        }
+    }
+
     /// A relation that must exist because another descriptor names it.
     pub fn known_relation(&self, relation: Oid) -> SqlResult<Arc<Relation>> {
         self.catalog.relation(relation).cloned().ok_or_else(|| {

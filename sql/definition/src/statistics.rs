@@ -115,7 +115,7 @@ impl Run<'_> {
             expressions,
         };
         self.put(Descriptor::Statistics(statistics));
-        self.changes_definition(relation.oid, false);
+        self.uses_definition(relation.oid);
         Ok(())
     }
 

@@ -54,6 +54,12 @@ const OF_VIEWS: &[(&str, Domain)] = &[
     ("check_option", Domain::Word(&["local", "cascaded"])),
 ];
 
+/// Whether the parameter is only kept and shown, so that writers need not know of a change.
+pub(crate) fn has_no_effect(option: &OptionItem) -> bool {
+    let found = OF_TABLES.iter().find(|(name, _)| *name == option.name);
+    found.is_some_and(|(_, domain)| !matches!(domain, Domain::Region))
+}
+
 /// The parameters as text, if a table (or a view) may have them.
 pub(crate) fn checked(options: &[OptionItem], is_view: bool) -> SqlResult<Vec<(String, String)>> {
     for option in options.iter().filter(|option| option.name == "oids") {

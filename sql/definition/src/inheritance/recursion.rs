@@ -8,6 +8,7 @@ use types::{Oid, SqlResult, sqlstate};
 
 use super::merge::{column_number, inherited_column, require_same_type};
 use crate::Work;
+use crate::locks::{action_mode, excludes_writers};
 use crate::partition::Reason;
 use crate::run::Run;
 
@@ -24,8 +25,7 @@ impl Run<'_> {
         if only {
             self.keep_in_children(&before, action)?;
         }
-        self.alter_action(oid, action)?;
-        self.changes_definition(oid, false);
+        self.alter_table_alone(oid, action)?;
         match action {
             AlterTableAction::AlterConstraint { name, .. }
             | AlterTableAction::ValidateConstraint(name) => self.pass_constraint_state(oid, name),
@@ -42,8 +42,7 @@ impl Run<'_> {
                 if recurses(&before, of_column) =>
             {
                 for descendant in self.catalog.with_descendants(oid).into_iter().skip(1) {
-                    self.alter_action(descendant, action)?;
-                    self.changes_definition(descendant, false);
+                    self.alter_table_alone(descendant, action)?;
                 }
                 Ok(())
             }
@@ -57,6 +56,16 @@ impl Run<'_> {
             // DROP finds the children's objects as dependents. The other actions concern one table.
             _ => Ok(()),
         }
+    }
+
+    /// Applies the action to one table, and orders it against that table's writers if its lock mode excludes them.
+    fn alter_table_alone(&mut self, oid: Oid, action: &AlterTableAction) -> SqlResult<()> {
+        self.alter_action(oid, action)?;
+        match excludes_writers(action_mode(action)) {
+            true => self.changes_definition(oid, false),
+            false => self.uses_definition(oid),
+        }
+        Ok(())
     }
 
     /// What is dropped from ONLY a parent becomes local in its children.
@@ -97,8 +106,7 @@ impl Run<'_> {
             } else {
                 continue;
             };
-            self.alter_action(child, &action)?;
-            self.changes_definition(child, false);
+            self.alter_table_alone(child, &action)?;
             self.pass_constraint_state(child, &own.name)?;
         }
         Ok(())
