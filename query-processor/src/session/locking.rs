@@ -231,7 +231,9 @@ impl Session {
             let mode = relations.entry(used.table().0).or_insert(Mode::ShareRowExclusive);
             *mode = Mode::ShareRowExclusive.max(*mode);
         }
-        self.lock_relations(environment, &Vec::from_iter(relations), Wait::Queue).await
+        let mut relations = Vec::from_iter(relations);
+        made.locks.sort(&environment.catalog, &mut relations);
+        self.lock_relations(environment, &relations, Wait::Queue).await
     }
 
     /// The first half of a READ COMMITTED transaction's validation: up to the `tau_start` of its commit.

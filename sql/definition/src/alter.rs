@@ -55,6 +55,7 @@ impl Run<'_> {
             wrong_kind(alter.object_type, &relation)?;
         }
         self.require_relation_owner(&relation)?;
+        self.done.locks.named.push(relation.oid);
         let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
         let converted: Vec<String> = alter.actions.iter().flat_map(using_columns).collect();
         actions.sort_by_key(|action| match action {

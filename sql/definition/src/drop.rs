@@ -55,6 +55,9 @@ impl Run<'_> {
             if let Some(target) = target
                 && !targets.contains(&target)
             {
+                if let Object::Relation(relation) = target {
+                    self.done.locks.named.push(relation);
+                }
                 targets.push(target);
             }
         }

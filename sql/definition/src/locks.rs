@@ -23,6 +23,8 @@ use crate::storage_parameters::has_no_effect;
 pub struct Locks {
     /// Existing objects that the statement changes, with the partitions of such tables.
     pub modes: BTreeMap<Oid, LockMode>,
+    /// The tables that the statement names, in its order.
+    pub(crate) named: Vec<Oid>,
     /// Objects that the statement newly refers to. They must not be dropped or redefined concurrently.
     pub dependencies: BTreeSet<Oid>,
     /// Roles whose memberships were checked for a cycle. They must not change at all.
@@ -106,7 +108,7 @@ impl Locks {
         mut resolved: BTreeSet<Oid>,
     ) -> Locks {
         let mode = statement_mode(statement);
-        let mut locks = Locks::default();
+        let mut locks = Locks { named: made.locks.named.clone(), ..Locks::default() };
         for change in &made.changes {
             let new = match change {
                 DescriptorChange::Put(new) => new,
@@ -148,6 +150,21 @@ impl Locks {
             locks.dependencies = dependencies(before, resolved);
         }
         locks
+    }
+
+    /// Sorts locks into the order in which applications expect them to be taken, to avoid deadlocks: the named tables first, and
+    /// a table before its descendants.
+    pub fn sort<M>(&self, catalog: &Catalog, locks: &mut [(Oid, M)]) {
+        let mut ranks = BTreeMap::new();
+        for (rank, named) in self.named.iter().enumerate() {
+            for table in [catalog.with_ancestors(*named), catalog.with_descendants(*named)].concat()
+            {
+                ranks.entry(table).or_insert(rank);
+            }
+        }
+        locks.sort_by_cached_key(|(oid, _)| {
+            (ranks.get(oid).copied().unwrap_or(usize::MAX), catalog.with_ancestors(*oid).len())
+        });
     }
 
     fn take(&mut self, object: Oid, mode: LockMode) {

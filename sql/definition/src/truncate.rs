@@ -17,6 +17,7 @@ impl Run<'_> {
         for name in &truncate.tables {
             tables.extend(self.truncated(name)?.into_iter().filter(|oid| seen.insert(*oid)));
         }
+        self.done.locks.named.extend(&tables);
         let mut next = 0;
         while let Some(table) = tables.get(next).copied() {
             next += 1;
