@@ -262,7 +262,7 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
 }
 
 /// A timestamp after which only transactions that have seen the lease can commit on `ids`.
-async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
+pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
     for _ in 0..BARRIER_ATTEMPTS {
         let tau_start = services.fresh_snapshot(Timestamp::ZERO).await?;
         if let Ok(tau) = services.commit_visibly(claim(tau_start, ids)).await {

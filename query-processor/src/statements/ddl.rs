@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use definition::locks::weaken_concurrent_detach;
 use definition::{Definition, Work};
 use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conflicts::table_locks;
 use crate::execution::ddl::job_record::Job;
@@ -16,6 +17,15 @@ use crate::session::Session;
 use crate::session::table_locks::{Locked, Wait};
 use crate::statements::Answer;
 use crate::statements::online_ddl::SMALL_ROWS;
+
+/// An evaluated DDL statement whose tables are locked.
+struct PlannedDdl {
+    environment: Arc<StatementEnvironment>,
+    made: Definition,
+    jobs: Vec<Job>,
+    /// The partition that the statement detaches concurrently.
+    detached: Option<Oid>,
+}
 
 impl Session {
     pub(super) async fn define(&mut self, statement: &Statement) -> SqlResult<Answer> {
@@ -28,12 +38,15 @@ impl Session {
         }
         self.check_alone(statement)?;
         let again = Arc::new(statement.clone());
-        let (environment, made, jobs) = self.plan_ddl(&again).await?;
+        let PlannedDdl { environment, made, jobs, detached } = self.plan_ddl(&again).await?;
         require_no_pending_checks(&environment, &made)?;
         let emptied = match statement {
             Statement::Truncate(_) => truncate::fires(&made),
             _ => Vec::new(),
         };
+        if let Some(partition) = detached {
+            return self.detach_concurrently(environment, made, partition).await;
+        }
         if !jobs.is_empty() {
             return self.define_online(statement, environment, made, jobs).await;
         }
@@ -70,20 +83,25 @@ impl Session {
     }
 
     /// Evaluates a DDL statement, and leases its tables unless background jobs will do its work on rows.
-    pub async fn plan_ddl(
-        &mut self,
-        statement: &Arc<Statement>,
-    ) -> SqlResult<(Arc<StatementEnvironment>, Definition, Vec<Job>)> {
+    async fn plan_ddl(&mut self, statement: &Arc<Statement>) -> SqlResult<PlannedDdl> {
         loop {
             let environment = self.environment().await?;
             let (shared, context) = (Arc::clone(statement), Arc::clone(&environment));
-            let made = self.run_blocking(move || definition::execute(&shared, &*context)).await?;
+            let mut made =
+                self.run_blocking(move || definition::execute(&shared, &*context)).await?;
+            let detached = match self.is_alone() {
+                true => weaken_concurrent_detach(statement, &environment.catalog, &mut made),
+                false => None,
+            };
             if environment.transaction.is_locking()
                 && !self.lock_for_ddl(&environment, &made).await?
             {
                 continue;
             }
-            let jobs = self.jobs_for(statement, &environment, &made)?;
+            let jobs = match detached {
+                Some(_) => Vec::new(),
+                None => self.jobs_for(statement, &environment, &made)?,
+            };
             // A short autocommit statement tries without a lease. Its retry takes one.
             let must_lease =
                 !self.is_alone() || self.locking_ddl_needs_lease(&environment.transaction);
@@ -94,7 +112,7 @@ impl Session {
                     continue;
                 }
             }
-            return Ok((environment, made, jobs));
+            return Ok(PlannedDdl { environment, made, jobs, detached });
         }
     }
 

@@ -4,6 +4,7 @@ pub(crate) mod arguments;
 pub(crate) mod copy;
 mod cursors;
 mod ddl;
+mod detach;
 mod function_requests;
 mod lock_table;
 mod maintenance;

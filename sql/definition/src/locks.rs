@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::renumber::oids_in;
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use functions::TypeCatalog;
+use protocol::TableId;
 use protocol::transaction::SchemaUse;
 use syntax::ast::LockMode::{
     self, AccessExclusive, RowExclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
@@ -184,6 +185,40 @@ impl Locks {
             }
         }
     }
+}
+
+/// Weakens the locks of `DETACH PARTITION … CONCURRENTLY` so that writers go on, and returns the partition. The caller must
+/// commit the statement by itself, and then exclude the writers that still route rows to that partition.
+///
+/// Tables whose foreign keys are checked against the departure keep their writers out.
+pub fn weaken_concurrent_detach(
+    statement: &Statement,
+    catalog: &Catalog,
+    made: &mut Definition,
+) -> Option<Oid> {
+    let Statement::AlterTable(alter) = statement else { return None };
+    let [AlterTableAction::DetachPartition { concurrently: true, .. }] = &alter.actions[..] else {
+        return None;
+    };
+    let partition = made.changes.iter().find_map(|change| {
+        let DescriptorChange::Put(Descriptor::Relation(new)) = change else { return None };
+        let old = catalog.relation(new.oid)?;
+        let leaves = old.partition.is_some() && new.partition.is_none();
+        (leaves && !new.is_temporary()).then_some(new.oid)
+    })?;
+    let scanned = made.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
+    let referencing: BTreeSet<Oid> =
+        scanned.flat_map(|used| catalog.with_descendants(used.table().0)).collect();
+    for (oid, mode) in &mut made.locks.modes {
+        *mode = if referencing.contains(oid) { Share } else { ShareUpdateExclusive };
+    }
+    // A new foreign key into any ancestor must not rely on the rows that leave.
+    made.schema.retain(|used| referencing.contains(&used.table().0));
+    for table in catalog.with_ancestors(partition) {
+        made.locks.take(table, RowExclusive);
+        made.schema.push(SchemaUse::Rows(TableId(table)));
+    }
+    Some(partition)
 }
 
 /// The stored objects behind `oids`, their schemas (stored expressions name those), and what their types are made of.

@@ -85,7 +85,7 @@ impl Run<'_> {
             return Err(not_partition(&table.name, &parent.name));
         }
         if finalize {
-            // A partition leaves with the transaction that detaches it: there is never anything left to be completed.
+            // A partition leaves in one commit, even with CONCURRENTLY, so no detach is ever pending.
             return Err(error(
                 sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("cannot complete detaching partition \"{}\"", table.name),
