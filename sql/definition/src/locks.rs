@@ -57,13 +57,17 @@ pub(crate) fn action_mode(action: &AlterTableAction) -> LockMode {
         AlterTableAction::ValidateConstraint(_)
         | AlterTableAction::ClusterOn(_)
         | AlterTableAction::SetWithoutCluster
-        | AlterTableAction::AlterColumn {
+        | AlterTableAction::AlterColumn { action: AlterColumnAction::SetStatistics(_), .. } => {
+            ShareUpdateExclusive
+        }
+        // Other options of a column change how it is written.
+        AlterTableAction::AlterColumn {
             action:
-                AlterColumnAction::SetStatistics(_)
-                | AlterColumnAction::SetOptions(_)
-                | AlterColumnAction::ResetOptions(_),
+                AlterColumnAction::SetOptions(options) | AlterColumnAction::ResetOptions(options),
             ..
-        } => ShareUpdateExclusive,
+        } if options.iter().all(|option| option.name.starts_with("n_distinct")) => {
+            ShareUpdateExclusive
+        }
         AlterTableAction::SetOptions(options) | AlterTableAction::ResetOptions(options)
             if options.iter().all(has_no_effect) =>
         {
