@@ -17,6 +17,7 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::storage::HoldGuard;
+use protocol::threshold::Threshold;
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 use tokio::time::Instant;
@@ -29,8 +30,8 @@ use crate::{Membership, NodeRecord, wire};
 pub const HEARTBEAT_SERVICE: u16 = 11;
 /// Also the request timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A silent node's snapshot stays pinned for this long.
-const PIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// A silent node's snapshot stays pinned for this many milliseconds.
+const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
 
 /// What a node reports about itself.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -149,7 +150,7 @@ impl Heartbeats {
                 response.heartbeat.oldest_snapshot.map(|tau| self.storage.hold_for_peer(tau));
             pins.insert(*node, (Instant::now(), hold));
         }
-        pins.retain(|_, (since, _)| since.elapsed() < PIN_TIMEOUT);
+        pins.retain(|_, (since, _)| since.elapsed() < PIN_TIMEOUT.duration());
     }
 
     /// Runs for ever. Sleeps while the node is alone.

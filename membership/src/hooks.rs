@@ -1,4 +1,4 @@
-//! Points at which the simulator observes a node, shrinks its limits or injects a bug.
+//! Points at which a test observes a node, shrinks its limits or injects a bug.
 
 use std::sync::Arc;
 
@@ -49,8 +49,3 @@ pub trait Hooks: Send + Sync {
 
     fn observe(&self, _event: Event) {}
 }
-
-/// What the binary uses.
-pub struct NoHooks;
-
-impl Hooks for NoHooks {}

@@ -206,6 +206,8 @@ struct UpgradeOptions {
 struct QueryProcessorOptions {
     #[arg(long, default_value = "warn")]
     log_level: String,
+    #[arg(long)]
+    tiny_thresholds: Option<std::num::NonZeroU64>,
 }
 
 #[derive(Debug, Args)]
@@ -264,6 +266,9 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         }
         Command::QueryProcessor(options) => {
             logging::start(&options.log_level);
+            if let Some(seed) = options.tiny_thresholds {
+                protocol::threshold::make_tiny(seed);
+            }
             let runtime = tokio::runtime::Handle::current();
             let serving =
                 runtime::spawn_blocking(move || query_processor::process::child::run(&runtime));

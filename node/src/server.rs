@@ -14,13 +14,13 @@ pub mod restart;
 mod serving;
 mod sql;
 mod standby;
+mod thresholds;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::time::Instant;
 
 use archive::stream::Retention;
-use membership::hooks::NoHooks;
 use membership::join::{self, JoinRequest};
 use membership::member::{ClockSource, MemberConfig, Opened};
 use membership::{Member, NodeError, NodeState};
@@ -66,6 +66,10 @@ type SqlListeners = Vec<(SqlAddress, TcpListener)>;
 pub async fn run(options: StartOptions) -> Result<(), Exit> {
     memory::budget(&options).install();
     logging::start(&options.log_level);
+    if let Some(seed) = options.tiny_thresholds {
+        protocol::threshold::make_tiny(seed);
+        tracing::warn!(seed = seed.get(), "--tiny-thresholds is for tests; this node will be slow");
+    }
     if options.end_with_parent {
         let signal = Some(rustix::process::Signal::TERM);
         rustix::process::set_parent_process_death_signal(signal)
@@ -126,7 +130,7 @@ impl Server {
             finalize_after: options.finalize_after,
             max_journal_retention: options.max_journal_retention,
             attempt_ids: |id| query_processor::attempt_ids(id).collect(),
-            hooks: Arc::new(NoHooks),
+            hooks: Arc::new(thresholds::ThresholdHooks),
         };
         let http_addr = address_of(&listeners.http)?.to_string();
         let http_listener = LimitedListener::new(listeners.http, files.http_connections);
@@ -335,12 +339,12 @@ fn system_platform(
         open_files: files.storage_files,
         ..DiskOptions::default()
     };
-    Arc::new(SystemPlatform::new(directory.path.clone(), disk, space))
+    Arc::new(SystemPlatform::new(directory.path.clone(), thresholds::disk(disk), space))
 }
 
 fn storage_options(options: &StartOptions) -> StorageOptions {
     let bytes = usize::try_from(options.row_cache).unwrap_or(usize::MAX);
-    let row_cache = RowCacheOptions { bytes, ..RowCacheOptions::default() };
+    let row_cache = thresholds::row_cache(RowCacheOptions { bytes, ..RowCacheOptions::default() });
     let retention = options.transactions.version_retention.as_nanos();
     let retention_nanos = u64::try_from(retention).unwrap_or(u64::MAX);
     StorageOptions { row_cache, retention_nanos, ..StorageOptions::default() }

@@ -24,6 +24,7 @@ use protocol::key::{
     STAGED_TABLE, deleted_range, prefix, table_of,
 };
 use protocol::share::Share;
+use protocol::threshold::Threshold;
 use protocol::transaction::{Addition, DecidedTransaction, DecidedWrite};
 use protocol::{Timestamp, TransactionId};
 
@@ -38,9 +39,9 @@ use crate::row_cache::RowCache;
 use crate::sorted_reads::SCAN_KEYS_MIN;
 
 /// Size at which a `Garbage` record is closed, so that collecting goes in small steps.
-const GARBAGE_RECORD_BYTES: usize = 8 << 10;
+const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
 /// Transaction ids in one `OutcomeTimes` record.
-const OUTCOMES_PER_RECORD: usize = 256;
+const OUTCOMES_PER_RECORD: Threshold = Threshold::new(256, 1..=8);
 /// Enough for the record of what is applied, with the default number of journals.
 const APPLIED_BYTES: usize = 128;
 
@@ -130,7 +131,7 @@ impl<'a> BatchBuilder<'a> {
         self.transactions += 1;
         self.size_bytes += transaction.size_bytes();
         let writes = || transaction.writes.iter().filter(|write| share.has(&write.key));
-        if transaction.writes.len() >= SCAN_KEYS_MIN {
+        if transaction.writes.len() >= SCAN_KEYS_MIN.get() {
             self.newest.read_ahead(self.engine, writes().map(|write| &write.key[..]).collect())?;
         }
         for write in writes() {
@@ -141,7 +142,7 @@ impl<'a> BatchBuilder<'a> {
         }
         self.batch.put(Space::Outcomes, &outcome_key(transaction.id), &[&encode_timestamp(tau)]);
         self.outcomes.extend_from_slice(transaction.id.0.as_bytes());
-        if self.outcomes.len() >= OUTCOMES_PER_RECORD * 16 {
+        if self.outcomes.len() >= OUTCOMES_PER_RECORD.get() * 16 {
             self.close_outcomes();
         }
         Ok(())
@@ -262,7 +263,7 @@ impl<'a> BatchBuilder<'a> {
 
     fn replace(&mut self, place: usize, version: Newest) {
         self.newest.set(place, version);
-        if self.garbage.len() >= GARBAGE_RECORD_BYTES {
+        if self.garbage.len() >= GARBAGE_RECORD_BYTES.get() {
             self.close_garbage();
         }
     }

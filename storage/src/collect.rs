@@ -10,6 +10,7 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::key::{OUTCOME_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix};
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{
@@ -18,7 +19,7 @@ use crate::layout::{
 };
 
 /// Removals in one batch, after which others get the writer.
-const REMOVALS_PER_STEP: usize = 256;
+const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
 
 /// One of the two queues, and how far it is collected: the engine keeps marks of what was removed, and walking over
 /// those from the start each time would cost more and more.
@@ -62,7 +63,7 @@ impl Queue {
         self.first = Some(horizon.next());
         while let Some((key, value)) = records.next()? {
             let tau = timed_key_tau(key)?;
-            if tau > horizon || batch.len() >= REMOVALS_PER_STEP {
+            if tau > horizon || batch.len() >= REMOVALS_PER_STEP.get() {
                 self.first = Some(tau);
                 break;
             }

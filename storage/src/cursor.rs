@@ -16,6 +16,7 @@ use protocol::key::PREFIX_BYTES;
 use protocol::storage::{
     Direction, Filtered, ReadError, RowFilter, ScanCursor, StoredRow, Visited, Visitor,
 };
+use protocol::threshold::Threshold;
 
 use self::tombstones::LeadingTombstones;
 use crate::engine::{EngineError, KvView, Pairs, Space};
@@ -26,9 +27,9 @@ use crate::range_deletions::DeletionSet;
 use crate::row_cache::{Copy, Next, Span, successor};
 
 /// Rows looked at before the caller is asked whether it still wants more.
-const LOOKED_AT_MAX: usize = 16 << 10;
+const LOOKED_AT_MAX: Threshold = Threshold::new(16 << 10, 1..=16);
 /// A scan with a limit up to this counts as a look-up, for which the row cache may load rows.
-const SHORT_SCAN_ROWS: u64 = 256;
+const SHORT_SCAN_ROWS: Threshold = Threshold::new(256, 1..=8);
 /// Bytes of a key by which a range is cut.
 const CUT_BYTES: usize = 8;
 
@@ -215,7 +216,7 @@ impl Cursor {
     fn next_of_cache(&self) -> Result<Next, ReadError> {
         let cache = self.instant.cache();
         let mut next = cache.next(&self.start, &self.end, self.direction);
-        let is_short = self.left.is_some_and(|rows| rows <= SHORT_SCAN_ROWS);
+        let is_short = self.left.is_some_and(|rows| rows <= SHORT_SCAN_ROWS.get() as u64);
         let counts = is_short || self.before_copy.is_some_and(|rows| rows > 0);
         let first = match self.direction {
             Direction::Ascending => &self.start,
@@ -359,7 +360,7 @@ struct Progress {
 
 impl Progress {
     fn is_enough(&self) -> bool {
-        self.taken >= self.limit || self.looked_at >= LOOKED_AT_MAX
+        self.taken >= self.limit || self.looked_at >= LOOKED_AT_MAX.get()
     }
 }
 

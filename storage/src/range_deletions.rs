@@ -15,14 +15,15 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use protocol::key::{prefix_end, table_of};
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 use protocol::{TableId, Timestamp};
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
 
 /// Pairs that one step of a purge looks at: enough for the disk engine to write their tombstones as a file.
-const STEP_PAIRS: usize = 32 << 10;
-const STEP_BYTES: usize = 32 << 20;
+const STEP_PAIRS: Threshold = Threshold::new(32 << 10, 4..=64);
+const STEP_BYTES: Threshold = Threshold::new(32 << 20, 256..=4_096);
 
 /// One range tombstone.
 pub struct RangeDeletion {
@@ -87,7 +88,7 @@ impl RangeDeletion {
         let mut pairs = engine.view().range(Space::Latest, start, end, Direction::Ascending);
         let (mut passed, mut bytes) = (0, 0);
         while let Some((key, stored)) = pairs.next()? {
-            if passed == STEP_PAIRS || bytes >= STEP_BYTES {
+            if passed == STEP_PAIRS.get() || bytes >= STEP_BYTES.get() {
                 return Ok((Some(Bytes::copy_from_slice(key)), bytes));
             }
             (passed, bytes) = (passed + 1, bytes + key.len() + stored.len());

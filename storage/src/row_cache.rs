@@ -46,6 +46,7 @@ use parking_lot::RwLock;
 use protocol::Timestamp;
 use protocol::key::{PREFIX_BYTES, STAGED_TABLE, prefix_end, table_of};
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::instant::Instant;
@@ -58,7 +59,7 @@ const COUNTERS: usize = 256;
 /// Drops of an index beyond this do not make it worse.
 const DROPS_MAX: i32 = 1_000;
 /// Keys that are written while somebody copies, remembered at most.
-const NOTED_MAX: usize = 4 << 10;
+const NOTED_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
 /// Spans looked at to make room for one.
 const VICTIMS: usize = 8;
 /// A scan whose span was not kept copies nothing for this many, so a table beyond the cache is not copied in vain.
@@ -532,7 +533,7 @@ impl State {
     }
 
     fn note(&mut self, sequence: u64, key: &[u8]) {
-        if self.noted.len() >= NOTED_MAX {
+        if self.noted.len() >= NOTED_MAX.get() {
             self.noted.clear();
             self.forgotten = sequence;
         }

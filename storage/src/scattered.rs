@@ -30,13 +30,14 @@ use protocol::storage::{
     ChangeWatch, ColumnTest, Direction, HoldGuard, ReadError, ReadStorage, RowFilter, ScanCursor,
     ScanRequest,
 };
+use protocol::threshold::Threshold;
 use serde::{Deserialize, Serialize};
 
 use self::pushdown::ReplicaFilter;
 use crate::storage::Storage;
 
 /// Keys in one question.
-const KEYS_MAX: usize = 1_024;
+const KEYS_MAX: Threshold = Threshold::new(1_024, 1..=8);
 
 /// What a replica is asked for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -94,7 +95,7 @@ impl Storage {
         match wanted {
             Wanted::Keys(keys) if keys.iter().all(|key| own.has(key)) => {
                 let (mut values, mut bytes) = (Vec::new(), 0);
-                while let Some(key) = keys.get(values.len()).filter(|_| bytes < PAGE_BYTES) {
+                while let Some(key) = keys.get(values.len()).filter(|_| bytes < PAGE_BYTES.get()) {
                     let value = self.get(key, tau)?;
                     bytes += value.as_ref().map_or(0, Bytes::len);
                     values.push(value);
@@ -176,7 +177,7 @@ impl ReadStorage for Scattered {
         let mut candidates = Candidates::new(&*self.replicas);
         while !open.is_empty() {
             let mut asked = BTreeMap::<u32, Vec<usize>>::new();
-            for place in open.split_off(open.len().saturating_sub(KEYS_MAX)) {
+            for place in open.split_off(open.len().saturating_sub(KEYS_MAX.get())) {
                 match candidates.divide(Share::of(&keys[place]))?.first() {
                     Some((node, _)) => asked.entry(*node).or_default().push(place),
                     None => values[place] = self.here.get(&keys[place], tau)?,

@@ -8,11 +8,12 @@ use std::ops::Bound;
 use bytes::Bytes;
 use protocol::key::PREFIX_BYTES;
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space};
 
 /// Fewer keys of one index do not pay for opening a scan.
-pub const SCAN_KEYS_MIN: usize = 64;
+pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
 /// A scan is given up when it has passed more pairs than this for each key, after an allowance of [`SCAN_KEYS_MIN`].
 const PAIRS_PER_KEY: usize = 4;
 
@@ -30,7 +31,7 @@ pub fn read_with(
     let mut values = Vec::with_capacity(keys.len());
     for run in keys.chunk_by(|a, b| a < b && a.get(..PREFIX_BYTES) == b.get(..PREFIX_BYTES)) {
         let before = values.len();
-        if run.len() >= SCAN_KEYS_MIN {
+        if run.len() >= SCAN_KEYS_MIN.get() {
             scan(engine, run, &mut values)?;
         }
         for key in &run[values.len() - before..] {
@@ -49,7 +50,7 @@ fn scan(
     let (first, last) = (Bound::Included(keys[0]), Bound::Included(keys[keys.len() - 1]));
     let mut pairs = engine.view().range(Space::Latest, first, last, Direction::Ascending);
     let (mut done, mut passed) = (0, 0);
-    while passed <= SCAN_KEYS_MIN + PAIRS_PER_KEY * done {
+    while passed <= SCAN_KEYS_MIN.get() + PAIRS_PER_KEY * done {
         let pair = pairs.next()?;
         passed += 1;
         while done < keys.len() && pair.is_none_or(|(stored, _)| keys[done] <= stored) {

@@ -13,6 +13,7 @@ use protocol::journal::BoxFuture;
 use protocol::storage::{
     ChangeWatch, Changed, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest,
 };
+use protocol::threshold::Threshold;
 use protocol::{Timestamp, TransactionId};
 use runtime::mischief::{Mark, Site, fires, reached};
 
@@ -35,8 +36,8 @@ use crate::sorted_reads::{self, SCAN_KEYS_MIN};
 use crate::watches::Watches;
 
 /// A delivery larger than this is applied in several batches.
-const BATCH_BYTES: usize = 8 << 20;
-const BATCH_TRANSACTIONS: usize = 8_192;
+const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 256..=8_192);
+const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
 
 /// What the writer owns.
 struct Writer {
@@ -335,8 +336,8 @@ impl Storage {
                 continue;
             }
             // Two journals may commit at the same instant; both belong into one batch.
-            let is_full = builder.size_bytes() >= BATCH_BYTES
-                || builder.transactions() >= BATCH_TRANSACTIONS
+            let is_full = builder.size_bytes() >= BATCH_BYTES.get()
+                || builder.transactions() >= BATCH_TRANSACTIONS.get()
                 || fires(Site::DeliverySplit);
             if is_full && transaction.tau_commit > last {
                 reached(Mark::DeliveryInParts);
@@ -422,7 +423,7 @@ impl ReadStorage for Storage {
     /// What the row cache lacks is read in key order, and with a scan where the keys are close together.
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         self.check_watermark(tau)?;
-        let is_batched = keys.len() >= SCAN_KEYS_MIN && self.deletions.current().is_none();
+        let is_batched = keys.len() >= SCAN_KEYS_MIN.get() && self.deletions.current().is_none();
         let (mut values, mut uncached) = (vec![None; keys.len()], Vec::new());
         for (position, key) in keys.iter().enumerate() {
             match is_batched && self.row_cache.find(key).is_none() {

@@ -12,6 +12,7 @@ pub mod key;
 pub mod paging;
 pub mod share;
 pub mod storage;
+pub mod threshold;
 pub mod time;
 pub mod transaction;
 pub mod version;

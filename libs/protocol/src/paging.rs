@@ -13,17 +13,18 @@ use crate::storage::{
     Direction, Filtered, ReadError, ReadStorage, RowFilter, ScanCursor, ScanRequest, StoredRow,
     Visited, Visitor,
 };
+use crate::threshold::Threshold;
 use crate::time::Timestamp;
 
 /// A page ends when it has this many bytes; one row may go beyond.
-pub const PAGE_BYTES: usize = 256 << 10;
+pub const PAGE_BYTES: Threshold = Threshold::new(256 << 10, 32..=2_048);
 /// Rows read before the first look at how many bytes they are.
-const FIRST_STEP: usize = 16;
+const FIRST_STEP: Threshold = Threshold::new(16, 1..=4);
 /// Rows asked for at first; each further time four times as many. A page ends earlier if its rows are large.
-const FIRST_ROWS: u32 = 64;
-const MAXIMUM_ROWS: u32 = 16_384;
+const FIRST_ROWS: Threshold = Threshold::new(64, 1..=4);
+const MAXIMUM_ROWS: Threshold = Threshold::new(16_384, 4..=64);
 /// A visit comes back after so many rows, wanted or not.
-const LOOKED_AT_MAX: usize = 10_000;
+const LOOKED_AT_MAX: Threshold = Threshold::new(10_000, 1..=16);
 
 /// A [`ReadError`] as it travels.
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,13 +86,13 @@ impl Page {
     ) -> Result<Page, ReadError> {
         let mut cursor = storage.scan(request)?;
         let mut bytes = BytesMut::new();
-        let (mut taken, mut step) = (0, FIRST_STEP);
+        let (mut taken, mut step) = (0, FIRST_STEP.get());
         let mut more = true;
-        while more && taken < rows && bytes.len() < PAGE_BYTES {
+        while more && taken < rows && bytes.len() < PAGE_BYTES.get() {
             let mut is_cut = false;
             let visited = cursor.visit(step.min(rows - taken), &mut |key, value| {
                 // Large rows may follow small ones.
-                is_cut = bytes.len() >= PAGE_BYTES;
+                is_cut = bytes.len() >= PAGE_BYTES.get();
                 if !is_cut {
                     taken += 1;
                     bytes.reserve(8 + key.len() + value.len());
@@ -105,7 +106,7 @@ impl Page {
             more = visited.more || is_cut;
             // As many as fit if they are like those before.
             let average = bytes.len() / taken.max(1) + 1;
-            step = (PAGE_BYTES.saturating_sub(bytes.len()) / average).max(1);
+            step = (PAGE_BYTES.get().saturating_sub(bytes.len()) / average).max(1);
         }
         Ok(Page { more, rows: bytes.freeze() })
     }
@@ -156,7 +157,13 @@ pub struct PagedCursor<S> {
 impl<S: PageSource> PagedCursor<S> {
     pub fn new(source: S, request: ScanRequest) -> PagedCursor<S> {
         let page = Rows { more: request.start < request.end, rows: VecDeque::new() };
-        PagedCursor { source, left: request.limit, request, next_rows: FIRST_ROWS, page }
+        PagedCursor {
+            source,
+            left: request.limit,
+            request,
+            next_rows: FIRST_ROWS.get() as u32,
+            page,
+        }
     }
 
     fn fetch(&mut self) -> Result<(), ReadError> {
@@ -164,7 +171,7 @@ impl<S: PageSource> PagedCursor<S> {
         if let (None, Some(left)) = (&self.request.filter, self.left) {
             rows = rows.min(u32::try_from(left).unwrap_or(u32::MAX));
         }
-        self.next_rows = (self.next_rows * 4).min(MAXIMUM_ROWS);
+        self.next_rows = (self.next_rows * 4).min(MAXIMUM_ROWS.get() as u32);
         self.page = self.source.next(&self.request, rows)?;
         if let Some(StoredRow { key, .. }) = self.page.rows.back() {
             match self.request.direction {
@@ -231,7 +238,7 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
     fn visit(&mut self, limit: usize, visitor: Visitor<'_>) -> Result<Visited, ReadError> {
         let filter = self.request.filter.clone();
         let (mut taken, mut looked_at) = (0, 0);
-        while taken < limit && looked_at < LOOKED_AT_MAX {
+        while taken < limit && looked_at < LOOKED_AT_MAX.get() {
             let Some(StoredRow { key, value }) = self.next_row()? else {
                 return Ok(Visited { more: false, looked_at });
             };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::journal::BoxFuture;
+use crate::threshold::Threshold;
 use crate::time::Timestamp;
 
 /// Why a read did not succeed.
@@ -141,7 +142,7 @@ pub struct Changed {
 }
 
 /// Keys that are compared in one request, when the rows are elsewhere.
-const COMPARED_KEYS: usize = 128;
+const COMPARED_KEYS: Threshold = Threshold::new(128, 1..=8);
 
 /// [`ReadStorage::changed_keys`] for storage that can only return values.
 pub fn compare_values<S: ReadStorage + ?Sized>(
@@ -151,12 +152,12 @@ pub fn compare_values<S: ReadStorage + ?Sized>(
     after: Timestamp,
 ) -> Result<Vec<Changed>, ReadError> {
     let mut changed = Vec::new();
-    for (number, keys) in keys.chunks(COMPARED_KEYS).enumerate() {
+    for (number, keys) in keys.chunks(COMPARED_KEYS.get()).enumerate() {
         let pairs =
             storage.multi_get(keys, before)?.into_iter().zip(storage.multi_get(keys, after)?);
         for (offset, (_, new)) in pairs.enumerate().filter(|(_, (old, new))| old != new) {
             changed.push(Changed {
-                position: number * COMPARED_KEYS + offset,
+                position: number * COMPARED_KEYS.get() + offset,
                 is_deleted: new.is_none(),
             });
         }

@@ -2,6 +2,7 @@
 
 mod transactions;
 
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -202,6 +203,9 @@ pub struct StartOptions {
         help_heading = "Tuning"
     )]
     pub max_connections: usize,
+    /// For tests: draw the thresholds for spilling, batches and caches small, and default to the shortest leases.
+    #[arg(long, env = "QUORATE_TINY_THRESHOLDS", value_name = "SEED", hide = true)]
+    pub tiny_thresholds: Option<NonZeroU64>,
     #[command(flatten)]
     pub standby: super::replication::StandbyOptions,
     #[command(flatten)]

@@ -78,7 +78,9 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         settings: slow_query.into_iter().chain([transactions.concurrency.setting()]).collect(),
         limits: TransactionLimits {
             written_bytes: bytes(transactions.max_transaction_size),
-            memory_bytes: bytes(transactions.transaction_memory),
+            memory_bytes: bytes(
+                super::thresholds::TRANSACTION_MEMORY.cap(transactions.transaction_memory),
+            ),
             ..TransactionLimits::default()
         },
         transaction_age: transactions.max_transaction_age,

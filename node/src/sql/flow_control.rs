@@ -19,6 +19,7 @@ use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::adjudication::Commit;
 use protocol::storage::ReadStorage;
+use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, Outcome, TransactionStatus};
 use protocol::{Timestamp, TransactionId};
 use storage::Storage;
@@ -29,8 +30,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const CONGESTION_POLL: Duration = Duration::from_millis(20);
 /// A commit with this many writes, or bytes of values, is large.
-const LARGE_WRITES: usize = 2_000;
-const LARGE_BYTES: usize = 256 << 10;
+const LARGE_WRITES: Threshold = Threshold::new(2_000, 16..=256);
+const LARGE_BYTES: Threshold = Threshold::new(256 << 10, 1_024..=16_384);
 
 /// Resolves when the other nodes have settled or given up, and tells whether one of them is congested.
 type Probe = Shared<BoxFuture<'static, bool>>;
@@ -110,7 +111,7 @@ async fn settle(storage: &Storage, tau: Timestamp) -> bool {
 impl Commit for FlowControl {
     fn commit(&self, request: CommitRequest) -> BoxFuture<'static, Outcome> {
         let bytes = request.writes.iter().filter_map(|write| write.value.as_ref().map(Bytes::len));
-        if request.writes.len() < LARGE_WRITES && bytes.sum::<usize>() < LARGE_BYTES {
+        if request.writes.len() < LARGE_WRITES.get() && bytes.sum::<usize>() < LARGE_BYTES.get() {
             return self.commits.commit(request);
         }
         let probe = self.membership.is_multi_node().then(|| self.probe_to_await()).flatten();

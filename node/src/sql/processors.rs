@@ -144,10 +144,12 @@ impl Processors {
 }
 
 fn launch(options: &StartOptions) -> Launch {
+    let arguments = ["query-processor", "--log-level", &options.log_level].map(str::to_owned);
+    let tiny = options.tiny_thresholds.map(|seed| format!("--tiny-thresholds={seed}"));
     Launch {
         // The program that runs, even if its file has been replaced.
         program: PathBuf::from("/proc/self/exe"),
-        arguments: ["query-processor", "--log-level", &options.log_level].map(str::to_owned).into(),
+        arguments: arguments.into_iter().chain(tiny).collect(),
         memory: Some(options.qp_memory.unwrap_or_else(half_of_memory)).filter(|limit| *limit > 0),
     }
 }

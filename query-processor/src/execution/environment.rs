@@ -4,7 +4,7 @@ mod catalog_view;
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -88,6 +88,8 @@ pub struct StatementEnvironment {
     /// Set for the query of a cursor, which outlives its statement.
     view: OnceLock<Arc<ReadView>>,
     interrupt_checks: AtomicU64,
+    /// A lower bound of what [`StatementEnvironment::flush_bulk`] has committed ahead.
+    flushed_bytes: AtomicUsize,
     targets: Mutex<HashMap<Oid, Arc<Target>>>,
     /// Centres of indexes on vectors that this statement has made or read.
     pub vector_lists: Mutex<HashMap<(TableId, u16), Arc<Lists>>>,
@@ -164,6 +166,7 @@ impl StatementEnvironment {
             catalog_pin: CatalogPin::default(),
             view: OnceLock::new(),
             interrupt_checks: AtomicU64::new(0),
+            flushed_bytes: AtomicUsize::new(0),
             targets: Mutex::default(),
             vector_lists: Mutex::default(),
             sequence_draws: Mutex::default(),
@@ -190,12 +193,14 @@ impl StatementEnvironment {
     }
 
     /// Commits what was gathered for fresh tables ahead of the transaction, if it is much.
-    pub fn flush_bulk(&self, at_least: usize) -> SqlResult<()> {
+    pub fn flush_bulk(&self) -> SqlResult<()> {
         // A query that stays open may go on after a later savepoint.
         if !self.may_flush || self.view().is_some() {
             return Ok(());
         }
+        let at_least = BULK_BYTES.after(self.flushed_bytes.load(Ordering::Relaxed));
         let Some(request) = self.transaction.take_bulk(at_least)? else { return Ok(()) };
+        self.flushed_bytes.fetch_add(at_least, Ordering::Relaxed);
         self.commit_ahead(request, || Ok(()))
     }
 
@@ -508,7 +513,7 @@ impl Environment for StatementEnvironment {
             Transaction::check_row_for_version_1(&write)?;
         }
         self.transaction.write(write)?;
-        self.flush_bulk(BULK_BYTES)?;
+        self.flush_bulk()?;
         self.transaction.spill_if_large(self.spill_directory())
     }
 

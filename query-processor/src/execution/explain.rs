@@ -135,7 +135,7 @@ pub fn run(
     let context = Arc::clone(environment) as Arc<dyn executor::Environment>;
     let mut execution =
         executor::Execution::with_instrumentation(Arc::clone(&plan), parameters, context)?;
-    while execution.next_batch(crate::execution::prepared::BATCH_ROWS)?.is_some() {}
+    while execution.next_batch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
     execution.finish()?;
     inner.execution_ms = Some(milliseconds(begun));
     let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(converted);

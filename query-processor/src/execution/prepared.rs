@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use catalog::{Catalog, Relation, RelationKind};
 use parking_lot::Mutex;
 use planner::plan::OutputColumn;
+use protocol::threshold::Threshold;
 use session::LiteralSettings;
 use syntax::ast::Statement;
 use types::oid::TEXT;
@@ -17,7 +18,7 @@ use crate::settings::Settings;
 use crate::statistics::usage::{Counters, Usage};
 
 /// Rows asked of the executor at a time.
-pub const BATCH_ROWS: usize = 1_024;
+pub const BATCH_ROWS: Threshold = Threshold::new(1_024, 1..=64);
 
 /// A statement that can be bound and executed.
 pub struct Prepared {

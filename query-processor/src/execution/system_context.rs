@@ -116,7 +116,7 @@ impl SystemContext for StatementEnvironment {
         loop {
             limits::check();
             self.check_interrupts_now()?;
-            let visited = cursor.visit(BATCH_ROWS, &mut |key, value| {
+            let visited = cursor.visit(BATCH_ROWS.get(), &mut |key, value| {
                 found.count += 1;
                 found.key_bytes += key.len() as u64;
                 found.value_bytes += value.len() as u64;

@@ -12,6 +12,7 @@ use executor::{Environment, RowCodec};
 use functions::vector_index::VectorClass;
 use protocol::ClusterVersion;
 use protocol::key::prefix;
+use protocol::threshold::Threshold;
 use protocol::transaction::Write;
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -19,7 +20,7 @@ use crate::execution::ddl::row_work;
 use crate::execution::environment::StatementEnvironment;
 
 /// Indexes whose centres are kept, before all are forgotten, and bytes of each; larger ones are read for each statement.
-const KEPT_MAX: usize = 64;
+const KEPT_MAX: Threshold = Threshold::new(64, 1..=2);
 const KEPT_BYTES_MAX: usize = 8 << 20;
 /// Lists of `USING hnsw` at most: the square root of the rows, up to this.
 const LISTS_MAX: u64 = 1_000;
@@ -50,7 +51,7 @@ pub fn lists(
     let read = Arc::new(Lists::read(class(relation, position)?, &start, scan)?);
     environment.vector_lists.lock().insert(own, Arc::clone(&read));
     if is_settled && read.bytes() <= KEPT_BYTES_MAX {
-        if kept.len() >= KEPT_MAX {
+        if kept.len() >= KEPT_MAX.get() {
             kept.clear();
         }
         kept.insert(key, Arc::clone(&read));

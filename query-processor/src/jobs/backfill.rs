@@ -11,6 +11,7 @@ use executor::{Environment, RowCodec};
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Refusal, SchemaUse};
 use types::SqlResult;
 
@@ -23,7 +24,8 @@ use crate::jobs::system_session::SystemSession;
 use crate::services::commit::CommitFailure;
 
 /// Rows of one transaction: at first, and at most. Twice as many after each that met no conflict, half as many after one.
-const STEP_ROWS: (u64, u64) = (500, 4_000);
+const STEP_ROWS: (Threshold, Threshold) =
+    (Threshold::new(500, 1..=4), Threshold::new(4_000, 4..=32));
 
 /// Writes the entries of all rows.
 pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<Found<()>> {
@@ -35,7 +37,7 @@ pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<Found<()>>
             return Ok(Found::Yes(()));
         }
     }
-    let mut limit = STEP_ROWS.0;
+    let mut limit = STEP_ROWS.0.get() as u64;
     loop {
         match step(system, job, &mut limit).await? {
             Found::Yes(true) => {}
@@ -63,7 +65,7 @@ async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResu
             Ok(_) => {
                 *job = after;
                 if contended.is_empty() {
-                    *limit = (*limit * 2).min(STEP_ROWS.1);
+                    *limit = (*limit * 2).min(STEP_ROWS.1.after(job.rows as usize) as u64);
                 }
                 return Ok(Found::Yes(more));
             }

@@ -20,6 +20,7 @@ use protocol::key::{
     range_deletion_key, table_of,
 };
 use protocol::storage::{Direction, ReadError, ScanRequest};
+use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Outcome, Write};
 use protocol::{ClusterVersion, Timestamp, TransactionId};
 use uuid::Uuid;
@@ -32,11 +33,11 @@ use crate::services::{Services, reclaim_key, temporary_tables};
 const POLL: Duration = Duration::from_secs(1);
 /// The least delay. The snapshots of other nodes are known after a heartbeat.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
-/// The longest delay. Reads of the past do not need one, because they see old versions of the deleted rows.
-const DELAY: Duration = Duration::from_secs(60);
+/// The longest delay, in milliseconds. Reads of the past do not need one, because they see old versions of the deleted rows.
+const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
 /// Keys removed by one transaction.
-const BATCH_KEYS: usize = 5_000;
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
+const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 128..=4_096);
 
 /// A prefix whose rows are garbage.
 struct Waiting {
@@ -102,7 +103,7 @@ impl GarbageCollector {
         unseen.for_each(|one| one.seen_at = Some(watermark));
         let first = waiting.front()?;
         let is_due = first.since.elapsed()
-            >= services.config.version_retention.clamp(HEARTBEAT_DELAY, DELAY)
+            >= services.config.version_retention.clamp(HEARTBEAT_DELAY, DELAY.duration())
             && services
                 .storage
                 .oldest_snapshot()
@@ -228,7 +229,7 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
     // Each scan continues after the last one, and does not walk over its tombstones.
     let (mut start, mut has_tombstone) = (Bytes::copy_from_slice(prefix), false);
     loop {
-        let (direction, limit) = (Direction::Ascending, Some(BATCH_KEYS as u64));
+        let (direction, limit) = (Direction::Ascending, Some(BATCH_KEYS.get() as u64));
         let scan = ScanRequest { start, end: end.clone(), tau, direction, filter: None, limit };
         let Ok((mut writes, is_full)) = deletions(services, scan) else { return false };
         let Some(last) = writes.last() else { return true };
@@ -261,7 +262,7 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
 /// Storage copies each deleted row to its history, so a batch is bounded in bytes too. Also returns whether it is full.
 fn deletions(services: &Services, scan: ScanRequest) -> Result<(Vec<Write>, bool), ReadError> {
     let (mut cursor, mut writes, mut bytes) = (services.storage.scan(scan)?, Vec::new(), 0);
-    while bytes < BATCH_BYTES {
+    while bytes < BATCH_BYTES.get() {
         let visited = cursor.visit(16, &mut |key, value| {
             bytes += value.len();
             writes.push(Write { key: Bytes::copy_from_slice(key), value: None, class: None });
@@ -271,6 +272,6 @@ fn deletions(services: &Services, scan: ScanRequest) -> Result<(Vec<Write>, bool
             break;
         }
     }
-    let is_full = writes.len() >= BATCH_KEYS || bytes >= BATCH_BYTES;
+    let is_full = writes.len() >= BATCH_KEYS.get() || bytes >= BATCH_BYTES.get();
     Ok((writes, is_full))
 }

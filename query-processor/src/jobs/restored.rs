@@ -8,6 +8,7 @@ use catalog::databases::rows_of;
 use catalog::{BOOTSTRAP_DATABASE, BOOTSTRAP_ROLE, Catalog, Descriptor, Role, Sequence};
 use protocol::key::JOB_TABLE;
 use protocol::storage::StoredRow;
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -18,7 +19,7 @@ use crate::services::sequences::rows::Stored;
 use crate::services::{Services, scram};
 
 /// Sequences advanced by one transaction.
-const BATCH: usize = 1_000;
+const BATCH: Threshold = Threshold::new(1_000, 1..=8);
 
 /// The tables of a backup that the [garbage collector](super::garbage) would keep. The others were dropped, rewritten,
 /// or loaded by a transaction that had not committed.
@@ -83,7 +84,7 @@ pub async fn skip_sequences(services: &Services, count: u32) -> SqlResult<()> {
         return Ok(());
     }
     let catalogs = services.all_catalogs(services.storage.watermark())?;
-    for batch in sequences_of(&catalogs).chunks(BATCH) {
+    for batch in sequences_of(&catalogs).chunks(BATCH.get()) {
         services.run_small(|tau| Ok((skip(services, batch, tau, count)?, ()))).await?;
     }
     Ok(())

@@ -21,6 +21,7 @@ use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use executor::Environment;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, table_of};
 use protocol::storage::{ChangeWatch, HoldGuard};
+use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, ConflictClass, SchemaUse};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -39,10 +40,10 @@ use crate::services::{Services, identifiers};
 use crate::transaction::table_locks::Lease;
 
 /// Rows of one transaction, and bytes of them.
-const STEP_ROWS: usize = 2_000;
-const STEP_BYTES: usize = 2 << 20;
+const STEP_ROWS: Threshold = Threshold::new(2_000, 1..=16);
+const STEP_BYTES: Threshold = Threshold::new(2 << 20, 64..=4_096);
 /// When so few rows have changed since the last look, writers are asked to wait.
-const FEW_ROWS: usize = 500;
+const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
 /// Looks while writers go on. If they are faster, they are asked to wait all the same.
 const ROUNDS: usize = 12;
 /// How long the descriptor asks writers to wait. Nodes of the first release see this request, but not the lease.
@@ -145,7 +146,7 @@ impl<'a> Rewrite<'a> {
     async fn finish(&mut self) -> Result<(), Stop> {
         self.copy().await?;
         for _ in 0..ROUNDS {
-            if self.catch_up().await? <= FEW_ROWS {
+            if self.catch_up().await? <= FEW_ROWS.get() {
                 break;
             }
         }
@@ -189,13 +190,16 @@ impl<'a> Rewrite<'a> {
             )
         })?;
         // Two rows may have exchanged a unique value, so all old versions go before new ones come.
-        let passes: &[(bool, bool)] =
-            if keys.len() <= STEP_ROWS { &[(true, true)] } else { &[(true, false), (false, true)] };
+        let passes: &[(bool, bool)] = if keys.len() <= STEP_ROWS.get() {
+            &[(true, true)]
+        } else {
+            &[(true, false), (false, true)]
+        };
         for (takes_out, puts_in) in passes {
             let mut left = &keys[..];
             while !left.is_empty() {
                 let (part, storage) =
-                    (left[..left.len().min(STEP_ROWS)].to_vec(), &services.storage);
+                    (left[..left.len().min(STEP_ROWS.get())].to_vec(), &services.storage);
                 let (storage, before) = (Arc::clone(storage), self.reached);
                 let (takes_out, puts_in) = (*takes_out, *puts_in);
                 let all_at_once = passes.len() == 1;
@@ -213,7 +217,7 @@ impl<'a> Rewrite<'a> {
                         old_rows.extend(old.map(|value| (key.clone(), value)));
                         new_rows.extend(new.map(|value| (key.clone(), value)));
                         taken += 1;
-                        if bytes >= STEP_BYTES && !all_at_once {
+                        if bytes >= STEP_BYTES.get() && !all_at_once {
                             break;
                         }
                     }

@@ -411,7 +411,7 @@ impl Session {
     ) -> SqlResult<()> {
         let mut left = limit;
         loop {
-            let batch = left.map_or(BATCH_ROWS, |left| left.min(BATCH_ROWS));
+            let batch = left.map_or(BATCH_ROWS.get(), |left| left.min(BATCH_ROWS.get()));
             let step;
             (running, step) = self.step(running, batch, portal.position).await?;
             portal.position += step.rows.len() as u64;

@@ -35,7 +35,7 @@ impl Session {
         let mut rows = Vec::new();
         loop {
             let step;
-            (running, step) = self.step(running, BATCH_ROWS, 0).await?;
+            (running, step) = self.step(running, BATCH_ROWS.get(), 0).await?;
             rows.extend(step.rows);
             if rows.len() > 1 {
                 return Err(unsupported("a fast-path call of a set-returning function"));

@@ -13,6 +13,7 @@ use executor::vector_lists::Lists;
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::storage::StoredRow;
+use protocol::threshold::Threshold;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use self::changes::DescriptorChanges;
@@ -23,10 +24,10 @@ use crate::services::Services;
 pub type CentroidCache = DashMap<(Oid, u16), Arc<Lists>>;
 
 /// Snapshots of a database's catalog kept: the newest and those that open transactions may still read.
-const KEPT_CATALOGS: usize = 4;
+const KEPT_CATALOGS: Threshold = Threshold::new(4, 1..=2);
 
 /// Those of all databases together.
-const MAXIMUM_KEPT_CATALOGS: usize = 256;
+const MAXIMUM_KEPT_CATALOGS: Threshold = Threshold::new(256, 4..=8);
 
 /// A catalog with the descriptor rows that it was made of.
 struct Source {
@@ -91,9 +92,9 @@ impl Services {
             let mut of_database = 0;
             known.retain(|one| {
                 of_database += usize::from(one.database == database);
-                one.database != database || of_database <= KEPT_CATALOGS
+                one.database != database || of_database <= KEPT_CATALOGS.get()
             });
-            known.truncate(MAXIMUM_KEPT_CATALOGS);
+            known.truncate(MAXIMUM_KEPT_CATALOGS.get());
         }
         Ok(loaded)
     }
@@ -151,7 +152,7 @@ impl Services {
         let mut rows = last.remove(&database).map(|source| source.rows).unwrap_or_default();
         before.iter().for_each(|row| drop(rows.remove(&row.key)));
         rows.extend(after.into_iter().map(|row| (row.key, row.value)));
-        if last.len() >= MAXIMUM_KEPT_CATALOGS {
+        if last.len() >= MAXIMUM_KEPT_CATALOGS.get() {
             last.clear();
         }
         last.insert(database, Source { catalog: Arc::clone(&catalog), rows, read_at: tau });

@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::threshold::Threshold;
 
 /// How long a key stays hot after its last conflict or wait.
 const HOT_FOR: Duration = Duration::from_secs(2);
 /// Conflicts on further keys are settled at COMMIT alone.
-const MAXIMUM_KEYS: usize = 4_096;
+const MAXIMUM_KEYS: Threshold = Threshold::new(4_096, 1..=8);
 
 #[derive(Default)]
 pub struct HotKeys {
@@ -32,10 +33,10 @@ impl HotKeys {
     /// A transaction lost a conflict on `key`, or waited for it.
     pub fn note_contention(&self, key: &Bytes) {
         let mut keys = self.keys.lock();
-        if keys.len() >= MAXIMUM_KEYS {
+        if keys.len() >= MAXIMUM_KEYS.get() {
             keys.retain(|_, contended| contended.elapsed() < HOT_FOR);
         }
-        if keys.len() < MAXIMUM_KEYS || keys.contains_key(key) {
+        if keys.len() < MAXIMUM_KEYS.get() || keys.contains_key(key) {
             keys.insert(key.clone(), Instant::now());
         }
         self.count.store(keys.len(), Ordering::Relaxed);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::TableId;
 use protocol::key::{FIRST_HOMED_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix, renumbered};
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use types::oid::FIRST_USER_OID;
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -17,7 +18,7 @@ use crate::services::temporary_tables::TemporaryTables;
 use crate::services::{Services, interruptible};
 
 /// Numbers reserved at a time; what is left when the process ends is lost.
-const BLOCK: u32 = 1_024;
+const BLOCK: Threshold = Threshold::new(1_024, 4..=64);
 
 /// The block in hand.
 #[derive(Default)]
@@ -55,7 +56,9 @@ pub fn allocate(services: &Services) -> SqlResult<Oid> {
                     }
                     None => FIRST_USER_OID,
                 };
-                let after = next.checked_add(BLOCK).filter(|after| *after <= FIRST_HOMED_TABLE);
+                let after = next
+                    .checked_add(BLOCK.get() as u32)
+                    .filter(|after| *after <= FIRST_HOMED_TABLE);
                 let after = after.ok_or_else(|| {
                     SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "out of object identifiers")
                 })?;
@@ -67,7 +70,7 @@ pub fn allocate(services: &Services) -> SqlResult<Oid> {
                 Ok((vec![write], next))
             }),
         )?;
-        *block = (first, first + BLOCK);
+        *block = (first, first + BLOCK.get() as u32);
     }
     let oid = block.0;
     block.0 += 1;

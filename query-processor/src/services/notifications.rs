@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use protocol::journal::BoxFuture;
 use protocol::key::{NOTIFICATION_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, ScanRequest};
+use protocol::threshold::Threshold;
 use protocol::transaction::{TransactionStatus, Write};
 use protocol::{Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
@@ -49,7 +50,7 @@ const MAXIMUM_WAITING_BYTES: usize = 64 << 20;
 /// A transaction's identity, a process id and a database.
 const HEADER_BYTES: usize = 24;
 /// Rows read at once.
-const BATCH: usize = 256;
+const BATCH: Threshold = Threshold::new(256, 1..=8);
 
 const _: () = assert!(KEPT.as_secs() > WINDOW.as_secs());
 
@@ -445,7 +446,7 @@ fn rows_between(
     let mut rows = Vec::new();
     let mut more = true;
     while more && rows.len() < most {
-        more = cursor.next_batch(&mut rows, BATCH).map_err(errors::from_read)?;
+        more = cursor.next_batch(&mut rows, BATCH.get()).map_err(errors::from_read)?;
     }
     Ok(rows.into_iter().map(|row| (row.key, row.value)).collect())
 }

@@ -228,7 +228,8 @@ impl Session {
         let mut rows = std::collections::VecDeque::new();
         loop {
             let step;
-            (running, step) = self.step(running, prepared::BATCH_ROWS, rows.len() as u64).await?;
+            (running, step) =
+                self.step(running, prepared::BATCH_ROWS.get(), rows.len() as u64).await?;
             // A procedure without output arguments answers nothing.
             if !running.columns.is_empty() || kind != planner::plan::StatementKind::Call {
                 rows.extend(step.rows);

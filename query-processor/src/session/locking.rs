@@ -5,6 +5,7 @@ use std::sync::Arc;
 use definition::Definition;
 use locks::{Mode, Wait};
 use protocol::Timestamp;
+use protocol::threshold::Threshold;
 use protocol::transaction::{Refusal, SchemaUse};
 use types::{Oid, SqlResult};
 
@@ -26,7 +27,7 @@ use crate::transaction::Transaction;
 use crate::transaction::concurrency::rows_of;
 
 /// Claims that COMMIT validates on the connection's task, if the transaction is also younger than a second.
-const INLINE_CLAIMS: usize = 64;
+const INLINE_CLAIMS: Threshold = Threshold::new(64, 1..=4);
 
 impl Session {
     /// Awaits a lock request. Meanwhile the socket is read, so that a client that goes away cancels the wait.
@@ -256,7 +257,7 @@ impl Session {
         let is_short =
             self.block.as_ref().is_some_and(|block| block.begun.elapsed().as_secs() == 0);
         let validated =
-            match count <= INLINE_CLAIMS && is_short && !self.services.storage.is_remote() {
+            match count <= INLINE_CLAIMS.get() && is_short && !self.services.storage.is_remote() {
                 true => validate()?,
                 false => self.run_blocking(validate).await?,
             };

@@ -142,7 +142,7 @@ impl Session {
         let mut sent = 0;
         loop {
             let step;
-            (running, step) = self.step(running, BATCH_ROWS, sent).await?;
+            (running, step) = self.step(running, BATCH_ROWS.get(), sent).await?;
             sent += step.rows.len() as u64;
             self.send_rows(&running, &step.rows).await?;
             if let Some(tag) = step.tag {

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use protocol::threshold::Threshold;
 use syntax::ast::{Expr, OrderBy, Statement};
 use syntax::parameterize::{ConstantKind, Pattern};
 use types::{Oid, oid};
@@ -15,7 +16,7 @@ use crate::errors::guarded;
 use crate::execution::prepared::{self, Prepared};
 
 /// Patterns that a session remembers; then it begins anew.
-const MAXIMUM_PATTERNS: usize = 64;
+const MAXIMUM_PATTERNS: Threshold = Threshold::new(64, 1..=8);
 
 /// What a session knows of the patterns it has seen.
 #[derive(Default)]
@@ -32,7 +33,7 @@ impl PlanCache {
     /// The statement with parameters, if the pattern was seen before and may have them.
     pub fn look_up(&mut self, pattern: &Pattern, now: i64) -> Option<Arc<Prepared>> {
         let Some(known) = self.0.get_mut(pattern) else {
-            if self.0.len() == MAXIMUM_PATTERNS {
+            if self.0.len() == MAXIMUM_PATTERNS.get() {
                 self.0.clear();
             }
             self.0.insert(pattern.clone(), Known::Once);

@@ -169,7 +169,7 @@ impl Session {
                     break;
                 }
             };
-            let limit = (last - kept.count()).min(BATCH_ROWS as i64) as usize;
+            let limit = (last - kept.count()).min(BATCH_ROWS.get() as i64) as usize;
             let (running, step) = self.step(running, limit, kept.count() as u64).await?;
             kept.bytes += step.rows.iter().map(row_bytes).sum::<usize>();
             kept.rows.extend(step.rows);

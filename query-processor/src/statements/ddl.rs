@@ -171,7 +171,7 @@ fn scans_many_rows(environment: &StatementEnvironment, made: &Definition) -> Sql
     for used in &made.schema {
         if let SchemaUse::DefinitionAndRows(table) = used
             && let Some(relation) = environment.catalog.relation(table.0)
-            && has_rows(&environment.services, relation, SMALL_ROWS)?
+            && has_rows(&environment.services, relation, SMALL_ROWS.get() as u64)?
         {
             return Ok(true);
         }

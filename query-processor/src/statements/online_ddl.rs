@@ -5,6 +5,7 @@ use std::sync::Arc;
 use catalog::{Descriptor, DescriptorChange, IndexState};
 use definition::{Definition, Work};
 use planner::plan::OutputColumn;
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, SchemaUse};
 use syntax::ast::{CreateIndex, IndexBuild, Statement};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -20,7 +21,7 @@ use crate::session::block::BlockKind;
 use crate::statements::Answer;
 
 /// What concerns fewer rows is done by the transaction that defines it.
-pub const SMALL_ROWS: u64 = 1_000;
+pub const SMALL_ROWS: Threshold = Threshold::new(1_000, 1..=8);
 /// Finished jobs are shown for so long.
 const KEPT_MICROSECONDS: i64 = 24 * 60 * 60 * 1_000_000;
 
@@ -84,7 +85,7 @@ impl Session {
             let table = form.table()?;
             let relation = environment.catalog.relation(table);
             return Ok(match relation {
-                Some(relation) if has_rows(&self.services, relation, SMALL_ROWS)? => {
+                Some(relation) if has_rows(&self.services, relation, SMALL_ROWS.get() as u64)? => {
                     vec![Job::new(table, Task::Rewrite(form), table, now)]
                 }
                 _ => Vec::new(),
@@ -111,7 +112,7 @@ impl Session {
             if relation.is_temporary() {
                 return Ok(Vec::new());
             }
-            is_wanted = is_wanted || has_rows(&self.services, relation, SMALL_ROWS)?;
+            is_wanted = is_wanted || has_rows(&self.services, relation, SMALL_ROWS.get() as u64)?;
             jobs.push(Job::new(table, task, object, now));
         }
         let makes_vectors = made.changes.iter().any(|change| match change {

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use locks::{Acquire, Handle, Mode, ModeSet, Wait};
 use parking_lot::Mutex;
 use protocol::Timestamp;
+use protocol::threshold::Threshold;
 
 /// Further rows are not locked, only validated at COMMIT.
 pub const MAXIMUM_LOCKS: usize = 100_000;
 /// The same limit for long keys.
 const MAXIMUM_KEY_BYTES: usize = 8 << 20;
 /// Keys in one request.
-pub const BATCH_KEYS: usize = 256;
+pub const BATCH_KEYS: Threshold = Threshold::new(256, 1..=8);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LockMark {
@@ -126,7 +127,7 @@ impl HeldLocks {
         state.usage.add(key);
         let keys = state.unsent.entry(mode).or_default();
         keys.push(key.clone());
-        if keys.len() >= BATCH_KEYS {
+        if keys.len() >= BATCH_KEYS.get() {
             state.send();
         }
     }

@@ -38,6 +38,7 @@ use executor::environment::{DeferredCheck, ReadRequest};
 use parking_lot::Mutex;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX};
 use protocol::storage::{HoldGuard, ReadStorage, ScanCursor, ScanRequest};
+use protocol::threshold::Threshold;
 use protocol::transaction::{Addition, Check, ConflictClass, RangeCheck, SchemaUse, Write};
 use protocol::{TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
@@ -62,7 +63,7 @@ use crate::transaction::write_set::{Step, Version, WriteSet, is_system_key};
 /// What a buffered write costs beyond its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 64;
 /// Rows of a fresh table gather up to this before they are committed ahead.
-pub const BULK_BYTES: usize = 8 << 20;
+pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
 /// What one journal entry may hold: all writes of a transaction that cannot spill, and the system rows of any.
 const ENTRY_BYTES: usize = 64 << 20;
@@ -70,7 +71,7 @@ const ENTRY_KEYS: usize = 1_000_000;
 /// The largest row, with its stamp, that nodes of cluster version 1 can send to each other.
 const VERSION_1_ROW_BYTES: usize = (2 << 20) + 4;
 /// Keys remembered under SERIALIZABLE; above it their whole tables count as read.
-const READ_KEYS_MAX: usize = 100_000;
+const READ_KEYS_MAX: Threshold = Threshold::new(100_000, 1..=16);
 
 struct Inner {
     writes: WriteSet,
@@ -462,7 +463,7 @@ impl Transaction {
 
     fn remember_key(&self, inner: &mut Inner, key: &[u8]) {
         inner.read_keys.insert(Bytes::copy_from_slice(key));
-        if inner.read_keys.len() < READ_KEYS_MAX {
+        if inner.read_keys.len() < READ_KEYS_MAX.get() {
             return;
         }
         let keys = std::mem::take(&mut inner.read_keys);

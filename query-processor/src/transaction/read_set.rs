@@ -6,11 +6,12 @@
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
+use protocol::threshold::Threshold;
 
 /// Keys and ranges remembered; a transaction that reads more keeps its snapshot.
-const MAXIMUM_READS: usize = 1_024;
+const MAXIMUM_READS: Threshold = Threshold::new(1_024, 1..=16);
 /// Rows of ranges compared; ranges that hold more keep the snapshot where it is.
-const MAXIMUM_ROWS: usize = 4_096;
+const MAXIMUM_ROWS: Threshold = Threshold::new(4_096, 1..=16);
 
 /// What moving a snapshot would mean.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl ReadSet {
     }
 
     fn may_remember(&mut self) -> bool {
-        let room = self.keys.len() + self.ranges.len() < MAXIMUM_READS;
+        let room = self.keys.len() + self.ranges.len() < MAXIMUM_READS.get();
         self.tracks &= room;
         self.has_missed |= !self.tracks;
         self.tracks
@@ -139,7 +140,7 @@ impl ReadSet {
         if let Some(changed) = (0..keys.len()).find(|position| old[*position] != new[*position]) {
             return Ok(Comparison::Changed(keys[changed].clone()));
         }
-        let mut left = MAXIMUM_ROWS;
+        let mut left = MAXIMUM_ROWS.get();
         for (start, end) in &self.ranges[..ranges] {
             let old = rows(storage, start, end, before, left)?;
             let new = rows(storage, start, end, after, left)?;

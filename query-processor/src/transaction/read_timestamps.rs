@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use protocol::storage::ReadStorage;
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, RangeCheck, Refusal};
 use protocol::{TableId, Timestamp};
 
@@ -21,7 +22,7 @@ use crate::services::commit::revalidation::{Invalid, Validator, published_by};
 use crate::transaction::write_set::is_system_key;
 
 /// Beyond this many, one timestamp stands for all further keys and ranges.
-const MAXIMUM_RECORDS: usize = 200_000;
+const MAXIMUM_RECORDS: Threshold = Threshold::new(200_000, 1..=16);
 const MAXIMUM_KEY_BYTES: usize = 8 << 20;
 
 enum Subject {
@@ -126,7 +127,8 @@ impl ReadTimestamps {
 
     fn make_room(&mut self, key: &[u8], since: Timestamp) -> bool {
         self.key_bytes += key.len();
-        let has_room = self.records.len() < MAXIMUM_RECORDS && self.key_bytes < MAXIMUM_KEY_BYTES;
+        let has_room =
+            self.records.len() < MAXIMUM_RECORDS.get() && self.key_bytes < MAXIMUM_KEY_BYTES;
         if !has_room {
             self.overflow = Some(self.overflow.map_or(since, |first| first.min(since)));
         }

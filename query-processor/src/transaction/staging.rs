@@ -8,6 +8,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::{is_temporary, table_of};
+use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
 use protocol::{Timestamp, TransactionId};
 use types::{SqlError, SqlResult};
@@ -26,7 +27,7 @@ use crate::transaction::Transaction;
 
 /// In a cluster, larger commits are staged even if they fit in memory. Votes are valid for a quarter of a second, in which a
 /// link of 100 Mbit/s carries 3 MB.
-const DIRECT_CLUSTER_BYTES: usize = 2 << 20;
+const DIRECT_CLUSTER_BYTES: Threshold = Threshold::new(2 << 20, 128..=4_096);
 
 /// Why staging ended early.
 enum Failure {
@@ -84,7 +85,7 @@ impl Transaction {
             || inner.checks.has_spilled()
             || inner.failure.is_some()
             || self.limits.may_spill
-                && bytes > DIRECT_CLUSTER_BYTES
+                && bytes > DIRECT_CLUSTER_BYTES.get()
                 && services.node.others_commit()
     }
 
@@ -187,12 +188,13 @@ impl StagedCommit {
 
     fn write_blocks(&mut self, claims: impl Iterator<Item = SqlResult<Claim>>) -> SqlResult<()> {
         let (mut blocks, mut block, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let (mut claims, mut tables) = (claims.peekable(), Vec::new());
+        let (mut claims, mut tables, mut done) = (claims.peekable(), Vec::new(), 0);
         while let Some(claim) = claims.next().transpose()? {
             tables.extend(table_of(&claim.key).filter(|table| tables.last() != Some(table)));
             claim.encode(&mut block);
+            done += 1;
             let is_last = claims.peek().is_none();
-            if block.len() >= BLOCK_BYTES || is_last {
+            if block.len() >= BLOCK_BYTES.get() || is_last {
                 bytes += block.len();
                 let value = Some(std::mem::take(&mut block).into());
                 blocks.push(Write {
@@ -201,7 +203,7 @@ impl StagedCommit {
                     class: None,
                 });
             }
-            if bytes >= step_size(&self.services).0 || is_last {
+            if bytes >= step_size(&self.services, done).0 || is_last {
                 interruptible::check_thread()?;
                 self.commit(&std::mem::take(&mut blocks), &[])?;
                 bytes = 0;

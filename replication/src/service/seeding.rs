@@ -289,7 +289,7 @@ fn read_image(image: &archive::Image, sender: &mpsc::Sender<Rows>) -> archive::R
             bytes += key.len() + value.len();
             page.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
         }
-        if bytes >= PAGE_BYTES {
+        if bytes >= PAGE_BYTES.get() {
             send(std::mem::take(&mut page))?;
             bytes = 0;
         }

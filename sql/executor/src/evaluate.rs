@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use functions::{EvalContext, FunctionDef, invoke};
 use planner::expression::{Call, Cast, DomainCheck, ExecParameter, Expr, RowOperator};
+use protocol::threshold::Threshold;
 use smallvec::SmallVec;
 use types::{Datum, Oid, SqlError, SqlResult, compare, oid, sqlstate};
 
@@ -31,7 +32,7 @@ pub struct InSet {
 }
 
 /// IN lists at least this long are looked up by hash.
-const HASHED_LIST_LENGTH: usize = 9;
+const HASHED_LIST_LENGTH: Threshold = Threshold::new(9, 1..=4);
 
 /// What an expression may refer to besides its row.
 pub struct Scope<'a> {
@@ -438,7 +439,7 @@ fn in_list(
 }
 
 fn set_of(list: &Arc<[Expr]>, scope: &Scope<'_>) -> Option<Arc<InSet>> {
-    if list.len() < HASHED_LIST_LENGTH {
+    if list.len() < HASHED_LIST_LENGTH.get() {
         return None;
     }
     let address = list.as_ptr() as usize;

@@ -93,7 +93,7 @@ impl Execution {
         }
         let batch = match &mut self.source {
             Source::Live(node) => node.next(&self.statement.root, &self.context)?,
-            Source::Rows(buffer, cursor) => buffer.read(cursor, BATCH_ROWS)?,
+            Source::Rows(buffer, cursor) => buffer.read(cursor, BATCH_ROWS.get())?,
             Source::Unrun | Source::Done => None,
         };
         if batch.is_none() {
@@ -179,7 +179,7 @@ pub fn execute_trivial(
     let mut execution =
         Execution::start(Arc::clone(statement), parameters.to_vec(), Arc::clone(env))?;
     let mut rows = Vec::new();
-    while let Some(batch) = execution.next_batch(BATCH_ROWS)? {
+    while let Some(batch) = execution.next_batch(BATCH_ROWS.get())? {
         rows.extend(batch);
     }
     execution.finish()?;

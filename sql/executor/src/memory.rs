@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 /// An operator may hold this much before it spills even if others used the budget up, so that it
@@ -17,16 +18,25 @@ pub const MINIMUM_OPERATOR_BYTES: usize = 16 * 1024;
 /// What an operator may hold while the node is short of memory.
 const EARLY_SPILL_BYTES: usize = 4 << 20;
 
+/// What an operator may hold however much memory is free. Only tiny thresholds limit it.
+const OPERATOR_BYTES: Threshold = Threshold::unlimited(64..=4_096);
+
 /// The bytes held by one statement.
 #[derive(Debug)]
 pub struct MemoryAccount {
     used: AtomicUsize,
     budget: usize,
+    /// The bytes of operators each time that they were found above [`OPERATOR_BYTES`].
+    forced_out: AtomicUsize,
 }
 
 impl MemoryAccount {
     pub fn new(budget: usize) -> Arc<MemoryAccount> {
-        Arc::new(MemoryAccount { used: AtomicUsize::new(0), budget })
+        Arc::new(MemoryAccount {
+            used: AtomicUsize::new(0),
+            budget,
+            forced_out: AtomicUsize::new(0),
+        })
     }
 
     pub fn used(&self) -> usize {
@@ -35,6 +45,10 @@ impl MemoryAccount {
 
     pub fn budget(&self) -> usize {
         self.budget
+    }
+
+    fn operator_bytes(&self) -> usize {
+        OPERATOR_BYTES.after(self.forced_out.load(Ordering::Relaxed))
     }
 
     pub fn is_exhausted(&self) -> bool {
@@ -72,6 +86,19 @@ impl Reservation {
 
     /// Whether the statement is above its budget, or the node is short of memory.
     pub fn should_spill(&self) -> bool {
+        self.lacks_memory() || self.is_forced_to_spill()
+    }
+
+    /// Whether tiny thresholds ask for a spill. Each time they do, the next one may come later.
+    pub fn is_forced_to_spill(&self) -> bool {
+        let is_forced = self.bytes > self.account.operator_bytes();
+        if is_forced {
+            self.account.forced_out.fetch_add(self.bytes, Ordering::Relaxed);
+        }
+        is_forced
+    }
+
+    fn lacks_memory(&self) -> bool {
         self.is_over_budget() || (self.bytes > EARLY_SPILL_BYTES && limits::memory_is_short())
     }
 
@@ -82,11 +109,16 @@ impl Reservation {
 
     /// As [`Reservation::should_spill`], for memory that cannot be given back: twice the budget.
     pub fn is_beyond_hope(&self) -> bool {
-        self.should_spill() && self.bytes > self.account.budget.saturating_mul(2)
+        self.lacks_memory() && self.bytes > self.account.budget.saturating_mul(2)
     }
 
     pub fn budget(&self) -> usize {
         self.account.budget
+    }
+
+    /// The most that this operator could hold without spilling.
+    pub fn spill_limit(&self) -> usize {
+        self.account.budget.min(self.account.operator_bytes())
     }
 
     pub fn clear(&mut self) {

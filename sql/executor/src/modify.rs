@@ -73,7 +73,7 @@ impl ModifyState {
                 self.returned.insert(run.buffer)
             }
         };
-        buffer.read(&mut self.cursor, BATCH_ROWS)
+        buffer.read(&mut self.cursor, BATCH_ROWS.get())
     }
 }
 

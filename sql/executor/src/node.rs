@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use planner::expression::Expr;
 use planner::plan::{Operator, Plan};
+use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
 use crate::context::{Context, internal};
@@ -33,7 +34,7 @@ use crate::operators::window::WindowState;
 pub type Batch = Vec<Row>;
 
 /// Rows in a full batch.
-pub const BATCH_ROWS: usize = 256;
+pub const BATCH_ROWS: Threshold = Threshold::new(256, 1..=16);
 
 /// The running state of a plan node and of all below it.
 pub struct Node {

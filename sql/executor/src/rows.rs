@@ -25,6 +25,7 @@ use encoding::{KeyColumn, RowView, encode_row, key};
 use functions::inverted::InvertedClass;
 use functions::vector_index::VectorClass;
 use protocol::key::{MAXIMUM_ENCODED_KEY_BYTES, PREFIX_BYTES, PRIMARY_INDEX, prefix};
+use protocol::threshold::Threshold;
 use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::context::internal;
@@ -37,7 +38,7 @@ pub const MAXIMUM_KEY_BYTES: usize = 2_704;
 pub const MAXIMUM_VALUE_BYTES: usize = 256 << 20;
 pub const MAXIMUM_ROW_BYTES: usize = MAXIMUM_VALUE_BYTES + (1 << 20);
 /// Codecs kept per thread, so that a prepared statement does not make them again.
-const CACHED_CODECS: usize = 32;
+const CACHED_CODECS: Threshold = Threshold::new(32, 1..=4);
 
 /// The layout of one index.
 #[derive(Clone, Debug)]
@@ -111,7 +112,7 @@ impl RowCodec {
                 return Ok(Arc::clone(codec));
             }
             let codec = Arc::new(RowCodec::new(relation)?);
-            if codecs.len() >= CACHED_CODECS {
+            if codecs.len() >= CACHED_CODECS.get() {
                 codecs.remove(0);
             }
             codecs.push(Arc::clone(&codec));

@@ -11,13 +11,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use encoding::{read_datum, write_datum};
+use protocol::threshold::Threshold;
 use types::{Row, SqlError, SqlResult, sqlstate};
 
 use crate::context::Context;
 use crate::counted::Reads;
 use crate::memory::{Reservation, row_bytes};
 
-const BLOCK_BYTES: usize = 64 * 1024;
+const BLOCK_BYTES: Threshold = Threshold::new(64 * 1024, 16..=1_024);
 /// How many files a hash operator splits its input into.
 pub const PARTITIONS: usize = 16;
 /// How often a partition is split again before the operator gives up.
@@ -108,7 +109,7 @@ impl SpillWriter {
             .map_err(|_| SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "row is too large"))?;
         self.buffer[start..start + 4].copy_from_slice(&length.to_le_bytes());
         self.rows += 1;
-        if self.buffer.len() >= BLOCK_BYTES {
+        if self.buffer.len() >= BLOCK_BYTES.get() {
             self.flush()?;
         }
         Ok(())
@@ -216,7 +217,7 @@ impl SpillReader {
         self.position = 0;
         let have = self.buffer.len();
         let left = usize::try_from(self.length - self.offset).unwrap_or(usize::MAX);
-        let take = (wanted - have).max(BLOCK_BYTES).min(left);
+        let take = (wanted - have).max(BLOCK_BYTES.get()).min(left);
         self.buffer.resize(have + take, 0);
         self.file
             .handle

@@ -55,7 +55,7 @@ impl TableHandles {
         })?;
         loop {
             context.check_interrupts()?;
-            let visited = cursor.visit(BATCH_ROWS, &mut |key, _| {
+            let visited = cursor.visit(BATCH_ROWS.get(), &mut |key, _| {
                 let handle = tid::handle(key);
                 if keeps_all || wanted.contains(&handle) {
                     self.keys.entry(handle).or_default().push(key.into());

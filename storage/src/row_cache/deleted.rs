@@ -8,8 +8,9 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use protocol::Timestamp;
+use protocol::threshold::Threshold;
 
-const RANGES_MAX: usize = 1_024;
+const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
 /// Beyond this, every second step of a range is forgotten.
 const STEPS_MAX: usize = 33;
 
@@ -56,7 +57,7 @@ impl DeletedRanges {
                 steps = steps.into_iter().step_by(2).collect();
             }
         }
-        if self.0.len() >= RANGES_MAX {
+        if self.0.len() >= RANGES_MAX.get() {
             self.0.pop_first();
         }
         self.0.insert(first, steps);

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use encoding::{RowView, read_datum};
 use protocol::share::Share;
 use protocol::storage::{ColumnTest, Filtered, ReadError, RowFilter};
+use protocol::threshold::Threshold;
 use types::Datum;
 use types::compare::compare_as;
 
 /// Rows beyond these are sent untested. They fill the page, which bounds the time of a request.
-const ROWS_PER_REQUEST: usize = 200_000;
+const ROWS_PER_REQUEST: Threshold = Threshold::new(200_000, 1..=16);
 
 /// Keeps the rows of one storage shard that may pass all tests.
 pub struct ReplicaFilter {
@@ -49,7 +50,7 @@ impl RowFilter for ReplicaFilter {
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
         let is_kept = (self.share.start..self.share.end).contains(&Share::of(key).start)
             && (self.tests.is_empty()
-                || self.tested.fetch_add(1, Ordering::Relaxed) >= ROWS_PER_REQUEST
+                || self.tested.fetch_add(1, Ordering::Relaxed) >= ROWS_PER_REQUEST.get()
                 || self.may_pass(value));
         Ok(if is_kept { Filtered::Keep } else { Filtered::Drop })
     }

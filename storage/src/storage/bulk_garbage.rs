@@ -1,12 +1,13 @@
 //! Counts the garbage of bulk changes since the last full compaction. The count is stored, so a restart does not lose it.
 
 use protocol::Timestamp;
+use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{BULK_GARBAGE_KEY, decode_timestamp, encode_timestamp};
 
 /// A batch that supersedes this much is a bulk change. Compaction keeps up with the garbage of smaller ones by itself.
-const BULK_BYTES: u64 = 128 << 10;
+const BULK_BYTES: Threshold = Threshold::new(128 << 10, 256..=8_192);
 
 #[derive(Default)]
 pub(super) struct BulkGarbage {
@@ -40,7 +41,7 @@ impl BulkGarbage {
         tau: Timestamp,
         batch: &mut WriteBatch,
     ) {
-        if superseded_bytes >= BULK_BYTES {
+        if superseded_bytes >= BULK_BYTES.get() as u64 {
             (self.bytes, self.due_at) = (self.bytes + superseded_bytes, tau);
             self.store(batch);
         }

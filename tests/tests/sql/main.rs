@@ -16,5 +16,6 @@ mod row_security;
 mod statistics;
 mod system_columns;
 mod temporary;
+mod tiny_thresholds;
 mod usage;
 mod vectors;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clap::builder::ArgPredicate::IsPresent;
 use clap::{Args, ValueEnum};
 use units::parse_size;
 
@@ -51,16 +52,16 @@ pub struct TransactionOptions {
     #[arg(long, env = "QUORATE_VERSION_RETENTION", default_value = "330s", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub version_retention: Duration,
     /// How long the COMMIT of a large transaction may make no progress before other nodes abort or complete it.
-    #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value = "30s", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
+    #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value = "30s", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub large_commit_lease: Duration,
     /// How long this node keeps the row and table locks of a locking session that has died or hangs, 3s to 1h.
-    #[arg(long, env = "QUORATE_LOCK_LEASE", default_value = "5s", value_parser = time_between("3s", "1h"), value_name = "TIME", help_heading = "Transactions")]
+    #[arg(long, env = "QUORATE_LOCK_LEASE", default_value = "5s", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("3s", "1h"), value_name = "TIME", help_heading = "Transactions")]
     pub lock_lease: Duration,
     /// How long the DDL or LOCK TABLE of an idle transaction delays the commits of optimistic writers, 2s to 15s.
-    #[arg(long, env = "QUORATE_DDL_LEASE", default_value = "5s", value_parser = time_between("2s", "15s"), value_name = "TIME", help_heading = "Transactions")]
+    #[arg(long, env = "QUORATE_DDL_LEASE", default_value = "5s", default_value_if("tiny_thresholds", IsPresent, "2s"), value_parser = time_between("2s", "15s"), value_name = "TIME", help_heading = "Transactions")]
     pub ddl_lease: Duration,
     /// How long the advisory locks of this node's sessions outlive its death or isolation, 5s to 1h.
-    #[arg(long, env = "QUORATE_ADVISORY_LOCK_LEASE", default_value = "10s", value_parser = time_between("5s", "1h"), value_name = "TIME", help_heading = "Transactions")]
+    #[arg(long, env = "QUORATE_ADVISORY_LOCK_LEASE", default_value = "10s", default_value_if("tiny_thresholds", IsPresent, "5s"), value_parser = time_between("5s", "1h"), value_name = "TIME", help_heading = "Transactions")]
     pub advisory_lock_lease: Duration,
 }
 

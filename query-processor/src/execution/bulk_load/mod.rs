@@ -14,6 +14,7 @@ use executor::environment::ReadRequest;
 use executor::{Environment, RowCodec};
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 use protocol::transaction::Write;
 use types::{SqlError, SqlResult};
 
@@ -24,10 +25,10 @@ use crate::services::Services;
 use crate::transaction::BULK_BYTES;
 
 /// The size of a batch in a cluster, where a commit must cross a slow link before its votes expire.
-const CLUSTER_BATCH_BYTES: usize = 2 << 20;
+const CLUSTER_BATCH_BYTES: Threshold = Threshold::new(2 << 20, 16..=1_024);
 const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
-const SCAN_ROWS: usize = 1_000;
+const SCAN_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 pub fn new_sorter(services: &Services) -> Sorter {
     Sorter::new(services.config.spill_directory.clone(), services.config.limits.memory_bytes / 2)
@@ -54,7 +55,7 @@ pub fn sort_index(
     })?;
     let (mut sorter, mut rows) = (new_sorter(&environment.services), 0);
     loop {
-        let visited = cursor.visit(SCAN_ROWS, &mut |key, row| {
+        let visited = cursor.visit(SCAN_ROWS.get(), &mut |key, row| {
             rows += 1;
             Ok(encoder.encode(key, row, &mut |key, value| sorter.push(key, value))?)
         });
@@ -72,7 +73,9 @@ pub fn sort_index(
 pub struct Batches {
     sorted: Sorted,
     relation: Arc<Relation>,
-    batch_bytes: usize,
+    batch_bytes: Threshold,
+    /// The size of the batches so far.
+    done_bytes: usize,
     last_key: Vec<u8>,
 }
 
@@ -85,13 +88,13 @@ impl Batches {
         let batch_bytes =
             if services.node.others_commit() { CLUSTER_BATCH_BYTES } else { BULK_BYTES };
         let (sorted, relation) = (sorter.finish()?, Arc::clone(relation));
-        Ok(Batches { sorted, relation, batch_bytes, last_key: Vec::new() })
+        Ok(Batches { sorted, relation, batch_bytes, done_bytes: 0, last_key: Vec::new() })
     }
 
     /// The next unchecked writes; none at the end.
     pub fn next(&mut self) -> SqlResult<Vec<Write>> {
         let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
-        while bytes.len() < self.batch_bytes
+        while bytes.len() < self.batch_bytes.after(self.done_bytes)
             && lengths.len() < BATCH_WRITES
             && let Some((key, value)) = self.sorted.peek()
         {
@@ -105,6 +108,7 @@ impl Batches {
             }
             self.sorted.advance()?;
         }
+        self.done_bytes += bytes.len();
         let mut bytes = Bytes::from(bytes);
         let write = |(key, value)| Write {
             key: bytes.split_to(key),
@@ -136,7 +140,7 @@ impl Batches {
             let bytes = writes.iter().map(|write| write.value.as_ref().map_or(0, Bytes::len));
             let is_small = commits == 0
                 && writes.len() < BATCH_WRITES / 10
-                && bytes.sum::<usize>() < self.batch_bytes / 2;
+                && bytes.sum::<usize>() < self.batch_bytes.get() / 2;
             if is_small || !environment.may_commit_ahead(&writes) {
                 for Write { key, value, class } in writes {
                     // A buffered write must not keep its whole batch in memory.

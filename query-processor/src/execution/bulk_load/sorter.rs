@@ -12,13 +12,14 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use bytes::Buf;
+use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use crate::errors;
 
 const HEADER_BYTES: usize = 8;
 /// Read from one run at a time.
-const READ_BYTES: usize = 32 << 10;
+const READ_BYTES: Threshold = Threshold::new(32 << 10, 8..=256);
 const WRITE_BYTES: usize = 256 << 10;
 
 /// The lengths of the key and of the whole pair at the start of `bytes`.
@@ -124,10 +125,10 @@ impl Run {
                 return Ok(!next.is_empty());
             }
             let left = usize::try_from(self.unread.end - self.unread.start).unwrap_or(usize::MAX);
-            let (kept, more) = (next.len(), (needed - next.len()).max(READ_BYTES).min(left));
+            let (kept, more) = (next.len(), (needed - next.len()).max(READ_BYTES.get()).min(left));
             self.buffer.drain(..std::mem::take(&mut self.at));
             self.buffer.resize(kept + more, 0);
-            self.buffer.shrink_to(2 * READ_BYTES);
+            self.buffer.shrink_to(2 * READ_BYTES.get());
             file.read_exact_at(&mut self.buffer[kept..], self.unread.start)
                 .map_err(|error| errors::temporary_file("read", &error))?;
             self.unread.start += more as u64;

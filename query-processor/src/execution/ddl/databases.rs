@@ -12,6 +12,7 @@ use executor::environment::ReadRequest;
 use protocol::TableId;
 use protocol::key::prefix_end;
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -24,7 +25,7 @@ use crate::services::sequences;
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Rows copied at a time.
-const BATCH_ROWS: usize = 1_000;
+const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 impl StatementEnvironment {
     /// How many other sessions of reachable nodes are connected to a database when they have had time to end; `ends_them`:
@@ -126,7 +127,7 @@ fn copy_rows(environment: &StatementEnvironment, from: TableId, to: TableId) -> 
     let mut more = true;
     while more {
         let mut rows = Vec::new();
-        more = cursor.next_batch(&mut rows, BATCH_ROWS).map_err(errors::from_read)?;
+        more = cursor.next_batch(&mut rows, BATCH_ROWS.get()).map_err(errors::from_read)?;
         environment.check_interrupts_now()?;
         for row in rows {
             let key = [&to.0.to_be_bytes()[..], &row.key[start.len()..]].concat();

@@ -14,6 +14,7 @@ use executor::modify::writer::index_values;
 use executor::{Environment, Execution, RowCodec};
 use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, StoredRow};
+use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Write};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
@@ -25,7 +26,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::vector_indexes;
 
 /// Rows handled at a time.
-const BATCH_ROWS: usize = 1_000;
+const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 /// Puts descriptors and the names they hold into the transaction.
 pub fn write_descriptors(
@@ -180,7 +181,7 @@ pub fn each_row(
     let mut more = true;
     while more {
         let mut rows = Vec::new();
-        more = cursor.next_batch(&mut rows, BATCH_ROWS).map_err(errors::from_read)?;
+        more = cursor.next_batch(&mut rows, BATCH_ROWS.get()).map_err(errors::from_read)?;
         environment.check_interrupts_now()?;
         take(&rows)?;
     }
@@ -295,7 +296,7 @@ fn execute(
     environment.transaction.tables.note_plan(&plan);
     let context = Arc::clone(environment) as Arc<dyn Environment>;
     let mut execution = Execution::start(Arc::new(plan), Vec::new(), context)?;
-    while let Some(batch) = execution.next_batch(BATCH_ROWS)? {
+    while let Some(batch) = execution.next_batch(BATCH_ROWS.get())? {
         take(batch);
     }
     execution.finish()?;

@@ -113,7 +113,7 @@ impl StatementEnvironment {
     /// of the earlier holders, and under READ COMMITTED so has the transaction's snapshot.
     pub async fn acquire(&self, keys: &[Bytes], mode: Mode, wait: Wait) -> SqlResult<Outcome> {
         let (held, mut outcome) = (&self.transaction.locks, Outcome::Granted);
-        for batch in keys.chunks(BATCH_KEYS) {
+        for batch in keys.chunks(BATCH_KEYS.get()) {
             let missing: Vec<Bytes> =
                 batch.iter().filter(|key| !held.holds(key, mode)).cloned().collect();
             if missing.is_empty() {

@@ -13,6 +13,7 @@ use procedures::{
     Binding, Command, Direction, Expression, Host, NewCursor, Rows, Shape, SliceBounds,
     VariableConflict,
 };
+use protocol::threshold::Threshold;
 use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 
@@ -29,9 +30,9 @@ use crate::transaction::nesting::Suspension;
 /// Bytes of the rows that one statement hands to its function.
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
 /// Plans that one function keeps.
-const MAXIMUM_PLANS: usize = 1_000;
+const MAXIMUM_PLANS: Threshold = Threshold::new(1_000, 1..=8);
 /// Rows taken from a statement at a time.
-const BATCH_ROWS: usize = 1_000;
+const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 /// Assignment casts by source and target type.
 type Casts = HashMap<(Oid, SqlType), Option<Arc<Expr>>>;
@@ -182,7 +183,7 @@ impl Call {
             statement => {
                 let planned = self.plan_parsed(&statement, variables)?;
                 let mut plans = self.plans.lock();
-                if plans.len() < MAXIMUM_PLANS {
+                if plans.len() < MAXIMUM_PLANS.get() {
                     plans.insert(key, Arc::clone(&planned));
                 }
                 Ok(Planned::Rows(planned))
@@ -277,12 +278,12 @@ impl Call {
         let mut bytes = 0;
         let mut discarded = 0;
         while limit == 0
-            && let Some(batch) = execution.next_batch(BATCH_ROWS)?
+            && let Some(batch) = execution.next_batch(BATCH_ROWS.get())?
         {
             discarded += batch.len();
         }
         while rows.len() < limit {
-            match execution.next_batch(BATCH_ROWS.min(limit - rows.len()))? {
+            match execution.next_batch(BATCH_ROWS.get().min(limit - rows.len()))? {
                 Some(batch) => {
                     bytes += batch.iter().map(executor::memory::row_bytes).sum::<usize>();
                     if bytes > MAXIMUM_RESULT_BYTES {

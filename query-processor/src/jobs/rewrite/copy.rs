@@ -8,6 +8,7 @@ use bytes::Bytes;
 use executor::Environment;
 use executor::bulk::RowCopier;
 use protocol::storage::{Direction, ScanRequest};
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 
 use super::step::{Pairs, Step};
@@ -20,7 +21,7 @@ use crate::execution::ddl::row_work::while_rewriting;
 use crate::services::commit::submit::{new_commit_id, request_at};
 
 /// A step that writes no rows can take more of them.
-const SORT_STEP_ROWS: usize = 20_000;
+const SORT_STEP_ROWS: Threshold = Threshold::new(20_000, 1..=64);
 
 impl Rewrite<'_> {
     pub(super) async fn copy(&mut self) -> Result<(), Stop> {
@@ -48,20 +49,20 @@ impl Rewrite<'_> {
     }
 
     /// The next old rows from `start` on, which moves behind them; `None` at the end.
-    async fn read(&self, start: &mut Bytes, limit: usize) -> Result<Option<Pairs>, Stop> {
+    async fn read(&self, start: &mut Bytes, rows: Threshold) -> Result<Option<Pairs>, Stop> {
         let request = ScanRequest {
             start: start.clone(),
             end: rows_of(self.forms.old.table_id).1,
             tau: self.reached,
             direction: Direction::Ascending,
             filter: None,
-            limit: Some(limit as u64),
+            limit: Some(rows.after(self.job.rows as usize) as u64),
         };
         let storage = Arc::clone(&self.system.services.storage);
         let rows = self.system.run(move || {
             let mut cursor = storage.scan(request).map_err(errors::from_read)?;
             let (mut rows, mut bytes, mut more) = (Vec::new(), 0, true);
-            while more && bytes < STEP_BYTES {
+            while more && bytes < STEP_BYTES.get() {
                 let known = rows.len();
                 more = cursor.next_batch(&mut rows, 100).map_err(errors::from_read)?;
                 bytes += rows[known..].iter().map(|row| row.value.len()).sum::<usize>();

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{ChangeWatch, ReadStorage};
+use protocol::threshold::Threshold;
 
 /// Changes kept. A catalog that is further behind is refreshed from all descriptors.
-const CHANGES_MAX: usize = 4_096;
+const CHANGES_MAX: Threshold = Threshold::new(4_096, 2..=64);
 
 #[derive(Default)]
 pub struct DescriptorChanges {
@@ -33,7 +34,7 @@ impl DescriptorChanges {
             return;
         };
         self.log.extend(keys.into_iter().map(|key| (watermark, key)));
-        let forgotten = self.log.drain(..self.log.len().saturating_sub(CHANGES_MAX));
+        let forgotten = self.log.drain(..self.log.len().saturating_sub(CHANGES_MAX.get()));
         self.complete_after =
             forgotten.map(|(tau, _)| tau).fold(self.complete_after, Timestamp::max);
     }

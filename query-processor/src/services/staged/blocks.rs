@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::key::prefix_end;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{Timestamp, TransactionId};
 
@@ -12,7 +13,7 @@ use crate::services::claim::Claim;
 use crate::services::staged::state::{State, block_key, last_key_of};
 
 /// A block ends at this size. A point read of a published transaction decodes a whole one.
-pub const BLOCK_BYTES: usize = 16 << 10;
+pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
 /// Claims in key order, at least one.
 pub struct Block {

@@ -1,7 +1,9 @@
 //! The commits that change the state of a large transaction, and those that finish it. All of them block.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, Refusal, Write};
 use protocol::{Timestamp, TransactionId};
 use types::SqlResult;
@@ -14,19 +16,24 @@ use crate::services::staged::state::{Phase, State, decision};
 use crate::services::{Services, interruptible};
 
 /// The size of one commit. It bounds how long small commits wait behind it, on a slow link and in storage.
-pub const STEP_BYTES: usize = 512 << 10;
-pub const STEP_KEYS: usize = 4_096;
+pub const STEP_BYTES: Threshold = Threshold::new(512 << 10, 64..=2_048);
+pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
 /// Where no link limits it, a step is as large as storage needs to write it straight to a file.
-const LOCAL_STEP: (usize, usize) = (4 << 20, 32 << 10);
+const LOCAL_STEP: (Threshold, Threshold) =
+    (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
 /// An aborted transaction's blocks are only deleted, so a step takes more of them.
-const DISCARD_BYTES: usize = 8 << 20;
+const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
+/// Relates the two sizes of a step.
+const TYPICAL_CLAIM_BYTES: usize = 128;
 /// How long one step is retried. Elections take a few seconds.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PAUSE: Duration = Duration::from_millis(10);
 
-/// The bytes and the keys of one commit.
-pub fn step_size(services: &Services) -> (usize, usize) {
-    if services.node.others_commit() { (STEP_BYTES, STEP_KEYS) } else { LOCAL_STEP }
+/// The bytes and the keys of the commit that follows those of `done` keys.
+pub fn step_size(services: &Services, done: usize) -> (usize, usize) {
+    let (bytes, keys) =
+        if services.node.others_commit() { (STEP_BYTES, STEP_KEYS) } else { LOCAL_STEP };
+    (bytes.after(done * TYPICAL_CLAIM_BYTES), keys.after(done))
 }
 
 /// When a lease that is renewed now ends.
@@ -84,6 +91,7 @@ pub fn finish(
     id: TransactionId,
     mut between: impl FnMut() -> SqlResult<()>,
 ) -> SqlResult<()> {
+    let done = Cell::new(0);
     let step = |state: Option<State>, request: &mut CommitRequest| {
         let Some(state) = state else { return Ok(()) };
         let state = State { lease_until: lease_end(services), ..state };
@@ -93,7 +101,8 @@ pub fn finish(
                 request.checks.push(decision(id));
             }
             Phase::Published | Phase::Aborted => {
-                request.writes = remove_blocks(services, state, request.tau_start)?;
+                request.writes = remove_blocks(services, state, request.tau_start, done.get())?;
+                done.set(done.get() + request.writes.len());
             }
         }
         Ok(())
@@ -107,13 +116,19 @@ pub fn finish(
 }
 
 /// The state row, then the writes that remove the next blocks.
-fn remove_blocks(services: &Services, mut state: State, tau: Timestamp) -> SqlResult<Vec<Write>> {
+fn remove_blocks(
+    services: &Services,
+    mut state: State,
+    tau: Timestamp,
+    done: usize,
+) -> SqlResult<Vec<Write>> {
     let is_published = state.phase == Phase::Published;
     let mut reader = BlockReader::new(&services.storage, &state, tau);
     let (mut writes, mut bytes) = (vec![state.deletion()], 0);
-    let (step_bytes, step_keys) = step_size(services);
-    while bytes < if is_published { step_bytes } else { DISCARD_BYTES } && writes.len() < step_keys
-    {
+    let (step_bytes, step_keys) = step_size(services, done);
+    let step_bytes =
+        if is_published { step_bytes } else { DISCARD_BYTES.after(done * TYPICAL_CLAIM_BYTES) };
+    while bytes < step_bytes && writes.len() < step_keys {
         let Some(block) = reader.seek(&state.first_key).map_err(errors::from_read)? else {
             return Ok(writes);
         };

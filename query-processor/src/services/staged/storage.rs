@@ -15,13 +15,14 @@ use protocol::storage::{
     ChangeWatch, Changed, Direction, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest,
     compare_values,
 };
+use protocol::threshold::Threshold;
 
 use crate::services::overlay::{Changes, Overlay, underlying};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State};
 
 /// Timestamps whose pending transactions are cached.
-const CACHED: usize = 64;
+const CACHED: Threshold = Threshold::new(64, 1..=4);
 /// Unresolved keys that a change watch reports at once.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 
@@ -83,7 +84,7 @@ impl StagedStorage {
             self.quiet_at.store(changed.0, Ordering::Relaxed);
         }
         let (states, mut cache) = (Arc::from(states), self.cache.lock());
-        cache.truncate(CACHED - 1);
+        cache.truncate(CACHED.get() - 1);
         cache.push_front((version, Arc::clone(&states)));
         Ok(states)
     }

@@ -24,11 +24,12 @@ pub type Claims = Peekable<Box<dyn Iterator<Item = SqlResult<Claim>> + Send>>;
 /// Commits the writes in small steps, and returns the timestamp of the last. Blocks, and ignores interrupts.
 pub fn apply(services: &Services, claims: Claims) -> SqlResult<Timestamp> {
     let (mut writes, mut bytes) = (Vec::new(), 0);
-    for claim in claims {
+    let mut done_bytes = 0;
+    for (done, claim) in claims.enumerate() {
         let Claim { key, write: Some(value), .. } = claim? else { continue };
-        if bytes >= STEP_BYTES || writes.len() >= STEP_KEYS {
+        if bytes >= STEP_BYTES.after(done_bytes) || writes.len() >= STEP_KEYS.after(done) {
             commit(services, &std::mem::take(&mut writes))?;
-            bytes = 0;
+            done_bytes += std::mem::take(&mut bytes);
         }
         bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
         writes.push(Write { key, value, class: None });

@@ -45,7 +45,7 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
     let mut sent = 0;
     loop {
         let step;
-        (running, step) = session.step(running, BATCH_ROWS, sent).await?;
+        (running, step) = session.step(running, BATCH_ROWS.get(), sent).await?;
         sent += step.rows.len() as u64;
         for row in step.rows {
             wire::message(&mut session.connection.output, b'd', |output| {

@@ -6,6 +6,7 @@ use executor::inspect::calls_volatile_routine;
 use executor::{Environment, InsertPipeline};
 use planner::CatalogView;
 use planner::expression::Expr;
+use protocol::threshold::Threshold;
 use syntax::ast;
 use types::{Datum, Oid, Row, Severity, SqlError, SqlResult, SqlType, sqlstate};
 
@@ -17,11 +18,10 @@ use crate::statements::copy::decoder::InputDecoder;
 use crate::statements::copy::lines::{Field, LineReader, MAXIMUM_LINE_BYTES};
 use crate::statements::copy::options::{CopyFormat, CopyOptions, Header, refused};
 use crate::statements::find_relation;
-use crate::transaction::BULK_BYTES;
 use crate::wire::Format;
 
 /// Rows inserted between two looks at interrupts.
-const INSERT_ROWS: usize = 1_000;
+const INSERT_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 /// What COPY FROM needs for each row.
 pub struct Importer {
@@ -132,7 +132,7 @@ impl Importer {
         let sees_earlier_rows =
             defaults.iter().map(|(_, default)| default).chain(&filter).any(calls_volatile_routine);
         Ok(Importer {
-            batch_rows: if sees_earlier_rows { 1 } else { INSERT_ROWS },
+            batch_rows: if sees_earlier_rows { 1 } else { INSERT_ROWS.get() },
             width: relation.columns.len(),
             table: relation.name.clone(),
             decoder: InputDecoder::new(options.charset.unwrap_or_default()),
@@ -157,7 +157,7 @@ impl Importer {
     /// Runs the checks at the end of the statement; returns the number of rows inserted.
     pub fn finish(self) -> SqlResult<u64> {
         let rows = self.pipeline.finish()?;
-        self.environment.flush_bulk(BULK_BYTES)?;
+        self.environment.flush_bulk()?;
         if self.skipped_rows > 0 {
             notice(
                 &self.environment,

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use catalog::{Column, Relation};
 use pgwire::messages::copy::CopyInResponse;
+use protocol::threshold::Threshold;
 use session::connection::Frame;
 use syntax::ast::{self, CopyDirection, CopySource, CopyTarget};
 use types::{Severity, SqlError, SqlResult, sqlstate};
@@ -28,7 +29,7 @@ use crate::statements::find_relation;
 use crate::{governor, wire};
 
 /// Bytes of input gathered before they are handed to the thread that inserts.
-const CHUNK_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: Threshold = Threshold::new(1 << 20, 1..=256);
 
 /// Runs a COPY statement to its end, its CommandComplete included.
 pub async fn run(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) -> SqlResult<()> {
@@ -84,11 +85,11 @@ async fn copy_in(session: &mut Session, copy: &ast::Copy) -> SqlResult<()> {
         let frame = next_frame(session).await?;
         match frame.kind {
             b'd' => {
-                match chunk.is_empty() && frame.body.len() >= CHUNK_BYTES {
+                match chunk.is_empty() && frame.body.len() >= CHUNK_BYTES.get() {
                     true => chunk = frame.body,
                     false => chunk.extend_from_slice(&frame.body),
                 }
-                if chunk.len() >= CHUNK_BYTES {
+                if chunk.len() >= CHUNK_BYTES.get() {
                     let taken = std::mem::take(&mut chunk).freeze();
                     importer = insert(session, importer, taken, false).await?;
                 }

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use crate::errors;
 use crate::services::claim::{self, Claim};
 
-const BLOCK_BYTES: usize = 8 << 10;
+const BLOCK_BYTES: Threshold = Threshold::new(8 << 10, 16..=512);
 /// Keys for each word of the Bloom filter: about one false positive in a hundred.
 const KEYS_PER_WORD: usize = 5;
 
@@ -65,7 +66,7 @@ impl Run {
             run.bloom[word] |= bits;
             claim::encode_without_value(&key, None, Some(Some(&versions)), &mut block);
             let bytes = block.len() + versions.len();
-            if bytes < BLOCK_BYTES && entries.peek().is_some() {
+            if bytes < BLOCK_BYTES.get() && entries.peek().is_some() {
                 block.extend_from_slice(&versions);
                 continue;
             }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use protocol::key::FIRST_USER_TABLE;
 use protocol::storage::{Direction, ReadError};
+use protocol::threshold::Threshold;
 use protocol::transaction::ConflictClass;
 use smallvec::SmallVec;
 use types::SqlResult;
@@ -22,7 +23,7 @@ use crate::transaction::write_set::run::{Entry, Run};
 use crate::transaction::write_set::{Step, Version};
 
 /// So many runs of one level are merged into one of the next.
-const FAN_IN: usize = 8;
+const FAN_IN: Threshold = Threshold::new(8, 2..=4);
 /// What precedes the value of a stored version.
 const HEADER_BYTES: usize = 22;
 
@@ -120,7 +121,7 @@ impl Spilled {
 
     /// Keeps the number of runs logarithmic. A failure changes nothing.
     pub fn compact(&mut self, directory: &Path) -> SqlResult<()> {
-        while let Some(first) = self.0.len().checked_sub(FAN_IN)
+        while let Some(first) = self.0.len().checked_sub(FAN_IN.get())
             && let level = self.0[first].level
             && self.0[first..].iter().all(|spill| spill.level == level)
         {

@@ -19,6 +19,7 @@ use encoding::key;
 use planner::plan::{Exclusion, Target};
 use protocol::key::{prefix, prefix_end};
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 use types::range::{Bound, Range};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
@@ -31,7 +32,7 @@ use crate::locking::{self, Mode};
 use crate::rows::{RowCodec, split_entry};
 
 /// Entries looked at in one go.
-const BATCH_ENTRIES: usize = 64;
+const BATCH_ENTRIES: Threshold = Threshold::new(64, 1..=4);
 
 /// Where conflicting entries are: from here up to there.
 struct Place {
@@ -103,7 +104,7 @@ pub fn conflicting(
     loop {
         env.check_interrupts()?;
         let mut batch = Vec::new();
-        let more = cursor.next_batch(&mut batch, BATCH_ENTRIES).map_err(read_error)?;
+        let more = cursor.next_batch(&mut batch, BATCH_ENTRIES.get()).map_err(read_error)?;
         for entry in batch {
             let row_key = codec.row_key_from_suffix(split_entry(&entry.value)?.0);
             if own.contains(&&row_key) {

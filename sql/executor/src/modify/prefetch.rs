@@ -1,6 +1,7 @@
 //! Reads or locks the unique keys of a batch of new rows with one request.
 
 use bytes::Bytes;
+use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
 use crate::environment::Environment;
@@ -8,7 +9,7 @@ use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
 
 /// Local storage reads this many keys faster together than one by one.
-const LOCAL_ROWS_MIN: usize = 64;
+const LOCAL_ROWS_MIN: Threshold = Threshold::new(64, 1..=4);
 
 /// Only a hint: triggers and generated columns may change the keys, and invalid rows fail when they are inserted.
 pub fn unique_keys<'a>(
@@ -16,7 +17,8 @@ pub fn unique_keys<'a>(
     codec: &RowCodec,
     rows: impl Iterator<Item = &'a Row> + Clone,
 ) -> SqlResult<()> {
-    let is_worthwhile = env.reads_remotely() || rows.clone().nth(LOCAL_ROWS_MIN - 1).is_some();
+    let is_worthwhile =
+        env.reads_remotely() || rows.clone().nth(LOCAL_ROWS_MIN.get() - 1).is_some();
     if !is_worthwhile || codec.relation().is_partitioned() {
         return Ok(());
     }

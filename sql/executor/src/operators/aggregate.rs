@@ -206,7 +206,8 @@ fn grow(
         return Ok(());
     }
     reservation.grow(bytes);
-    if !reservation.is_beyond_hope() {
+    let is_too_large = reservation.is_beyond_hope();
+    if !is_too_large && !reservation.is_forced_to_spill() {
         return Ok(());
     }
     spill_groups(groups, grouping.aggregates, context)?;
@@ -214,7 +215,11 @@ fn grow(
     reservation.clear();
     reservation.grow(after);
     // If spilling frees little, the results themselves are too large.
-    if after > before / 8 * 7 { Err(out_of_memory(reservation.budget())) } else { Ok(()) }
+    if is_too_large && after > before / 8 * 7 {
+        Err(out_of_memory(reservation.budget()))
+    } else {
+        Ok(())
+    }
 }
 
 /// A bit per key, the first key's the highest: set if the key is not in the grouping set.
@@ -391,7 +396,7 @@ impl AggregateState {
         }
         loop {
             let mut batch = Vec::new();
-            for group in self.groups.by_ref().take(BATCH_ROWS) {
+            for group in self.groups.by_ref().take(BATCH_ROWS.get()) {
                 batch.push(group.finish(node, context)?);
             }
             if !batch.is_empty() {
@@ -493,7 +498,7 @@ impl AggregateState {
         let plain = node.sets[0].is_empty();
         let grouping = Grouping::of(node);
         let scope = context.scope();
-        while batch.len() < BATCH_ROWS && !self.done {
+        while batch.len() < BATCH_ROWS.get() && !self.done {
             let Some(row) = self.input.next_row(&node.input, context)? else {
                 self.done = true;
                 if plain && !self.any_row {

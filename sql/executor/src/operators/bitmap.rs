@@ -137,7 +137,7 @@ impl Reader<'_> {
             match part {
                 EntryQuery::Entry(entry) => {
                     let start = self.key(index, entry_bytes(column, entry)?)?;
-                    let posting = self.posting(start.clone(), BATCH_ROWS)?;
+                    let posting = self.posting(start.clone(), BATCH_ROWS.get())?;
                     if posting.complete && posting.rows.is_empty() {
                         return Ok(Some(Vec::new()));
                     }
@@ -151,7 +151,7 @@ impl Reader<'_> {
         let mut found: Rows = None;
         for (start, posting) in first {
             let rows = match found {
-                Some(known) if !posting.complete && known.len() <= BATCH_ROWS => {
+                Some(known) if !posting.complete && known.len() <= BATCH_ROWS.get() => {
                     found = Some(self.among(&start, known)?);
                     continue;
                 }
@@ -206,11 +206,11 @@ impl Reader<'_> {
             limit: None,
         })?;
         let mut rows = Vec::new();
-        let mut stored: Vec<StoredRow> = Vec::with_capacity(BATCH_ROWS);
+        let mut stored: Vec<StoredRow> = Vec::with_capacity(BATCH_ROWS.get());
         loop {
             self.context.check_interrupts()?;
             stored.clear();
-            let more = cursor.next_batch(&mut stored, BATCH_ROWS).map_err(read_error)?;
+            let more = cursor.next_batch(&mut stored, BATCH_ROWS.get()).map_err(read_error)?;
             let mut bytes = 0;
             for entry in &stored {
                 let suffix = split_entry(&entry.value)?.0;

@@ -107,7 +107,7 @@ impl FunctionScanState {
         if let Some(series) = &mut self.series {
             context.check_interrupts()?;
             let mut batch = Vec::new();
-            for value in series.take(BATCH_ROWS) {
+            for value in series.take(BATCH_ROWS.get()) {
                 self.ordinal += 1;
                 let mut row = vec![value];
                 if ordinality {
@@ -138,8 +138,8 @@ impl FunctionScanState {
         for (buffer, cursor) in results.iter_mut() {
             let mut rows = Vec::new();
             // A buffer may answer with fewer rows where it goes over from memory to disk.
-            while rows.len() < BATCH_ROWS {
-                match buffer.read(cursor, BATCH_ROWS - rows.len())? {
+            while rows.len() < BATCH_ROWS.get() {
+                match buffer.read(cursor, BATCH_ROWS.get() - rows.len())? {
                     Some(more) => rows.extend(more),
                     None => break,
                 }
@@ -253,10 +253,10 @@ impl ChunkedSeries {
             let mut values = Vec::new();
             (self.body)(context.env(), &arguments, &mut |row| {
                 values.extend(row);
-                Ok(values.len() <= BATCH_ROWS)
+                Ok(values.len() <= BATCH_ROWS.get())
             })?;
-            if values.len() > BATCH_ROWS {
-                arguments[0] = values.remove(BATCH_ROWS);
+            if values.len() > BATCH_ROWS.get() {
+                arguments[0] = values.remove(BATCH_ROWS.get());
                 self.arguments = Some(arguments);
             }
             self.chunk = values.into_iter();
@@ -277,7 +277,7 @@ impl ProjectSetState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let mut output = Vec::new();
-        while output.len() < BATCH_ROWS {
+        while output.len() < BATCH_ROWS.get() {
             let Some(current) = &mut self.current else {
                 if !output.is_empty() && items.iter().any(has_effects) {
                     break;

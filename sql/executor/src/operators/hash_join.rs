@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 use planner::plan::{HashJoin, JoinKind};
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use crate::context::Context;
@@ -21,9 +22,9 @@ use crate::operators::key_filter::{KEYS_MAX, KeyFilter, KnownKeys};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
 /// Right sides smaller than this are put into the table as they are.
-const LOOK_LEFT_FROM: f64 = 20_000.0;
+const LOOK_LEFT_FROM: Threshold = Threshold::new(20_000, 1..=16);
 /// Left rows held back at most.
-const BUFFERED_MAX: usize = 1 << 16;
+const BUFFERED_MAX: Threshold = Threshold::new(1 << 16, 1..=16);
 
 pub struct HashJoinState {
     left: Input,
@@ -207,12 +208,12 @@ impl HashJoinState {
     pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {
         let mut output = Vec::new();
         loop {
-            if output.is_empty() && self.pending.len() == BATCH_ROWS {
+            if output.is_empty() && self.pending.len() == BATCH_ROWS.get() {
                 // Collecting an untouched vector reuses its buffer.
                 return Ok(Some(std::mem::take(&mut self.pending).collect()));
             }
-            output.extend(self.pending.by_ref().take(BATCH_ROWS - output.len()));
-            if output.len() >= BATCH_ROWS {
+            output.extend(self.pending.by_ref().take(BATCH_ROWS.get() - output.len()));
+            if output.len() >= BATCH_ROWS.get() {
                 return Ok(Some(output));
             }
             match self.phase {
@@ -240,7 +241,8 @@ impl HashJoinState {
         let drops_rights =
             matches!(join.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
         let is_catalog = matches!(join.right.operator, planner::plan::Operator::VirtualScan { .. });
-        let pays = (right_rows > LOOK_LEFT_FROM || is_catalog) && left_rows * 4.0 < right_rows;
+        let pays = (right_rows > LOOK_LEFT_FROM.get() as f64 || is_catalog)
+            && left_rows * 4.0 < right_rows;
         let Some(columns) = plain_columns(&join.right_keys).filter(|_| drops_rights && pays) else {
             return Ok(());
         };
@@ -251,7 +253,7 @@ impl HashJoinState {
             held.grow(row_bytes(&row));
             hashes.push(left_hash(join, &row, &scope)?);
             self.buffered.push_back(row);
-            if hashes.len() >= BUFFERED_MAX || held.should_spill() {
+            if hashes.len() >= BUFFERED_MAX.get() || held.should_spill() {
                 return Ok(());
             }
         }
@@ -367,10 +369,10 @@ impl HashJoinState {
     /// Takes some left rows and leaves what they yield in `pending`.
     fn probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let scope = context.scope();
-        let mut output = Vec::with_capacity(BATCH_ROWS.min(join.left.estimate.rows as usize));
+        let mut output = Vec::with_capacity(BATCH_ROWS.get().min(join.left.estimate.rows as usize));
         let mut candidate = Candidate::new(join);
-        for _ in 0..BATCH_ROWS {
-            if output.len() >= BATCH_ROWS {
+        for _ in 0..BATCH_ROWS.get() {
+            if output.len() >= BATCH_ROWS.get() {
                 break;
             }
             let left = match &mut self.probe {
@@ -421,7 +423,7 @@ impl HashJoinState {
             self.phase = Phase::NextPartition;
             return;
         };
-        let end = (from + BATCH_ROWS).min(table.rows.len());
+        let end = (from + BATCH_ROWS.get()).min(table.rows.len());
         let width = join.left.columns.len();
         let mut output = Vec::new();
         for held in &mut table.rows[from..end] {
@@ -459,7 +461,7 @@ fn spill_table(
 /// The keys of the right side, where left rows without a partner are dropped and the keys are columns.
 fn key_filter(join: &HashJoin, table: &Table) -> Option<KeyFilter> {
     let drops = matches!(join.kind, JoinKind::Inner | JoinKind::Semi | JoinKind::Right);
-    if !drops || table.rows.len() > KEYS_MAX {
+    if !drops || table.rows.len() > KEYS_MAX.get() {
         return None;
     }
     let columns = plain_columns(&join.left_keys)?;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use planner::plan::{IndexJoin, JoinKind, Plan};
 use protocol::storage::StoredRow;
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use super::scan::{entry_row, fetch_rows, index_of, reads_rows, stored_row};
@@ -14,7 +15,7 @@ use crate::node::{BATCH_ROWS, Batch, Input, Node};
 use crate::ranges::{KeyRange, scan_ranges};
 
 /// Left rows of one round; a round ends early once its ranges yielded this many entries.
-const MAXIMUM_ROUND_ENTRIES: usize = 4096;
+const MAXIMUM_ROUND_ENTRIES: Threshold = Threshold::new(4096, 1..=16);
 
 pub struct IndexJoinState {
     left: Input,
@@ -39,7 +40,7 @@ impl IndexJoinState {
 
     pub fn next(&mut self, join: &IndexJoin, context: &Context) -> SqlResult<Option<Batch>> {
         loop {
-            let batch: Batch = self.ready.by_ref().take(BATCH_ROWS).collect();
+            let batch: Batch = self.ready.by_ref().take(BATCH_ROWS.get()).collect();
             if !batch.is_empty() {
                 return Ok(Some(batch));
             }
@@ -58,7 +59,7 @@ impl IndexJoinState {
         let mut lefts: Vec<Row> = Vec::new();
         let mut points: Vec<(usize, Bytes)> = Vec::new();
         let mut found: Vec<Found> = Vec::new();
-        while lefts.len() < BATCH_ROWS && found.len() < MAXIMUM_ROUND_ENTRIES {
+        while lefts.len() < BATCH_ROWS.get() && found.len() < MAXIMUM_ROUND_ENTRIES.get() {
             let Some(row) = self.left.next_row(&join.left, context)? else {
                 self.done = true;
                 break;
@@ -78,8 +79,9 @@ impl IndexJoinState {
                         let mut cursor = context.scan(request)?;
                         loop {
                             let mut rows = Vec::new();
-                            let more =
-                                cursor.next_batch(&mut rows, BATCH_ROWS).map_err(read_error)?;
+                            let more = cursor
+                                .next_batch(&mut rows, BATCH_ROWS.get())
+                                .map_err(read_error)?;
                             context.check_interrupts()?;
                             for row in rows {
                                 reservation.require(row.key.len() + row.value.len() + 64)?;

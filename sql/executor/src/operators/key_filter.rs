@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use encoding::RowView;
 use planner::plan::ScanColumn;
+use protocol::threshold::Threshold;
 use smallvec::SmallVec;
 use types::{Datum, SqlResult};
 
@@ -17,11 +18,11 @@ use crate::rows::RowCodec;
 /// Two bits are set for each key: about one row in sixty passes without a partner.
 const BITS_PER_KEY: usize = 16;
 /// More keys than this drop too little for what the filter occupies (2 MiB).
-pub const KEYS_MAX: usize = 1 << 20;
+pub const KEYS_MAX: Threshold = Threshold::new(1 << 20, 2..=64);
 /// After so many rows it is clear whether the filter is worth its time.
-const TRIAL_ROWS: u32 = 8192;
+const TRIAL_ROWS: Threshold = Threshold::new(8192, 1..=16);
 /// Up to so many keys are also listed, to be looked up.
-const FEW_KEYS: usize = 64;
+const FEW_KEYS: Threshold = Threshold::new(64, 1..=8);
 
 /// The hashes of the keys on a join's right side.
 pub struct KnownKeys {
@@ -35,7 +36,7 @@ impl KnownKeys {
     pub fn new(count: usize, hashes: impl Iterator<Item = u64>) -> KnownKeys {
         let words = (count * BITS_PER_KEY / 64).next_power_of_two().max(1);
         let mut words = vec![0u64; words];
-        let mut few = (count <= FEW_KEYS).then(Vec::new);
+        let mut few = (count <= FEW_KEYS.get()).then(Vec::new);
         for hash in hashes {
             few.iter_mut().for_each(|few| few.push(hash));
             for bit in KnownKeys::bits(hash, words.len()) {
@@ -63,12 +64,13 @@ impl KnownKeys {
     /// Whether it drops at least a quarter of the rows, or has not seen enough of them.
     fn is_worth_it(&self) -> bool {
         let tested = self.tested.load(Ordering::Relaxed);
-        tested < TRIAL_ROWS || self.passed.load(Ordering::Relaxed) < tested - tested / 4
+        tested < TRIAL_ROWS.get() as u32
+            || self.passed.load(Ordering::Relaxed) < tested - tested / 4
     }
 
     fn count(&self, passes: bool) {
         // The ratio matters, not the sums: no more is counted than fits.
-        if self.tested.load(Ordering::Relaxed) < TRIAL_ROWS {
+        if self.tested.load(Ordering::Relaxed) < TRIAL_ROWS.get() as u32 {
             self.tested.fetch_add(1, Ordering::Relaxed);
             self.passed.fetch_add(u32::from(passes), Ordering::Relaxed);
         }
@@ -134,7 +136,7 @@ mod tests {
     #[test]
     fn a_filter_that_drops_nothing_is_given_up() {
         let keys = KnownKeys::new(1, [7].into_iter());
-        for _ in 0..TRIAL_ROWS {
+        for _ in 0..TRIAL_ROWS.get() as u32 {
             assert!(keys.is_worth_it());
             keys.count(true);
         }

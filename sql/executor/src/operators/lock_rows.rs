@@ -40,7 +40,7 @@ impl LockRowsState {
                 for _ in 0..self.input.buffered().len().min(self.batch_rows - 1) {
                     rows.extend(self.input.next_row(input, context)?);
                 }
-                self.batch_rows = (self.batch_rows * 2).min(BATCH_ROWS);
+                self.batch_rows = (self.batch_rows * 2).min(BATCH_ROWS.get());
             }
             match lock(&rows, tables, context)? {
                 Locked::Current => return Ok(Some(rows)),

@@ -50,14 +50,14 @@ impl MergeJoinState {
         if join.kind == JoinKind::NullAwareAnti {
             return Err(internal("unsupported join type for a merge join"));
         }
-        let mut output: Batch = self.pending.by_ref().take(BATCH_ROWS).collect();
-        while output.len() < BATCH_ROWS && !self.left_is_done {
+        let mut output: Batch = self.pending.by_ref().take(BATCH_ROWS.get()).collect();
+        while output.len() < BATCH_ROWS.get() && !self.left_is_done {
             match self.left.next_row(&join.left, context)? {
                 Some(left) => self.join_left(join, left, context, &mut output)?,
                 None => self.left_is_done = true,
             }
         }
-        while output.len() < BATCH_ROWS && self.left_is_done {
+        while output.len() < BATCH_ROWS.get() && self.left_is_done {
             self.flush_group(join, &mut output);
             if !matches!(join.kind, JoinKind::Right | JoinKind::Full)
                 || !self.load_group(join, context)?
@@ -65,8 +65,8 @@ impl MergeJoinState {
                 break;
             }
         }
-        if output.len() > BATCH_ROWS {
-            self.pending = output.split_off(BATCH_ROWS).into_iter();
+        if output.len() > BATCH_ROWS.get() {
+            self.pending = output.split_off(BATCH_ROWS.get()).into_iter();
         }
         Ok(if output.is_empty() { None } else { Some(output) })
     }

@@ -61,7 +61,7 @@ impl NestedLoopState {
         let width = join.right.columns.len();
         let mut output = Vec::new();
         let mut steps = 0usize;
-        while output.len() < BATCH_ROWS {
+        while output.len() < BATCH_ROWS.get() {
             if self.current.is_none() {
                 // A LATERAL right side may have effects: it runs again only if more rows are wanted.
                 if !join.parameters.is_empty() && !output.is_empty() {
@@ -153,7 +153,7 @@ impl NestedLoopState {
         let right_width = join.right.columns.len();
         let mut output = Vec::new();
         let mut steps = 0usize;
-        while output.len() < BATCH_ROWS {
+        while output.len() < BATCH_ROWS.get() {
             steps += 1;
             if steps.is_multiple_of(1024) {
                 context.check_interrupts()?;
@@ -212,7 +212,7 @@ impl KeptRight {
                 self.position += 1;
                 return Ok(Some((self.position - 1, row)));
             }
-            match self.rows.read(&mut self.cursor, BATCH_ROWS)? {
+            match self.rows.read(&mut self.cursor, BATCH_ROWS.get())? {
                 Some(batch) => self.pending = batch.into_iter(),
                 None => return Ok(None),
             }

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::ops::{Deref, Range};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use crate::context::{Context, internal};
@@ -13,9 +14,9 @@ use crate::memory::{Reservation, datum_bytes, row_bytes};
 use crate::spill::{SpillFile, SpillReader, SpillWriter};
 
 /// Small, because a random access decodes a whole page.
-const PAGE_BYTES: u64 = 4 << 10;
+const PAGE_BYTES: Threshold = Threshold::new(4 << 10, 16..=256);
 /// Enough for the path of a binary search and a few sequential readers.
-const CACHED_PAGES: usize = 32;
+const CACHED_PAGES: Threshold = Threshold::new(32, 1..=4);
 
 /// What a list can hold.
 pub trait Element: Sized {
@@ -133,7 +134,11 @@ impl<T: Element> PagedBuilder<T> {
             self.writer = Some(SpillWriter::create(context)?);
         }
         if let Some(writer) = &mut self.writer {
-            if list.pages.last().is_none_or(|(_, offset)| writer.offset() - offset >= PAGE_BYTES) {
+            if list
+                .pages
+                .last()
+                .is_none_or(|(_, offset)| writer.offset() - offset >= PAGE_BYTES.get() as u64)
+            {
                 context.check_interrupts()?;
                 list.pages.push((list.len, writer.offset()));
             }
@@ -194,7 +199,7 @@ impl<T: Element> Paged<T> {
                 (first, page.into())
             }
         };
-        cache.truncate(CACHED_PAGES - 1);
+        cache.truncate(CACHED_PAGES.get() - 1);
         cache.push_front((first, Arc::clone(&page)));
         Ok(Held::InPage(page, position - first))
     }

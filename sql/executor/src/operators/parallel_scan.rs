@@ -15,6 +15,7 @@ use std::time::Duration;
 use encoding::RowView;
 use planner::plan::ScanColumn;
 use protocol::storage::ScanCursor;
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlError, SqlResult};
 
 use crate::context::{Context, internal, read_error};
@@ -29,13 +30,13 @@ use crate::rows::RowCodec;
 /// Parts for each thread: enough that all have work to the end although parts differ in size.
 const PARTS_PER_THREAD: usize = 16;
 /// How much helpers may have read that the statement has not asked for.
-const AHEAD_BYTES: usize = 8 << 20;
+const AHEAD_BYTES: Threshold = Threshold::new(8 << 20, 16..=512);
 /// A batch is closed above this size.
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_BYTES: Threshold = Threshold::new(256 << 10, 16..=512);
 /// Rows in a full batch of a part.
-const PART_ROWS: usize = 1024;
+const PART_ROWS: Threshold = Threshold::new(1024, 1..=16);
 /// After so many rows, wanted or not, it is time to look whether anybody still wants them.
-const LOOKED_AT_MAX: usize = 32 << 10;
+const LOOKED_AT_MAX: Threshold = Threshold::new(32 << 10, 1..=16);
 /// How often the statement looks for a cancellation while it waits for a helper.
 const PATIENCE: Duration = Duration::from_millis(20);
 
@@ -84,8 +85,11 @@ impl RowReader {
     fn read(&self, cursor: &mut dyn ScanCursor) -> SqlResult<Read> {
         let (mut batch, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
         // A few rows at a time, because a row may be as large as a batch should be.
-        while batch.len() < PART_ROWS && bytes < BATCH_BYTES && looked_at < LOOKED_AT_MAX {
-            let wanted = (PART_ROWS - batch.len()).min(128);
+        while batch.len() < PART_ROWS.get()
+            && bytes < BATCH_BYTES.get()
+            && looked_at < LOOKED_AT_MAX.get()
+        {
+            let wanted = (PART_ROWS.get() - batch.len()).min(128);
             let visited = cursor
                 .visit(wanted, &mut |key, value| {
                     if let Some(row) = self.row(key, value).map_err(boxed)? {
@@ -161,7 +165,7 @@ impl ParallelScan {
     ) -> SqlResult<Result<ParallelScan, Box<dyn ScanCursor>>> {
         let helpers = context.env().helpers();
         let mut held = Reservation::new(context.memory());
-        held.grow(AHEAD_BYTES);
+        held.grow(AHEAD_BYTES.get());
         if helpers == 0 || held.should_spill() {
             return Ok(Err(cursor));
         }
@@ -198,7 +202,7 @@ impl ParallelScan {
     fn call_helpers(&self) {
         let shared = &self.shared;
         if shared.all_taken.load(Ordering::Relaxed)
-            || shared.ahead_bytes.load(Ordering::Relaxed) > AHEAD_BYTES / 2
+            || shared.ahead_bytes.load(Ordering::Relaxed) > AHEAD_BYTES.get() / 2
         {
             return;
         }
@@ -270,7 +274,7 @@ impl Drop for ParallelScan {
 impl Shared {
     fn should_rest(&self) -> bool {
         self.stopped.load(Ordering::Relaxed)
-            || self.ahead_bytes.load(Ordering::Relaxed) >= AHEAD_BYTES
+            || self.ahead_bytes.load(Ordering::Relaxed) >= AHEAD_BYTES.get()
     }
 
     /// Reads parts that nobody reads until there are none, or until it is far enough ahead.

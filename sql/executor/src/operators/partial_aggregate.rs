@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use hashbrown::HashTable;
 use planner::expression::{Aggregate, Expr};
 use planner::plan::{AggregateNode, Operator};
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use super::aggregate::{Grouping, hash_of, keys_of_set};
@@ -24,7 +25,7 @@ use crate::inspect::is_pushable;
 use crate::keys::{borrowed_keys, same};
 
 /// Shorter scans have no helpers.
-const ROWS_FROM: f64 = 4096.0;
+const ROWS_FROM: Threshold = Threshold::new(4096, 1..=16);
 /// A batch pays with at most one group for so many rows.
 const ROWS_PER_GROUP: usize = 3;
 
@@ -54,7 +55,10 @@ impl PartialProgram {
     /// `None` if the aggregation cannot be divided, or if it will not be worth it.
     pub fn of(node: &AggregateNode, context: &Context) -> Option<Arc<PartialProgram>> {
         let is_scan = matches!(&node.input.operator, Operator::Scan(scan) if scan.limit.is_none());
-        if !is_scan || node.input.estimate.rows < ROWS_FROM || context.env().helpers() == 0 {
+        if !is_scan
+            || node.input.estimate.rows < ROWS_FROM.get() as f64
+            || context.env().helpers() == 0
+        {
             return None;
         }
         let divides = |aggregate: &Aggregate| {

@@ -131,7 +131,7 @@ impl BufferScanState {
 
     fn read(&mut self) -> SqlResult<Option<Batch>> {
         match &self.buffer {
-            Some(buffer) => buffer.read(&mut self.cursor, BATCH_ROWS),
+            Some(buffer) => buffer.read(&mut self.cursor, BATCH_ROWS.get()),
             None => Ok(None),
         }
     }
@@ -167,7 +167,7 @@ impl MaterializeState {
     pub fn next(&mut self, input: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
         let buffer = self.buffer.get_or_insert_with(|| RowBuffer::new(context));
         if self.complete {
-            return buffer.read(&mut self.cursor, BATCH_ROWS);
+            return buffer.read(&mut self.cursor, BATCH_ROWS.get());
         }
         // The first time, rows are passed on as they come.
         match self.input.next(input, context)? {

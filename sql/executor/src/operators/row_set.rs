@@ -40,7 +40,7 @@ impl RowSetBuilder {
         if self.keys.insert(HashKey::new(row)) {
             held.grow(bytes);
         }
-        if held.should_spill() && held.bytes() >= held.budget() / SMALLEST_RUN_DIVISOR {
+        if held.should_spill() && held.bytes() >= held.spill_limit() / SMALLEST_RUN_DIVISOR {
             self.spill(context)?;
         }
         Ok(())

@@ -14,6 +14,7 @@ use planner::expression::Expr;
 use planner::plan::{Scan, ScanColumn};
 use protocol::key::PRIMARY_INDEX;
 use protocol::storage::{RowFilter, ScanCursor, StoredRow};
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use crate::context::{Context, internal, read_error};
@@ -30,12 +31,12 @@ use crate::operators::vector_search::Search;
 use crate::ranges::{KeyRange, scan_ranges, whole};
 use crate::rows::{RowCodec, split_entry};
 
-const FIRST_BATCH_ROWS: usize = 64;
-const FEW_ROWS: usize = 4;
+const FIRST_BATCH_ROWS: Threshold = Threshold::new(64, 1..=4);
+const FEW_ROWS: Threshold = Threshold::new(4, 1..=2);
 /// A scan that has looked at more rows than this goes on with several threads.
-const PARALLEL_FROM_ROWS: usize = 4096;
+const PARALLEL_FROM_ROWS: Threshold = Threshold::new(4096, 1..=16);
 /// Groups of helpers are handed on when there are so many.
-const GROUPS_MAX: usize = 1024;
+const GROUPS_MAX: Threshold = Threshold::new(1024, 1..=8);
 
 #[derive(Default)]
 pub struct ScanState {
@@ -108,7 +109,8 @@ impl ScanState {
 
     fn start(&mut self, scan: &Scan, context: &Context) -> SqlResult<()> {
         self.started = true;
-        self.batch_rows = if self.expects_few_rows { FEW_ROWS } else { FIRST_BATCH_ROWS };
+        self.batch_rows =
+            if self.expects_few_rows { FEW_ROWS.get() } else { FIRST_BATCH_ROWS.get() };
         if self.prepared.is_none() {
             let codec = context.codec(&scan.relation)?;
             let pushed =
@@ -197,7 +199,7 @@ impl ScanState {
                     Some(PartBatch::Groups(groups, rows)) => {
                         self.groups.extend(groups);
                         self.grouped += rows;
-                        if self.groups.len() >= GROUPS_MAX {
+                        if self.groups.len() >= GROUPS_MAX.get() {
                             return Ok(Some(batch));
                         }
                     }
@@ -246,7 +248,7 @@ impl ScanState {
             return Ok(());
         };
         let wanted = self.batch_rows;
-        self.batch_rows = (wanted * 2).min(BATCH_ROWS);
+        self.batch_rows = (wanted * 2).min(BATCH_ROWS.get());
         if !from_rows {
             let mut stored = Vec::with_capacity(wanted);
             if cursor.next_batch(&mut stored, wanted).map_err(read_error)? {
@@ -269,7 +271,7 @@ impl ScanState {
             return Ok(());
         }
         self.looked_at = self.looked_at.map(|before| before + visited.looked_at);
-        if filter.is_none() && self.looked_at.is_some_and(|rows| rows > PARALLEL_FROM_ROWS) {
+        if filter.is_none() && self.looked_at.is_some_and(|rows| rows > PARALLEL_FROM_ROWS.get()) {
             self.looked_at = None;
             match ParallelScan::start(cursor, reader, context)? {
                 Ok(parallel) => self.parallel = Some(parallel),
@@ -283,7 +285,7 @@ impl ScanState {
 
     fn take_points(&mut self) -> Vec<Bytes> {
         let mut keys = Vec::new();
-        while keys.len() < BATCH_ROWS {
+        while keys.len() < BATCH_ROWS.get() {
             match self.ranges.pop_front() {
                 Some(KeyRange::Point(key)) => keys.push(key),
                 Some(range) => {

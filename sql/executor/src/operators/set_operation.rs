@@ -107,7 +107,7 @@ impl SetOperationState {
         }
         loop {
             let mut batch = Vec::new();
-            while batch.len() < BATCH_ROWS {
+            while batch.len() < BATCH_ROWS.get() {
                 match &mut self.current {
                     Some((row, copies)) if *copies > 1 => {
                         *copies -= 1;

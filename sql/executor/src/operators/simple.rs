@@ -22,7 +22,7 @@ impl ValuesState {
             return Ok(None);
         }
         let scope = context.scope();
-        let end = (self.position + BATCH_ROWS).min(rows.len());
+        let end = (self.position + BATCH_ROWS.get()).min(rows.len());
         let mut batch = Vec::with_capacity(end - self.position);
         // The statement lists the functions of its subqueries too.
         let has_routines = !context.statement().routines.is_empty();

@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 
 use planner::expression::SortKey;
 use planner::plan::Plan;
+use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
 use crate::context::Context;
@@ -16,7 +17,7 @@ use crate::node::{BATCH_ROWS, Batch, Input};
 use crate::spill::{SpillFile, SpillReader, SpillWriter};
 
 /// Runs merged at a time.
-const MERGE_FAN_IN: usize = 64;
+const MERGE_FAN_IN: Threshold = Threshold::new(64, 2..=4);
 
 pub(super) type Keyed = (Row, Row);
 
@@ -64,10 +65,10 @@ impl SortState {
                     continue;
                 }
                 Some(Sorted::Memory(rows, _)) => {
-                    batch.extend(rows.take(BATCH_ROWS).map(|(_, row)| row));
+                    batch.extend(rows.take(BATCH_ROWS.get()).map(|(_, row)| row));
                 }
                 Some(Sorted::Runs(merge)) => {
-                    while batch.len() < BATCH_ROWS
+                    while batch.len() < BATCH_ROWS.get()
                         && let Some((_, row)) = merge.next(&order)?
                     {
                         batch.push(row);
@@ -149,10 +150,10 @@ pub(super) fn merge_runs(
     context: &Context,
 ) -> SqlResult<Merge> {
     let key_columns = if order.is_plain() { 0 } else { keys.len() };
-    while runs.len() > MERGE_FAN_IN {
+    while runs.len() > MERGE_FAN_IN.get() {
         // Neighbours only, so that equal rows keep their order.
         let mut fewer = Vec::new();
-        for group in runs.chunks(MERGE_FAN_IN) {
+        for group in runs.chunks(MERGE_FAN_IN.get()) {
             let mut merge = Merge::new(group, key_columns)?;
             let mut writer = SpillWriter::create(context)?;
             let mut count = 0usize;

@@ -6,6 +6,7 @@
 
 use planner::expression::{Expr, SortKey};
 use planner::plan::Plan;
+use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
 use super::limit::row_count;
@@ -15,7 +16,7 @@ use crate::keys::SortOrder;
 use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, Node};
 
-const SMALLEST_CUT: usize = 256;
+const SMALLEST_CUT: Threshold = Threshold::new(256, 1..=8);
 
 pub struct TopNState {
     input: Node,
@@ -99,7 +100,7 @@ impl TopNState {
             }
         };
         let mut batch = Vec::new();
-        while batch.len() < BATCH_ROWS
+        while batch.len() < BATCH_ROWS.get()
             && let Some(row) = rows.next_row()?
         {
             batch.push(row);
@@ -119,7 +120,7 @@ impl TopNState {
         let scope = context.scope();
         let (mut rows, mut runs): (Vec<Keyed>, _) = (Vec::new(), Vec::new());
         let mut reservation = Reservation::new(context.memory());
-        let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT);
+        let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT.get());
         // Once `count` rows are known, a row after the last of them is not wanted.
         let mut worst: Option<Keyed> = None;
         while let Some(batch) = self.input.next(input, context)? {
@@ -143,7 +144,7 @@ impl TopNState {
                     reservation.clear();
                     reservation
                         .grow(rows.iter().map(|(key, row)| row_bytes(key) + row_bytes(row)).sum());
-                    cut_at = rows.len().max(count).saturating_mul(2).max(SMALLEST_CUT);
+                    cut_at = rows.len().max(count).saturating_mul(2).max(SMALLEST_CUT.get());
                 }
             }
         }

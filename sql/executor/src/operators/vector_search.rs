@@ -126,7 +126,7 @@ impl Search {
             }
         };
         let mut entries = Vec::new();
-        if cursor.next_batch(&mut entries, BATCH_ROWS).map_err(read_error)? {
+        if cursor.next_batch(&mut entries, BATCH_ROWS.get()).map_err(read_error)? {
             self.cursor = Some(cursor);
         }
         match &mut self.seen {

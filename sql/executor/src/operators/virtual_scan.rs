@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use catalog::Relation;
 use planner::expression::Expr;
+use protocol::threshold::Threshold;
 use types::{Datum, Oid, Row, SqlResult};
 
 use super::key_filter::KeyFilter;
@@ -16,7 +17,7 @@ use crate::keys::{FastMap, hash_all};
 use crate::node::{BATCH_ROWS, Batch};
 
 /// A scan that computes no more rows than this has found them by a key.
-const FEW_ROWS: usize = 32;
+const FEW_ROWS: Threshold = Threshold::new(32, 1..=8);
 /// The catalogs whose rows depend on nothing but the statement's definitions.
 const STABLE_CATALOGS: [&str; 17] = [
     "pg_attrdef",
@@ -101,7 +102,7 @@ impl VirtualScanState {
                 continue;
             }
             batch.push(row);
-            if batch.len() == BATCH_ROWS {
+            if batch.len() == BATCH_ROWS.get() {
                 break;
             }
         }
@@ -129,7 +130,7 @@ impl VirtualScanState {
                 let rows = context.env().virtual_rows(relation, &known)?;
                 let is_stable = relation.schema == catalog::PG_CATALOG
                     && STABLE_CATALOGS.contains(&relation.name.as_str());
-                if is_stable && rows.len() > FEW_ROWS {
+                if is_stable && rows.len() > FEW_ROWS.get() {
                     context.kept_catalogs.borrow_mut().0.insert(relation.oid, None);
                 }
                 let pick = |mut row: Row| {

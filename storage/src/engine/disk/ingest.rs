@@ -6,12 +6,13 @@
 use std::sync::atomic::Ordering;
 
 use fjall::AbstractTree;
+use protocol::threshold::Threshold;
 
 use super::{DiskEngine, guarded, load_compaction, translate, with_spaced_key};
 use crate::engine::{BatchWrite, EngineError, KvEngine, PairStream, Space, WriteBatch, long_keys};
 
 /// Bytes that one ingestion of a stream makes durable together.
-const STREAM_BYTES: usize = 60 << 20;
+const STREAM_BYTES: Threshold = Threshold::new(60 << 20, 16_384..=262_144);
 /// Runs in level 0 at which loads should wait for compaction.
 pub(super) const CONGESTED_RUNS: usize = 20;
 /// Runs at which batches go through the memtable again. At 30, fjall stops all writes.
@@ -27,11 +28,11 @@ impl DiskEngine {
         space: Space,
         pairs: &mut dyn PairStream,
     ) -> Result<bool, EngineError> {
-        self.check_space(STREAM_BYTES as u64)?;
+        self.check_space(STREAM_BYTES.get() as u64)?;
         guarded(|| {
             let mut ingestion = self.tree.start_ingestion().map_err(translate)?;
             let (mut bytes, mut long) = (0, WriteBatch::new());
-            while bytes < STREAM_BYTES
+            while bytes < STREAM_BYTES.get()
                 && let Some((key, value)) = pairs.next()?
             {
                 if long_keys::is_long(key) {
@@ -47,7 +48,7 @@ impl DiskEngine {
                 self.write(&long)?;
                 self.persist()?;
             }
-            Ok(bytes >= STREAM_BYTES || !long.is_empty())
+            Ok(bytes >= STREAM_BYTES.get() || !long.is_empty())
         })
     }
 

@@ -11,6 +11,7 @@ use fjall::{AbstractTree, Keyspace, Readable, SeqNo, Slice, Snapshot};
 use lsm_tree::{Guard, KvPair};
 use parking_lot::RwLock;
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 
 use super::{guarded, look_up, spaced, translate};
 use crate::engine::corruption::CorruptionLatch;
@@ -138,8 +139,8 @@ fn is_empty_range(bounds: &Bounds) -> bool {
 
 /// A stream reads ahead one pair for every so many that it has shown, so a short one reads nothing in vain.
 const SHOWN_PER_PAIR_AHEAD: usize = 16;
-const AHEAD_PAIRS: usize = 64;
-const AHEAD_BYTES: usize = 64 << 10;
+const AHEAD_PAIRS: Threshold = Threshold::new(64, 1..=4);
+const AHEAD_BYTES: Threshold = Threshold::new(64 << 10, 16..=512);
 
 struct DiskPairs {
     stored: StoredPairs,
@@ -156,12 +157,12 @@ struct DiskPairs {
 
 impl DiskPairs {
     fn read_ahead(&mut self) {
-        let wanted = (self.total / SHOWN_PER_PAIR_AHEAD).clamp(1, AHEAD_PAIRS);
+        let wanted = (self.total / SHOWN_PER_PAIR_AHEAD).clamp(1, AHEAD_PAIRS.get());
         self.shown = 0;
         let has_more = guarded(|| {
             self.ahead.clear();
             let mut bytes = 0;
-            while self.ahead.len() < wanted && bytes < AHEAD_BYTES {
+            while self.ahead.len() < wanted && bytes < AHEAD_BYTES.get() {
                 let pair = match self.direction {
                     Direction::Ascending => self.stored.next(),
                     Direction::Descending => self.stored.next_back(),

@@ -1,0 +1,121 @@
+//! Sizes and times at which the server changes its method, and the test mode that makes them tiny.
+//!
+//! A [`Threshold`] says when to spill, to commit ahead, to end a batch or to evict. No answer may depend on its value, so a
+//! limit that causes an error is not one. After [`make_tiny`] each threshold has a small value that the seed determines, and
+//! ordinary tests with a few rows take the paths of large data.
+
+use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
+use std::panic::Location;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Zero unless thresholds are tiny.
+static SEED: AtomicU64 = AtomicU64::new(0);
+
+/// See [`Threshold::after`].
+const GROWTH_DIVISOR: usize = 8;
+
+/// Applies to the whole process, and must be called before any threshold is read.
+pub fn make_tiny(seed: NonZeroU64) {
+    SEED.store(seed.get(), Ordering::Relaxed);
+}
+
+/// A count, a size in bytes, or a time in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Threshold {
+    normal: usize,
+    least: usize,
+    most: usize,
+    /// Makes the draws of different thresholds independent.
+    salt: u64,
+}
+
+impl Threshold {
+    /// `tiny` holds the values that tests draw from.
+    #[track_caller]
+    pub const fn new(normal: usize, tiny: RangeInclusive<usize>) -> Threshold {
+        let (least, most) = (*tiny.start(), *tiny.end());
+        assert!(0 < least && least <= most && most <= normal);
+        let mut salt = mix(mix(normal as u64) ^ most as u64);
+        let mut file = Location::caller().file().as_bytes();
+        while let [byte, rest @ ..] = file {
+            (salt, file) = (mix(salt ^ *byte as u64), rest);
+        }
+        Threshold { normal, least, most, salt }
+    }
+
+    /// For a size that an option sets. [`Threshold::cap`] applies it.
+    #[track_caller]
+    pub const fn unlimited(tiny: RangeInclusive<usize>) -> Threshold {
+        Threshold::new(usize::MAX, tiny)
+    }
+
+    #[inline]
+    pub fn get(&self) -> usize {
+        self.after(0)
+    }
+
+    /// The value for an operation that has handled `done` units. A tiny value grows with them, so that a large operation
+    /// makes only logarithmically many commits or files.
+    #[inline]
+    pub fn after(&self, done: usize) -> usize {
+        match SEED.load(Ordering::Relaxed) {
+            0 => self.normal,
+            seed => self.draw(seed, done),
+        }
+    }
+
+    /// `configured`, or the tiny value if that is less.
+    pub fn cap(&self, configured: u64) -> u64 {
+        configured.min(self.get() as u64)
+    }
+
+    pub fn duration(&self) -> Duration {
+        Duration::from_millis(self.get() as u64)
+    }
+
+    /// Each power of two in the range is about equally likely.
+    #[cold]
+    fn draw(&self, seed: u64, done: usize) -> usize {
+        let random = mix(mix(seed) ^ self.salt);
+        let doublings = (self.most / self.least).ilog2() + 1;
+        let low = self.least << (random as u32 % doublings);
+        let drawn = (low + (random >> 32) as usize % low).min(self.most);
+        drawn.max(done / GROWTH_DIVISOR).min(self.normal)
+    }
+}
+
+/// One step of SplitMix64.
+const fn mix(value: u64) -> u64 {
+    let value = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
+    let value = (value ^ (value >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    value ^ (value >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const ROWS: Threshold = Threshold::new(1_000, 2..=9);
+
+    #[test]
+    fn a_threshold_has_its_normal_value_without_a_seed() {
+        assert_eq!((ROWS.get(), ROWS.after(1 << 30)), (1_000, 1_000));
+        assert_eq!(Threshold::unlimited(1..=4).cap(77), 77);
+    }
+
+    #[test]
+    fn seeds_draw_exactly_the_tiny_range() {
+        let drawn: BTreeSet<usize> = (1..500).map(|seed| ROWS.draw(seed, 0)).collect();
+        assert_eq!(drawn, (2..=9).collect());
+    }
+
+    #[test]
+    fn a_tiny_value_grows_up_to_the_normal_one() {
+        assert_eq!((ROWS.draw(1, 800), ROWS.draw(1, 1 << 30)), (100, 1_000));
+    }
+}

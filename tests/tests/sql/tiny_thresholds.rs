@@ -1,0 +1,32 @@
+//! `--tiny-thresholds` sends a few rows down the paths of large data, wherever the query processors run.
+
+use std::time::Duration;
+
+use tests::connect::{connect, rows};
+use tests::server::metric;
+use tests::wait::poll;
+use tests::{Options, Server};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[tokio::test]
+async fn a_few_rows_are_spilled_and_staged() {
+    for isolation in ["thread", "process"] {
+        let mut options = Options::default().with(&["--qp-isolation", isolation]);
+        options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));
+        let server = Server::start(options.with(&["--large-commit-lease=1min"]));
+        let client = connect(&server).await;
+        rows(&client, "create table t (id int primary key)").await;
+        rows(&client, "insert into t select generate_series(1, 300)").await;
+        let sorted = rows(&client, "select id from t order by -id").await;
+        assert_eq!(sorted, Vec::from_iter((1..=300).rev().map(|id| id.to_string())));
+        for name in ["quorate_txn_spills_total", "quorate_txn_staged_total"] {
+            let counted = poll(LIMIT, || metric(&server, name).filter(|count| *count > 0.0));
+            assert!(counted.is_some(), "{name} with {isolation} isolation");
+        }
+        // Only the query processor's own thresholds decide that a sort spills.
+        rows(&client, "set temp_file_limit = 0").await;
+        let sort = "select id from t order by -id";
+        assert_eq!(tests::connect::failure(&client, sort).await, "53400", "{isolation}");
+    }
+}
