@@ -20,6 +20,8 @@ use crate::tiers::{self, Tier};
 type Outcome = Result<(), String>;
 
 const LOWEST_PRIORITY: i32 = 19;
+/// The part of the corpus that also runs with tiny thresholds.
+const TINY_AREAS: &str = "--only=aggregates,conflict,copy,dml,joins,transactions,windows";
 
 /// What to run instead of the base tier.
 #[derive(Args)]
@@ -64,6 +66,7 @@ fn base_tier() -> Outcome {
     combine([
         tests.run(&server),
         xtask(&server, &["diff-postgres", "--stored"]),
+        xtask(&server, &["diff-postgres", "--stored", "--tiny-thresholds=1", TINY_AREAS]),
         step(&mut doc_tests),
     ])
 }
@@ -142,8 +145,21 @@ fn client_tests(server: &Path) -> Outcome {
     let clients = |parts| run(&root().join("tests/run"), parts, server);
     let [first, second] = tiers::CLIENT_PARTS;
     let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
+    let tiny = |generator| {
+        xtask(
+            server,
+            &["diff-postgres", generator, "--tiny-thresholds=2", "--seed=5", "--rounds=2"],
+        )
+    };
     in_parallel(
-        || combine([clients(first), xtask(server, &random_changes)]),
+        || {
+            combine([
+                clients(first),
+                xtask(server, &random_changes),
+                tiny("--random-changes"),
+                tiny("--random"),
+            ])
+        },
         || combine([clients(second), xtask(server, &["diff-postgres"])]),
     )
 }

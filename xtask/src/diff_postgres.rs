@@ -19,6 +19,7 @@ mod report;
 mod runner;
 mod servers;
 mod side;
+mod tiny_thresholds;
 mod wire;
 
 use std::path::{Path, PathBuf};
@@ -58,6 +59,8 @@ pub struct Options {
     /// The quorate program; otherwise it is built.
     #[arg(long, env = "QUORATE_BIN")]
     program: Option<PathBuf>,
+    #[command(flatten)]
+    tiny: tiny_thresholds::Options,
     /// One JSON document instead of text.
     #[arg(long)]
     json: bool,
@@ -72,6 +75,10 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<(), String> {
+    run_comparison(options).map_err(|failure| options.tiny.explain(failure))
+}
+
+fn run_comparison(options: &Options) -> Result<(), String> {
     if options.random.random || options.random.random_changes {
         let postgres = start_postgres(options)?;
         let quorate = start_quorate(options, 1)?.remove(0);
@@ -119,7 +126,9 @@ fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, Strin
         return Ok(vec![Instance::at(url)?]);
     }
     let program = options.program.clone().map_or_else(chores::debug_program, Ok)?;
-    (0..count).map(|_| Instance::start_quorate(&program)).collect()
+    (0..count)
+        .map(|_| Instance::start_quorate(&program, &options.tiny.server_arguments()))
+        .collect()
 }
 
 /// Prints the differences, and checks them against `known.toml` and `rates.toml`.

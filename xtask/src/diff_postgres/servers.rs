@@ -42,7 +42,7 @@ impl Instance {
         Ok(Instance { address, started: None })
     }
 
-    pub fn start_quorate(program: &Path) -> Result<Instance, String> {
+    pub fn start_quorate(program: &Path, arguments: &[String]) -> Result<Instance, String> {
         let folder = temporary_folder()?;
         let [sql, http, node] = distinct_ports()?;
         let mut command = Command::new(program);
@@ -50,7 +50,7 @@ impl Instance {
         for (option, port) in [("--sql-addr", sql), ("--http-addr", http), ("--node-addr", node)] {
             command.args([option, &format!("127.0.0.1:{port}")]);
         }
-        Instance::spawn(&mut command, Signal::TERM, sql, folder)
+        Instance::spawn(command.args(arguments), Signal::TERM, sql, folder)
     }
 
     pub fn start_postgres() -> Result<Instance, String> {

@@ -120,14 +120,15 @@ impl Client {
         Ok(answer)
     }
 
-    /// A step that fails in a transaction block is rolled back alone.
+    /// A step that fails in a transaction block is rolled back alone, and so is a block that it has begun.
     fn step(&mut self, sql: &str) -> Result<Answer, String> {
-        if self.in_block {
+        let was_in_block = self.in_block;
+        if was_in_block {
             self.send("savepoint step")?;
         }
         let answer = self.send(sql)?;
         if self.in_block && answer.error.is_some() {
-            self.send("rollback to step")?;
+            self.send(if was_in_block { "rollback to step" } else { "rollback" })?;
         }
         Ok(answer)
     }

@@ -1,0 +1,36 @@
+//! `--tiny-thresholds`: starts Quorate so that a few rows take the paths of large data.
+
+use std::num::NonZeroU64;
+
+use clap::Args;
+
+#[derive(Args)]
+#[group(id = "tiny_options")]
+pub struct Options {
+    /// Start Quorate with tiny thresholds for spilling, batches and caches, drawn from this seed.
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["quorate", "update_answers", "record"])]
+    tiny_thresholds: Option<NonZeroU64>,
+}
+
+impl Options {
+    /// Further arguments of `quorate start`.
+    pub fn server_arguments(&self) -> Vec<String> {
+        let Some(seed) = self.tiny_thresholds else { return Vec::new() };
+        vec![
+            format!("--tiny-thresholds={seed}"),
+            // No statement here reads the past, so old versions can be collected at once.
+            "--version-retention=1s".to_owned(),
+            // A stall of the machine must not abort a transaction.
+            "--large-commit-lease=1min".to_owned(),
+            "--lock-lease=1min".to_owned(),
+        ]
+    }
+
+    /// Adds to a failure what its replay needs.
+    pub fn explain(&self, failure: String) -> String {
+        match self.tiny_thresholds {
+            Some(seed) => format!("{failure}\nreplay with --tiny-thresholds {seed}"),
+            None => failure,
+        }
+    }
+}
