@@ -1,9 +1,10 @@
-//! Clusters with a cut link, an absent node, or no quorum.
+//! Clusters with a cut link, an absent or paused node, or no quorum.
 
 mod cut_links;
 mod proxy;
 mod quorum;
 mod retention;
+mod silences;
 
 use std::time::Duration;
 
