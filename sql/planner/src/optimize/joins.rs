@@ -33,6 +33,10 @@ pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResul
     }
     need.limit = None;
     let Cluster { mut leaves, mut terms, rights, filters, .. } = cluster;
+    if leaves.is_empty() {
+        // All inputs were one row without columns, which the semi- and anti-joins still have to filter.
+        leaves.push(Logical::one_row());
+    }
     let mut classes = join_order::Classes::of(planner, &leaves, &mut terms);
     let inner = leaves.len();
     leaves.extend(rights);

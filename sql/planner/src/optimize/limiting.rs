@@ -4,7 +4,7 @@ use types::{Datum, SqlResult, SqlType, oid};
 
 use super::failures::may_fail;
 use super::physical::{Need, Physical, Planner};
-use crate::expression::Expr;
+use crate::expression::{Expr, SortKey};
 use crate::logical::Limit;
 use crate::plan::{Estimate, Operator, Plan, SetKind};
 use crate::walk;
@@ -56,16 +56,21 @@ impl Planner<'_> {
         }
         let (layout, order) = (input.layout, input.order);
         let operator = match input.plan.operator {
-            Operator::Sort { input: below, keys, .. } if count.is_some() => Operator::TopN {
-                input: below,
-                keys,
-                limit: count.take().unwrap_or(Expr::Constant {
-                    value: Datum::Int8(i64::MAX),
-                    ty: SqlType::new(oid::INT8),
-                }),
-                offset,
-                with_ties: ties.is_some(),
-            },
+            Operator::Sort { input: below, keys, .. }
+                if count.is_some()
+                    && ties.as_deref().is_none_or(|ties| ties_alike(&keys, ties)) =>
+            {
+                Operator::TopN {
+                    input: below,
+                    keys,
+                    limit: count.take().unwrap_or(Expr::Constant {
+                        value: Datum::Int8(i64::MAX),
+                        ty: SqlType::new(oid::INT8),
+                    }),
+                    offset,
+                    with_ties: ties.is_some(),
+                }
+            }
             other if ties.is_none() && has_fallible_projection(&other) => {
                 below_projections(Plan { operator: other, ..input.plan }, count, offset, estimate)
             }
@@ -134,6 +139,13 @@ impl Planner<'_> {
         let operator = Operator::Distinct { input: Box::new(made.plan) };
         Ok(self.physical(operator, layout, estimate, Vec::new()))
     }
+}
+
+/// Whether rows that tie in `ties` also tie in `sorted`. The sort may be a subquery's, with further keys.
+fn ties_alike(sorted: &[SortKey], ties: &[SortKey]) -> bool {
+    sorted
+        .iter()
+        .all(|key| ties.iter().any(|tie| walk::same_text(&key.expression, &tie.expression)))
 }
 
 /// Whether the operator ends in projections that could as well come after a LIMIT, and one of them may fail.
