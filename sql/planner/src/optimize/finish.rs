@@ -29,14 +29,14 @@ impl Planner<'_> {
         let plan = match input.plan.operator {
             // Two projections are one, as long as the upper only picks columns.
             Operator::Project { input: below, expressions: lower }
-                if !lower.iter().any(walk::is_volatile)
+                if can_pick(&expressions, &lower)
                     && expressions.iter().all(|expr| matches!(expr, Expr::Column { .. })) =>
             {
                 let picked = pick(&expressions, &lower);
                 Operator::Project { input: below, expressions: picked }
             }
             Operator::Values { rows }
-                if !rows.iter().flatten().any(walk::is_volatile)
+                if rows.iter().all(|row| can_pick(&expressions, row))
                     && expressions.iter().all(|expr| matches!(expr, Expr::Column { .. })) =>
             {
                 let rows = rows.iter().map(|row| pick(&expressions, row)).collect();
@@ -133,6 +133,17 @@ impl Planner<'_> {
         };
         Ok(Expr::ExecParameter { id: slot, ty })
     }
+}
+
+/// Whether picking leaves the number of calls of volatile functions as it is. A subquery may contain some.
+fn can_pick(wanted: &[Expr], from: &[Expr]) -> bool {
+    let times = |position: usize| {
+        let is_it = |expr: &&Expr| matches!(expr, Expr::Column { index, .. } if *index == position);
+        wanted.iter().filter(is_it).count()
+    };
+    from.iter().enumerate().all(|(position, value)| {
+        !walk::is_volatile(value) && (!walk::has_subplan(value) || times(position) == 1)
+    })
 }
 
 fn pick(wanted: &[Expr], from: &[Expr]) -> Vec<Expr> {

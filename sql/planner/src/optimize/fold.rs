@@ -64,7 +64,10 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
         }
         Expr::Cast(cast) => match &cast.operand {
             Expr::Constant { value, .. } => {
-                let immutable = !matches!(cast.path, functions::CastPath::InputOutput { .. });
+                let immutable = match cast.path.made_function() {
+                    Some(function) => function.volatility == Volatility::Immutable,
+                    None => !matches!(cast.path, functions::CastPath::InputOutput { .. }),
+                };
                 let from_literal = matches!(
                     cast.path,
                     functions::CastPath::InputOutput { source: oid::UNKNOWN, .. }

@@ -8,7 +8,7 @@ use super::push;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Logical};
 use crate::plan::{AggregateNode, Operator, ProjectSetItem};
-use crate::walk;
+use crate::{tree, walk};
 
 impl Planner<'_> {
     pub(super) fn project(
@@ -20,7 +20,10 @@ impl Planner<'_> {
         // A volatile function is called for its effects even if its result is not used.
         let items: Vec<(ColumnId, Expr)> = items
             .into_iter()
-            .filter(|item| need.has(item.0) || walk::is_volatile(&item.1))
+            .filter(|item| {
+                need.has(item.0)
+                    || tree::is_volatile_expression(&item.1, &mut self.columns.subqueries)
+            })
             .collect();
         let mut inner = need.clone();
         inner.columns.retain(|id| items.iter().all(|item| item.0 != *id));
