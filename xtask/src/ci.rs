@@ -67,6 +67,7 @@ fn base_tier() -> Outcome {
         tests.run(&server),
         xtask(&server, &["diff-postgres", "--stored"]),
         xtask(&server, &["diff-postgres", "--stored", "--tiny-thresholds=1", TINY_AREAS]),
+        xtask(&server, &["reference-plan"]),
         step(&mut doc_tests),
     ])
 }

@@ -15,6 +15,7 @@ mod compare;
 mod corpus;
 mod known;
 mod random;
+pub mod reference_plan;
 mod report;
 mod runner;
 mod servers;

@@ -46,6 +46,8 @@ enum Chore {
     DocsSql,
     /// The same statements on PostgreSQL 16 and on Quorate, and where the answers differ.
     DiffPostgres(diff_postgres::Options),
+    /// Generated queries under their normal plans and their reference plans, and where the answers differ.
+    ReferencePlan(diff_postgres::reference_plan::Options),
     /// The state machines of a cluster on a deterministic bus, under random faults (simulation/core).
     Sim(simulate::Options),
     /// Workloads against real nodes under faults, their histories judged (tests/consistency).
@@ -84,6 +86,7 @@ fn main() -> ExitCode {
         Chore::Dist(options) => dist::run(&options),
         Chore::DocsSql => chores::docs_sql(),
         Chore::DiffPostgres(options) => diff_postgres::run(&options),
+        Chore::ReferencePlan(options) => diff_postgres::reference_plan::run(&options),
         Chore::Sim(options) => simulate::run(&options),
         Chore::Blackbox(options) => blackbox::run(&options),
         Chore::Soak(options) => blackbox::soak(&options),

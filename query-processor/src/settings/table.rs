@@ -260,6 +260,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("primary_slot_name", Kind::Text, Context::Sighup, Effect::ReadOnly, "", "", "Replication / Standby Servers"),
     setting("quorate.concurrency", Kind::Enum(&["optimistic", "locking"]), Context::User, Effect::Applied, "", "optimistic", "Client Connection Defaults / Statement Behavior"),
     setting("quorate.max_staleness", Kind::Integer { minimum: 0, maximum: 2147483647 }, Context::User, Effect::Applied, "ms", "0", "Client Connection Defaults / Statement Behavior"),
+    setting("quorate.reference_plan", Kind::Bool, Context::User, Effect::Applied, "", "off", "Developer Options"),
     setting("quote_all_identifiers", Kind::Bool, Context::User, Effect::Applied, "", "off", "Version and Platform Compatibility / Previous PostgreSQL Versions"),
     setting("random_page_cost", Kind::Real { minimum: 0.0, maximum: f64::MAX }, Context::User, Effect::Applied, "", "4", "Query Tuning / Planner Cost Constants"),
     setting("recovery_end_command", Kind::Text, Context::Sighup, Effect::ReadOnly, "", "", "Write-Ahead Log / Archive Recovery"),

@@ -97,6 +97,9 @@ impl Planner<'_> {
             read: rows,
             bitmap: None,
         }];
+        if self.settings.is_reference {
+            return found;
+        }
         if extra.is_empty() {
             found.extend(self.bitmap_access(table, &terms, &found[0], pages));
         }

@@ -26,6 +26,8 @@ pub struct Settings {
     pub sort: bool,
     pub hash_aggregate: bool,
     pub materialize: bool,
+    /// `quorate.reference_plan`: the query runs as it is written, with full scans, nested loops and sorts.
+    pub is_reference: bool,
 }
 
 /// What is added to the cost of a method that a setting disables.
@@ -57,6 +59,7 @@ impl Settings {
             sort: flag("enable_sort"),
             hash_aggregate: flag("enable_hashagg"),
             materialize: flag("enable_material"),
+            is_reference: setting("quorate.reference_plan").is_some_and(|text| text == "on"),
         }
     }
 

@@ -16,6 +16,9 @@ use crate::plan::{Estimate, HashJoin, IndexJoin, JoinKind, MergeJoin, NestedLoop
 use crate::{families, walk};
 
 pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
+    if planner.settings.is_reference {
+        return plan_pair(planner, join, need);
+    }
     if join.kind != JoinKind::Inner && !filters_cluster(&join) {
         let plan = if join.kind == JoinKind::Semi { semi_join::plan } else { plan_pair };
         return plan(planner, join, need);
@@ -197,7 +200,8 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     // A join that keeps its right side reads that once for all left rows, with the outer values that the whole join has.
     let keeps_right = matches!(kind, JoinKind::Right | JoinKind::Full);
     let parameterized = !free.is_empty() && (lateral || !keeps_right);
-    if kind == JoinKind::Right && !lateral && !has_keys(&on, &left, &right) {
+    let is_reference = planner.settings.is_reference;
+    if kind == JoinKind::Right && !lateral && !is_reference && !has_keys(&on, &left, &right) {
         std::mem::swap(&mut left, &mut right);
         kind = JoinKind::Left;
     }
@@ -227,7 +231,7 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
         }
         _ => None,
     };
-    let keys: Vec<(Expr, Expr)> = if lateral {
+    let keys: Vec<(Expr, Expr)> = if lateral || is_reference {
         Vec::new()
     } else {
         on.iter().filter_map(|term| equal_sides(term, &left, &right)).collect()
@@ -394,9 +398,9 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             order,
         ));
     }
-    // A nested loop could do any condition; PostgreSQL refuses all but constant ones, and so do we.
+    // A nested loop could do any condition; PostgreSQL refuses all but constant ones, and so does the normal plan.
     let constant = on.iter().all(|term| matches!(term, Expr::Constant { .. }));
-    if keeps_right && lateral || kind == JoinKind::Full && !constant {
+    if keeps_right && lateral || kind == JoinKind::Full && !constant && !is_reference {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
             "FULL JOIN is only supported with merge-joinable or hash-joinable join conditions",

@@ -43,12 +43,15 @@ impl Planner<'_> {
         estimate.total_cost =
             estimate.startup_cost + (estimate.total_cost - estimate.startup_cost) * wanted / rows;
         estimate.rows = wanted;
+        let is_reference = self.settings.is_reference;
         if ties.is_none()
+            && !is_reference
             && let Some(total) = total
         {
             limit_scan(&mut input.plan, total);
         }
         if ties.is_none()
+            && !is_reference
             && let (Operator::Sort { input: below, keys, .. }, Some(count)) =
                 (&mut input.plan.operator, &count)
         {
@@ -58,6 +61,7 @@ impl Planner<'_> {
         let operator = match input.plan.operator {
             Operator::Sort { input: below, keys, .. }
                 if count.is_some()
+                    && !is_reference
                     && ties.as_deref().is_none_or(|ties| ties_alike(&keys, ties)) =>
             {
                 Operator::TopN {

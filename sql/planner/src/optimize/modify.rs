@@ -29,7 +29,9 @@ pub fn plan_statement(binder: Binder<'_>, bound: Bound) -> SqlResult<Statement> 
         shapes: RefCell::default(),
     };
     let mut bound = bound;
-    inline_ctes(&mut bound, &mut planner.columns);
+    if !planner.settings.is_reference {
+        inline_ctes(&mut bound, &mut planner.columns);
+    }
     drop_unused_markers(&mut bound, &mut planner.columns);
     let mut ctes = Vec::new();
     for cte in std::mem::take(&mut planner.columns.ctes) {

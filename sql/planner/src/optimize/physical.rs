@@ -95,6 +95,10 @@ impl<'a> Planner<'a> {
 
     /// Rewrites a tree, then plans it.
     pub fn plan_tree(&mut self, mut node: Logical, need: &Need) -> SqlResult<Physical> {
+        if self.settings.is_reference {
+            // Conditions stay where they are written, so they prune no partitions either.
+            return self.plan(node, need);
+        }
         self.fold_tree(&mut node);
         sublinks::flatten(&mut node, &mut self.columns);
         let mut node = push::push(node, Vec::new());
@@ -158,6 +162,7 @@ impl<'a> Planner<'a> {
                 let input = match *input {
                     Logical::Join(mut join)
                         if join.kind == crate::plan::JoinKind::Inner
+                            && !self.settings.is_reference
                             && !conditions.iter().any(walk::is_volatile) =>
                     {
                         join.on.extend(conditions);
@@ -552,7 +557,10 @@ impl<'a> Planner<'a> {
             }
             _ => false,
         };
-        let ready = provided(&input.order, &unique, &|key| input.is_never_null(key), &constant);
+        let ready = match self.settings.is_reference {
+            true => 0,
+            false => provided(&input.order, &unique, &|key| input.is_never_null(key), &constant),
+        };
         if ready == unique.len() {
             return Ok(input);
         }

@@ -149,13 +149,14 @@ impl Planner<'_> {
         let mut planned = self.plan(input, &inner)?;
         let rows = planned.plan.estimate.rows;
         let never_null = |key: &Expr| planned.is_never_null(key);
-        let ready =
-            provided(&planned.order, &key_order, &never_null, &|_| false) == key_order.len();
+        let is_reference = self.settings.is_reference;
+        let ready = !is_reference
+            && provided(&planned.order, &key_order, &never_null, &|_| false) == key_order.len();
         let estimator = self.estimator(rows);
         let of_set = |set: &Vec<usize>| estimator.groups(set.iter().map(|key| &keys[*key].1));
         let groups = sets.iter().map(of_set).sum::<f64>();
         let mut sorted = plain && !keys.is_empty() && ready;
-        if plain && !keys.is_empty() && !ready && !self.settings.hash_aggregate {
+        if plain && !keys.is_empty() && !ready && (is_reference || !self.settings.hash_aggregate) {
             planned = self.sorted(planned, &key_order)?;
             sorted = true;
         }

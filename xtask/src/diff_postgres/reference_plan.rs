@@ -1,0 +1,274 @@
+//! `cargo xtask reference-plan`: generated queries under the normal plan and under `quorate.reference_plan`.
+//!
+//! The reference plan runs a query as it is written, so a difference is a fault of a rewrite, an access path or a join
+//! method. An error that only the normal plan raises counts too. A round depends on nothing but its seed.
+
+mod queries;
+mod tables;
+mod types;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use queries::{Generator, Query};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use tables::Schema;
+
+use super::compare::Outcome;
+use super::servers::Instance;
+use super::side::Side;
+use super::wire::Row;
+use crate::chores;
+
+const SCHEMA: &str = "reference_plan";
+const INTERNAL_ERROR: &str = "XX000";
+const QUERIES_PER_ROUND: u32 = 120;
+/// Queries between two changes of the planner's settings.
+const QUERIES_PER_SETTINGS: u32 = 15;
+/// Tables this small would otherwise always get the same methods.
+const METHODS: [&str; 4] =
+    ["enable_seqscan", "enable_hashjoin", "enable_hashagg", "enable_material"];
+/// New York has a daylight saving gap among the values.
+const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Tokyo"];
+/// A query that the reference plan refuses checks nothing. More of them than this mean that the generator is broken.
+const MAXIMUM_REFUSED_PERCENT: u64 = 15;
+
+#[derive(Args)]
+pub struct Options {
+    /// The seed of the first round; the next rounds have the following numbers.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// End after so many rounds.
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..))]
+    rounds: u64,
+    /// End after the round that reaches so many findings.
+    #[arg(long, default_value_t = 20)]
+    findings: u64,
+    /// The quorate program; otherwise it is built.
+    #[arg(long, env = "QUORATE_BIN")]
+    program: Option<PathBuf>,
+    /// Run the normal plans on this other program, which need not have reference plans.
+    #[arg(long)]
+    normal_program: Option<PathBuf>,
+    /// Print the queries that the reference plan refuses.
+    #[arg(long)]
+    refused: bool,
+}
+
+#[derive(Default)]
+struct Counts {
+    queries: u64,
+    with_rows: u64,
+    refused: u64,
+    findings: u64,
+}
+
+pub fn run(options: &Options) -> Result<(), String> {
+    let program = options.program.clone().map_or_else(chores::debug_program, Ok)?;
+    let server = Instance::start_quorate(&program)?;
+    let other = options.normal_program.as_deref().map(Instance::start_quorate).transpose()?;
+    let mut counts = Counts::default();
+    for number in 0..options.rounds {
+        let mut round = Round {
+            options,
+            seed: options.seed.wrapping_add(number),
+            normal: Side::open(&other.as_ref().unwrap_or(&server).address, SCHEMA)?,
+            reference: Side::open(&server.address, SCHEMA)?,
+            unprinted_setup: Vec::new(),
+        };
+        let result = round.run(&mut counts);
+        result.map_err(|error| format!("{error}\n    replay: {}", round.replay()))?;
+        if counts.findings >= options.findings {
+            break;
+        }
+    }
+    let Counts { queries, with_rows, refused, findings } = counts;
+    println!("{queries} queries, {with_rows} with rows, {refused} refused; {findings} findings");
+    if findings > 0 {
+        Err(format!("{findings} queries differ from their reference plans"))
+    } else if refused * 100 > queries * MAXIMUM_REFUSED_PERCENT {
+        Err("too many queries were refused; --refused prints them".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+struct Round<'a> {
+    options: &'a Options,
+    seed: u64,
+    normal: Side,
+    reference: Side,
+    /// The statements that made the tables; they are printed before the round's first finding.
+    unprinted_setup: Vec<String>,
+}
+
+impl Round<'_> {
+    fn run(&mut self, counts: &mut Counts) -> Result<(), String> {
+        let mut random = StdRng::seed_from_u64(self.seed);
+        let schema = Schema::draw(self.seed, &mut random);
+        self.set_up(&schema, &mut random)?;
+        let mut generator = Generator::new(&schema, StdRng::seed_from_u64(random.random()));
+        let mut settings = String::new();
+        for number in 0..QUERIES_PER_ROUND {
+            if number % QUERIES_PER_SETTINGS == 0 {
+                let set = |method| format!("set {method} = {};", random.random_bool(0.6));
+                settings = METHODS.map(set).join(" ");
+                require(&mut self.normal, &settings)?;
+            }
+            self.check(&generator.query(), &settings, counts);
+        }
+        Ok(())
+    }
+
+    fn set_up(&mut self, schema: &Schema, random: &mut StdRng) -> Result<(), String> {
+        let zone = TIME_ZONES.choose(random).expect("there are time zones");
+        let session = format!("set search_path = {SCHEMA}, public; set timezone = '{zone}'");
+        require(&mut self.normal, &session)?;
+        require(&mut self.reference, &session)?;
+        self.unprinted_setup.push(session);
+        for step in &schema.steps {
+            let mut sides = vec![&mut self.normal];
+            sides.extend(self.options.normal_program.is_some().then_some(&mut self.reference));
+            let mut is_done = false;
+            for side in sides {
+                match send(side, &step.sql)?.error {
+                    None => is_done = true,
+                    Some(error) if step.may_fail && error.code != INTERNAL_ERROR => {}
+                    Some(error) => return Err(format!("{}: {error}", step.sql)),
+                }
+            }
+            self.unprinted_setup.extend(is_done.then(|| step.sql.clone()));
+        }
+        require(&mut self.reference, "set quorate.reference_plan = on")
+    }
+
+    fn check(&mut self, query: &Query, settings: &str, counts: &mut Counts) {
+        let expected = rows(send(&mut self.reference, &query.reference_sql()), query.is_ordered);
+        let actual = rows(send(&mut self.normal, &query.sql), query.is_ordered);
+        counts.queries += 1;
+        counts.with_rows += u64::from(expected.as_ref().is_ok_and(|rows| !rows.is_empty()));
+        match verdict(&expected, &actual) {
+            Verdict::Agree => {}
+            Verdict::Refused => {
+                counts.refused += 1;
+                if self.options.refused {
+                    println!("{};\n    refused: {}", query.sql, show(&expected));
+                }
+            }
+            Verdict::Differ => {
+                counts.findings += 1;
+                for sql in self.unprinted_setup.drain(..) {
+                    println!("{sql};");
+                }
+                println!("\n{settings}\n{};", query.sql);
+                println!("    reference  {}\n    normal     {}", show(&expected), show(&actual));
+                println!("    replay: {}\n", self.replay());
+            }
+        }
+    }
+
+    fn replay(&self) -> String {
+        let other = self.options.normal_program.as_ref();
+        let other = other.map(|path| format!(" --normal-program {}", path.display()));
+        let other = other.unwrap_or_default();
+        format!("cargo xtask reference-plan --seed {} --rounds 1{other}", self.seed)
+    }
+}
+
+/// Sends statements, and ends the transaction if they leave one open.
+fn send(side: &mut Side, sql: &str) -> Outcome {
+    let answer = side.run(|open| open.simple(sql, None))?;
+    if answer.state != b'I' {
+        side.run(|open| open.simple("rollback", None))?;
+    }
+    Ok(answer)
+}
+
+fn require(side: &mut Side, sql: &str) -> Result<(), String> {
+    send(side, sql)?.error.map_or(Ok(()), |error| Err(format!("{sql}: {error}")))
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Failure {
+    /// An ordinary SQL error.
+    Refused(String),
+    /// An internal error or a lost connection, which no query should cause.
+    Broken(String),
+}
+
+type Rows = Result<Vec<Row>, Failure>;
+
+fn rows(outcome: Outcome, is_ordered: bool) -> Rows {
+    let mut answer = outcome.map_err(Failure::Broken)?;
+    match answer.error {
+        Some(error) if error.code == INTERNAL_ERROR || error.severity == "FATAL" => {
+            return Err(Failure::Broken(error.to_string()));
+        }
+        Some(error) => return Err(Failure::Refused(error.to_string())),
+        None if is_ordered => {}
+        None => answer.rows.sort(),
+    }
+    Ok(answer.rows)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Agree,
+    Refused,
+    Differ,
+}
+
+fn verdict(reference: &Rows, normal: &Rows) -> Verdict {
+    match (reference, normal) {
+        (Err(Failure::Broken(_)), _) | (_, Err(Failure::Broken(_))) => Verdict::Differ,
+        // A rewrite may avoid an error, but must not add one.
+        (Err(Failure::Refused(_)), _) => Verdict::Refused,
+        (Ok(_), _) if reference == normal => Verdict::Agree,
+        (Ok(_), _) => Verdict::Differ,
+    }
+}
+
+fn show(rows: &Rows) -> String {
+    const SHOWN_ROWS: usize = 24;
+    let show_row = |row: &Row| {
+        let fields = row.iter().map(|field| field.as_deref().unwrap_or(b"\\N"));
+        fields.map(String::from_utf8_lossy).collect::<Vec<_>>().join("|")
+    };
+    match rows {
+        Ok(rows) => {
+            let shown: Vec<String> = rows.iter().take(SHOWN_ROWS).map(show_row).collect();
+            format!("{} rows: {}", rows.len(), shown.join("  "))
+        }
+        Err(Failure::Refused(error) | Failure::Broken(error)) => error.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_reference_plan_may_fail_alone() {
+        let (none, one): (Rows, Rows) = (Ok(Vec::new()), Ok(vec![vec![None]]));
+        let refused: Rows = Err(Failure::Refused(String::new()));
+        let broken: Rows = Err(Failure::Broken(String::new()));
+        assert_eq!(verdict(&one, &one), Verdict::Agree);
+        assert_eq!(verdict(&one, &none), Verdict::Differ);
+        assert_eq!(verdict(&none, &refused), Verdict::Differ);
+        assert_eq!(verdict(&refused, &none), Verdict::Refused);
+        assert_eq!(verdict(&broken, &broken), Verdict::Differ);
+    }
+
+    #[test]
+    fn a_seed_determines_its_queries() {
+        let queries = |seed| {
+            let schema = Schema::draw(seed, &mut StdRng::seed_from_u64(seed));
+            let mut generator = Generator::new(&schema, StdRng::seed_from_u64(seed));
+            (0..200).map(|_| generator.query().sql).collect::<Vec<_>>()
+        };
+        assert_eq!(queries(1), queries(1));
+        assert_ne!(queries(1), queries(2));
+    }
+}
