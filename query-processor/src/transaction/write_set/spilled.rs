@@ -46,10 +46,12 @@ impl Spill {
 /// The encoded versions of a key in each run that has it, newest first, with that run's `valid_below`.
 type Parts = SmallVec<[(Bytes, Step); 2]>;
 
-/// An addition becomes a write of the whole row.
+/// An addition becomes a write of the whole row. Without a value, its class is that of FOR SHARE and stays.
 fn encode(version: &Version, bytes: &mut Vec<u8>) {
     let class = match version.write.class {
-        Some(ConflictClass::Delta) => Some(ConflictClass::NonKeyUpdate),
+        Some(ConflictClass::Delta) if version.write.value.is_some() => {
+            Some(ConflictClass::NonKeyUpdate)
+        }
         class => class,
     };
     bytes.reserve(HEADER_BYTES + version.write.value.as_ref().map_or(0, Bytes::len));

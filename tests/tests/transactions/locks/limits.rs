@@ -24,3 +24,22 @@ async fn rows_beyond_the_lock_limit_are_still_validated() {
     assert_eq!(value(&large, "select n from t where id = 3500").await, "1");
     assert_eq!(failure(&large, "commit").await, "40001");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spilled_share_locks_conflict_with_writers_only() {
+    let server =
+        Server::start(locking(Options::default().with(&["--transaction-memory", "48KiB"])));
+    let (large, small) = (connect(&server).await, connect(&server).await);
+    run(&large, "create table t (id int primary key, n int); create table filler (id int)").await;
+    run(&large, "insert into t values (1, 0)").await;
+    run(&small, "set quorate.concurrency = optimistic").await;
+    const BEGIN: &str =
+        "begin; select from t for share; insert into filler select generate_series(1, 400)";
+    run(&large, BEGIN).await;
+    run(&small, "select from t for share").await;
+    run(&large, "commit").await;
+    assert!(metric(&server, "quorate_txn_spills_total").is_some_and(|spills| spills > 0.0));
+    run(&large, BEGIN).await;
+    run(&small, "update t set n = 1").await;
+    assert_eq!(failure(&large, "commit").await, "40001");
+}
