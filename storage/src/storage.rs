@@ -1,6 +1,7 @@
 //! A storage replica: applies deliveries, answers reads.
 
 mod bulk_garbage;
+mod changes;
 mod collection;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -482,11 +483,8 @@ impl ReadStorage for Storage {
         let stored = sorted_reads::read(self.engine.as_ref(), &borrowed)?;
         for (position, (key, newest)) in keys.iter().zip(stored).enumerate() {
             let Some(newest) = newest else { continue };
-            if split_latest(&newest)?.0 > before
-                && let new = self.get(key, after)?
-                && new != self.get(key, before)?
-            {
-                changed.push(Changed { position, is_deleted: new.is_none() });
+            if split_latest(&newest)?.0 > before && before < after {
+                changed.extend(self.change_of(position, key, (before, after))?);
             }
         }
         self.check_horizon(before)?;

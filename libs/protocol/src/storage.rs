@@ -132,19 +132,21 @@ pub trait ScanCursor: Send {
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError>;
 }
 
-/// A key whose value differs between two timestamps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A key whose value changed in an interval, even if it changed back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
     /// Its position among the keys that were asked for.
     pub position: usize,
     /// It has no value at the later timestamp.
     pub is_deleted: bool,
+    /// It is known to have changed more than once.
+    pub is_repeated: bool,
 }
 
 /// Keys that are compared in one request, when the rows are elsewhere.
 const COMPARED_KEYS: Threshold = Threshold::new(128, 1..=8);
 
-/// [`ReadStorage::changed_keys`] for storage that can only return values.
+/// [`ReadStorage::changed_keys`] for storage that can only return values. It misses a change that was undone.
 pub fn compare_values<S: ReadStorage + ?Sized>(
     storage: &S,
     keys: &[Bytes],
@@ -159,6 +161,7 @@ pub fn compare_values<S: ReadStorage + ?Sized>(
             changed.push(Changed {
                 position: number * COMPARED_KEYS.get() + offset,
                 is_deleted: new.is_none(),
+                is_repeated: false,
             });
         }
     }
@@ -202,7 +205,8 @@ pub trait ReadStorage: Send + Sync {
         Timestamp::MAX
     }
 
-    /// Those of `keys` whose values at `before` and at `after` differ, in order.
+    /// Those of `keys` that have a version after `before` and up to `after` whose value is not that at `before`, in order.
+    /// If the rows are on other nodes, only the values at the two timestamps are compared.
     fn changed_keys(
         &self,
         keys: &[Bytes],

@@ -26,7 +26,7 @@ use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of everything in this file.
-const NUMBER: u32 = 9;
+const NUMBER: u32 = 10;
 /// The longest message: a commit of the largest row fits, and a read of a few.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
@@ -210,6 +210,8 @@ pub enum Request {
     Get { key: Bytes, tau: Timestamp },
     /// `Result<Vec<Option<Bytes>>, FarReadError>`
     MultiGet { keys: Vec<Bytes>, tau: Timestamp },
+    /// `Result<Vec<Changed>, FarReadError>`
+    ChangedKeys { keys: Vec<Bytes>, before: Timestamp, after: Timestamp },
     /// `Result<Page, FarReadError>`: up to `rows` rows from the beginning of the range.
     Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
     /// `Result<Vec<Bytes>, FarReadError>`: keys that cut the range into parts of about the same size, ascending.
@@ -280,13 +282,14 @@ impl Request {
     /// Whether it may be asked again if nobody answers: it only reads.
     pub fn only_reads(&self) -> bool {
         use Request::{
-            Blockers, ChangedRows, Channels, Cut, Get, Locks, MultiGet, NotificationUsage, Scan,
-            SequenceStates, Sessions, StoredBytes, SystemRows,
+            Blockers, ChangedKeys, ChangedRows, Channels, Cut, Get, Locks, MultiGet,
+            NotificationUsage, Scan, SequenceStates, Sessions, StoredBytes, SystemRows,
         };
         matches!(
             self,
             Get { .. }
                 | MultiGet { .. }
+                | ChangedKeys { .. }
                 | Scan { .. }
                 | Cut { .. }
                 | StoredBytes { .. }

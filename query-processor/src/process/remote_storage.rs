@@ -7,7 +7,9 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::paging::{FarReadError, Page, PageSource, PagedCursor, Rows};
-use protocol::storage::{Direction, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest};
+use protocol::storage::{
+    Changed, Direction, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest,
+};
 
 use crate::process::messages::{AsyncRequest, Request};
 use crate::process::rpc::RpcClient;
@@ -58,6 +60,20 @@ impl ReadStorage for RemoteStorage {
 
     fn changed_at(&self) -> Timestamp {
         self.rpc.known.changed_at()
+    }
+
+    fn changed_keys(
+        &self,
+        keys: &[Bytes],
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Vec<Changed>, ReadError> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = Request::ChangedKeys { keys: keys.to_vec(), before, after };
+        let answer: Result<Vec<Changed>, FarReadError> = self.rpc.call(&request)?;
+        Ok(answer?)
     }
 
     fn is_remote(&self) -> bool {

@@ -75,6 +75,9 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::MultiGet { keys, tau } => {
             respond(services, &to_wire(storage.multi_get(&keys, tau)))
         }
+        Request::ChangedKeys { keys, before, after } => {
+            respond(services, &to_wire(storage.changed_keys(&keys, before, after)))
+        }
         Request::Scan { start, end, tau, is_descending, rows } => {
             let direction =
                 if is_descending { Direction::Descending } else { Direction::Ascending };

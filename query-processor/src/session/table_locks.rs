@@ -106,10 +106,6 @@ impl Session {
         if ids.is_empty() || environment.read_only || environment.transaction.is_snapshot_fixed() {
             return Ok(Locked::SameCatalog);
         }
-        // A transaction that is validated from an old snapshot would conflict with its own barrier.
-        if environment.transaction.timestamps().is_some_and(|all| all.has_overflowed()) {
-            return Ok(Locked::SameCatalog);
-        }
         self.lease_ids(environment, ids, wait).await
     }
 

@@ -1,12 +1,13 @@
 //! What `quorate.concurrency` changes in a transaction: its locks, and under READ COMMITTED its moving snapshot.
 
-use std::sync::atomic::Ordering;
+use std::path::Path;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, prefix_end};
 use protocol::transaction::{ConflictClass, RangeCheck};
 use protocol::{TableId, Timestamp};
+use types::SqlResult;
 
 use crate::settings::Concurrency;
 use crate::transaction::fresh::is_fresh;
@@ -32,7 +33,7 @@ impl Transaction {
     pub(crate) fn with_concurrency(mut self, concurrency: Concurrency) -> Transaction {
         self.is_locking = concurrency != Concurrency::Optimistic;
         self.timestamps = (concurrency == Concurrency::ReadCommitted)
-            .then(|| Box::new(Mutex::new(ReadTimestamps::new(self.tau_start()))));
+            .then(|| Box::new(Mutex::new(ReadTimestamps::new(self.tau_start(), &*self.storage))));
         self
     }
 
@@ -83,8 +84,13 @@ impl Transaction {
     /// Fixes the `tau_start` of a READ COMMITTED transaction's commit.
     pub(crate) fn seal(&self) {
         if let Some(mut timestamps) = self.timestamps() {
-            self.tau_start.store(timestamps.seal(self.tau_start()).0, Ordering::Relaxed);
+            timestamps.seal();
         }
+    }
+
+    /// Keeps the timestamps of a READ COMMITTED transaction's claims within their memory.
+    pub(crate) fn spill_timestamps(&self, directory: &Path) -> SqlResult<()> {
+        self.timestamps().map_or(Ok(()), |mut timestamps| timestamps.spill_if_large(directory))
     }
 
     /// Refuses the commit if another transaction writes to the table from now on. Others may guard it too.

@@ -588,7 +588,7 @@ impl Transaction {
             inner.writes.spill(directory)?;
             inner.checks.spill(directory)?;
         }
-        Ok(())
+        self.spill_timestamps(directory)
     }
 
     pub fn check(&self, Check { key, class }: Check) {

@@ -6,29 +6,26 @@
 //!
 //! Upholds: I1
 
-use std::collections::{BTreeMap, HashMap};
+mod records;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::storage::ReadStorage;
-use protocol::threshold::Threshold;
+use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{ConflictClass, RangeCheck, Refusal};
 use protocol::{TableId, Timestamp};
+use types::SqlResult;
 
+use self::records::{Record, Records, Subject};
 use crate::services::claim::{Claim, classes_conflict, data_conflict};
 use crate::services::commit::lock_log::{self, Lock};
 use crate::services::commit::revalidation::{Invalid, Validator, published_by};
 use crate::transaction::write_set::is_system_key;
 
-/// Beyond this many, one timestamp stands for all further keys and ranges.
-const MAXIMUM_RECORDS: Threshold = Threshold::new(200_000, 1..=16);
-const MAXIMUM_KEY_BYTES: usize = 8 << 20;
-
-enum Subject {
-    /// With the position of the key's previous, weaker record.
-    Key(Bytes, ConflictClass, Option<usize>),
-    Range(RangeCheck),
+enum TableClaim {
     /// A relation's definition, by its lock id.
     Definition(TableId),
     /// All rows of a table in storage.
@@ -38,18 +35,15 @@ enum Subject {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TimestampMark {
     records: usize,
-    key_bytes: usize,
-    overflow: Option<Timestamp>,
+    tables: usize,
 }
 
 pub struct ReadTimestamps {
-    records: Vec<(Subject, Timestamp)>,
-    /// The position of each key's strongest record.
-    keys: HashMap<Bytes, usize>,
+    records: Records,
+    tables: Vec<(TableClaim, Timestamp)>,
     definitions: HashMap<TableId, Timestamp>,
-    key_bytes: usize,
-    /// The timestamp of the first claim that had no room.
-    overflow: Option<Timestamp>,
+    /// Storage may be unable to show a change that was undone, so a key is validated from each time that it is claimed.
+    records_every_claim: bool,
     /// The commit timestamps of this transaction's own table lock barriers.
     barriers: Vec<Timestamp>,
     /// The snapshot of the client's running statement.
@@ -62,13 +56,12 @@ pub struct ReadTimestamps {
 }
 
 impl ReadTimestamps {
-    pub fn new(snapshot: Timestamp) -> ReadTimestamps {
+    pub fn new(snapshot: Timestamp, storage: &dyn ReadStorage) -> ReadTimestamps {
         ReadTimestamps {
-            records: Vec::new(),
-            keys: HashMap::new(),
+            records: Records::default(),
+            tables: Vec::new(),
             definitions: HashMap::new(),
-            key_bytes: 0,
-            overflow: None,
+            records_every_claim: storage.is_remote(),
             barriers: Vec::new(),
             statement: snapshot,
             catalog: snapshot,
@@ -111,42 +104,28 @@ impl ReadTimestamps {
         self.barriers.push(tau);
     }
 
-    pub fn has_overflowed(&self) -> bool {
-        self.overflow.is_some()
-    }
-
     pub fn is_sealed(&self) -> bool {
         self.is_sealed
     }
 
-    /// Returns the commit's `tau_start`. The snapshot no longer moves.
-    pub fn seal(&mut self, latest: Timestamp) -> Timestamp {
+    /// The snapshot no longer moves: it is the commit's `tau_start`.
+    pub fn seal(&mut self) {
         self.is_sealed = true;
-        self.overflow.unwrap_or(latest)
     }
 
-    fn make_room(&mut self, key: &[u8], since: Timestamp) -> bool {
-        self.key_bytes += key.len();
-        let has_room =
-            self.records.len() < MAXIMUM_RECORDS.get() && self.key_bytes < MAXIMUM_KEY_BYTES;
-        if !has_room {
-            self.overflow = Some(self.overflow.map_or(since, |first| first.min(since)));
-        }
-        has_room
+    /// Moves the older records to a temporary file in `directory` if they take too much memory.
+    pub fn spill_if_large(&mut self, directory: &Path) -> SqlResult<()> {
+        self.records.spill_if_large(directory)
     }
 
     /// Records that `key` is read at `since` or later. Returns the timestamp from which it is validated in this class.
     pub fn note_key(&mut self, key: &Bytes, class: ConflictClass, since: Timestamp) -> Timestamp {
-        let previous = self.keys.get(key).copied();
-        if let Some((Subject::Key(_, known, _), earlier)) = previous.map(|at| &self.records[at])
-            && *known <= class
-        {
-            return *earlier;
-        }
-        if self.make_room(key, since) {
-            self.keys.insert(key.clone(), self.records.len());
-            self.records.push((Subject::Key(key.clone(), class, previous), since));
-        }
+        let class = match self.records.strongest(key).filter(|(known, _)| *known <= class) {
+            Some((_, earlier)) if since <= earlier || !self.records_every_claim => return earlier,
+            Some((known, _)) => known,
+            None => class,
+        };
+        self.records.push(Subject::Key(key.clone(), class), since);
         since
     }
 
@@ -163,59 +142,46 @@ impl ReadTimestamps {
     pub fn note_range(&mut self, range: &RangeCheck, latest: Timestamp) {
         let since =
             if is_system_key(&range.start) { self.earliest_read(&range.start) } else { latest };
-        if self.make_room(&range.start, since) {
-            self.records.push((Subject::Range(range.clone()), since));
-        }
+        self.records.push(Subject::Range(range.clone()), since);
     }
 
     /// `since` defaults to the catalog's timestamp.
     pub fn note_definition(&mut self, id: TableId, since: Option<Timestamp>) {
         let since = since.unwrap_or(self.catalog);
         self.definitions.entry(id).or_insert_with(|| {
-            self.records.push((Subject::Definition(id), since));
+            self.tables.push((TableClaim::Definition(id), since));
             since
         });
     }
 
     pub fn note_rows(&mut self, table: TableId, since: Timestamp) {
-        self.records.push((Subject::Rows(table), since));
+        self.tables.push((TableClaim::Rows(table), since));
     }
 
     pub fn mark(&self) -> TimestampMark {
-        TimestampMark {
-            records: self.records.len(),
-            key_bytes: self.key_bytes,
-            overflow: self.overflow,
-        }
+        TimestampMark { records: self.records.end(), tables: self.tables.len() }
     }
 
     pub fn roll_back_to(&mut self, mark: TimestampMark) {
-        for (subject, _) in self.records.drain(mark.records.min(self.records.len())..).rev() {
-            match subject {
-                Subject::Key(key, _, Some(previous)) => drop(self.keys.insert(key, previous)),
-                Subject::Key(key, _, None) => drop(self.keys.remove(&key)),
-                Subject::Definition(id) => drop(self.definitions.remove(&id)),
-                Subject::Range(_) | Subject::Rows(_) => {}
+        self.records.truncate(mark.records);
+        for (claim, _) in self.tables.drain(mark.tables.min(self.tables.len())..) {
+            if let TableClaim::Definition(id) = claim {
+                self.definitions.remove(&id);
             }
         }
-        (self.key_bytes, self.overflow) = (mark.key_bytes, mark.overflow);
     }
 
-    fn before(&self, tau: Timestamp) -> impl Iterator<Item = &(Subject, Timestamp)> {
-        self.records.iter().filter(move |(_, since)| *since < tau)
-    }
-
-    /// How many records [`ReadTimestamps::validate`] has to check.
+    /// At least as many claims as [`ReadTimestamps::validate`] has to check; zero only if there is none.
     pub fn count_before(&self, tau: Timestamp) -> usize {
-        self.before(tau).count()
+        let tables = self.tables.iter().filter(|(_, since)| *since < tau);
+        self.records.count_before(tau) + tables.count()
     }
 
     /// The tables whose rows must not have changed up to `tau`, by timestamp. Adjudicators check that faster than storage.
     pub fn tables_before(&self, tau: Timestamp) -> BTreeMap<Timestamp, Vec<TableId>> {
-        let (mut tables, mut seen) =
-            (BTreeMap::<_, Vec<_>>::new(), std::collections::BTreeSet::new());
-        for (subject, since) in self.before(tau) {
-            if let Subject::Rows(table) = subject
+        let (mut tables, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        for (claim, since) in self.tables.iter().filter(|(_, since)| *since < tau) {
+            if let TableClaim::Rows(table) = claim
                 && seen.insert(*table)
             {
                 tables.entry(*since).or_default().push(*table);
@@ -226,23 +192,39 @@ impl ReadTimestamps {
 
     /// Checks all keys, ranges and definitions up to `tau`.
     pub fn validate(&self, storage: &Arc<dyn ReadStorage>, tau: Timestamp) -> Result<(), Invalid> {
-        let Some(oldest) = self.before(tau).map(|(_, since)| *since).min() else { return Ok(()) };
-        let mut keys = BTreeMap::<Timestamp, Vec<Claim>>::new();
-        for (subject, since) in self.before(tau) {
+        for part in self.records.spilled_before(tau) {
+            let part = part.map_err(|error| ReadError::Filter(Box::new(error)))?;
+            self.validate_part(storage, &part, (tau, tau))?;
+        }
+        let oldest = self.tables.iter().map(|(_, since)| *since).fold(tau, Timestamp::min);
+        self.validate_part(storage, self.records.in_memory(), (oldest, tau))
+    }
+
+    /// Checks `records` up to `tau`, and the definitions from `oldest` on.
+    fn validate_part(
+        &self,
+        storage: &Arc<dyn ReadStorage>,
+        records: &[Record],
+        (oldest, tau): (Timestamp, Timestamp),
+    ) -> Result<(), Invalid> {
+        let oldest = records.iter().map(|record| record.since).fold(oldest, Timestamp::min);
+        if oldest >= tau {
+            return Ok(());
+        }
+        let mut keys = Vec::new();
+        for Record { subject, since, .. } in records.iter().filter(|record| record.since < tau) {
             match subject {
-                Subject::Key(key, class, _) => {
-                    keys.entry(*since).or_default().push(Claim::lock(key.clone(), *class));
-                }
+                Subject::Key(key, class) => keys.push((key, *class, *since)),
                 Subject::Range(range) => {
                     Validator::new(storage, (*since, tau), &[]).check_range(range)?
                 }
-                Subject::Definition(_) | Subject::Rows(_) => {}
             }
         }
+        keys.sort_unstable();
         let mut large = Vec::new();
         lock_log::visit(&**storage, (oldest, tau), |at, id, lock| {
             match lock {
-                Lock::Key(lock) if self.conflicts_with(&lock, at) => {
+                Lock::Key(lock) if conflicts_with(&keys, &lock, at) => {
                     return Err(Invalid::Refused(data_conflict(&lock.key, Some(id))));
                 }
                 Lock::Key(lock) => {
@@ -257,8 +239,11 @@ impl ReadTimestamps {
             }
             Ok(())
         })?;
-        for (since, mut claims) in keys {
-            claims.sort_by(|left, right| left.key.cmp(&right.key));
+        let mut by_timestamp = BTreeMap::<Timestamp, Vec<Claim>>::new();
+        for (key, class, since) in keys {
+            by_timestamp.entry(since).or_default().push(Claim::lock(key.clone(), class));
+        }
+        for (since, claims) in by_timestamp {
             let mut validator = Validator::new(storage, (since, tau), &[]);
             for (state, at) in large.iter().filter(|(_, at)| since < *at) {
                 validator.add_published(state, *at);
@@ -267,18 +252,16 @@ impl ReadTimestamps {
         }
         Validator::new(storage, (oldest, tau), &[]).check_stayed_primary()
     }
+}
 
-    /// Whether a lock that another transaction committed at `at` conflicts with an earlier record.
-    fn conflicts_with(&self, lock: &Claim, at: Timestamp) -> bool {
-        let mut position = self.keys.get(&lock.key).copied();
-        while let Some((Subject::Key(_, class, previous), since)) =
-            position.map(|at| &self.records[at])
-        {
-            if *since < at && lock.class.is_some_and(|other| classes_conflict(*class, other)) {
-                return true;
-            }
-            position = *previous;
-        }
-        false
-    }
+/// Whether a lock that another transaction committed at `at` conflicts with an earlier record among the ascending `keys`.
+fn conflicts_with(
+    keys: &[(&Bytes, ConflictClass, Timestamp)],
+    lock: &Claim,
+    at: Timestamp,
+) -> bool {
+    let from_key = &keys[keys.partition_point(|(key, ..)| **key < lock.key)..];
+    from_key.iter().take_while(|(key, ..)| **key == lock.key).any(|(_, class, since)| {
+        *since < at && lock.class.is_some_and(|other| classes_conflict(*class, other))
+    })
 }

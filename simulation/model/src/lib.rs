@@ -18,7 +18,7 @@
 //! A delivery that changes nothing is not explored: losing the message is the same or worse.
 //!
 //! [`staged`] is a separate, abstract model of large transactions, [`ahead`] one of rows that are committed ahead of their
-//! transaction, and [`locks`] one of row locks.
+//! transaction, [`locks`] one of row locks, and [`read_committed`] one of validation in storage.
 //!
 //! What the model does not cover: the conflict memory's eviction and ranges (the adjudicator's own property tests do),
 //! and a transport that brings a request twice although it was sent once, the second time to another process: there A1
@@ -29,6 +29,7 @@ pub mod ahead;
 mod digest;
 pub mod locks;
 pub mod properties;
+pub mod read_committed;
 pub mod scenarios;
 pub mod search;
 pub mod staged;

@@ -41,7 +41,7 @@ pub trait Locks {
     /// Locks keys, in order. Returns whether earlier `latest` reads of them must be repeated.
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool>;
 
-    /// Locks an existing index entry of a row that is locked already, so that nobody can be in the way.
+    /// Locks an index entry of a row that is locked already, so that nobody can be in the way.
     fn lock_entry(&self, key: &Bytes, mode: Mode);
 
     /// Validates an index entry of a locked row from its `latest` read on, rather than from the statement's start.

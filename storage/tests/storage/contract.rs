@@ -60,6 +60,31 @@ fn a_read_sees_the_version_of_its_time() {
 }
 
 #[test]
+fn a_change_is_reported_even_if_it_was_undone() {
+    // One value for each timestamp from 1 on.
+    let (x, y) = (Some(&b"x"[..]), Some(&b"y"[..]));
+    let values = [None, x, x, y, x, None, None, x, y, y];
+    on_both(|engine| {
+        let storage = open(engine);
+        for (tau, value) in (1..).zip(values) {
+            put(&storage, tau, vec![write(b"a", value), write(b"a\0", x)]);
+        }
+        let keys = [Bytes::from_static(b"absent"), Bytes::from_static(b"a")];
+        for before in 0..values.len() {
+            for after in before..values.len() {
+                let changes =
+                    values[before..=after].windows(2).filter(|two| two[0] != two[1]).count();
+                let expected = (changes > 0).then_some((1, values[after].is_none(), changes > 1));
+                let tau = |position: usize| Timestamp(position as u64 + 1);
+                let found = storage.changed_keys(&keys, tau(before), tau(after)).expect("reads");
+                let found = found.iter().map(|one| (one.position, one.is_deleted, one.is_repeated));
+                assert_eq!(Vec::from_iter(found), Vec::from_iter(expected), "{before}..{after}");
+            }
+        }
+    });
+}
+
+#[test]
 fn the_watermark_is_readable_after_an_idle_collection_and_a_restart() {
     on_both(|engine| {
         let storage = open(engine.clone());

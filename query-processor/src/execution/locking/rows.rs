@@ -10,6 +10,7 @@
 
 use bytes::Bytes;
 use catalog::Relation;
+use executor::environment::Environment;
 use executor::locking::{Locked, Locks, OnDuplicate, outdated};
 use locks::{Mode, Wait};
 use planner::plan::LockWait;
@@ -100,6 +101,8 @@ impl Locks for StatementEnvironment {
 
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked> {
         let (keys, transaction) = (self.shared_keys(keys), &self.transaction);
+        // A run that will be repeated locks its rows without writing them.
+        transaction.spill_timestamps(self.spill_directory())?;
         let skips_changed =
             wait == LockWait::SkipLocked && self.locks_writes() == self.reads_latest();
         let mark = skips_changed.then(|| transaction.concurrency_mark());

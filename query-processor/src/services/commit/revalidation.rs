@@ -7,7 +7,8 @@
 //! | claim | conflicts with |
 //! | --- | --- |
 //! | key share | the deletion of the key |
-//! | any other class; a range | a different value |
+//! | any other class | a change, even one that was undone: see [`ReadStorage::changed_keys`] |
+//! | a range | different rows at the end |
 //! | all of them; a table's definition | the [`lock_log`], and the locks of large transactions that it names |
 //!
 //! Upholds: I1

@@ -196,11 +196,25 @@ impl ReadStorage for StagedStorage {
         before: Timestamp,
         after: Timestamp,
     ) -> Result<Vec<Changed>, ReadError> {
-        if self.published_on(keys, before)?.is_empty() && self.published_on(keys, after)?.is_empty()
-        {
-            return self.tables.changed_keys(keys, before, after);
+        let mut stored = self.tables.changed_keys(keys, before, after)?;
+        let mut unresolved = self.published_on(keys, before)?;
+        if unresolved.is_empty() && self.published_on(keys, after)?.is_empty() {
+            return Ok(stored);
         }
-        compare_values(self, keys, before, after)
+        let mut changed = compare_values(self, keys, before, after)?;
+        stored.retain(|one| {
+            changed.binary_search_by_key(&one.position, |known| known.position).is_err()
+        });
+        // The rest have the same value at both ends. The first change of an unresolved key only moves it to its table.
+        for one in stored {
+            let key = &keys[one.position];
+            if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {
+                let is_deleted = self.get(key, after)?.is_none();
+                changed.push(Changed { is_deleted, is_repeated: true, ..one });
+            }
+        }
+        changed.sort_unstable_by_key(|one| one.position);
+        Ok(changed)
     }
 
     fn is_remote(&self) -> bool {

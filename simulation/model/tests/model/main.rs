@@ -5,4 +5,5 @@ mod exhaustive;
 mod locks;
 mod mutations;
 mod random;
+mod read_committed;
 mod staged;

@@ -43,3 +43,37 @@ async fn spilled_share_locks_conflict_with_writers_only() {
     run(&small, "update t set n = 1").await;
     assert_eq!(failure(&large, "commit").await, "40001");
 }
+
+/// Checks: I1
+#[tokio::test(flavor = "multi_thread")]
+async fn spilled_claims_are_validated_from_their_own_timestamps() {
+    let server = Server::start(locking(Options::default()));
+    let (large, small) = (connect(&server).await, connect(&server).await);
+    run(
+        &small,
+        "create table filler (id int, pad text default repeat('x', 2600), primary key (id, pad));
+        create table parent (id int primary key, n int);
+        create table child (parent int references parent);
+        insert into parent values (1, 0), (2, 0); set quorate.concurrency = optimistic",
+    )
+    .await;
+    // More than 8 MiB of keys.
+    const FILL: &str = "insert into filler (id) select generate_series(1, 3400)";
+
+    run(&large, &format!("begin; {FILL}")).await;
+    run(&small, "insert into parent values (3, 0)").await;
+    run(&large, "insert into child values (3)").await;
+    run(&small, "delete from parent where id = 3").await;
+    assert_eq!(failure(&large, "commit").await, "40001");
+
+    run(&large, &format!("begin; update parent set n = n + 1 where id = 1; {FILL}")).await;
+    run(&small, "update parent set n = n + 1 where id = 1").await;
+    run(&large, "select 1 from parent").await;
+    assert_eq!(failure(&large, "commit").await, "40001");
+
+    run(&large, &format!("begin; {FILL}")).await;
+    run(&small, "update parent set n = n + 1 where id = 2").await;
+    run(&large, "update parent set n = n + 1 where id = 2").await;
+    run(&large, "commit").await;
+    assert_eq!(value(&small, "select n from parent where id = 2").await, "2");
+}

@@ -3,7 +3,7 @@
 use tests::connect::connect;
 use tests::script::Protocol;
 use tests::waits::deviations;
-use tests::{Options, Server};
+use tests::{Options, Server, forming};
 
 use super::{in_processes, locking, run, stable_cluster, value};
 
@@ -53,4 +53,34 @@ async fn the_setting_changes_the_default_isolation_level() {
     assert_eq!(value(&second, "show transaction_isolation").await, "read committed");
     run(&second, "set default_transaction_isolation = serializable").await;
     assert_eq!(value(&second, "show transaction_isolation").await, "serializable");
+}
+
+/// Checks: I1
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plain_read_of_an_undone_change_under_a_lock_fails_the_commit() {
+    const CASE: &str = "
+# the holder writes what it read while the counter was raised
+1 create table room (id int primary key, guests bigint with (merge = delta))
+1 insert into room values (1, 0)
+2 set quorate.concurrency = optimistic
+1 begin
+1 select guests from room for update => [0]
+2 update room set guests = guests + 1
+1 select guests from room => [1]
+2 update room set guests = guests - 1
+1 update room set guests = 2
+1 commit => 40001
+";
+    for options in [Options::default(), in_processes()] {
+        check(&[Server::start(locking(options))], CASE, Protocol::Simple).await;
+    }
+}
+
+/// Checks: I1
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_validates_each_claim_without_the_versions_of_rows() {
+    let options = locking(forming::stall_tolerant(Options::default()));
+    let first = Server::start(options.clone());
+    let gateways = forming::join(&first, vec![options.with(&["--role", "gateway"])]);
+    check(&gateways, MIXED_MODES, Protocol::Simple).await;
 }

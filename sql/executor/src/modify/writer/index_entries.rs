@@ -124,7 +124,7 @@ impl TableWriter<'_> {
         self.env.write(Write { key, value, class })
     }
 
-    /// Changes or removes an index entry of a locked row.
+    /// Writes or removes an index entry that only the holder of its row's lock can write.
     fn overwrite_entry(
         &self,
         key: Bytes,
@@ -198,7 +198,11 @@ impl TableWriter<'_> {
             )?);
         }
         let class = self.class_of(position, &entry);
-        self.write(entry.key, Some(entry.value), class)
+        match entry.exclusive {
+            true => self.write(entry.key, Some(entry.value), class),
+            // An earlier row with the same key may have had this entry since the statement began.
+            false => self.overwrite_entry(entry.key, Some(entry.value), class),
+        }
     }
 
     pub(super) fn remove_entry(&self, position: usize, entry: IndexEntry) -> SqlResult<()> {
