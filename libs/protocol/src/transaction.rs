@@ -66,6 +66,15 @@ pub struct RangeCheck {
     pub end: Bytes,
 }
 
+/// The part of an index in which an exclusion check found no conflicting row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// No conflicting entry is below this.
+    pub floor: Bytes,
+    /// It starts at `floor`, or at the *neighbour*: the indexed values of an entry that rules out conflicts below itself.
+    pub range: RangeCheck,
+}
+
 /// How a transaction depends on a table's definition (`docs/commit-protocol.md`). Every shard checks its own copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SchemaUse {

@@ -22,7 +22,7 @@ use planner::plan::Target;
 use protocol::TableId;
 use protocol::key::is_temporary;
 use protocol::storage::ScanCursor;
-use protocol::transaction::{Addition, Check, CommitRequest, SchemaUse, Write};
+use protocol::transaction::{Addition, Check, CommitRequest, Gap, SchemaUse, Write};
 use session::SessionHandle;
 use types::charset::Charset;
 use types::{Datum, Oid, Row, SqlError, SqlResult};
@@ -537,10 +537,10 @@ impl Environment for StatementEnvironment {
         Some(self)
     }
 
-    fn guard(&self, start: Bytes, end: Bytes) -> SqlResult<()> {
+    fn guard(&self, gap: Gap) -> SqlResult<()> {
         // Nobody else writes there.
-        if !is_temporary(&start) {
-            self.transaction.guard(start, end);
+        if !is_temporary(&gap.floor) {
+            self.transaction.guard_gap(gap);
         }
         Ok(())
     }

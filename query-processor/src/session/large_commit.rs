@@ -103,6 +103,7 @@ impl Session {
             is_locking: transaction.is_locking(),
             private: transaction.private_prefixes(),
             tables: tables.into_iter().collect(),
+            gap_floors: transaction.gap_floors(),
         }))
     }
 }

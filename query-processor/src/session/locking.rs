@@ -248,12 +248,17 @@ impl Session {
             transaction.timestamps().map(|all| (all.count_before(tau), all.tables_before(tau)));
         let Some((count @ 1.., tables)) = earlier else { return Ok(Ok(())) };
         let (storage, shared) = (Arc::clone(&self.services.storage), Arc::clone(transaction));
-        let validate =
-            move || match shared.timestamps().map_or(Ok(()), |all| all.validate(&storage, tau)) {
-                Ok(()) => Ok(Ok(())),
+        let validate = move || {
+            let validated = shared.timestamps().map(|all| all.validate(&storage, tau));
+            match validated.transpose() {
+                Ok(grown) => {
+                    shared.guard_grown_gaps(grown.unwrap_or_default());
+                    Ok(Ok(()))
+                }
                 Err(Invalid::Refused(refusal)) => Ok(Err(refusal)),
                 Err(Invalid::Read(error)) => Err(errors::from_read(error)),
-            };
+            }
+        };
         let is_short =
             self.block.as_ref().is_some_and(|block| block.begun.elapsed().as_secs() == 0);
         let validated =

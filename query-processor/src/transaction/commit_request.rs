@@ -41,7 +41,7 @@ impl Transaction {
             request.checks.extend(std::mem::take(&mut inner.read_keys).into_iter().map(read));
             request.ranges = std::mem::take(&mut inner.ranges);
         }
-        request.ranges.append(&mut inner.guards);
+        request.ranges.extend(inner.guards.ranges());
         request.schema = std::mem::take(&mut inner.schema);
         request
     }

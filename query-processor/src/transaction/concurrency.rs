@@ -98,7 +98,7 @@ impl Transaction {
         if self.is_fresh_table(table) {
             return;
         }
-        self.inner.lock().guards.push(rows_of(table));
+        self.inner.lock().guards.add(rows_of(table), None, self.limits.ranges);
         if let Some(mut timestamps) = self.timestamps() {
             timestamps.note_rows(table, self.tau_start());
         }

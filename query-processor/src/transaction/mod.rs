@@ -15,6 +15,7 @@ mod checked_reads;
 mod commit_request;
 pub(crate) mod concurrency;
 mod fresh;
+mod guards;
 pub(crate) mod held_locks;
 mod lock_horizon;
 pub(crate) mod nesting;
@@ -52,6 +53,7 @@ use crate::services::overlay::{Empty, Overlay, underlying};
 use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::concurrency::ConcurrencyMark;
 use crate::transaction::fresh::{Fresh, is_fresh};
+use crate::transaction::guards::{GuardMark, Guards};
 use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
 use crate::transaction::read_set::ReadSet;
@@ -85,8 +87,7 @@ struct Inner {
     /// Writes have been taken out to be staged.
     has_staged: bool,
     ranges: Vec<RangeCheck>,
-    /// Checked whatever the isolation level: where exclusion constraints looked for other rows.
-    guards: Vec<RangeCheck>,
+    guards: Guards,
     read_keys: BTreeSet<Bytes>,
     schema: Vec<SchemaUse>,
     deferred: Vec<DeferredCheck>,
@@ -177,6 +178,7 @@ pub struct Mark {
     bytes: usize,
     locks: usize,
     table_locks: usize,
+    guards: GuardMark,
     bulk_commits: usize,
     concurrency: ConcurrencyMark,
 }
@@ -231,7 +233,7 @@ impl Transaction {
                 failure: None,
                 has_staged: false,
                 ranges: Vec::new(),
-                guards: Vec::new(),
+                guards: Guards::default(),
                 read_keys: BTreeSet::new(),
                 schema: Vec::new(),
                 deferred: Vec::new(),
@@ -601,34 +603,6 @@ impl Transaction {
         }
     }
 
-    /// Refuses the commit if somebody else has written a key of this range since the snapshot. It stays if the statement is
-    /// undone: one check too many is no harm.
-    pub fn guard(&self, start: Bytes, end: Bytes) {
-        let mut inner = self.inner.lock();
-        let guard = RangeCheck { start, end };
-        if is_fresh(&inner, &guard.start) {
-            return;
-        }
-        self.timestamps().into_iter().for_each(|mut all| all.note_range(&guard, self.tau_start()));
-        if inner.guards.contains(&guard) {
-            return;
-        }
-        if inner.guards.len() >= self.limits.ranges {
-            // Too many to keep apart: each covers its whole index.
-            let whole = |guard: RangeCheck| {
-                let start = guard.start.slice(..PREFIX_BYTES.min(guard.start.len()));
-                let end = protocol::key::prefix_end(&start).map_or(guard.end, Bytes::from);
-                RangeCheck { start, end }
-            };
-            let mut guards: Vec<RangeCheck> =
-                std::mem::take(&mut inner.guards).into_iter().map(whole).collect();
-            guards.sort_by(|left, right| left.start.cmp(&right.start));
-            guards.dedup();
-            inner.guards = guards;
-        }
-        inner.guards.push(guard);
-    }
-
     pub fn schema_use(&self, schema: SchemaUse) {
         let mut inner = self.inner.lock();
         if !inner.schema.contains(&schema) {
@@ -701,6 +675,7 @@ impl Transaction {
             bytes: inner.bytes,
             locks: inner.locks.len(),
             table_locks: self.tables.mark(),
+            guards: inner.guards.mark(),
             bulk_commits: inner.bulk_commits,
             concurrency,
         }
@@ -725,6 +700,7 @@ impl Transaction {
         let inner = &mut *guard;
         inner.writes.roll_back_to(mark.step);
         inner.checks.roll_back_to(mark.step);
+        inner.guards.roll_back_to(mark.guards);
         while inner.undo.len() > mark.undo {
             match inner.undo.pop().expect("longer than the mark") {
                 Undo::Schema => {

@@ -15,12 +15,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::transaction::{ConflictClass, RangeCheck, Refusal};
+use protocol::transaction::{ConflictClass, Gap, RangeCheck, Refusal};
 use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
 use self::records::{Record, Records, Subject};
 use crate::services::claim::{Claim, classes_conflict, data_conflict};
+use crate::services::commit::gaps;
 use crate::services::commit::lock_log::{self, Lock};
 use crate::services::commit::revalidation::{Invalid, Validator, published_by};
 use crate::transaction::write_set::is_system_key;
@@ -145,6 +146,10 @@ impl ReadTimestamps {
         self.records.push(Subject::Range(range.clone()), since);
     }
 
+    pub fn note_gap(&mut self, gap: &Gap, since: Timestamp) {
+        self.records.push(Subject::Gap(Box::new(gap.clone())), since);
+    }
+
     /// `since` defaults to the catalog's timestamp.
     pub fn note_definition(&mut self, id: TableId, since: Option<Timestamp>) {
         let since = since.unwrap_or(self.catalog);
@@ -190,14 +195,20 @@ impl ReadTimestamps {
         tables
     }
 
-    /// Checks all keys, ranges and definitions up to `tau`.
-    pub fn validate(&self, storage: &Arc<dyn ReadStorage>, tau: Timestamp) -> Result<(), Invalid> {
+    /// Checks all keys, ranges and definitions up to `tau`. Returns the gaps that have grown.
+    pub fn validate(
+        &self,
+        storage: &Arc<dyn ReadStorage>,
+        tau: Timestamp,
+    ) -> Result<Vec<Gap>, Invalid> {
+        let mut grown = Vec::new();
         for part in self.records.spilled_before(tau) {
             let part = part.map_err(|error| ReadError::Filter(Box::new(error)))?;
-            self.validate_part(storage, &part, (tau, tau))?;
+            self.validate_part(storage, &part, (tau, tau), &mut grown)?;
         }
         let oldest = self.tables.iter().map(|(_, since)| *since).fold(tau, Timestamp::min);
-        self.validate_part(storage, self.records.in_memory(), (oldest, tau))
+        self.validate_part(storage, self.records.in_memory(), (oldest, tau), &mut grown)?;
+        Ok(grown)
     }
 
     /// Checks `records` up to `tau`, and the definitions from `oldest` on.
@@ -206,6 +217,7 @@ impl ReadTimestamps {
         storage: &Arc<dyn ReadStorage>,
         records: &[Record],
         (oldest, tau): (Timestamp, Timestamp),
+        grown: &mut Vec<Gap>,
     ) -> Result<(), Invalid> {
         let oldest = records.iter().map(|record| record.since).fold(oldest, Timestamp::min);
         if oldest >= tau {
@@ -217,6 +229,13 @@ impl ReadTimestamps {
                 Subject::Key(key, class) => keys.push((key, *class, *since)),
                 Subject::Range(range) => {
                     Validator::new(storage, (*since, tau), &[]).check_range(range)?
+                }
+                Subject::Gap(gap) => {
+                    let start = gaps::validate(&**storage, gap, (*since, tau))?;
+                    if start != gap.range.start {
+                        let range = RangeCheck { start, end: gap.range.end.clone() };
+                        grown.push(Gap { floor: gap.floor.clone(), range });
+                    }
                 }
             }
         }

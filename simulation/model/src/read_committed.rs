@@ -48,3 +48,71 @@ pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
     }
     Ok(commits)
 }
+
+/// A half-open range under an exclusion constraint.
+type Booking = (u8, u8);
+
+/// Bookings lie between zero and this.
+const SLOTS: u8 = 5;
+
+/// Two overlapping bookings that both committed.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Overlap(pub Booking, pub Booking);
+
+fn overlaps(one: Booking, other: Booking) -> bool {
+    one.0 < other.1 && other.0 < one.1
+}
+
+/// All ascending lists of bookings from `first` on that satisfy the constraint.
+fn tables(first: u8) -> Vec<Vec<Booking>> {
+    let mut all = vec![Vec::new()];
+    for start in first..SLOTS {
+        for end in start + 1..=SLOTS {
+            all.extend(tables(end).into_iter().map(|rest| [vec![(start, end)], rest].concat()));
+        }
+    }
+    all
+}
+
+/// Validates the gap from `start` up to `new`'s end, and returns its next start. `None` is the floor.
+fn validate_gap(
+    (before, after): (&[Booking], &[Booking]),
+    (start, new): (Option<Booking>, Booking),
+    grows: bool,
+) -> Option<Option<Booking>> {
+    let start = match start {
+        Some(neighbour) if grows && !after.contains(&neighbour) => {
+            after.iter().copied().rfind(|other| *other < neighbour)
+        }
+        kept => kept,
+    };
+    let mut inside = after.iter().filter(|other| start <= Some(**other) && other.0 < new.1);
+    inside.all(|other| before.contains(other)).then_some(start)
+}
+
+/// A transaction adds a booking, and its gap is validated twice while others change the table at will. Without `grows`, a
+/// mutation, the gap stays as it is when its neighbour is deleted. Returns the number of runs that commit.
+pub fn check_exclusion(grows: bool) -> Result<usize, Overlap> {
+    let (tables, mut commits) = (tables(0), 0);
+    let bookings = (0..SLOTS).flat_map(|start| (start + 1..=SLOTS).map(move |end| (start, end)));
+    for new in bookings {
+        for first in tables.iter().filter(|all| !all.iter().any(|one| overlaps(*one, new))) {
+            let neighbour = first.iter().copied().rfind(|other| other.0 < new.1);
+            for second in &tables {
+                let Some(start) = validate_gap((first, second), (neighbour, new), grows) else {
+                    continue;
+                };
+                for third in &tables {
+                    if validate_gap((second, third), (start, new), grows).is_none() {
+                        continue;
+                    }
+                    if let Some(other) = third.iter().find(|other| overlaps(**other, new)) {
+                        return Err(Overlap(new, *other));
+                    }
+                    commits += 1;
+                }
+            }
+        }
+    }
+    Ok(commits)
+}

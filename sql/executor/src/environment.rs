@@ -9,7 +9,7 @@ use functions::EvalContext;
 use planner::plan::Target;
 use protocol::key::prefix;
 use protocol::storage::{Direction, RowFilter, ScanCursor};
-use protocol::transaction::{Addition, Check, Write};
+use protocol::transaction::{Addition, Check, Gap, Write};
 use types::{Datum, Row, SqlResult};
 
 use crate::context::internal;
@@ -89,8 +89,8 @@ pub trait Environment: EvalContext {
         None
     }
 
-    /// Nobody may have written a key of this range when the transaction commits, but itself.
-    fn guard(&self, start: Bytes, end: Bytes) -> SqlResult<()>;
+    /// No other transaction may have added an entry there when this one commits.
+    fn guard(&self, gap: Gap) -> SqlResult<()>;
 
     /// Rows of `relation` are written: every shard checks that its definition did not change.
     fn touch(&self, relation: &Relation) -> SqlResult<()>;

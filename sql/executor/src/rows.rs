@@ -464,6 +464,11 @@ pub fn split_entry(value: &[u8]) -> SqlResult<(&[u8], &[u8])> {
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length))).ok_or_else(corrupt)
 }
 
+/// The key of an index entry that is not unique, without its row's key.
+pub fn indexed_part(key: &Bytes, value: &[u8]) -> SqlResult<Bytes> {
+    Ok(key.slice(..key.len().saturating_sub(split_entry(value)?.0.len())))
+}
+
 /// Refuses to store a key that is too long. Deletions and look-ups take keys of any length.
 pub(crate) fn check_encoded_key(key: &[u8]) -> SqlResult<()> {
     if key.len() <= MAXIMUM_ENCODED_KEY_BYTES {

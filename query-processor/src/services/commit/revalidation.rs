@@ -9,10 +9,12 @@
 //! | key share | the deletion of the key |
 //! | any other class | a change, even one that was undone: see [`ReadStorage::changed_keys`] |
 //! | a range | different rows at the end |
+//! | a gap, under READ COMMITTED | a new entry: see [`gaps`] |
 //! | all of them; a table's definition | the [`lock_log`], and the locks of large transactions that it names |
 //!
 //! Upholds: I1
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,12 +22,13 @@ use protocol::adjudication::Commit;
 use protocol::key::{PRIMARY_INDEX, REPLICATION_TABLE, is_temporary, prefix, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
 use protocol::transaction::{
-    CommitRequest, ConflictClass, Outcome, RangeCheck, Refusal, SchemaUse,
+    CommitRequest, ConflictClass, Gap, Outcome, RangeCheck, Refusal, SchemaUse,
 };
 use protocol::{TableId, Timestamp, TransactionId};
 use runtime::Clock;
 
 use crate::services::claim::{Claim, data_conflict};
+use crate::services::commit::gaps;
 use crate::services::commit::lock_log::{self, Lock};
 use crate::services::commit::submit::{new_commit_id, request_at};
 use crate::services::snapshots::SNAPSHOT_TIMEOUT;
@@ -188,7 +191,7 @@ impl<'a> Validator<'a> {
             let is_shared = |row: &Result<StoredRow, _>| {
                 row.as_ref().map_or(true, |row| self.is_shared(&row.key))
             };
-            Ok::<_, ReadError>(rows_of(cursor).filter(is_shared))
+            Ok::<_, ReadError>(rows_of(cursor, 64).filter(is_shared))
         };
         let (mut before, mut after) = (rows(self.interval.0)?, rows(self.interval.1)?);
         loop {
@@ -202,11 +205,14 @@ impl<'a> Validator<'a> {
     }
 }
 
-fn rows_of(mut cursor: Box<dyn ScanCursor>) -> impl Iterator<Item = Result<StoredRow, ReadError>> {
+pub(super) fn rows_of(
+    mut cursor: Box<dyn ScanCursor>,
+    batch: usize,
+) -> impl Iterator<Item = Result<StoredRow, ReadError>> {
     let (mut rows, mut more) = (Vec::new(), true);
     std::iter::from_fn(move || {
         while rows.is_empty() && more {
-            match cursor.next_batch(&mut rows, 64) {
+            match cursor.next_batch(&mut rows, batch) {
                 Ok(has_more) => more = has_more,
                 Err(error) => return Some(Err(error)),
             }
@@ -225,6 +231,8 @@ pub struct Scope {
     pub private: Vec<Vec<u8>>,
     /// The tables whose rows its [`SchemaUse::DefinitionAndRows`] claims may depend on.
     pub tables: Vec<TableId>,
+    /// For those of its ranges that are gaps, the floor by the range's end.
+    pub gap_floors: BTreeMap<Bytes, Bytes>,
 }
 
 /// Moves the snapshot of a refused request forward.
@@ -236,11 +244,15 @@ pub struct Revalidation {
 }
 
 impl Revalidation {
-    /// Whether the refusal may be due to the snapshot's age alone. A held fence does not say which table it is for.
+    /// Whether the refusal may be due to the snapshot's age alone. A held fence does not say which table it is for, and
+    /// adjudicators do not know whether an entry in a gap was added or removed.
     pub fn may_cure(&self, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::TooOld { .. } => true,
             Refusal::Schema { table } => is_fence(*table),
+            Refusal::Data { key, .. } => {
+                self.scope.gap_floors.iter().any(|(end, floor)| floor <= key && key < end)
+            }
             Refusal::Fenced { key, .. } => key.is_empty() || self.scope.is_locking,
             _ => false,
         }
@@ -261,7 +273,8 @@ impl Revalidation {
         catch_up(&*self.storage, tau).await.map_err(|_| refusal.clone())?;
         let this = self.clone();
         let validating = runtime::spawn_blocking(move || {
-            this.validate(&request, tau, probe.map(|(id, _)| id)).map_err(Invalid::into_refusal)?;
+            this.validate(&mut request, tau, probe.map(|(id, _)| id))
+                .map_err(Invalid::into_refusal)?;
             request.tau_start = tau;
             Ok(request)
         });
@@ -290,7 +303,7 @@ impl Revalidation {
 
     fn validate(
         &self,
-        request: &CommitRequest,
+        request: &mut CommitRequest,
         tau: Timestamp,
         probe: Option<TransactionId>,
     ) -> Result<(), Invalid> {
@@ -307,7 +320,15 @@ impl Revalidation {
         })?;
         validator.check_claims(&claims)?;
         validator.check_stayed_primary()?;
-        request.ranges.iter().try_for_each(|range| validator.check_range(range))?;
+        for range in &mut request.ranges {
+            match self.scope.gap_floors.get(&range.end).filter(|floor| **floor <= range.start) {
+                Some(floor) => {
+                    let gap = Gap { floor: floor.clone(), range: range.clone() };
+                    range.start = gaps::validate(&*self.storage, &gap, (request.tau_start, tau))?;
+                }
+                None => validator.check_range(range)?,
+            }
+        }
         if probe.is_none() && request.schema.iter().any(depends_on_rows) {
             for table in &self.scope.tables {
                 let start = prefix(*table, PRIMARY_INDEX).to_vec();

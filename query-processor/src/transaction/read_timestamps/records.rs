@@ -12,7 +12,7 @@ use std::path::Path;
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::threshold::Threshold;
-use protocol::transaction::{ConflictClass, RangeCheck};
+use protocol::transaction::{ConflictClass, Gap, RangeCheck};
 use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
@@ -26,6 +26,7 @@ const MEMORY_KEY_BYTES: usize = 8 << 20;
 pub enum Subject {
     Key(Bytes, ConflictClass),
     Range(RangeCheck),
+    Gap(Box<Gap>),
 }
 
 impl Subject {
@@ -33,6 +34,7 @@ impl Subject {
         match self {
             Subject::Key(key, _) => key.len(),
             Subject::Range(range) => range.start.len() + range.end.len(),
+            Subject::Gap(gap) => gap.floor.len() + gap.range.start.len() + gap.range.end.len(),
         }
     }
 }

@@ -3,7 +3,8 @@
 //! Their rows have entries in an index that begins with what must be equal. A new row is compared with those whose entries lie
 //! where a conflicting one would. So that two transactions cannot each miss what the other inserts, the part of the
 //! index that was looked at is checked again at COMMIT, whatever the isolation level: an entry that another transaction
-//! has written there since is a conflict (40001). Locking transactions avoid that by locking the beginning of that part.
+//! has added there since is a conflict (40001). Locking transactions avoid that by locking the values that must be equal.
+//! Removing an entry takes no such lock; only READ COMMITTED tells it from adding one.
 //!
 //! Mostly one entry is enough. With `=` and one `&&` of ranges, the ranges of rows that are equal otherwise never
 //! overlap, so the last that begins before the new one ends is the only one that can:
@@ -20,6 +21,7 @@ use planner::plan::{Exclusion, Target};
 use protocol::key::{prefix, prefix_end};
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
+use protocol::transaction::{Gap, RangeCheck};
 use types::range::{Bound, Range};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
@@ -29,13 +31,15 @@ use crate::context::{internal, read_error};
 use crate::environment::{Environment, ReadRequest};
 use crate::evaluate::{Scope, holds};
 use crate::locking::{self, Mode};
-use crate::rows::{RowCodec, split_entry};
+use crate::rows::{RowCodec, indexed_part, split_entry};
 
 /// Entries looked at in one go.
 const BATCH_ENTRIES: Threshold = Threshold::new(64, 1..=4);
 
 /// Where conflicting entries are: from here up to there.
 struct Place {
+    /// The key of the values that must be equal.
+    lock: Bytes,
     start: Bytes,
     end: Bytes,
     /// The last entry decides alone.
@@ -48,10 +52,15 @@ fn place(codec: &RowCodec, exclusion: &Exclusion, values: &[Datum]) -> SqlResult
     for (value, column) in values.iter().zip(&index.columns).take(exclusion.equal) {
         key::encode_column(value, column, &mut start)?;
     }
-    let whole = || prefix_end(&start).ok_or_else(|| internal("index range has no upper bound"));
+    let lock = Bytes::from(start);
+    let end_of = |prefix: &[u8]| {
+        prefix_end(prefix)
+            .map(Bytes::from)
+            .ok_or_else(|| internal("index range has no upper bound"))
+    };
     if !exclusion.is_ordered {
-        let end = whole()?;
-        return Ok(Some(Place { start: start.into(), end: end.into(), last_decides: false }));
+        let (start, end) = (lock.clone(), end_of(&lock)?);
+        return Ok(Some(Place { lock, start, end, last_decides: false }));
     }
     let Some(Datum::Range(range)) = values.get(exclusion.equal) else {
         return Err(internal("an exclusion constraint is not over ranges"));
@@ -59,25 +68,26 @@ fn place(codec: &RowCodec, exclusion: &Exclusion, values: &[Datum]) -> SqlResult
     if range.is_empty {
         return Ok(None);
     }
+    let first_from = |lower: Bound| -> SqlResult<Bytes> {
+        let from =
+            Range { element: range.element, is_empty: false, lower, upper: Bound::default() };
+        let mut key = lock.to_vec();
+        key::encode_column(&Datum::Range(from.into()), &index.columns[exclusion.equal], &mut key)?;
+        // Without its upper bound, which is the last byte, it comes before all that begin where it does.
+        key.pop();
+        Ok(key.into())
+    };
+    // Empty ranges and NULL conflict with nothing, and are left out.
+    let start = first_from(Bound::default())?;
     let end = match &range.upper.value {
-        None => whole()?,
+        // All other ranges have the same bytes before their lower bound.
+        None => end_of(&start[..start.len() - 1])?,
         // Ranges that begin there or later do not overlap.
         Some(value) => {
-            let lower = Bound { value: Some(value.clone()), inclusive: !range.upper.inclusive };
-            let beyond =
-                Range { element: range.element, is_empty: false, lower, upper: Bound::default() };
-            let mut end = start.clone();
-            key::encode_column(
-                &Datum::Range(beyond.into()),
-                &index.columns[exclusion.equal],
-                &mut end,
-            )?;
-            // Without its upper bound, which is the last byte, it comes before all that begin where it does.
-            end.pop();
-            end
+            first_from(Bound { value: Some(value.clone()), inclusive: !range.upper.inclusive })?
         }
     };
-    Ok(Some(Place { start: start.into(), end: end.into(), last_decides: true }))
+    Ok(Some(Place { lock, start, end, last_decides: true }))
 }
 
 /// The key and the values of a row that excludes one with these values; `own` are keys of the row itself.
@@ -93,7 +103,11 @@ pub fn conflicting(
         return Ok(None);
     }
     let Some(place) = place(codec, exclusion, values)? else { return Ok(None) };
-    locking::lock_key(env, &place.start, Mode::KeyWrite)?;
+    locking::lock_key(env, &place.lock, Mode::KeyWrite)?;
+    let guard_from = |start: Bytes| {
+        let range = RangeCheck { start, end: place.end.clone() };
+        env.guard(Gap { floor: place.start.clone(), range })
+    };
     let mut cursor = env.scan_latest(ReadRequest {
         start: place.start.clone(),
         end: place.end.clone(),
@@ -120,16 +134,13 @@ pub fn conflicting(
             if holds(exclusion.condition.as_ref(), &both, scope)? {
                 return Ok(Some((row_key, other)));
             }
-            // An empty range is nowhere, nor is NULL.
-            let is_somewhere =
-                matches!(other.get(exclusion.equal), Some(Datum::Range(range)) if !range.is_empty);
-            if place.last_decides && is_somewhere {
-                env.guard(entry.key, place.end)?;
+            if place.last_decides {
+                guard_from(indexed_part(&entry.key, &entry.value)?)?;
                 return Ok(None);
             }
         }
         if !more {
-            env.guard(place.start, place.end)?;
+            guard_from(place.start.clone())?;
             return Ok(None);
         }
     }

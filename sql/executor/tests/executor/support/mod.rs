@@ -22,7 +22,7 @@ use planner::plan::{
 };
 use protocol::TableId;
 use protocol::storage::{Direction, Filtered, ReadError, ScanCursor, StoredRow};
-use protocol::transaction::{Addition, Check, ConflictClass, Write};
+use protocol::transaction::{Addition, Check, ConflictClass, Gap, Write};
 use types::formats::Formats;
 use types::{Datum, Oid, Row, SqlResult, SqlType, compare, oid};
 
@@ -190,7 +190,7 @@ impl Environment for MemoryEnv {
         self.write(Write { key: addition.key, value: Some(value), class })
     }
 
-    fn guard(&self, _: Bytes, _: Bytes) -> SqlResult<()> {
+    fn guard(&self, _: Gap) -> SqlResult<()> {
         Ok(())
     }
 

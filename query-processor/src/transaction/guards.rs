@@ -1,0 +1,159 @@
+//! The ranges that COMMIT checks whatever the isolation level, such as those where exclusion constraints looked for rows.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use protocol::key::{PREFIX_BYTES, prefix_end};
+use protocol::transaction::{Gap, RangeCheck};
+
+use crate::transaction::Transaction;
+use crate::transaction::fresh::is_fresh;
+
+#[derive(Clone, PartialEq, Eq)]
+struct Guard {
+    range: RangeCheck,
+    /// Set if the range is that of a [`Gap`].
+    floor: Option<Bytes>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct GuardMark {
+    count: usize,
+    merges: usize,
+}
+
+#[derive(Default)]
+pub struct Guards {
+    all: Vec<Guard>,
+    merges: usize,
+}
+
+impl Guards {
+    /// Keeps about `limit` ranges, by making them wider.
+    pub fn add(&mut self, range: RangeCheck, floor: Option<Bytes>, limit: usize) {
+        let guard = Guard { range, floor };
+        if self.all.contains(&guard) {
+            return;
+        }
+        if self.all.len() >= limit {
+            self.merges += 1;
+            self.merge_gaps();
+            if self.all.len() > limit / 2 {
+                self.widen_to_indexes();
+            }
+        }
+        self.all.push(guard);
+    }
+
+    /// Gaps with one floor are under one lock, so joining them adds no conflict with locking transactions.
+    fn merge_gaps(&mut self) {
+        self.all.sort_by(|left, right| left.floor.cmp(&right.floor));
+        self.all.dedup_by(|next, kept| {
+            let is_joined = kept.floor.is_some() && kept.floor == next.floor;
+            if is_joined {
+                kept.range.start = (&kept.range.start).min(&next.range.start).clone();
+                kept.range.end = (&kept.range.end).max(&next.range.end).clone();
+            }
+            is_joined
+        });
+    }
+
+    fn widen_to_indexes(&mut self) {
+        for Guard { range, floor } in &mut self.all {
+            range.start.truncate(PREFIX_BYTES);
+            if let Some(end) = prefix_end(&range.start) {
+                range.end = end.into();
+            }
+            *floor = floor.is_some().then(|| range.start.clone());
+        }
+        self.all.sort_by(|left, right| left.range.start.cmp(&right.range.start));
+        self.all.dedup();
+    }
+
+    pub fn ranges(&self) -> impl Iterator<Item = RangeCheck> {
+        self.all.iter().map(|guard| guard.range.clone())
+    }
+
+    pub fn mark(&self) -> GuardMark {
+        GuardMark { count: self.all.len(), merges: self.merges }
+    }
+
+    /// Ranges that were merged since the mark stay.
+    pub fn roll_back_to(&mut self, mark: GuardMark) {
+        if self.merges == mark.merges {
+            self.all.truncate(mark.count);
+        }
+    }
+}
+
+impl Transaction {
+    /// Refuses the commit if another transaction has written a key of this range since the snapshot.
+    pub fn guard(&self, start: Bytes, end: Bytes) {
+        let (mut inner, range) = (self.inner.lock(), RangeCheck { start, end });
+        if is_fresh(&inner, &range.start) {
+            return;
+        }
+        self.timestamps().into_iter().for_each(|mut all| all.note_range(&range, self.tau_start()));
+        inner.guards.add(range, None, self.limits.ranges);
+    }
+
+    /// As [`Transaction::guard`]. Under READ COMMITTED, other transactions may remove entries.
+    pub fn guard_gap(&self, gap: Gap) {
+        let mut inner = self.inner.lock();
+        if is_fresh(&inner, &gap.floor) {
+            return;
+        }
+        self.timestamps().into_iter().for_each(|mut all| all.note_gap(&gap, self.tau_start()));
+        inner.guards.add(gap.range, Some(gap.floor), self.limits.ranges);
+    }
+
+    /// Guards gaps that have grown during their validation up to the sealed snapshot.
+    pub(crate) fn guard_grown_gaps(&self, gaps: Vec<Gap>) {
+        let mut inner = self.inner.lock();
+        for gap in gaps {
+            inner.guards.add(gap.range, Some(gap.floor), self.limits.ranges);
+        }
+    }
+
+    /// The lowest floor of the gaps with each end; none unless the transaction is READ COMMITTED.
+    pub(crate) fn gap_floors(&self) -> BTreeMap<Bytes, Bytes> {
+        let mut floors = BTreeMap::<Bytes, Bytes>::new();
+        if !self.is_read_committed() {
+            return floors;
+        }
+        let inner = self.inner.lock();
+        for Guard { range, floor } in &inner.guards.all {
+            if let Some(floor) = floor
+                && floors.get(&range.end).is_none_or(|known| floor < known)
+            {
+                floors.insert(range.end.clone(), floor.clone());
+            }
+        }
+        floors
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_guards_cover_every_range_and_widen_only_when_there_are_many_floors() {
+        for (floors, is_widened) in [(3, false), (40, true)] {
+            let key = |rest: &[u8]| Bytes::from([&[0, 0, 1, 0, 0, 2], rest].concat());
+            let range = |slot: u8| RangeCheck {
+                start: key(&[slot % floors, slot]),
+                end: key(&[slot % floors, slot + 1]),
+            };
+            let mut guards = Guards::default();
+            let mark = guards.mark();
+            (0..100).for_each(|slot| guards.add(range(slot), Some(key(&[slot % floors])), 8));
+            guards.roll_back_to(mark);
+            assert!(guards.all.len() <= 8);
+            for RangeCheck { start, end } in (0..100).map(range) {
+                assert!(guards.ranges().any(|kept| kept.start <= start && end <= kept.end));
+            }
+            assert_eq!(guards.ranges().any(|kept| kept.start == key(&[])), is_widened);
+        }
+    }
+}
