@@ -73,7 +73,7 @@ pub fn error(output: &mut BytesMut, error: &SqlError) {
         };
         field(b'S', fields.severity.as_str());
         field(b'V', fields.severity.as_str());
-        field(b'C', fields.sqlstate);
+        field(b'C', &fields.sqlstate);
         field(b'M', &fields.message);
         for (code, value) in [(b'D', &fields.detail), (b'H', &fields.hint), (b'W', &fields.context)]
         {

@@ -1,5 +1,6 @@
 //! What a statement fails with: PostgreSQL's error fields.
 
+use std::borrow::Cow;
 use std::error::Error;
 use std::fmt;
 
@@ -46,8 +47,8 @@ pub struct SqlError(Box<ErrorFields>);
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ErrorFields {
     pub severity: Severity,
-    /// Five characters, from [`crate::sqlstate`].
-    pub sqlstate: &'static str,
+    /// Five characters, from [`crate::sqlstate`] or chosen by a user's RAISE.
+    pub sqlstate: Cow<'static, str>,
     pub message: String,
     pub detail: Option<String>,
     pub hint: Option<String>,
@@ -68,10 +69,18 @@ impl SqlError {
     #[cold]
     pub fn new(sqlstate: &'static str, message: impl Into<String>) -> SqlError {
         SqlError(Box::new(ErrorFields {
-            sqlstate,
+            sqlstate: Cow::Borrowed(sqlstate),
             message: message.into(),
             ..ErrorFields::default()
         }))
+    }
+
+    /// An error whose SQLSTATE is known only at run time.
+    #[cold]
+    pub fn with_sqlstate(sqlstate: &str, message: impl Into<String>) -> SqlError {
+        let mut error = SqlError::new(sqlstate::INTERNAL_ERROR, message);
+        error.0.sqlstate = Cow::Owned(sqlstate.to_owned());
+        error
     }
 
     pub fn fields(&self) -> &ErrorFields {
@@ -82,8 +91,8 @@ impl SqlError {
         &mut self.0
     }
 
-    pub fn sqlstate(&self) -> &'static str {
-        self.0.sqlstate
+    pub fn sqlstate(&self) -> &str {
+        &self.0.sqlstate
     }
 
     pub fn message(&self) -> &str {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use session::{
     HeldCursor, LastStatement, PreparedStatement, ResultColumn, SessionState, TemporaryState,
 };
-use types::{Oid, SqlError, sqlstate};
+use types::{Oid, SqlError};
 
 use crate::services::Services;
 use crate::services::node::ProcessorConfig;
@@ -348,7 +348,7 @@ impl From<SqlError> for WireError {
     fn from(error: SqlError) -> WireError {
         let fields = error.fields();
         WireError {
-            sqlstate: fields.sqlstate.to_owned(),
+            sqlstate: fields.sqlstate.to_string(),
             message: fields.message.clone(),
             detail: fields.detail.clone(),
             hint: fields.hint.clone(),
@@ -358,9 +358,7 @@ impl From<SqlError> for WireError {
 
 impl From<WireError> for SqlError {
     fn from(wire: WireError) -> SqlError {
-        let known = sqlstate::ALL.iter().find(|(_, code)| *code == wire.sqlstate);
-        let mut error =
-            SqlError::new(known.map_or(sqlstate::INTERNAL_ERROR, |(_, code)| *code), wire.message);
+        let mut error = SqlError::with_sqlstate(&wire.sqlstate, wire.message);
         error.fields_mut().detail = wire.detail;
         error.fields_mut().hint = wire.hint;
         error

@@ -614,7 +614,7 @@ mod tests {
 
     #[test]
     fn mistakes_have_postgresqls_codes() {
-        let code = |name, value| set(name, value).expect_err("refused").sqlstate();
+        let code = |name, value| set(name, value).expect_err("refused").sqlstate().to_owned();
         assert_eq!(code("nonsense", "1"), sqlstate::UNDEFINED_OBJECT);
         assert_eq!(code("work_mem", "1 parsec"), sqlstate::INVALID_PARAMETER_VALUE);
         assert_eq!(code("work_mem", "1"), sqlstate::INVALID_PARAMETER_VALUE);

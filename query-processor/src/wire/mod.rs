@@ -223,7 +223,7 @@ fn error_fields(error: &SqlError, text: &str) -> Vec<String> {
     let mut out = vec![
         (b'S', fields.severity.as_str().to_owned()),
         (b'V', fields.severity.as_str().to_owned()),
-        (b'C', fields.sqlstate.to_owned()),
+        (b'C', fields.sqlstate.to_string()),
         (b'M', fields.message.clone()),
     ];
     let mut optional = |code: u8, value: &Option<String>| {

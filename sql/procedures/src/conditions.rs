@@ -257,28 +257,6 @@ pub fn state_of(name: &str) -> Option<&'static str> {
     CONDITIONS.iter().find(|(known, _)| *known == name).map(|(_, state)| *state)
 }
 
-/// A SQLSTATE that lives as long as errors do. A server knows few, so that each distinct one is kept once.
-pub fn lasting(state: &str) -> &'static str {
-    use std::collections::BTreeSet;
-    use std::sync::{Mutex, PoisonError};
-    static OTHERS: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    /// More distinct states than this are answered as `raise_exception`.
-    const MAXIMUM_OTHERS: usize = 10_000;
-    if let Some((_, known)) = CONDITIONS.iter().find(|(_, known)| *known == state) {
-        return known;
-    }
-    let mut others = OTHERS.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(known) = others.get(state) {
-        return known;
-    }
-    if others.len() >= MAXIMUM_OTHERS {
-        return "P0001";
-    }
-    let made: &'static str = Box::leak(state.to_owned().into_boxed_str());
-    others.insert(made);
-    made
-}
-
 /// Whether a handler's condition covers an error: OTHERS all but cancellation and failed assertions.
 pub fn covers(condition: Option<&str>, state: &str) -> bool {
     match condition {

@@ -130,7 +130,7 @@ pub(crate) fn made(
     let named = state.as_deref();
     let code = match named {
         None => "P0001",
-        Some(code) if conditions::is_sqlstate(code) => conditions::lasting(code),
+        Some(code) if conditions::is_sqlstate(code) => code,
         Some(name) => conditions::state_of(name).ok_or_else(|| {
             let message = format!("unrecognized exception condition \"{name}\"");
             SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
@@ -151,7 +151,7 @@ pub(crate) fn made(
         _ if named.is_none() => "00000",
         _ => code,
     };
-    let mut error = SqlError::new(code, message).severity(severity);
+    let mut error = SqlError::with_sqlstate(code, message).severity(severity);
     let (mut schema, mut table) = (None, None);
     for (name, value) in options {
         error = match name.as_str() {

@@ -189,7 +189,7 @@ impl Interpreter<'_> {
                 let context =
                     self.signature.frame.with_callers(fields.context.clone().unwrap_or_default());
                 let text = match item.as_str() {
-                    "returned_sqlstate" => fields.sqlstate,
+                    "returned_sqlstate" => failure.sqlstate(),
                     "message_text" => &fields.message,
                     "pg_exception_detail" => fields.detail.as_deref().unwrap_or_default(),
                     "pg_exception_hint" => fields.hint.as_deref().unwrap_or_default(),

@@ -82,7 +82,7 @@ impl State {
     pub fn failed(error: &SqlError) -> State {
         let fields = error.fields();
         State::Failed {
-            sqlstate: fields.sqlstate.to_owned(),
+            sqlstate: fields.sqlstate.to_string(),
             message: fields.message.clone(),
             detail: fields.detail.clone(),
         }
@@ -96,9 +96,7 @@ impl State {
             State::Succeeded => Some(Ok(())),
             State::Cancelled => Some(Err(SqlError::new(sqlstate::QUERY_CANCELED, cancelled))),
             State::Failed { sqlstate, message, detail } => {
-                let known = sqlstate::ALL.iter().find(|(_, code)| code == sqlstate);
-                let code = known.map_or(sqlstate::INTERNAL_ERROR, |(_, code)| *code);
-                let error = SqlError::new(code, message.clone());
+                let error = SqlError::with_sqlstate(sqlstate, message.clone());
                 Some(Err(match detail {
                     Some(detail) => error.detail(detail.clone()),
                     None => error,

@@ -26,7 +26,8 @@ fn the_first_quantifier_says_whether_the_longest_or_the_shortest_match_is_taken(
 #[test]
 fn patterns_that_mean_nothing_are_refused() {
     for pattern in ["*a", "a**", "(a", "a)", "(a)\\2", "[a", "a{2,1}", "a{300}", "(?=a"] {
-        let refused = compile(pattern, Flags::default()).err().map(|error| error.sqlstate());
+        let refused = compile(pattern, Flags::default()).err();
+        let refused = refused.as_ref().map(|error| error.sqlstate());
         assert_eq!(refused, Some("2201B"), "{pattern}");
     }
 }
