@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::allocator::thread_bytes;
-use crate::{Exceeded, ticker};
+use crate::{Exceeded, Retained, ticker};
 
 /// Work is long once it has seen this many ticks, that is, at least one whole period.
 const LONG_TICKS: u64 = 2;
@@ -37,6 +37,7 @@ pub enum ThreadKind {
 pub struct Account {
     charged: AtomicUsize,
     supervisor: Arc<dyn Supervisor>,
+    retained: Retained,
 }
 
 /// A thread's work for an account.
@@ -56,7 +57,11 @@ thread_local! {
 impl Account {
     pub fn new(supervisor: Arc<dyn Supervisor>) -> Arc<Account> {
         ticker::start();
-        Arc::new(Account { charged: AtomicUsize::new(0), supervisor })
+        Arc::new(Account {
+            charged: AtomicUsize::new(0),
+            supervisor,
+            retained: Retained::default(),
+        })
     }
 
     /// Runs `work` on behalf of this account.
@@ -118,6 +123,11 @@ pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
         Some(account) => account.enter(ThreadKind::Dedicated, work),
         None => work(),
     }
+}
+
+/// The owner of what the current session retains.
+pub(crate) fn retained() -> Option<Retained> {
+    ATTACHED.with_borrow(|attached| Some(attached.as_ref()?.account.retained.clone()))
 }
 
 /// Stops charging the statement for bytes that it has handed to a longer-lived owner.

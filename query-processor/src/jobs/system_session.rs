@@ -20,6 +20,7 @@ pub struct SystemSession {
     pub services: Arc<Services>,
     cell: Arc<SessionCell>,
     handle: SessionHandle,
+    retained: limits::Retained,
     /// It runs a schema change, which passes to the new primary after a switchover.
     needs_primary: bool,
 }
@@ -70,7 +71,13 @@ impl SystemSession {
         let state = SessionState::new(handle.process_id, name, role, oid);
         let mailbox = services.shared.notifications.mailbox(handle.process_id, database);
         let cell = Arc::new(SessionCell::new(&state, superuser, mailbox));
-        Ok(SystemSession { services: Arc::clone(services), cell, handle, needs_primary: false })
+        Ok(SystemSession {
+            services: Arc::clone(services),
+            cell,
+            handle,
+            retained: limits::Retained::default(),
+            needs_primary: false,
+        })
     }
 
     /// A transaction as of now.
@@ -123,6 +130,8 @@ impl SystemSession {
         &self,
         work: impl FnOnce() -> SqlResult<T> + Send + 'static,
     ) -> SqlResult<T> {
+        let retained = self.retained.clone();
+        let work = move || retained.enter(work);
         runtime::spawn_blocking(move || guarded(work)).await.unwrap_or_else(|error| {
             Err(SqlError::new(sqlstate::INTERNAL_ERROR, format!("job task failed: {error}")))
         })

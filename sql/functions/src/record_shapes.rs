@@ -2,26 +2,85 @@
 //!
 //! The type of such a row is `record`, and its type modifier says which names its fields have, as in PostgreSQL. Where only
 //! the identifier of a type is passed on, it is [`FIRST_RECORD_SHAPE`] plus that modifier; it never leaves the process.
+//!
+//! Plans and values carry only the number, so a shape is owned by the sessions and jobs that have asked for it, and is removed
+//! when the last of them ends. Numbers are issued in rotation, so a number is not reused soon.
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, RwLock};
+use std::sync::{Arc, LazyLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 
 use types::oid::{FIRST_RECORD_SHAPE, RECORD};
 use types::{Oid, SqlType};
 
-/// Lists of names kept; fields of further ones are called `f1`, `f2` …
-const MAX_SHAPES: usize = 1 << 16;
+/// The highest number that has an identifier.
+const LAST_NUMBER: i32 = (Oid::MAX - FIRST_RECORD_SHAPE) as i32;
 
 /// Field names, and their types if these are known.
 type Shape = Arc<(Vec<String>, Option<Vec<SqlType>>)>;
 
+/// An index of the shapes in use. It does not keep them in use.
 #[derive(Default)]
 struct Shapes {
-    numbers: HashMap<Shape, i32>,
-    by_number: Vec<Shape>,
+    numbers: HashMap<Shape, (i32, Weak<Registration>)>,
+    by_number: HashMap<i32, Shape>,
+    next_number: i32,
 }
 
 static SHAPES: LazyLock<RwLock<Shapes>> = LazyLock::new(RwLock::default);
+
+fn read() -> RwLockReadGuard<'static, Shapes> {
+    SHAPES.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn write() -> RwLockWriteGuard<'static, Shapes> {
+    SHAPES.write().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Keeps a shape in [`SHAPES`]. It must not be dropped while that is locked.
+struct Registration {
+    number: i32,
+    shape: Shape,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut shapes = write();
+        shapes.by_number.remove(&self.number);
+        // Another session may have registered the shape under a new number while this waited for the lock.
+        if shapes.numbers.get(&self.shape).is_some_and(|(number, _)| *number == self.number) {
+            shapes.numbers.remove(&self.shape);
+        }
+        let used = shapes.by_number.len();
+        if used < shapes.by_number.capacity() / 4 {
+            shapes.by_number.shrink_to(2 * used);
+            shapes.numbers.shrink_to(2 * used);
+        }
+    }
+}
+
+impl Shapes {
+    fn find(&self, shape: &Shape) -> Option<Arc<Registration>> {
+        self.numbers.get(shape)?.1.upgrade()
+    }
+
+    fn register(&mut self, shape: Shape) -> Arc<Registration> {
+        if let Some(known) = self.find(&shape) {
+            return known;
+        }
+        // Memory runs out long before the numbers do.
+        let number = loop {
+            let number = self.next_number;
+            self.next_number = if number == LAST_NUMBER { 0 } else { number + 1 };
+            if !self.by_number.contains_key(&number) {
+                break number;
+            }
+        };
+        let registration = Arc::new(Registration { number, shape: Arc::clone(&shape) });
+        self.by_number.insert(number, Arc::clone(&shape));
+        self.numbers.insert(shape, (number, Arc::downgrade(&registration)));
+        registration
+    }
+}
 
 /// The type of rows whose fields have these names.
 pub fn row_type(names: Vec<String>) -> SqlType {
@@ -36,29 +95,22 @@ pub fn typed_row(fields: impl IntoIterator<Item = (String, SqlType)>) -> SqlType
 
 /// The fields of a type that [`typed_row`] made.
 pub fn fields(ty: SqlType) -> Option<Vec<(String, SqlType)>> {
-    let number = identifier(ty).checked_sub(FIRST_RECORD_SHAPE)?;
-    let shape = Arc::clone(SHAPES.read().ok()?.by_number.get(number as usize)?);
+    let shape = shape_of(identifier(ty))?;
     let types = shape.1.clone()?;
     Some(shape.0.iter().cloned().zip(types).collect())
 }
 
 fn intern(shape: Shape) -> SqlType {
-    let unnamed = SqlType::new(RECORD);
-    if let Ok(shapes) = SHAPES.read()
-        && let Some(number) = shapes.numbers.get(&shape)
-    {
-        return SqlType::with_modifier(RECORD, *number);
-    }
-    let Ok(mut shapes) = SHAPES.write() else { return unnamed };
-    if shapes.by_number.len() >= MAX_SHAPES {
-        return unnamed;
-    }
-    let next = shapes.by_number.len() as i32;
-    let number = *shapes.numbers.entry(Arc::clone(&shape)).or_insert(next);
-    if number == next {
-        shapes.by_number.push(shape);
-    }
+    let known = read().find(&shape);
+    let registration = known.unwrap_or_else(|| write().register(shape));
+    let number = registration.number;
+    limits::retain(registration);
     SqlType::with_modifier(RECORD, number)
+}
+
+fn shape_of(type_oid: Oid) -> Option<Shape> {
+    let number = type_oid.checked_sub(FIRST_RECORD_SHAPE)? as i32;
+    read().by_number.get(&number).cloned()
 }
 
 /// The identifier that stands for a type and, if it is a row with names, for these.
@@ -71,13 +123,13 @@ pub fn identifier(ty: SqlType) -> Oid {
 
 /// The names behind an identifier that [`identifier`] made.
 pub fn names(type_oid: Oid) -> Option<Vec<String>> {
-    let number = type_oid.checked_sub(FIRST_RECORD_SHAPE)?;
-    let shapes = SHAPES.read().ok()?;
-    shapes.by_number.get(number as usize).map(|shape| shape.0.clone())
+    shape_of(type_oid).map(|shape| shape.0.clone())
 }
 
 #[cfg(test)]
 mod tests {
+    use limits::Retained;
+
     use super::*;
 
     #[test]
@@ -88,5 +140,31 @@ mod tests {
         assert_ne!(first, row_type(vec!["shape b".to_owned()]));
         assert_eq!(names(identifier(first)), Some(list()));
         assert_eq!(names(RECORD), None);
+    }
+
+    #[test]
+    fn shape_is_removed_when_its_last_owner_ends() {
+        let list = || vec!["owned twice".to_owned()];
+        let (first, second) = (Retained::default(), Retained::default());
+        let ty = first.enter(|| row_type(list()));
+        assert_eq!(second.enter(|| row_type(list())), ty);
+        drop(first);
+        assert_eq!(names(identifier(ty)), Some(list()));
+        drop(second);
+        assert_eq!(names(identifier(ty)), None);
+        assert!(!read().numbers.contains_key(&Arc::new((list(), None))));
+    }
+
+    #[test]
+    fn shapes_keep_their_names_however_many_there_are() {
+        let owner = Retained::default();
+        let list = |number: usize| vec![format!("field {number}")];
+        let types: Vec<SqlType> =
+            owner.enter(|| (0..70_000).map(|number| row_type(list(number))).collect());
+        for (number, ty) in types.iter().enumerate() {
+            assert_eq!(names(identifier(*ty)), Some(list(number)));
+        }
+        drop(owner);
+        assert!(types.iter().all(|ty| names(identifier(*ty)).is_none()));
     }
 }
