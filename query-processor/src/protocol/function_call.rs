@@ -64,6 +64,7 @@ fn call_text(
     given: usize,
 ) -> SqlResult<(Arc<str>, Vec<Oid>)> {
     let found = functions::tables::function(function)
+        .map(functions::FunctionRef::BuiltIn)
         .or_else(|| CatalogView::function(environment, function));
     let Some((found, name)) =
         found.zip(EvalContext::object_name(environment, oid::REGPROC, function))

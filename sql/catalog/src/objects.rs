@@ -265,7 +265,7 @@ fn regproc_name(catalog: &Catalog, context: &dyn SystemContext, function: Oid) -
     };
     if let Some(known) = tables::function(function) {
         let shown = function_name(catalog, known);
-        let is_plain = tables::functions_named(known.name).len() + made(known.name) < 2;
+        let is_plain = tables::functions_named(&known.name).len() + made(&known.name) < 2;
         return Some(if is_plain || shown.contains('.') {
             shown
         } else {
@@ -288,10 +288,10 @@ fn regproc_name(catalog: &Catalog, context: &dyn SystemContext, function: Oid) -
 fn function_name(catalog: &Catalog, function: &FunctionDef) -> String {
     let schema = function_schema(function);
     if schema == PG_CATALOG {
-        return quote_identifier(function.name);
+        return quote_identifier(&function.name);
     }
     let schema = catalog.schema(schema).map_or("sys", |schema| schema.name.as_str());
-    qualified(schema, function.name)
+    qualified(schema, &function.name)
 }
 
 /// `name(type, type)`.
@@ -436,7 +436,7 @@ fn function_oid(
     if let Some(types) = wanted {
         return candidates
             .iter()
-            .find(|candidate| types == candidate.arguments)
+            .find(|candidate| candidate.arguments == types)
             .map(|candidate| candidate.oid)
             .or_else(|| {
                 let of_types = facts::type_functions()
@@ -505,7 +505,7 @@ fn made_operators(
     catalog: &Catalog,
     context: &dyn SystemContext,
     name: &str,
-) -> Vec<&'static functions::OperatorDef> {
+) -> Vec<functions::OperatorDef> {
     let (schemas, name) = match name.rsplit_once('.') {
         Some((schema, name)) => {
             let parts = parse_name(schema).unwrap_or_default();
@@ -541,13 +541,14 @@ fn operator_oid(
         let made = made_operators(catalog, context, name.trim());
         return tables::operators_named(name.trim())
             .iter()
+            .copied()
             .chain(&made)
             .find(|operator| types == [operator.left, operator.right])
             .map(|operator| operator.oid)
             .ok_or_else(missing);
     }
     let made = made_operators(catalog, context, plain);
-    let all = [tables::operators_named(plain), made.as_slice()].concat();
+    let all: Vec<_> = tables::operators_named(plain).iter().copied().chain(&made).collect();
     match all.as_slice() {
         [only] => Ok(only.oid),
         [] => Err(missing()),
@@ -687,11 +688,11 @@ pub fn object_name(
                 .or_else(|| routine_name(catalog, context, object, true))
         }
         oid::REGOPER => tables::operator(object)
-            .map(|operator| operator.name.to_owned())
+            .map(|operator| operator.name.to_string())
             .or_else(|| operator_name(catalog, context, object, false)),
         oid::REGOPERATOR => tables::operator(object)
             .map(|known| {
-                known.name.to_owned() + &operands(catalog, context, known.left, known.right)
+                known.name.to_string() + &operands(catalog, context, known.left, known.right)
             })
             .or_else(|| operator_name(catalog, context, object, true)),
         oid::REGNAMESPACE => catalog.schema(object).map(|schema| quote_identifier(&schema.name)),

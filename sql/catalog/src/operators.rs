@@ -1,11 +1,4 @@
 //! Operators and casts that users made, as stored and as the rules of resolution see them.
-//!
-//! Plans refer to operators and casts by reference, built-in or not, so that each distinct one is kept for the life of the
-//! process, as functions are (see [`crate::routines`]).
-
-use std::collections::HashMap;
-use std::hash::Hash;
-use std::sync::{Mutex, OnceLock, PoisonError};
 
 use functions::definition::{CastContext, CastDef, CastMethod, OperatorDef};
 use serde::{Deserialize, Serialize};
@@ -53,29 +46,11 @@ pub struct Cast {
     pub comment: Option<String>,
 }
 
-/// Values that live as long as the process, one for each key.
-pub(crate) type Kept<K, V> = OnceLock<Mutex<HashMap<K, &'static V>>>;
-
-pub(crate) fn keep<K: Eq + Hash + Clone, V>(
-    kept: &'static Kept<K, V>,
-    key: K,
-    make: impl FnOnce(&K) -> V,
-) -> &'static V {
-    let mut kept = kept.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(found) = kept.get(&key) {
-        return found;
-    }
-    let made: &'static V = Box::leak(Box::new(make(&key)));
-    kept.insert(key, made);
-    made
-}
-
 /// The operator as an expression resolves to it.
-pub fn definition(operator: &Operator) -> &'static OperatorDef {
-    static KEPT: Kept<Operator, OperatorDef> = OnceLock::new();
-    keep(&KEPT, Operator { comment: None, ..operator.clone() }, |operator| OperatorDef {
+pub fn definition(operator: &Operator) -> OperatorDef {
+    OperatorDef {
         oid: operator.oid,
-        name: Box::leak(operator.name.clone().into_boxed_str()),
+        name: operator.name.clone().into(),
         left: operator.left,
         right: operator.right,
         result: operator.result,
@@ -84,12 +59,12 @@ pub fn definition(operator: &Operator) -> &'static OperatorDef {
         negator: operator.negator,
         hashes: operator.hashes,
         merges: operator.merges,
-    })
+    }
 }
 
 /// The operators of a name in these schemas; one hides those of later schemas with the same operands.
-pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<&'static OperatorDef> {
-    let mut found: Vec<&'static OperatorDef> = Vec::new();
+pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<OperatorDef> {
+    let mut found: Vec<OperatorDef> = Vec::new();
     for schema in schemas {
         for operator in catalog.operators() {
             if operator.schema == *schema
@@ -110,10 +85,8 @@ pub fn estimator(name: &str, joins: bool) -> Option<Oid> {
 }
 
 /// The cast as the rules of coercion find it.
-pub fn cast_definition(catalog: &Catalog, cast: &Cast) -> Option<&'static CastDef> {
-    static KEPT: Kept<(Cast, routines::Interned), CastDef> = OnceLock::new();
-    static PLAIN: Kept<Cast, CastDef> = OnceLock::new();
-    let made = |cast: &Cast, method| CastDef {
+pub fn cast_definition(catalog: &Catalog, cast: &Cast) -> Option<CastDef> {
+    Some(CastDef {
         source: cast.source,
         target: cast.target,
         context: match cast.context {
@@ -121,18 +94,11 @@ pub fn cast_definition(catalog: &Catalog, cast: &Cast) -> Option<&'static CastDe
             'a' => CastContext::Assignment,
             _ => CastContext::Explicit,
         },
-        method,
+        method: match cast.method {
+            'f' => CastMethod::Made(routines::by_oid(catalog, cast.function)?),
+            'i' => CastMethod::InputOutput,
+            _ => CastMethod::Binary,
+        },
         function: cast.function,
-    };
-    let cast = Cast { comment: None, ..cast.clone() };
-    Some(match cast.method {
-        'f' => {
-            let function = routines::Interned(routines::by_oid(catalog, cast.function)?);
-            keep(&KEPT, (cast, function), |(cast, function)| {
-                made(cast, CastMethod::Made(function.0))
-            })
-        }
-        'i' => keep(&PLAIN, cast, |cast| made(cast, CastMethod::InputOutput)),
-        _ => keep(&PLAIN, cast, |cast| made(cast, CastMethod::Binary)),
     })
 }

@@ -5,7 +5,6 @@ use functions::made_ranges::{self, RangeType};
 use types::Oid;
 
 use crate::descriptor::{UserType, UserTypeKind};
-use crate::operators::{Kept, keep};
 use crate::pg_catalog::classes::{btree_class_named, default_class_of};
 use crate::snapshot::Catalog;
 
@@ -25,30 +24,18 @@ pub(crate) fn range_type(catalog: &Catalog, type_oid: Oid) -> Option<RangeType> 
 }
 
 /// The functions that make values of a range or multirange type, which have its name.
-pub(crate) fn constructors(
-    catalog: &Catalog,
-    user_type: &UserType,
-) -> &'static [&'static FunctionDef] {
-    static KEPT: Kept<(String, bool, RangeType), Vec<&'static FunctionDef>> = Kept::new();
-    let Some(ty) = range_type(catalog, user_type.oid) else { return &[] };
-    let is_range = ty.range == user_type.oid;
-    let kept: &Vec<_> =
-        keep(&KEPT, (user_type.name.clone(), is_range, ty), |(name, is_range, ty)| {
-            let name: &'static str = Box::leak(name.clone().into_boxed_str());
-            let made = match is_range {
-                true => made_ranges::of_range(name, ty),
-                false => made_ranges::of_multirange(name, ty),
-            };
-            made.into_iter().map(|function| &*Box::leak(Box::new(function))).collect()
-        });
-    kept
+pub(crate) fn constructors(catalog: &Catalog, user_type: &UserType) -> Vec<FunctionDef> {
+    match range_type(catalog, user_type.oid) {
+        Some(ty) if ty.range == user_type.oid => made_ranges::of_range(&user_type.name, &ty),
+        Some(ty) => made_ranges::of_multirange(&user_type.name, &ty),
+        None => Vec::new(),
+    }
 }
 
 /// The cast of a range to its multirange.
-pub(crate) fn cast(catalog: &Catalog, source: Oid, target: Oid) -> Option<&'static CastDef> {
-    static KEPT: Kept<RangeType, CastDef> = Kept::new();
+pub(crate) fn cast(catalog: &Catalog, source: Oid, target: Oid) -> Option<CastDef> {
     let ty = range_type(catalog, source)?;
-    ((source, target) == (ty.range, ty.multirange)).then(|| keep(&KEPT, ty, made_ranges::cast))
+    ((source, target) == (ty.range, ty.multirange)).then(|| made_ranges::cast(&ty))
 }
 
 /// The operator class that orders the bounds of a range: one by name, or the default of their type.

@@ -1,86 +1,42 @@
 //! Functions that users made, as the rules of resolution see functions.
 //!
-//! Plans refer to functions by reference, built-in or not. So each distinct signature is kept for the life of the
-//! process: a function replaced by one of the same signature adds nothing, only its body is looked up again.
+//! A definition is built when a call is resolved and belongs to the plan. The body is looked up by OID when it runs.
 
-use std::collections::HashMap;
-use std::hash::{Hash, Hasher};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::Arc;
 
 use functions::definition::{
-    AggregateDef, FunctionBody, FunctionDef, FunctionKind, MadeAggregate, Volatility,
+    AggregateDef, FunctionBody, FunctionDef, FunctionKind, FunctionRef, MadeAggregate, Volatility,
 };
 use types::{Oid, oid};
 
 use crate::descriptor::{AggregateParts, Routine};
 use crate::snapshot::Catalog;
 
-/// All that a signature is made of.
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct Signature {
-    oid: Oid,
-    name: String,
-    arguments: Vec<Oid>,
-    argument_names: Vec<String>,
-    defaults: Vec<String>,
-    variadic: Oid,
-    result: Oid,
-    columns: Vec<(String, Oid)>,
-    procedure: bool,
-    set: bool,
-    strict: bool,
-    volatility: char,
-    leakproof: bool,
-    aggregate: Option<AggregateSignature>,
-}
-
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct AggregateSignature {
-    transition: Interned,
-    state: Oid,
-    initial: Option<String>,
-    finish: Option<Interned>,
-    finish_extra: bool,
-    direct: Option<u16>,
-}
-
-/// A function of which there is one for each signature.
-#[derive(Clone, Copy)]
-pub(crate) struct Interned(pub &'static FunctionDef);
-
-impl PartialEq for Interned {
-    fn eq(&self, other: &Interned) -> bool {
-        std::ptr::eq(self.0, other.0)
-    }
-}
-
-impl Eq for Interned {}
-
-impl Hash for Interned {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        std::ptr::hash(self.0, state);
-    }
-}
-
 /// A function by its number, whoever made it.
-pub fn by_oid(catalog: &Catalog, function: Oid) -> Option<&'static FunctionDef> {
+pub fn by_oid(catalog: &Catalog, function: Oid) -> Option<FunctionRef> {
     functions::tables::function(function)
+        .map(FunctionRef::BuiltIn)
         .or_else(|| catalog.routine(function).map(|routine| definition(catalog, routine)))
 }
 
-fn aggregate_signature(catalog: &Catalog, parts: &AggregateParts) -> Option<AggregateSignature> {
-    let finish = match parts.finish {
-        0 => None,
-        finish => Some(Interned(by_oid(catalog, finish)?)),
-    };
-    Some(AggregateSignature {
-        transition: Interned(by_oid(catalog, parts.transition)?),
+/// An aggregate's body and its support functions.
+fn aggregate(
+    catalog: &Catalog,
+    parts: &AggregateParts,
+) -> Option<(FunctionBody, Arc<MadeAggregate>)> {
+    let made = MadeAggregate {
+        transition: by_oid(catalog, parts.transition)?,
         state: parts.state,
         initial: parts.initial.clone(),
-        finish,
+        finish: match parts.finish {
+            0 => None,
+            finish => Some(by_oid(catalog, finish)?),
+        },
         finish_extra: parts.finish_extra,
-        direct: parts.direct,
-    })
+        direct: parts.direct.map_or(0, usize::from),
+    };
+    let body = AggregateDef::user_defined(parts.direct.is_some(), made.transition.strict);
+    Some((FunctionBody::Aggregate(body), Arc::new(made)))
 }
 
 /// The columns of a routine's rows: its output arguments, or the fields of the composite type it returns.
@@ -102,7 +58,7 @@ pub fn output_columns(catalog: &Catalog, routine: &Routine) -> Vec<(String, Oid)
 }
 
 /// The routine as a call resolves to it.
-pub fn definition(catalog: &Catalog, routine: &Routine) -> &'static FunctionDef {
+pub fn definition(catalog: &Catalog, routine: &Routine) -> FunctionRef {
     let columns = output_columns(catalog, routine);
     // A CALL gives something in the place of output arguments as well.
     let inputs: Vec<_> = match routine.procedure {
@@ -121,27 +77,40 @@ pub fn definition(catalog: &Catalog, routine: &Routine) -> &'static FunctionDef 
         Some(last) if is_variadic => functions::type_catalog::element_type(catalog, last.type_oid),
         _ => 0,
     };
-    intern(Signature {
+    let (body, aggregate) =
+        routine.aggregate.as_ref().and_then(|parts| aggregate(catalog, parts)).unzip();
+    FunctionRef::UserDefined(Arc::new(FunctionDef {
         oid: routine.oid,
-        name: routine.name.clone(),
+        name: routine.name.clone().into(),
         arguments: inputs.iter().map(|argument| argument.type_oid).collect(),
         argument_names,
         defaults: inputs.iter().filter_map(|argument| argument.default.clone()).collect(),
         variadic,
         result: routine.result,
         columns,
-        procedure: routine.procedure,
-        set: routine.returns_set,
+        kind: match (routine.procedure, routine.returns_set) {
+            _ if aggregate.is_some() => FunctionKind::Aggregate,
+            (true, _) => FunctionKind::Procedure,
+            (false, true) => FunctionKind::SetReturning,
+            (false, false) => FunctionKind::Scalar,
+        },
+        aggregate,
         strict: routine.strict,
-        volatility: routine.volatility,
-        leakproof: routine.leakproof,
-        aggregate: routine.aggregate.as_ref().and_then(|parts| aggregate_signature(catalog, parts)),
-    })
+        volatility: match routine.volatility {
+            'i' => Volatility::Immutable,
+            's' => Volatility::Stable,
+            _ => Volatility::Volatile,
+        },
+        body: body.unwrap_or(FunctionBody::Routine {
+            set: routine.returns_set,
+            leakproof: routine.leakproof,
+        }),
+    }))
 }
 
 /// The functions of a name in these schemas; one hides those of later schemas with the same arguments.
-pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<&'static FunctionDef> {
-    let mut found: Vec<&'static FunctionDef> = Vec::new();
+pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<FunctionRef> {
+    let mut found: Vec<FunctionRef> = Vec::new();
     for schema in schemas {
         for routine in catalog.routines_named(*schema, name) {
             let made = definition(catalog, routine);
@@ -150,9 +119,9 @@ pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<&'stati
             }
         }
         if let Some(user_type) = catalog.user_type_by_name(*schema, name) {
-            for &made in crate::ranges::constructors(catalog, user_type) {
+            for made in crate::ranges::constructors(catalog, user_type) {
                 if found.iter().all(|known| known.arguments != made.arguments) {
-                    found.push(made);
+                    found.push(FunctionRef::UserDefined(Arc::new(made)));
                 }
             }
         }
@@ -160,67 +129,47 @@ pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<&'stati
     found
 }
 
-fn aggregate_body(signature: &AggregateSignature) -> &'static AggregateDef {
-    let made: &'static MadeAggregate = Box::leak(Box::new(MadeAggregate {
-        transition: signature.transition.0,
-        state: signature.state,
-        initial: signature.initial.clone().map(|text| &*Box::leak(text.into_boxed_str())),
-        finish: signature.finish.map(|finish| finish.0),
-        finish_extra: signature.finish_extra,
-        direct: signature.direct.map_or(0, usize::from),
-    }));
-    Box::leak(Box::new(AggregateDef {
-        start: |_| unreachable!("what was made begins by itself"),
-        skips_null: made.transition.strict,
-        kind: if signature.direct.is_some() { 'o' } else { 'n' },
-        direct_arguments: signature.direct.map_or(0, usize::from),
-        made: Some(made),
-    }))
-}
+#[cfg(test)]
+mod tests {
+    use protocol::Timestamp;
 
-fn leak_names(names: &[String]) -> &'static [&'static str] {
-    let names: Vec<&'static str> =
-        names.iter().map(|name| &*Box::leak(name.clone().into_boxed_str())).collect();
-    Box::leak(names.into_boxed_slice())
-}
+    use super::*;
 
-fn intern(signature: Signature) -> &'static FunctionDef {
-    static KNOWN: OnceLock<Mutex<HashMap<Signature, &'static FunctionDef>>> = OnceLock::new();
-    let mut known =
-        KNOWN.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(found) = known.get(&signature) {
-        return found;
+    fn routine(oid: Oid) -> Routine {
+        Routine {
+            oid,
+            name: "f".to_owned(),
+            schema: crate::snapshot::PG_CATALOG,
+            owner: crate::snapshot::BOOTSTRAP_ROLE,
+            procedure: false,
+            language: "sql".to_owned(),
+            body: "select 1".to_owned(),
+            standard_body: None,
+            arguments: Vec::new(),
+            result: oid::INT4,
+            returns_set: false,
+            strict: false,
+            volatility: 'i',
+            security_definer: false,
+            leakproof: false,
+            parallel: 'u',
+            cost: 100.0,
+            rows: 0.0,
+            depends_on: Vec::new(),
+            settings: Vec::new(),
+            grants: None,
+            comment: None,
+            aggregate: None,
+        }
     }
-    let (column_names, column_types): (Vec<String>, Vec<Oid>) =
-        signature.columns.iter().cloned().unzip();
-    let columns: Vec<(&'static str, Oid)> =
-        leak_names(&column_names).iter().copied().zip(column_types).collect();
-    let made = Box::leak(Box::new(FunctionDef {
-        oid: signature.oid,
-        name: Box::leak(signature.name.clone().into_boxed_str()),
-        arguments: Box::leak(signature.arguments.clone().into_boxed_slice()),
-        argument_names: leak_names(&signature.argument_names),
-        defaults: leak_names(&signature.defaults),
-        variadic: signature.variadic,
-        result: signature.result,
-        columns: Box::leak(columns.into_boxed_slice()),
-        kind: match (signature.procedure, signature.set) {
-            _ if signature.aggregate.is_some() => FunctionKind::Aggregate,
-            (true, _) => FunctionKind::Procedure,
-            (false, true) => FunctionKind::SetReturning,
-            (false, false) => FunctionKind::Scalar,
-        },
-        strict: signature.strict,
-        volatility: match signature.volatility {
-            'i' => Volatility::Immutable,
-            's' => Volatility::Stable,
-            _ => Volatility::Volatile,
-        },
-        body: match &signature.aggregate {
-            Some(aggregate) => FunctionBody::Aggregate(aggregate_body(aggregate)),
-            None => FunctionBody::Routine { set: signature.set, leakproof: signature.leakproof },
-        },
-    }));
-    known.insert(signature, made);
-    made
+
+    #[test]
+    fn resolved_function_has_no_owner_but_its_caller_and_is_compared_by_oid() {
+        let catalog = Catalog::new(Timestamp::ZERO, []);
+        let resolve = |oid| definition(&catalog, &routine(oid));
+        assert_eq!(resolve(20_000), resolve(20_000));
+        assert_ne!(resolve(20_000), resolve(20_001));
+        let FunctionRef::UserDefined(function) = resolve(20_000) else { panic!("it is built in") };
+        assert_eq!(Arc::strong_count(&function), 1);
+    }
 }

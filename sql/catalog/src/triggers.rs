@@ -187,7 +187,7 @@ pub fn definition(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Option<String> {
         out.push_str(&format!("WHEN ({shown}) "));
     }
     let function = match functions::tables::function(trigger.function) {
-        Some(built_in) => built_in.name.to_owned(),
+        Some(built_in) => built_in.name.to_string(),
         None => objects::routine_name(scope.catalog, scope.context, trigger.function, false)?,
     };
     let arguments: Vec<String> =

@@ -3,7 +3,7 @@
 use catalog::{AggregateParts, MovingParts, Routine, RoutineArgument};
 use functions::type_catalog::{is_polymorphic, is_polymorphic_compatible as is_compatible_family};
 use functions::{
-    Call, CastContext, CastPath, FunctionDef, FunctionKind, Resolution, resolve_function,
+    Call, CastContext, CastPath, FunctionKind, FunctionRef, Resolution, resolve_function,
 };
 use syntax::ast::{CreateDefinition, ObjectName, OptionItem, TypeName};
 use types::{Oid, SqlResult, oid, sqlstate};
@@ -182,7 +182,7 @@ pub(crate) fn missing_polymorphic(result: Oid, name: &str, arguments: &[Oid]) ->
 
 /// A function of an aggregate, with what it returns for the types it will get.
 struct Part {
-    definition: &'static FunctionDef,
+    definition: FunctionRef,
     result: Oid,
 }
 
@@ -225,7 +225,7 @@ impl Run<'_> {
             return Err(undefined());
         };
         let definition = found.definition;
-        let stays_open = given.iter().zip(definition.arguments).all(|(given, declared)| {
+        let stays_open = given.iter().zip(definition.arguments.iter()).all(|(given, declared)| {
             !is_polymorphic(*given)
                 || *declared == oid::ANY
                 || is_polymorphic(*declared)
@@ -233,7 +233,7 @@ impl Run<'_> {
         });
         // One polymorphic type cannot stand for both a concrete type and any type.
         let pairs =
-            || given.iter().zip(definition.arguments).filter(|pair| is_polymorphic(*pair.1));
+            || given.iter().zip(definition.arguments.iter()).filter(|pair| is_polymorphic(*pair.1));
         let is_mixed = pairs().any(|(open, family)| {
             is_polymorphic(*open)
                 && pairs().any(|(given, declared)| {

@@ -2,7 +2,7 @@
 
 use catalog::Descriptor;
 use catalog::operators::Cast;
-use functions::{FunctionDef, TypeCatalog, TypeKind, tables};
+use functions::{FunctionDef, FunctionRef, TypeCatalog, TypeKind, tables};
 use syntax::ast::{
     CastContext, CastMethod, CreateCast, DropObjects, FunctionParameter, ObjectName,
     ObjectReference, ObjectType, TypeName,
@@ -57,14 +57,14 @@ impl Run<'_> {
         let ObjectReference::Routine { name, arguments, .. } = reference else {
             return Err(unsupported("objects of this kind are not supported"));
         };
-        let found = match self.built_in_function(name, arguments.as_deref())? {
-            Some(found) => found,
+        let found: FunctionRef = match self.built_in_function(name, arguments.as_deref())? {
+            Some(found) => found.into(),
             None => {
                 let routine = self.routine_of(ObjectType::Function, reference)?;
                 catalog::routines::definition(&self.catalog, &routine)
             }
         };
-        let takes = found.arguments;
+        let takes = &*found.arguments;
         let refused = match takes {
             [] | [_, _, _, _, ..] => "cast function must take one to three arguments",
             [first, ..] if !self.is_binary_coercible(source, *first) => {

@@ -84,7 +84,7 @@ fn operand(item: &OptionItem) -> SqlResult<TypeName> {
 
 impl Run<'_> {
     /// Operators that users made, by name along the search path if no schema is given.
-    pub fn operators_called(&self, schema: Option<&str>, name: &str) -> Vec<&'static OperatorDef> {
+    pub fn operators_called(&self, schema: Option<&str>, name: &str) -> Vec<OperatorDef> {
         let schemas = match schema {
             Some(schema) => {
                 self.catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect()
@@ -114,12 +114,12 @@ impl Run<'_> {
         if let Some(schema) = schema {
             self.schema_named(schema)?;
         }
-        let fits = |known: &&&'static OperatorDef| (known.left, known.right) == (left, right);
+        let fits = |known: &&OperatorDef| (known.left, known.right) == (left, right);
         let built_in = match schema {
             None | Some("pg_catalog") => tables::operators_named(name.name()),
             Some(_) => &[],
         };
-        if let Some(found) = built_in.iter().find(fits) {
+        if let Some(found) = built_in.iter().copied().find(fits) {
             return Ok(Some(found.oid));
         }
         let made = self.operators_called(schema, name.name());
@@ -151,7 +151,11 @@ impl Run<'_> {
             None => tables::functions_named(name.name()),
             Some(_) => &[],
         };
-        let found = built_in.iter().chain(&routines).find(|known| known.arguments == operands);
+        let found = built_in
+            .iter()
+            .copied()
+            .chain(routines.iter().map(|routine| &**routine))
+            .find(|known| known.arguments == operands);
         let Some(found) = found else {
             let shown = written(name);
             let call = Call { name: &shown, arguments: operands, ..Call::default() };

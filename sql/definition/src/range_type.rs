@@ -74,8 +74,11 @@ impl Run<'_> {
             None => tables::functions_named(name.name()),
             Some(_) => &[],
         };
-        let found =
-            built_in.iter().chain(&routines).find(|known| known.arguments == [subtype, subtype]);
+        let found = built_in
+            .iter()
+            .copied()
+            .chain(routines.iter().map(|routine| &**routine))
+            .find(|known| *known.arguments == [subtype, subtype]);
         let shown = written(name);
         let signature = || {
             let ty = self.type_name(subtype);

@@ -56,11 +56,7 @@ impl Run<'_> {
     }
 
     /// Functions that users made, by name along the search path if no schema is given.
-    pub fn routines_called(
-        &self,
-        schema: Option<&str>,
-        name: &str,
-    ) -> Vec<&'static functions::FunctionDef> {
+    pub fn routines_called(&self, schema: Option<&str>, name: &str) -> Vec<functions::FunctionRef> {
         let schemas = match schema {
             Some(schema) => {
                 self.catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect()

@@ -323,7 +323,8 @@ impl Run<'_> {
         self.check_schema_usage(name.schema())?;
         let mut found = self.routines_called(name.schema(), name.name());
         if name.schema().is_none_or(|schema| schema == "pg_catalog") {
-            found.extend(functions::tables::functions_named(name.name()));
+            let built_in = functions::tables::functions_named(name.name());
+            found.extend(built_in.iter().copied().map(functions::FunctionRef::BuiltIn));
         }
         let Some(function) = found.iter().find(|function| function.arguments.is_empty()) else {
             return Err(error(

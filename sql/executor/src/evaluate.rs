@@ -324,27 +324,33 @@ fn evaluate_call(call: &Call, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Dat
             return Ok(Datum::Bool(test.accepts(order)));
         }
         let arguments = [left.into_owned(), right.into_owned()];
-        return invoke(call.function, &arguments, &call.argument_types, call.ty.oid, scope.session);
+        return invoke(
+            &call.function,
+            &arguments,
+            &call.argument_types,
+            call.ty.oid,
+            scope.session,
+        );
     }
     let mut arguments: SmallVec<[Datum; 4]> = SmallVec::with_capacity(call.arguments.len());
     for argument in &call.arguments {
         arguments.push(evaluate(argument, row, scope)?);
     }
-    if std::ptr::eq(call.function, &planner::intrinsics::RESOLVE_TID) {
+    if std::ptr::eq(&*call.function, &planner::intrinsics::RESOLVE_TID) {
         return crate::tids::resolve(&arguments, scope.context);
     }
-    invoke(call.function, &arguments, &call.argument_types, call.ty.oid, scope.session)
+    invoke(&call.function, &arguments, &call.argument_types, call.ty.oid, scope.session)
 }
 
 /// A comparison function of two values: `None` is unknown.
 pub fn call_test(
-    function: &'static FunctionDef,
+    function: &FunctionDef,
     left: Datum,
     right: Datum,
     scope: &Scope<'_>,
 ) -> SqlResult<Option<bool>> {
     let arguments = [left, right];
-    let value = invoke(function, &arguments, function.arguments, oid::BOOL, scope.session)?;
+    let value = invoke(function, &arguments, &function.arguments, oid::BOOL, scope.session)?;
     Ok(match value {
         Datum::Bool(value) => Some(value),
         _ => None,
@@ -410,7 +416,7 @@ fn extreme(
 fn in_list(
     operand: &Expr,
     list: &Arc<[Expr]>,
-    equal: &'static FunctionDef,
+    equal: &FunctionDef,
     row: &[Datum],
     scope: &Scope<'_>,
 ) -> SqlResult<Option<bool>> {

@@ -66,12 +66,12 @@ pub fn mark_columns(expression: &Expr, used: &mut [bool]) {
 pub fn calls_volatile_routine(expression: &Expr) -> bool {
     planner::walk::any(expression, &|part| {
         let function = match part {
-            Expr::Call(call) => Some(call.function),
+            Expr::Call(call) => Some(&call.function),
             Expr::Cast(cast) => cast.path.made_function(),
             Expr::Distinct { equal: function, .. }
             | Expr::NullIf { equal: function, .. }
             | Expr::InList { equal: function, .. }
-            | Expr::AnyAll { function, .. } => Some(*function),
+            | Expr::AnyAll { function, .. } => Some(function),
             Expr::SubPlan(_)
             | Expr::Constant { .. }
             | Expr::Column { .. }

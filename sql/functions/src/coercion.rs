@@ -3,7 +3,7 @@
 use types::{Array, Datum, Oid, SqlResult, oid};
 
 use crate::context::EvalContext;
-use crate::definition::{CastContext, CastDef, CastMethod, FunctionDef};
+use crate::definition::{CastContext, CastDef, CastMethod, FunctionRef};
 use crate::input_output;
 use crate::invoke::invoke;
 use crate::polymorphism::bind;
@@ -21,7 +21,7 @@ pub enum CastPath {
         target: Oid,
     },
     Function {
-        cast: &'static CastDef,
+        cast: CastDef,
     },
     /// Through the text form.
     InputOutput {
@@ -42,7 +42,7 @@ pub enum CastPath {
 
 impl CastPath {
     /// The function that a user named for it.
-    pub fn made_function(&self) -> Option<&'static FunctionDef> {
+    pub fn made_function(&self) -> Option<&FunctionRef> {
         match self {
             CastPath::Function { cast: CastDef { method: CastMethod::Made(function), .. } } => {
                 Some(function)
@@ -71,7 +71,9 @@ pub fn find_cast(
     if source == oid::UNKNOWN {
         return Some(CastPath::InputOutput { source, target });
     }
-    if let Some(cast) = tables::cast(source, target).or_else(|| types.made_cast(source, target)) {
+    if let Some(cast) =
+        tables::cast(source, target).cloned().or_else(|| types.made_cast(source, target))
+    {
         if cast.context > context {
             return None;
         }
@@ -131,12 +133,12 @@ pub fn apply_cast(
         CastPath::Domain { domain, .. } => (value.clone(), *domain),
         CastPath::Relabel { target } => (value.clone(), *target),
         CastPath::Function { cast } => {
-            let converted = match cast.method {
+            let converted = match &cast.method {
                 CastMethod::Function(function) => function(context, value, modifier, explicit)?,
                 CastMethod::Made(function) => {
                     let all = [value.clone(), Datum::Int4(modifier), Datum::Bool(explicit)];
                     let taken = &all[..function.arguments.len().min(all.len())];
-                    invoke(function, taken, function.arguments, cast.target, context)?
+                    invoke(function, taken, &function.arguments, cast.target, context)?
                 }
                 CastMethod::Binary | CastMethod::InputOutput => value.clone(),
             };
@@ -199,7 +201,7 @@ pub fn apply_modifier(
             Array { element: array.element, dimensions: array.dimensions.clone(), elements };
         return Ok(Datum::Array(fitted.into()));
     }
-    match tables::cast(type_oid, type_oid).map(|cast| cast.method) {
+    match tables::cast(type_oid, type_oid).map(|cast| &cast.method) {
         Some(CastMethod::Function(function)) => function(context, &value, modifier, explicit),
         _ => Ok(value),
     }

@@ -14,6 +14,7 @@
 pub mod ascii;
 mod locales;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, RwLock};
 
@@ -27,7 +28,7 @@ pub use locales::language_tag;
 use crate::bodies::aggregates;
 use crate::bodies::arguments::{bytes, text};
 use crate::context::EvalContext;
-use crate::definition::{FunctionBody, FunctionDef, FunctionKind, Volatility};
+use crate::definition::{AggregateDef, FunctionBody, FunctionDef, FunctionKind, Volatility};
 
 pub const DEFAULT: Oid = 100;
 pub const C: Oid = 950;
@@ -206,18 +207,27 @@ const fn internal(
 ) -> FunctionDef {
     FunctionDef {
         oid,
-        name,
-        arguments,
-        argument_names: &[],
-        defaults: &[],
+        name: Cow::Borrowed(name),
+        arguments: Cow::Borrowed(arguments),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
         variadic: 0,
         result,
-        columns: &[],
+        columns: Vec::new(),
+        aggregate: None,
         kind: FunctionKind::Scalar,
         strict: true,
         volatility: Volatility::Immutable,
         body,
     }
+}
+
+const fn extreme(oid: Oid, name: &'static str, body: &'static AggregateDef) -> FunctionDef {
+    let mut function =
+        internal(oid, name, &[oid::BYTEA], oid::BYTEA, FunctionBody::Aggregate(body));
+    function.kind = FunctionKind::Aggregate;
+    function.strict = false;
+    function
 }
 
 // None of these can be named in a query; the numbers are ones that PostgreSQL and the tables leave free.
@@ -254,28 +264,8 @@ pub static TSQUERY_KEY: FunctionDef = internal(
     FunctionBody::Scalar(crate::bodies::text_search::tsquery_key),
 );
 /// `min` and `max` of keys.
-pub static MINIMUM: FunctionDef = FunctionDef {
-    kind: FunctionKind::Aggregate,
-    strict: false,
-    ..internal(
-        9_992,
-        "min",
-        &[oid::BYTEA],
-        oid::BYTEA,
-        FunctionBody::Aggregate(&aggregates::MINIMUM),
-    )
-};
-pub static MAXIMUM: FunctionDef = FunctionDef {
-    kind: FunctionKind::Aggregate,
-    strict: false,
-    ..internal(
-        9_993,
-        "max",
-        &[oid::BYTEA],
-        oid::BYTEA,
-        FunctionBody::Aggregate(&aggregates::MAXIMUM),
-    )
-};
+pub static MINIMUM: FunctionDef = extreme(9_992, "min", &aggregates::MINIMUM);
+pub static MAXIMUM: FunctionDef = extreme(9_993, "max", &aggregates::MAXIMUM);
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,13 @@
 //! What an entry of the function, operator, cast and aggregate tables is.
 
+use std::borrow::Cow;
+use std::ops::Deref;
+use std::sync::Arc;
+
 use types::{Datum, Oid, Row, SqlResult};
 
 use crate::context::EvalContext;
+use crate::made_aggregate::Running;
 
 /// How far a result may be reused, as in `pg_proc.provolatile`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,20 +60,61 @@ pub enum FunctionBody {
     },
 }
 
-/// One row of `pg_proc`.
-pub struct FunctionDef {
+/// A built-in [`FunctionDef`] as the tables write it. It owns nothing, which struct update syntax in a constant requires.
+pub(crate) struct FunctionRow {
     pub oid: Oid,
     pub name: &'static str,
     pub arguments: &'static [Oid],
-    /// Names of the input arguments, if callers may use `name => value`; else empty.
     pub argument_names: &'static [&'static str],
-    /// How many trailing arguments have defaults, and these defaults as SQL text.
     pub defaults: &'static [&'static str],
+    pub variadic: Oid,
+    pub result: Oid,
+    pub columns: &'static [(&'static str, Oid)],
+    pub kind: FunctionKind,
+    pub strict: bool,
+    pub volatility: Volatility,
+    pub body: FunctionBody,
+}
+
+impl FunctionRow {
+    pub(crate) fn definition(&self) -> FunctionDef {
+        let owned =
+            |texts: &[&str]| -> Vec<String> { texts.iter().copied().map(str::to_owned).collect() };
+        FunctionDef {
+            oid: self.oid,
+            name: Cow::Borrowed(self.name),
+            arguments: Cow::Borrowed(self.arguments),
+            argument_names: owned(self.argument_names),
+            defaults: owned(self.defaults),
+            variadic: self.variadic,
+            result: self.result,
+            columns: self.columns.iter().map(|&(name, ty)| (name.to_owned(), ty)).collect(),
+            aggregate: None,
+            kind: self.kind,
+            strict: self.strict,
+            volatility: self.volatility,
+            body: self.body,
+        }
+    }
+}
+
+/// One row of `pg_proc`.
+#[derive(Clone)]
+pub struct FunctionDef {
+    pub oid: Oid,
+    pub name: Cow<'static, str>,
+    pub arguments: Cow<'static, [Oid]>,
+    /// Names of the input arguments, if callers may use `name => value`; else empty.
+    pub argument_names: Vec<String>,
+    /// How many trailing arguments have defaults, and these defaults as SQL text.
+    pub defaults: Vec<String>,
     /// The element type of a trailing VARIADIC array argument (or `oid::ANY`); 0 if not variadic.
     pub variadic: Oid,
     pub result: Oid,
     /// Output columns of a function that returns a record: names and types; else empty.
-    pub columns: &'static [(&'static str, Oid)],
+    pub columns: Vec<(String, Oid)>,
+    /// Of a user-defined aggregate.
+    pub aggregate: Option<Arc<MadeAggregate>>,
     pub kind: FunctionKind,
     pub strict: bool,
     pub volatility: Volatility,
@@ -78,10 +124,22 @@ pub struct FunctionDef {
 impl FunctionDef {
     /// Whether a call answers with a row of several fields, or of the one that its composite type has.
     pub fn gives_row(&self) -> bool {
-        match self.columns {
+        match self.columns.as_slice() {
             [] => false,
             [(_, only)] => *only != self.result,
             _ => true,
+        }
+    }
+
+    /// The state of a group without rows, for the aggregate whose body is `definition`.
+    pub fn accumulator(
+        &self,
+        definition: &AggregateDef,
+        argument_types: &[Oid],
+    ) -> Box<dyn Accumulator> {
+        match &self.aggregate {
+            Some(made) => Box::new(Running::new(Arc::clone(made), argument_types)),
+            None => (definition.start)(argument_types),
         }
     }
 }
@@ -92,11 +150,62 @@ impl std::fmt::Debug for FunctionDef {
     }
 }
 
+/// A function as plans refer to it. A user-defined one is freed with the last plan that calls it.
+#[derive(Clone)]
+pub enum FunctionRef {
+    BuiltIn(&'static FunctionDef),
+    UserDefined(Arc<FunctionDef>),
+}
+
+impl Deref for FunctionRef {
+    type Target = FunctionDef;
+
+    #[inline]
+    fn deref(&self) -> &FunctionDef {
+        match self {
+            FunctionRef::BuiltIn(function) => function,
+            FunctionRef::UserDefined(function) => function,
+        }
+    }
+}
+
+impl From<&'static FunctionDef> for FunctionRef {
+    fn from(function: &'static FunctionDef) -> FunctionRef {
+        FunctionRef::BuiltIn(function)
+    }
+}
+
+/// Whether both are one function, given that they were resolved in one catalog.
+impl PartialEq for FunctionRef {
+    fn eq(&self, other: &FunctionRef) -> bool {
+        match (self, other) {
+            // The variants for other locales share the OID of their function.
+            (FunctionRef::BuiltIn(left), FunctionRef::BuiltIn(right)) => {
+                std::ptr::eq(*left, *right)
+            }
+            // The constructors of range types have no OID.
+            (FunctionRef::UserDefined(left), FunctionRef::UserDefined(right)) => {
+                left.oid == right.oid
+                    && left.result == right.result
+                    && left.arguments == right.arguments
+            }
+            (FunctionRef::BuiltIn(_), FunctionRef::UserDefined(_))
+            | (FunctionRef::UserDefined(_), FunctionRef::BuiltIn(_)) => false,
+        }
+    }
+}
+
+impl std::fmt::Debug for FunctionRef {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Debug::fmt(&**self, formatter)
+    }
+}
+
 /// One row of `pg_operator`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct OperatorDef {
     pub oid: Oid,
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     /// 0 for a prefix operator.
     pub left: Oid,
     pub right: Oid,
@@ -120,7 +229,7 @@ pub enum CastContext {
 }
 
 /// How a cast is done.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub enum CastMethod {
     /// The datum is the same.
     Binary,
@@ -130,10 +239,11 @@ pub enum CastMethod {
     InputOutput,
     /// By a function that CREATE CAST named, of the value and, as far as it takes them, the type modifier and whether the
     /// cast is explicit.
-    Made(&'static FunctionDef),
+    Made(FunctionRef),
 }
 
 /// One row of `pg_cast`.
+#[derive(Clone)]
 pub struct CastDef {
     pub source: Oid,
     pub target: Oid,
@@ -152,30 +262,33 @@ pub struct AggregateDef {
     /// Direct arguments come first (`percentile_cont(0.5) WITHIN GROUP (ORDER BY x)`): 'n' normal, 'o' ordered set,
     /// 'h' hypothetical set.
     pub kind: char,
-    pub direct_arguments: usize,
-    /// Of an aggregate that a user made: then `start` means nothing.
-    pub made: Option<&'static MadeAggregate>,
 }
 
 impl AggregateDef {
-    /// The state of a group without rows.
-    pub fn begin(&self, argument_types: &[Oid]) -> Box<dyn Accumulator> {
-        match self.made {
-            Some(made) => Box::new(crate::made_aggregate::Running::new(made, argument_types)),
-            None => (self.start)(argument_types),
+    /// The body of a user-defined aggregate. Its state comes from [`FunctionDef::aggregate`].
+    pub fn user_defined(is_ordered_set: bool, skips_null: bool) -> &'static AggregateDef {
+        const fn body(kind: char, skips_null: bool) -> AggregateDef {
+            AggregateDef {
+                start: |_| unreachable!("it has a transition function"),
+                skips_null,
+                kind,
+            }
         }
+        static BODIES: [[AggregateDef; 2]; 2] =
+            [[body('n', false), body('n', true)], [body('o', false), body('o', true)]];
+        &BODIES[usize::from(is_ordered_set)][usize::from(skips_null)]
     }
 }
 
 /// What CREATE AGGREGATE said. The types of its state and of its result stand behind the argument types of each call.
 pub struct MadeAggregate {
     /// Of the state and the arguments: the next state.
-    pub transition: &'static FunctionDef,
+    pub transition: FunctionRef,
     pub state: Oid,
     /// The state of a group without rows as text; `None` is NULL.
-    pub initial: Option<&'static str>,
+    pub initial: Option<String>,
     /// Makes the result of the state; else the state is the result.
-    pub finish: Option<&'static FunctionDef>,
+    pub finish: Option<FunctionRef>,
     /// The final function has an argument for each of the aggregate's too, all NULL.
     pub finish_extra: bool,
     /// Arguments that come first in each row and go to the final function only.
@@ -215,7 +328,7 @@ pub enum CastPath {
     /// The datum is the same; only the type changes.
     Relabel,
     /// An entry of the cast table.
-    Entry(&'static CastDef),
+    Entry(CastDef),
     /// Through the source's text form and the target's input function.
     InputOutput { source: Oid, target: Oid },
     /// Element by element.

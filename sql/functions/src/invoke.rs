@@ -7,7 +7,7 @@ use crate::definition::{FunctionBody, FunctionDef};
 
 /// Calls a scalar function; strict ones answer NULL to NULL.
 pub fn invoke(
-    function: &'static FunctionDef,
+    function: &FunctionDef,
     arguments: &[Datum],
     argument_types: &[Oid],
     result: Oid,
@@ -20,7 +20,7 @@ pub fn invoke(
     match function.body {
         FunctionBody::Scalar(body) => body(session, arguments),
         FunctionBody::TypedScalar(body) => body(session, arguments, argument_types, result),
-        FunctionBody::Catalog => session.catalog_function(function.name, arguments),
+        FunctionBody::Catalog => session.catalog_function(&function.name, arguments),
         FunctionBody::Routine { set: false, .. } => {
             let call = RoutineCall {
                 routine: function.oid,

@@ -30,7 +30,7 @@ pub use coercion::{CastPath, apply_cast, apply_modifier, can_coerce, common_type
 pub use context::{EvalContext, RoutineCall};
 pub use definition::{
     Accumulator, AggregateDef, CastContext, CastDef, CastMethod, FunctionBody, FunctionDef,
-    FunctionKind, OperatorDef, ScalarFn, Volatility,
+    FunctionKind, FunctionRef, OperatorDef, ScalarFn, Volatility,
 };
 pub use invoke::invoke;
 pub use resolve::{

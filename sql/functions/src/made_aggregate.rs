@@ -3,6 +3,8 @@
 //! A strict transition function is not called for rows with a NULL. If the state begins as NULL, too, the first row's
 //! argument becomes the state; if the function ever answers NULL, the state stays so.
 
+use std::sync::Arc;
+
 use types::{Datum, Oid, SqlResult};
 
 use crate::bodies::aggregates_collect::datum_bytes;
@@ -13,7 +15,7 @@ use crate::invoke::invoke;
 
 /// The running state of one group.
 pub(crate) struct Running {
-    made: &'static MadeAggregate,
+    made: Arc<MadeAggregate>,
     /// Of the state, then of the arguments.
     types: Vec<Oid>,
     result: Oid,
@@ -26,7 +28,7 @@ pub(crate) struct Running {
 
 impl Running {
     /// The types are those of the arguments, of the state and of the result.
-    pub fn new(made: &'static MadeAggregate, types: &[Oid]) -> Running {
+    pub fn new(made: Arc<MadeAggregate>, types: &[Oid]) -> Running {
         let (arguments, behind) = types.split_at(types.len().saturating_sub(2));
         let state = behind.first().copied().unwrap_or(made.state);
         Running {
@@ -43,7 +45,7 @@ impl Running {
         if self.state.is_some() {
             return Ok(());
         }
-        let state = match self.made.initial {
+        let state = match &self.made.initial {
             Some(text) => input_output::input(context, self.types[0], text, -1)?,
             None => Datum::Null,
         };
@@ -61,7 +63,7 @@ impl Accumulator for Running {
         if self.direct.is_empty() {
             self.direct = direct.to_vec();
         }
-        let transition = self.made.transition;
+        let transition = &self.made.transition;
         if transition.strict
             && std::mem::take(&mut self.is_open)
             && let Some(first) = arguments.first()
@@ -84,7 +86,7 @@ impl Accumulator for Running {
     fn result(&mut self, context: &dyn EvalContext) -> SqlResult<Datum> {
         self.begin(context)?;
         let state = self.state.clone().unwrap_or_default();
-        let Some(finish) = self.made.finish else { return Ok(state) };
+        let Some(finish) = &self.made.finish else { return Ok(state) };
         let mut given = vec![state];
         given.extend_from_slice(&self.direct);
         given.resize(self.made.direct + 1, Datum::Null);

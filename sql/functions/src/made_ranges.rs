@@ -18,16 +18,17 @@ pub struct RangeType {
     pub array: Oid,
 }
 
-fn constructor(name: &'static str, arguments: Vec<Oid>, result: Oid) -> FunctionDef {
+fn constructor(name: &str, arguments: Vec<Oid>, result: Oid) -> FunctionDef {
     FunctionDef {
         oid: 0,
-        name,
-        arguments: Box::leak(arguments.into_boxed_slice()),
-        argument_names: &[],
-        defaults: &[],
+        name: name.to_owned().into(),
+        arguments: arguments.into(),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
         variadic: 0,
         result,
-        columns: &[],
+        columns: Vec::new(),
+        aggregate: None,
         kind: FunctionKind::Scalar,
         strict: false,
         volatility: Volatility::Immutable,
@@ -35,8 +36,8 @@ fn constructor(name: &'static str, arguments: Vec<Oid>, result: Oid) -> Function
     }
 }
 
-/// `name(lower, upper)` and `name(lower, upper, bounds)`. They live as long as the process.
-pub fn of_range(name: &'static str, ty: &RangeType) -> Vec<FunctionDef> {
+/// `name(lower, upper)` and `name(lower, upper, bounds)`.
+pub fn of_range(name: &str, ty: &RangeType) -> Vec<FunctionDef> {
     let (element, range) = (ty.element, ty.range);
     vec![
         constructor(name, vec![element, element], range),
@@ -48,7 +49,7 @@ pub fn of_range(name: &'static str, ty: &RangeType) -> Vec<FunctionDef> {
 }
 
 /// `name()`, `name(range)` and `name(range, …)`.
-pub fn of_multirange(name: &'static str, ty: &RangeType) -> Vec<FunctionDef> {
+pub fn of_multirange(name: &str, ty: &RangeType) -> Vec<FunctionDef> {
     let made = |arguments, body| FunctionDef {
         strict: true,
         body,

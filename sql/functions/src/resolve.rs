@@ -10,7 +10,7 @@ use types::{Oid, SqlError, SqlType, oid, sqlstate};
 
 use crate::candidates::{matching, select};
 use crate::coercion::find_cast;
-use crate::definition::{CastContext, FunctionDef, FunctionKind, OperatorDef};
+use crate::definition::{CastContext, FunctionDef, FunctionKind, FunctionRef, OperatorDef};
 use crate::extensions::{is_usable, of_function, of_operator};
 use crate::polymorphism::{Bindings, bind};
 use crate::tables;
@@ -123,7 +123,7 @@ pub struct Call<'a> {
     /// The last argument was written `VARIADIC array`.
     pub variadic: bool,
     /// Functions of this name that users made, those of earlier schemas first.
-    pub routines: &'a [&'static FunctionDef],
+    pub routines: &'a [FunctionRef],
     /// The name was qualified: built-in functions are not meant.
     pub routines_only: bool,
 }
@@ -133,14 +133,14 @@ pub struct Call<'a> {
 pub enum ArgumentSource {
     /// The call's argument with this index.
     Given(usize),
-    /// The declared default, as SQL text.
-    Default(&'static str),
+    /// The entry of [`FunctionDef::defaults`] with this index.
+    Default(usize),
 }
 
 /// A function call with every choice made.
 #[derive(Clone)]
 pub struct ResolvedFunction {
-    pub definition: &'static FunctionDef,
+    pub definition: FunctionRef,
     /// For each argument (before packing): where it comes from.
     pub sources: Vec<ArgumentSource>,
     /// For each of `sources`: the type to coerce it to. `oid::ANY` is never among them: such an argument keeps its type,
@@ -151,7 +151,7 @@ pub struct ResolvedFunction {
     pub pack: Option<(usize, Oid)>,
     pub result: SqlType,
     /// Output columns if the function returns several, polymorphic types replaced.
-    pub columns: Vec<(&'static str, Oid)>,
+    pub columns: Vec<(String, Oid)>,
 }
 
 /// What a name with arguments means.
@@ -167,7 +167,7 @@ pub enum Resolution {
 /// An operator with every choice made.
 #[derive(Clone)]
 pub struct ResolvedOperator {
-    pub definition: &'static OperatorDef,
+    pub definition: OperatorDef,
     /// The type to coerce the left operand to; 0 for a prefix operator.
     pub left: Oid,
     pub right: Oid,
@@ -175,7 +175,7 @@ pub struct ResolvedOperator {
 }
 
 struct Candidate {
-    definition: &'static FunctionDef,
+    definition: FunctionRef,
     sources: Vec<ArgumentSource>,
     declared: Vec<Oid>,
     /// The first packed argument.
@@ -204,12 +204,14 @@ pub fn resolve_function(
     let mut found: Vec<Candidate> = Vec::new();
     let built_in: &[&'static FunctionDef] =
         if call.routines_only { &[] } else { tables::functions_named(call.name) };
-    for &definition in built_in
+    for definition in built_in
         .iter()
         .filter(|known| is_usable(types, of_function(known.oid)))
-        .chain(call.routines)
+        .copied()
+        .map(FunctionRef::BuiltIn)
+        .chain(call.routines.iter().cloned())
     {
-        for candidate in candidates_of(definition, call) {
+        for candidate in candidates_of(&definition, call) {
             insert_candidate(types, &mut found, candidate);
         }
     }
@@ -250,7 +252,7 @@ fn given_types(candidate: &Candidate, call: &Call<'_>) -> Vec<Oid> {
 }
 
 /// The ways this function could be meant by the call: as declared, or with its variadic part spread out.
-fn candidates_of(definition: &'static FunctionDef, call: &Call<'_>) -> Vec<Candidate> {
+fn candidates_of(definition: &FunctionRef, call: &Call<'_>) -> Vec<Candidate> {
     let mut found = Vec::new();
     if let Some(candidate) = plain_candidate(definition, call) {
         found.push(candidate);
@@ -271,7 +273,7 @@ fn candidates_of(definition: &'static FunctionDef, call: &Call<'_>) -> Vec<Candi
             found.clear();
         }
         found.push(Candidate {
-            definition,
+            definition: definition.clone(),
             sources: (0..call.arguments.len()).map(ArgumentSource::Given).collect(),
             declared,
             packed_from: (definition.variadic != oid::ANY).then_some(fixed),
@@ -280,7 +282,7 @@ fn candidates_of(definition: &'static FunctionDef, call: &Call<'_>) -> Vec<Candi
     found
 }
 
-fn plain_candidate(definition: &'static FunctionDef, call: &Call<'_>) -> Option<Candidate> {
+fn plain_candidate(definition: &FunctionRef, call: &Call<'_>) -> Option<Candidate> {
     let wanted = definition.arguments.len();
     let given = call.arguments.len();
     let required = wanted - definition.defaults.len();
@@ -306,11 +308,11 @@ fn plain_candidate(definition: &'static FunctionDef, call: &Call<'_>) -> Option<
     for (index, source) in sources.iter_mut().enumerate() {
         if source.is_none() {
             let default = index.checked_sub(required)?;
-            *source = Some(ArgumentSource::Default(definition.defaults[default]));
+            *source = Some(ArgumentSource::Default(default));
         }
     }
     Some(Candidate {
-        definition,
+        definition: definition.clone(),
         sources: sources.into_iter().flatten().collect(),
         declared: definition.arguments.to_vec(),
         packed_from: None,
@@ -373,8 +375,8 @@ fn finish(
     call: &Call<'_>,
     candidate: Candidate,
 ) -> Result<ResolvedFunction, ResolveError> {
-    let definition = candidate.definition;
     let given = given_types(&candidate, call);
+    let definition = candidate.definition;
     let bindings = bind(types, &given, &candidate.declared, false)?;
     if definition.oid >= oid::FIRST_USER_OID {
         for declared in candidate.declared.iter().chain([&definition.result]) {
@@ -399,7 +401,7 @@ fn finish(
     let columns = definition
         .columns
         .iter()
-        .map(|&(name, column)| (name, column_type(&bindings, column)))
+        .map(|(name, column)| (name.clone(), column_type(&bindings, *column)))
         .collect();
     let result = SqlType::new(bindings.apply(definition.result));
     Ok(ResolvedFunction {
@@ -444,7 +446,7 @@ pub fn resolve_operator(
 /// Operators of one name that users made, those of earlier schemas first.
 #[derive(Clone, Debug, Default)]
 pub struct MadeOperators {
-    pub operators: Vec<&'static OperatorDef>,
+    pub operators: Vec<OperatorDef>,
     /// A schema was named that is not the system's: built-in operators are not meant.
     pub only: bool,
 }
@@ -458,12 +460,12 @@ pub fn resolve_operator_among(
     made: &MadeOperators,
 ) -> Result<ResolvedOperator, ResolveError> {
     let given: Vec<Oid> = left.into_iter().chain(Some(right)).collect();
-    let built_in = if made.only { &[] } else { tables::operators_named(name) };
-    let operators: Vec<&'static OperatorDef> = built_in
+    let built_in: &[&OperatorDef] = if made.only { &[] } else { tables::operators_named(name) };
+    let operators: Vec<&OperatorDef> = built_in
         .iter()
         .filter(|known| is_usable(types, of_operator(known.oid)))
-        .chain(&made.operators)
         .copied()
+        .chain(&made.operators)
         .filter(|operator| (operator.left == 0) == left.is_none())
         .collect();
     let declared: Vec<Vec<Oid>> = operators
@@ -499,7 +501,7 @@ pub fn resolve_operator_among(
         declared => bindings.apply(declared),
     };
     Ok(ResolvedOperator {
-        definition,
+        definition: definition.clone(),
         left: left.map_or(0, |left| coerced(definition.left, left)),
         right: coerced(definition.right, right),
         result: SqlType::new(bindings.apply(definition.result)),

@@ -1,11 +1,11 @@
 //! The indexes over all tables; built once.
 
 use std::collections::HashMap;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use types::Oid;
 
-use crate::definition::{CastDef, FunctionDef, OperatorDef};
+use crate::definition::{CastDef, FunctionDef, FunctionRow, OperatorDef};
 mod aggregate_rows;
 mod arithmetic_rows;
 mod arrays_rows;
@@ -46,7 +46,7 @@ mod type_support_rows;
 mod vector_rows;
 mod window_rows;
 
-static FUNCTION_TABLES: &[&[FunctionDef]] = &[
+static FUNCTION_TABLES: &[&[FunctionRow]] = &[
     system_numbers_rows::ROWS,
     ranges_rows::ROWS,
     networks_rows::ROWS,
@@ -119,11 +119,11 @@ fn indexes() -> &'static Indexes {
         };
         for function in all_functions() {
             indexes.functions.insert(function.oid, function);
-            indexes.function_names.entry(function.name).or_default().push(function);
+            indexes.function_names.entry(&function.name).or_default().push(function);
         }
         for operator in all_operators() {
             indexes.operators.insert(operator.oid, operator);
-            indexes.operator_names.entry(operator.name).or_default().push(operator);
+            indexes.operator_names.entry(&operator.name).or_default().push(operator);
         }
         for cast in all_casts() {
             indexes.casts.insert((cast.source, cast.target), cast);
@@ -134,7 +134,10 @@ fn indexes() -> &'static Indexes {
 
 /// Every row of `pg_proc` we have.
 pub fn all_functions() -> impl Iterator<Item = &'static FunctionDef> {
-    FUNCTION_TABLES.iter().flat_map(|table| table.iter())
+    static FUNCTIONS: LazyLock<Vec<FunctionDef>> = LazyLock::new(|| {
+        FUNCTION_TABLES.iter().flat_map(|table| table.iter()).map(FunctionRow::definition).collect()
+    });
+    FUNCTIONS.iter()
 }
 
 /// Every row of `pg_operator` we have.

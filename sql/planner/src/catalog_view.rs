@@ -36,18 +36,18 @@ pub trait CatalogView {
     }
 
     /// Functions and procedures that users made, by name along the search path if no schema is given.
-    fn routines(&self, _schema: Option<&str>, _name: &str) -> Vec<&'static functions::FunctionDef> {
+    fn routines(&self, _schema: Option<&str>, _name: &str) -> Vec<functions::FunctionRef> {
         Vec::new()
     }
 
     /// Operators that users made, by name along the search path if no schema is given.
-    fn operators(&self, _schema: Option<&str>, _name: &str) -> Vec<&'static OperatorDef> {
+    fn operators(&self, _schema: Option<&str>, _name: &str) -> Vec<OperatorDef> {
         Vec::new()
     }
 
     /// A function by its number, whoever made it.
-    fn function(&self, function: Oid) -> Option<&'static functions::FunctionDef> {
-        functions::tables::function(function)
+    fn function(&self, function: Oid) -> Option<functions::FunctionRef> {
+        functions::tables::function(function).map(functions::FunctionRef::BuiltIn)
     }
 
     /// Whether the schema is the one that this extension (see [`functions::extensions`]) was created in.

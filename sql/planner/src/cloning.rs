@@ -26,7 +26,7 @@ impl Clone for Expr {
             Expr::Distinct { left, right, equal, negated } => Expr::Distinct {
                 left: left.clone(),
                 right: right.clone(),
-                equal,
+                equal: equal.clone(),
                 negated: *negated,
             },
             Expr::Case { branches, otherwise, ty } => {
@@ -35,9 +35,12 @@ impl Clone for Expr {
             Expr::Coalesce { arguments, ty } => {
                 Expr::Coalesce { arguments: arguments.clone(), ty: *ty }
             }
-            Expr::NullIf { left, right, equal, ty } => {
-                Expr::NullIf { left: left.clone(), right: right.clone(), equal, ty: *ty }
-            }
+            Expr::NullIf { left, right, equal, ty } => Expr::NullIf {
+                left: left.clone(),
+                right: right.clone(),
+                equal: equal.clone(),
+                ty: *ty,
+            },
             Expr::Extreme { greatest, arguments, ty } => {
                 Expr::Extreme { greatest: *greatest, arguments: arguments.clone(), ty: *ty }
             }
@@ -45,12 +48,15 @@ impl Clone for Expr {
             Expr::InList { operand, list, equal, negated } => Expr::InList {
                 operand: operand.clone(),
                 list: list.clone(),
-                equal,
+                equal: equal.clone(),
                 negated: *negated,
             },
-            Expr::AnyAll { operand, array, function, all } => {
-                Expr::AnyAll { operand: operand.clone(), array: array.clone(), function, all: *all }
-            }
+            Expr::AnyAll { operand, array, function, all } => Expr::AnyAll {
+                operand: operand.clone(),
+                array: array.clone(),
+                function: function.clone(),
+                all: *all,
+            },
             Expr::Array { elements, element, nested } => {
                 Expr::Array { elements: elements.clone(), element: *element, nested: *nested }
             }

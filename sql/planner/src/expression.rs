@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use functions::{AggregateDef, FunctionDef};
+use functions::{AggregateDef, FunctionRef};
 use types::{Datum, Oid, SqlType};
 
 use crate::plan::Plan;
@@ -51,7 +51,7 @@ pub enum Expr {
     Distinct {
         left: Box<Expr>,
         right: Box<Expr>,
-        equal: &'static FunctionDef,
+        equal: FunctionRef,
         negated: bool,
     },
     /// The binder turns `CASE x WHEN y` into conditions; an operand that is no column or constant comes by [`Expr::Let`].
@@ -67,7 +67,7 @@ pub enum Expr {
     NullIf {
         left: Box<Expr>,
         right: Box<Expr>,
-        equal: &'static FunctionDef,
+        equal: FunctionRef,
         ty: SqlType,
     },
     /// GREATEST, LEAST.
@@ -81,14 +81,14 @@ pub enum Expr {
     InList {
         operand: Box<Expr>,
         list: Arc<[Expr]>,
-        equal: &'static FunctionDef,
+        equal: FunctionRef,
         negated: bool,
     },
     /// `operand op ANY (array)`, `operand op ALL (array)`.
     AnyAll {
         operand: Box<Expr>,
         array: Box<Expr>,
-        function: &'static FunctionDef,
+        function: FunctionRef,
         all: bool,
     },
     Array {
@@ -160,7 +160,7 @@ pub enum AssignmentTarget {
 /// A function call, operators included.
 #[derive(Clone)]
 pub struct Call {
-    pub function: &'static FunctionDef,
+    pub function: FunctionRef,
     /// One per declared argument, variadic ones already gathered into an array.
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
@@ -226,7 +226,7 @@ pub enum SubPlanKind {
     /// parameters: the executor may build a hash table once.
     Quantified {
         left: Vec<Expr>,
-        tests: Vec<&'static FunctionDef>,
+        tests: Vec<FunctionRef>,
         all: bool,
         hashable: bool,
     },
@@ -235,7 +235,7 @@ pub enum SubPlanKind {
 /// One aggregate call of an aggregation node.
 #[derive(Clone)]
 pub struct Aggregate {
-    pub function: &'static FunctionDef,
+    pub function: FunctionRef,
     pub definition: &'static AggregateDef,
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
@@ -258,7 +258,7 @@ pub struct SortKey {
 /// One window function call of a window node; all calls of a node share partition and order.
 #[derive(Clone)]
 pub struct WindowCall {
-    pub function: &'static FunctionDef,
+    pub function: FunctionRef,
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
     pub filter: Option<Expr>,
@@ -294,8 +294,8 @@ pub enum FrameBound {
 
 #[derive(Clone)]
 pub struct RangeOffset {
-    pub add: &'static FunctionDef,
-    pub subtract: &'static FunctionDef,
+    pub add: FunctionRef,
+    pub subtract: FunctionRef,
     pub result: Oid,
 }
 

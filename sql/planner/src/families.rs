@@ -49,7 +49,7 @@ impl Family {
 
     /// The family in which a comparison operator compares. `None` if it is user-defined or spans two families.
     pub fn of_operator(function: &FunctionDef) -> Option<Family> {
-        let &[left, right] = function.arguments else { return None };
+        let &[left, right] = &*function.arguments else { return None };
         let family = Family::of(left);
         (function.oid < oid::FIRST_USER_OID && family == Family::of(right)).then_some(family)
     }
@@ -57,7 +57,7 @@ impl Family {
     /// As [`Family::of_operator`], for a whole comparison.
     pub fn of_comparison(term: &Expr) -> Option<Family> {
         let Expr::Call(call) = term else { return None };
-        Family::of_operator(call.function)
+        Family::of_operator(&call.function)
     }
 
     pub fn compare(self, left: &Datum, right: &Datum) -> Ordering {
@@ -154,7 +154,7 @@ mod tests {
             Expr::Constant { value, .. } => Ok(value.clone()),
             Expr::Cast(cast) => apply_cast(&session, &cast.path, &value(&cast.operand), -1, false),
             Expr::Call(call) => {
-                invoke(call.function, &[value(&call.arguments[0])], &[], call.ty.oid, &session)
+                invoke(&call.function, &[value(&call.arguments[0])], &[], call.ty.oid, &session)
             }
             _ => unreachable!("a conversion is a cast or a call"),
         };

@@ -1,5 +1,7 @@
 //! Functions that the binder adds to plans and that SQL cannot name.
 
+use std::borrow::Cow;
+
 use functions::{EvalContext, FunctionBody, FunctionDef, FunctionKind, Volatility};
 use types::datetime::{self, Zone};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -44,13 +46,14 @@ pub fn stamp_of(bytes: &[u8]) -> u32 {
 const fn define(name: &'static str, body: FunctionBody) -> FunctionDef {
     FunctionDef {
         oid: 0,
-        name,
-        arguments: &[oid::ANY],
-        argument_names: &[],
-        defaults: &[],
+        name: Cow::Borrowed(name),
+        arguments: Cow::Borrowed(&[oid::ANY]),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
         variadic: oid::ANY,
         result: oid::ANY,
-        columns: &[],
+        columns: Vec::new(),
+        aggregate: None,
         kind: FunctionKind::Scalar,
         strict: false,
         volatility: Volatility::Stable,
@@ -60,7 +63,13 @@ const fn define(name: &'static str, body: FunctionBody) -> FunctionDef {
 
 pub(crate) fn call(function: &'static FunctionDef, arguments: Vec<Expr>, ty: SqlType) -> Expr {
     let argument_types = arguments.iter().map(|argument| type_of(argument).oid).collect();
-    Expr::Call(Box::new(Call { function, arguments, argument_types, ty, location: 0 }))
+    Expr::Call(Box::new(Call {
+        function: function.into(),
+        arguments,
+        argument_types,
+        ty,
+        location: 0,
+    }))
 }
 
 fn infinity(is_negative: bool) -> i64 {

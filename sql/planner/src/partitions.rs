@@ -98,8 +98,8 @@ impl Keys<'_> {
                 let Some((left, comparison, right)) = selectivity::comparison(condition) else {
                     return Vec::new();
                 };
-                let mut terms = self.compared(call.function, left, comparison, right);
-                terms.extend(self.compared(call.function, right, comparison.swapped(), left));
+                let mut terms = self.compared(&call.function, left, comparison, right);
+                terms.extend(self.compared(&call.function, right, comparison.swapped(), left));
                 terms
             }
             // Any other condition prunes nothing.

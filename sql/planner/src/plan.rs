@@ -363,7 +363,7 @@ pub enum ProjectSetItem {
 /// A set-returning function call; a function that is not set-returning yields one row.
 #[derive(Clone)]
 pub struct SetCall {
-    pub function: &'static functions::FunctionDef,
+    pub function: functions::FunctionRef,
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
     /// Output columns' types, after expanding records.

@@ -308,7 +308,7 @@ pub fn is_volatile(expr: &Expr) -> bool {
 pub fn leaks(expr: &Expr) -> bool {
     use functions::leakproof;
     let is_safe = match expr {
-        Expr::Call(call) => leakproof::function(call.function),
+        Expr::Call(call) => leakproof::function(&call.function),
         Expr::Cast(cast) => leakproof::cast(&cast.path),
         Expr::Distinct { equal, .. } | Expr::NullIf { equal, .. } | Expr::InList { equal, .. } => {
             leakproof::function(equal)
@@ -374,7 +374,7 @@ pub fn same_text(left: &Expr, right: &Expr) -> bool {
             return a == b && x == y;
         }
         (Expr::ExecParameter { id: a, .. }, Expr::ExecParameter { id: b, .. }) => return a == b,
-        (Expr::Call(a), Expr::Call(b)) => std::ptr::eq(a.function, b.function) && a.ty == b.ty,
+        (Expr::Call(a), Expr::Call(b)) => a.function == b.function && a.ty == b.ty,
         (Expr::And(_), Expr::And(_))
         | (Expr::Or(_), Expr::Or(_))
         | (Expr::Not(_), Expr::Not(_)) => true,
@@ -386,21 +386,21 @@ pub fn same_text(left: &Expr, right: &Expr) -> bool {
         (
             Expr::Distinct { equal: a, negated: x, .. },
             Expr::Distinct { equal: b, negated: y, .. },
-        ) => std::ptr::eq(*a, *b) && x == y,
+        ) => a == b && x == y,
         (
             Expr::Case { branches: a, otherwise: x, .. },
             Expr::Case { branches: b, otherwise: y, .. },
         ) => a.len() == b.len() && x.is_some() == y.is_some(),
         (Expr::Coalesce { .. }, Expr::Coalesce { .. }) => true,
-        (Expr::NullIf { equal: a, .. }, Expr::NullIf { equal: b, .. }) => std::ptr::eq(*a, *b),
+        (Expr::NullIf { equal: a, .. }, Expr::NullIf { equal: b, .. }) => a == b,
         (Expr::Extreme { greatest: a, .. }, Expr::Extreme { greatest: b, .. }) => a == b,
         (Expr::Cast(a), Expr::Cast(b)) => a.ty == b.ty,
         (
             Expr::InList { list: a, negated: x, equal: e, .. },
             Expr::InList { list: b, negated: y, equal: f, .. },
-        ) => a.len() == b.len() && x == y && std::ptr::eq(*e, *f),
+        ) => a.len() == b.len() && x == y && e == f,
         (Expr::AnyAll { function: a, all: x, .. }, Expr::AnyAll { function: b, all: y, .. }) => {
-            std::ptr::eq(*a, *b) && x == y
+            a == b && x == y
         }
         (Expr::Array { element: a, .. }, Expr::Array { element: b, .. }) => a == b,
         (Expr::Row { ty: a, .. }, Expr::Row { ty: b, .. }) => a == b,

@@ -52,7 +52,7 @@ impl TypeCatalog for StatementEnvironment {
         self.catalog.is_installed(extension)
     }
 
-    fn made_cast(&self, source: Oid, target: Oid) -> Option<&'static CastDef> {
+    fn made_cast(&self, source: Oid, target: Oid) -> Option<CastDef> {
         self.catalog.made_cast(source, target)
     }
 }
@@ -107,15 +107,15 @@ impl CatalogView for StatementEnvironment {
         catalog::privileges::check_schema_usage(&self.catalog, self.current_role, schema)
     }
 
-    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::FunctionDef> {
+    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<functions::FunctionRef> {
         catalog::routines::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
     }
 
-    fn operators(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::OperatorDef> {
+    fn operators(&self, schema: Option<&str>, name: &str) -> Vec<functions::OperatorDef> {
         catalog::operators::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
     }
 
-    fn function(&self, function: Oid) -> Option<&'static functions::FunctionDef> {
+    fn function(&self, function: Oid) -> Option<functions::FunctionRef> {
         catalog::routines::by_oid(&self.catalog, function)
     }
 

@@ -60,7 +60,7 @@ pub fn run(
         let parse = functions::tables::function(TO_TSVECTOR).expect("to_tsvector is built in");
         let arguments = [configuration, Datum::text(texts.join("\n"))];
         row[target] =
-            functions::invoke(parse, &arguments, parse.arguments, oid::TSVECTOR, environment)?;
+            functions::invoke(parse, &arguments, &parse.arguments, oid::TSVECTOR, environment)?;
     }
     Ok(Some(row))
 }

@@ -116,7 +116,7 @@ pub(super) fn call(
 fn aggregate_name<'a>(scope: &Scope<'a>, oid: Oid) -> Option<&'a str> {
     use functions::definition::FunctionKind;
     match tables::function(oid) {
-        Some(known) => (known.kind == FunctionKind::Aggregate).then_some(known.name),
+        Some(known) => (known.kind == FunctionKind::Aggregate).then_some(&*known.name),
         None => {
             let routine = scope.catalog.routine(oid)?;
             routine.aggregate.is_some().then_some(&routine.name)
@@ -248,7 +248,7 @@ fn function_arguments(scope: &Scope<'_>, oid: Oid, with_defaults: bool) -> Datum
         parts.push(part);
     }
     if with_defaults {
-        for (name, type_oid) in function.columns {
+        for (name, type_oid) in &function.columns {
             let type_name = format_type(scope.catalog, *type_oid, -1);
             parts.push(format!("OUT {} {type_name}", crate::quote_identifier(name)));
         }
@@ -276,7 +276,7 @@ fn function_definition(scope: &Scope<'_>, oid: Oid) -> Datum {
     let strict = if function.strict { " STRICT" } else { "" };
     text(&format!(
         "CREATE OR REPLACE FUNCTION pg_catalog.{}({})\n RETURNS {}\n LANGUAGE internal\n {:?}{strict}\nAS $function${}$function$\n",
-        crate::quote_identifier(function.name),
+        crate::quote_identifier(&function.name),
         show(function_arguments(scope, oid, true)),
         show(function_result(scope, oid)),
         function.volatility,

@@ -71,7 +71,7 @@ pub(super) fn routines(builder: &mut Builder<'_>) {
             FunctionKind::Aggregate | FunctionKind::Window => Datum::Null,
         };
         let schema = builder.schema(crate::pg_catalog::routines::function_schema(function));
-        let mut row = common(builder, schema, function.name, function.oid);
+        let mut row = common(builder, schema, &function.name, function.oid);
         row.extend([
             ("routine_type", kind),
             ("routine_body", text("EXTERNAL")),
@@ -140,7 +140,7 @@ pub(super) fn parameters(builder: &mut Builder<'_>) {
     for function in functions::tables::all_functions() {
         let schema = builder.schema(crate::pg_catalog::routines::function_schema(function));
         for (argument, position) in function.arguments.iter().zip(1_i32..) {
-            let name = function.argument_names.get(position as usize - 1).copied();
+            let name = function.argument_names.get(position as usize - 1).map(String::as_str);
             let of = (schema.clone(), format!("{}_{}", function.name, function.oid));
             let row = parameter(builder, of, position, name.unwrap_or_default(), 'i');
             put(builder, &row, type_columns(builder, *argument, "udt"));

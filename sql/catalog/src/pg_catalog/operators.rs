@@ -17,7 +17,7 @@ use crate::snapshot::{BOOTSTRAP_ROLE, PG_CATALOG};
 fn operator_row(operator: &OperatorDef) -> Row {
     vec![
         Datum::Oid(operator.oid),
-        text(operator.name),
+        text(&operator.name),
         Datum::Oid(PG_CATALOG),
         Datum::Oid(BOOTSTRAP_ROLE),
         letter(if operator.left == 0 { 'l' } else { 'b' }),
@@ -35,7 +35,7 @@ fn operator_row(operator: &OperatorDef) -> Row {
 }
 
 fn made_operator_row(operator: &Operator) -> Row {
-    let mut row = operator_row(crate::operators::definition(operator));
+    let mut row = operator_row(&crate::operators::definition(operator));
     row[2] = Datum::Oid(operator.schema);
     row[3] = Datum::Oid(operator.owner);
     row[13] = Datum::Oid(operator.restrict);

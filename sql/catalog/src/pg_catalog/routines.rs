@@ -1,5 +1,7 @@
 //! `pg_proc` and the extensions.
 
+use std::borrow::Cow;
+
 use functions::definition::{FunctionBody, FunctionDef, FunctionKind, Volatility};
 use functions::tables;
 use types::{Datum, Oid, Row, oid};
@@ -17,7 +19,7 @@ const PLPGSQL_LANGUAGE: Oid = 12_760;
 pub const PLPGSQL_EXTENSION: Oid = 12_756;
 
 pub fn function_schema(function: &FunctionDef) -> Oid {
-    match function.name {
+    match &*function.name {
         "transaction_id" | "transaction_status" | "wait_for_job" | "current_row" => SYS,
         _ => PG_CATALOG,
     }
@@ -40,7 +42,7 @@ fn function_row(function: &FunctionDef) -> Row {
     let (all_types, modes, names) = outputs(function);
     vec![
         Datum::Oid(function.oid),
-        text(function.name),
+        text(&function.name),
         Datum::Oid(function_schema(function)),
         Datum::Oid(BOOTSTRAP_ROLE),
         Datum::Oid(INTERNAL_LANGUAGE),
@@ -68,7 +70,7 @@ fn function_row(function: &FunctionDef) -> Row {
             text(&function.defaults.join(", "))
         },
         Datum::Null,
-        text(if kind == 'a' { "aggregate_dummy" } else { function.name }),
+        text(if kind == 'a' { "aggregate_dummy" } else { &function.name }),
         Datum::Null,
         Datum::Null,
         Datum::Null,
@@ -79,7 +81,7 @@ fn function_row(function: &FunctionDef) -> Row {
 /// `proallargtypes`, `proargmodes`, `proargnames`.
 fn outputs(function: &FunctionDef) -> (Datum, Datum, Datum) {
     let inputs = function.arguments.len();
-    let name = |position: usize| function.argument_names.get(position).copied().unwrap_or("");
+    let name = |position: usize| function.argument_names.get(position).map_or("", String::as_str);
     if function.columns.is_empty() && function.variadic == 0 {
         let names = if function.argument_names.is_empty() {
             Datum::Null
@@ -104,7 +106,7 @@ fn outputs(function: &FunctionDef) -> (Datum, Datum, Datum) {
         array(oid::OID, types.map(Datum::Oid).collect()),
         array(oid::CHAR, (0..total).map(|position| Datum::Char(mode(position))).collect()),
         if has_names {
-            let columns = function.columns.iter().map(|column| column.0);
+            let columns = function.columns.iter().map(|column| column.0.as_str());
             text_array(oid::TEXT, (0..inputs).map(name).chain(columns))
         } else {
             Datum::Null
@@ -116,13 +118,14 @@ fn outputs(function: &FunctionDef) -> (Datum, Datum, Datum) {
 fn type_function_row(function: &TypeFunction) -> Row {
     let shown = FunctionDef {
         oid: function.oid,
-        name: function.name,
-        arguments: &[],
-        argument_names: &[],
-        defaults: &[],
+        name: Cow::Borrowed(function.name),
+        arguments: Cow::Borrowed(&[]),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
         variadic: 0,
         result: function.result,
-        columns: &[],
+        columns: Vec::new(),
+        aggregate: None,
         kind: FunctionKind::Scalar,
         strict: true,
         volatility: Volatility::Stable,

@@ -63,7 +63,7 @@ pub(super) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -
 fn has_changed(function: &FunctionDef) -> bool {
     const NAME_PARTS: [&str; 7] =
         ["regex", "to_ts", "tsquery", "ts_match", "ts_rank_cd", "ts_headline", "jsonb_path"];
-    match (function.name, function.arguments) {
+    match (&*function.name, &*function.arguments) {
         ("substring", [_, oid::TEXT, ..])
         | ("sqrt" | "gcd" | "lcm", [oid::NUMERIC, ..])
         | ("width_bucket", [oid::FLOAT8, ..])
@@ -107,7 +107,7 @@ impl Run<'_> {
             return Some(format!("operator {} may be newer than the index", operator.name));
         }
         bound.properties.functions.iter().find_map(|function| {
-            let name = function.name;
+            let name = &*function.name;
             let overloads = self.catalog.routine(function.oid).map_or(0, |routine| {
                 self.catalog.routines_named(routine.schema, name).len()
                     + functions::tables::functions_named(name).len()

@@ -66,7 +66,7 @@ pub fn page() -> String {
             let types = function.arguments.iter().chain([&function.result]);
             let is_internal = types.clone().any(|one| matches!(*one, oid::INTERNAL | oid::CSTRING));
             if !is_internal && (*kind != FunctionKind::Scalar || !inner.contains(&function.oid)) {
-                by_name.entry(function.name).or_default().insert(signature(function));
+                by_name.entry(&function.name).or_default().insert(signature(function));
             }
         }
         let _ = write!(

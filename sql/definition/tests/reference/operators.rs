@@ -20,7 +20,7 @@ pub fn page() -> String {
             0 => format!("{right} → {result}"),
             left => format!("{}, {right} → {result}", type_name(left)),
         };
-        by_name.entry(operator.name).or_default().push(shown);
+        by_name.entry(&operator.name).or_default().push(shown);
     }
     for (name, mut pairs) in by_name {
         pairs.sort();

@@ -71,7 +71,7 @@ impl CatalogView for Session {
         self.catalog.schema(schema).map(|schema| schema.name.clone())
     }
 
-    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<&'static functions::FunctionDef> {
+    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<functions::FunctionRef> {
         catalog::routines::candidates(&self.catalog, &self.schemas(schema), name)
     }
 

@@ -11,7 +11,7 @@ use super::{Scope, call_test, evaluate, evaluate_borrowed};
 pub(super) fn any_all(
     operand: &Expr,
     array: &Expr,
-    function: &'static FunctionDef,
+    function: &FunctionDef,
     all: bool,
     row: &[Datum],
     scope: &Scope<'_>,

@@ -94,7 +94,7 @@ mod tests {
                 functions::tables::all_functions().find(|one| one.oid == number).expect("built in");
             for (left, right) in numbers.iter().flat_map(|left| numbers.map(|right| (*left, right)))
             {
-                let types = function.arguments;
+                let types = &function.arguments;
                 let Some(arguments) = datum(types[0], left).zip(datum(types[1], right)) else {
                     continue;
                 };

@@ -248,7 +248,7 @@ fn quantify_set(
 /// Folds the subquery's rows into the result of ANY or ALL.
 struct Quantifier<'a> {
     left: Row,
-    tests: &'a [&'static functions::FunctionDef],
+    tests: &'a [functions::FunctionRef],
     all: bool,
     unknown: bool,
 }

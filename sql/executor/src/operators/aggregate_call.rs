@@ -32,7 +32,8 @@ pub struct AggregateCall {
 
 impl AggregateCall {
     pub fn new(aggregate: &Aggregate) -> AggregateCall {
-        let accumulator = aggregate.definition.begin(&aggregate.argument_types);
+        let accumulator =
+            aggregate.function.accumulator(aggregate.definition, &aggregate.argument_types);
         let sorts = !aggregate.order_by.is_empty() || aggregate.definition.kind != 'n';
         AggregateCall {
             size: accumulator.size_bytes(),

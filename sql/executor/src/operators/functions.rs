@@ -39,7 +39,7 @@ fn call(
             })
         }
         FunctionBody::CatalogSet => {
-            for row in context.env().catalog_set_function(set.function.name, &arguments)? {
+            for row in context.env().catalog_set_function(&set.function.name, &arguments)? {
                 if !take(row)? {
                     break;
                 }
@@ -67,7 +67,7 @@ fn call(
         _ => {
             let result = set.columns.first().map_or(set.function.result, |column| column.oid);
             let value =
-                invoke(set.function, &arguments, &set.argument_types, result, context.env())?;
+                invoke(&set.function, &arguments, &set.argument_types, result, context.env())?;
             let row = match value {
                 Datum::Record(fields)
                     if set.columns.len() > 1
@@ -179,7 +179,7 @@ impl Series {
     fn of(set: &SetCall, row: &[Datum], context: &Context) -> SqlResult<Option<Series>> {
         let is_builtin =
             set.function.oid < oid::FIRST_USER_OID && set.function.name == "generate_series";
-        if !is_builtin || !matches!(set.function.arguments, [oid::INT4 | oid::INT8, ..]) {
+        if !is_builtin || !matches!(*set.function.arguments, [oid::INT4 | oid::INT8, ..]) {
             return Ok(None);
         }
         let scope = context.scope();
@@ -344,7 +344,8 @@ fn expand(items: &[ProjectSetItem], row: Row, context: &Context) -> SqlResult<Ex
             columns.push(Column::Series(series));
             continue;
         }
-        if let ("generate_series", FunctionBody::Set(body)) = (set.function.name, set.function.body)
+        if let ("generate_series", FunctionBody::Set(body)) =
+            (&*set.function.name, set.function.body)
         {
             let arguments =
                 set.arguments.iter().map(|value| evaluate(value, &row, &context.scope()));

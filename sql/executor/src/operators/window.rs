@@ -137,7 +137,7 @@ fn compute(call: &WindowCall, partition: &Partition, context: &Context) -> SqlRe
     }
     let count = partition.rows.count();
     let each = |value: &dyn Fn(usize) -> SqlResult<Datum>| Paged::from_fn(count, context, value);
-    match call.function.name {
+    match &*call.function.name {
         "row_number" => each(&|row| Ok(int8(row + 1))),
         "rank" => each(&|row| Ok(int8(partition.peers(row)?.start + 1))),
         "dense_rank" => each(&|row| Ok(int8(*partition.group_of.get(row)? + 1))),
@@ -269,7 +269,7 @@ fn pick(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResul
         context.check_interrupts()?;
         let whole = frames.whole(partition, number, context)?;
         let mut places = frames.parts(partition, number, &whole)?.into_iter().flatten();
-        let place = match call.function.name {
+        let place = match &*call.function.name {
             "first_value" => nth(&mut places, 0)?,
             "last_value" => nth(&mut places.rev(), 0)?,
             _ => match integer(&argument(call, 1, &*partition.rows.get(number)?, context)?) {
@@ -323,7 +323,8 @@ struct Follower<'a> {
 
 impl Follower<'_> {
     fn restart(&mut self, at: usize) {
-        self.accumulator = self.definition.begin(&self.call.argument_types);
+        self.accumulator =
+            self.call.function.accumulator(self.definition, &self.call.argument_types);
         self.held = at..at;
     }
 
@@ -378,7 +379,7 @@ fn aggregate(
         call,
         definition,
         inputs: aggregate_inputs(call, definition, partition, context)?,
-        accumulator: definition.begin(&call.argument_types),
+        accumulator: call.function.accumulator(definition, &call.argument_types),
         held: 0..0,
         can_remove: true,
     };

@@ -234,7 +234,7 @@ fn range_edge(
         return Ok(if is_start { peers.start } else { peers.end });
     }
     let grows = following != partition.descending;
-    let function = if grows { functions.add } else { functions.subtract };
+    let function = if grows { &functions.add } else { &functions.subtract };
     let arguments = [key.clone(), offset.clone()];
     // The operators on times wrap around at midnight; a frame ends there.
     let shifted = |time: i64, by: &types::Interval| {
@@ -246,7 +246,7 @@ fn range_edge(
         (Datum::TimeTz(time, zone), Datum::Interval(by)) => {
             Ok(Datum::TimeTz(shifted(*time, by), *zone))
         }
-        _ => invoke(function, &arguments, function.arguments, functions.result, context.env()),
+        _ => invoke(function, &arguments, &function.arguments, functions.result, context.env()),
     };
     let bound = match bound {
         Ok(bound) => Some(bound),

@@ -1,5 +1,6 @@
 //! Subqueries, WITH, set-returning functions, index joins, catalog scans; and resuming.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::support::*;
@@ -15,13 +16,14 @@ use types::{Datum, Row, SqlType, oid};
 
 static SERIES: FunctionDef = FunctionDef {
     oid: 0,
-    name: "series",
-    arguments: &[oid::INT4, oid::INT4],
-    argument_names: &[],
-    defaults: &[],
+    name: Cow::Borrowed("series"),
+    arguments: Cow::Borrowed(&[oid::INT4, oid::INT4]),
+    argument_names: Vec::new(),
+    defaults: Vec::new(),
     variadic: 0,
     result: oid::INT4,
-    columns: &[],
+    columns: Vec::new(),
+    aggregate: None,
     kind: FunctionKind::SetReturning,
     strict: true,
     volatility: Volatility::Immutable,
@@ -40,7 +42,7 @@ static SERIES: FunctionDef = FunctionDef {
 
 fn series(from: Expr, to: Expr) -> SetCall {
     SetCall {
-        function: &SERIES,
+        function: (&SERIES).into(),
         arguments: vec![from, to],
         argument_types: vec![oid::INT4, oid::INT4],
         columns: vec![INT4],
@@ -62,8 +64,12 @@ fn subplan(kind: SubPlanKind, plan: Plan, parameters: Vec<(usize, Expr)>) -> Exp
 }
 
 fn any(plan: Plan, hashable: bool, all: bool) -> Expr {
-    let kind =
-        SubPlanKind::Quantified { left: vec![column(0)], tests: vec![&EQUAL], all, hashable };
+    let kind = SubPlanKind::Quantified {
+        left: vec![column(0)],
+        tests: vec![(&EQUAL).into()],
+        all,
+        hashable,
+    };
     subplan(kind, plan, Vec::new())
 }
 
@@ -122,7 +128,7 @@ fn long_lists_are_looked_up_by_hash() {
     let condition = Expr::InList {
         operand: Box::new(column(0)),
         list: list.into(),
-        equal: &EQUAL,
+        equal: (&EQUAL).into(),
         negated: false,
     };
     let filter =
@@ -343,13 +349,14 @@ fn a_point_look_up_takes_the_short_way_and_the_long_one_alike() {
 fn errors_of_evaluation_point_nowhere() {
     static FAILS: FunctionDef = FunctionDef {
         oid: 0,
-        name: "fails",
-        arguments: &[oid::INT4, oid::INT4],
-        argument_names: &[],
-        defaults: &[],
+        name: Cow::Borrowed("fails"),
+        arguments: Cow::Borrowed(&[oid::INT4, oid::INT4]),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
         variadic: 0,
         result: oid::INT4,
-        columns: &[],
+        columns: Vec::new(),
+        aggregate: None,
         kind: FunctionKind::Scalar,
         strict: true,
         volatility: Volatility::Immutable,

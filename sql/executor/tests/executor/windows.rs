@@ -1,5 +1,7 @@
 //! Window frames of all modes and exclusions against the definition.
 
+use std::borrow::Cow;
+
 use crate::support::*;
 use planner::expression::{Frame, FrameBound, FrameExclusion, FrameMode, RangeOffset, WindowCall};
 use planner::plan::{Operator, Plan};
@@ -73,7 +75,9 @@ fn expected(
 }
 
 fn bound(edge: Edge, is_start: bool) -> FrameBound {
-    let offset = || Some(RangeOffset { add: &ADD, subtract: &SUBTRACT, result: oid::INT4 });
+    let offset = || {
+        Some(RangeOffset { add: (&ADD).into(), subtract: (&SUBTRACT).into(), result: oid::INT4 })
+    };
     match edge {
         Edge::Unbounded if is_start => FrameBound::UnboundedPreceding,
         Edge::Unbounded => FrameBound::UnboundedFollowing,
@@ -126,7 +130,7 @@ fn frames_agree_with_the_definition() {
                 let frame =
                     Frame { mode, start: bound(start, true), end: bound(end, false), exclusion };
                 let call = WindowCall {
-                    function: &SUM_FUNCTION,
+                    function: (&SUM_FUNCTION).into(),
                     arguments: vec![column(2)],
                     argument_types: vec![oid::INT4],
                     filter: None,
@@ -166,7 +170,7 @@ fn ranks_count_rows_and_groups() {
     let calls = [&ROW_NUMBER, &RANK, &DENSE_RANK, &LAG]
         .into_iter()
         .map(|function| WindowCall {
-            function,
+            function: function.into(),
             arguments: vec![column(2)],
             argument_types: vec![oid::INT4],
             filter: None,
@@ -198,13 +202,14 @@ fn ranks_count_rows_and_groups() {
 const fn window_function(name: &'static str) -> functions::FunctionDef {
     functions::FunctionDef {
         oid: 0,
-        name,
-        arguments: &[],
-        argument_names: &[],
-        defaults: &[],
+        name: Cow::Borrowed(name),
+        arguments: Cow::Borrowed(&[]),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
         variadic: 0,
         result: oid::INT8,
-        columns: &[],
+        columns: Vec::new(),
+        aggregate: None,
         kind: functions::FunctionKind::Window,
         strict: false,
         volatility: functions::Volatility::Immutable,

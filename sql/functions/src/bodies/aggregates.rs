@@ -20,8 +20,6 @@ macro_rules! normal_aggregates {
             start: $start,
             skips_null: $skips_null,
             kind: 'n',
-            direct_arguments: 0,
-            made: None,
         };
     )*};
 }
@@ -86,25 +84,23 @@ normal_aggregates! {
 }
 
 macro_rules! ordered_aggregates {
-    ($($name:ident: $kind:literal $direct:literal $start:expr;)*) => {$(
+    ($($name:ident: $kind:literal $start:expr;)*) => {$(
         pub(crate) static $name: AggregateDef = AggregateDef {
             start: $start,
             skips_null: false,
             kind: $kind,
-            direct_arguments: $direct,
-            made: None,
         };
     )*};
 }
 
 ordered_aggregates! {
-    PERCENTILE_CONT: 'o' 1 |_| Box::new(ordered::Percentile::new(true));
-    PERCENTILE_DISC: 'o' 1 |_| Box::new(ordered::Percentile::new(false));
-    MODE: 'o' 0 |_| Box::<ordered::Mode>::default();
-    RANK: 'h' 1 |_| Box::new(ordered::Hypothetical::new(ordered::Place::Rank));
-    DENSE_RANK: 'h' 1 |_| Box::new(ordered::Hypothetical::new(ordered::Place::DenseRank));
-    PERCENT_RANK: 'h' 1 |_| Box::new(ordered::Hypothetical::new(ordered::Place::PercentRank));
-    CUME_DIST: 'h' 1 |_| Box::new(ordered::Hypothetical::new(ordered::Place::CumulativeDistribution));
+    PERCENTILE_CONT: 'o' |_| Box::new(ordered::Percentile::new(true));
+    PERCENTILE_DISC: 'o' |_| Box::new(ordered::Percentile::new(false));
+    MODE: 'o' |_| Box::<ordered::Mode>::default();
+    RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::Place::Rank));
+    DENSE_RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::Place::DenseRank));
+    PERCENT_RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::Place::PercentRank));
+    CUME_DIST: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::Place::CumulativeDistribution));
 }
 
 fn selective(

@@ -215,8 +215,6 @@ macro_rules! aggregates {
             start: |_| Box::new(Combined { so_far: Datum::Null, combine: $combine }),
             skips_null: true,
             kind: 'n',
-            direct_arguments: 0,
-            made: None,
         };
     )*};
 }

@@ -175,10 +175,5 @@ impl Accumulator for Sum {
     }
 }
 
-pub(crate) static SUM: AggregateDef = AggregateDef {
-    start: |_| Box::new(Sum { total: None }),
-    skips_null: true,
-    kind: 'n',
-    direct_arguments: 0,
-    made: None,
-};
+pub(crate) static SUM: AggregateDef =
+    AggregateDef { start: |_| Box::new(Sum { total: None }), skips_null: true, kind: 'n' };

@@ -393,14 +393,10 @@ pub(crate) static RANGE_AGG: AggregateDef = AggregateDef {
     },
     skips_null: false,
     kind: 'n',
-    direct_arguments: 0,
-    made: None,
 };
 
 pub(crate) static RANGE_INTERSECT_AGG: AggregateDef = AggregateDef {
     start: |_| Box::new(Intersected { so_far: Datum::Null }),
     skips_null: true,
     kind: 'n',
-    direct_arguments: 0,
-    made: None,
 };

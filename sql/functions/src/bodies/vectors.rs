@@ -263,14 +263,10 @@ pub(crate) static SUM: AggregateDef = AggregateDef {
     start: |_| Box::new(Total { sums: Vec::new(), count: 0, average: false }),
     skips_null: true,
     kind: 'n',
-    direct_arguments: 0,
-    made: None,
 };
 
 pub(crate) static AVERAGE: AggregateDef = AggregateDef {
     start: |_| Box::new(Total { sums: Vec::new(), count: 0, average: true }),
     skips_null: true,
     kind: 'n',
-    direct_arguments: 0,
-    made: None,
 };

@@ -55,7 +55,7 @@ fn set<const OID: Oid>(
 
 macro_rules! variants {
     ($($kind:ident $wrapper:ident: $($oid:literal)*;)*) => {
-        vec![$($(FunctionDef { body: FunctionBody::$kind($wrapper::<$oid>), ..*original($oid) },)*)*]
+        vec![$($(FunctionDef { body: FunctionBody::$kind($wrapper::<$oid>), ..original($oid).clone() },)*)*]
     };
 }
 

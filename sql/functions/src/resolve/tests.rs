@@ -148,7 +148,8 @@ fn names_defaults_and_variadic_arguments_are_placed() {
         panic!("make_interval(days => 1) resolves");
     };
     assert_eq!(found.sources[3], Given(0));
-    assert_eq!(found.sources[0], Default("0"));
+    assert_eq!(found.sources[0], Default(0));
+    assert_eq!(found.definition.defaults[0], "0");
     assert_eq!(found.sources.len(), 7);
     let spread = call("jsonb_extract_path", &[JSONB, UNKNOWN, UNKNOWN]).expect("resolves");
     assert_eq!(spread.pack, Some((1, TEXT)));

@@ -4,11 +4,11 @@ use types::oid::*;
 
 use crate::bodies::arithmetic as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(77, "int4", &[CHAR], INT4, STRICT, I, Scalar(bodies::chartoi4)),
     row(78, "char", &[INT4], CHAR, STRICT, I, Scalar(bodies::i4tochar)),
     row(141, "int4mul", &[INT4, INT4], INT4, STRICT, I, Scalar(bodies::int4mul)),

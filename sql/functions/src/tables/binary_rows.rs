@@ -4,11 +4,11 @@ use types::oid::*;
 
 use crate::bodies::binary as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, S, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(720, "octet_length", &[BYTEA], INT4, STRICT, I, Scalar(bodies::byteaoctetlen)),
     row(721, "get_byte", &[BYTEA, INT4], INT4, STRICT, I, Scalar(bodies::bytea_get_byte)),
     row(722, "set_byte", &[BYTEA, INT4, INT4], BYTEA, STRICT, I, Scalar(bodies::bytea_set_byte)),

@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::bit_strings as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(1581, "biteq", &[BIT, BIT], BOOL, STRICT, I, Scalar(bodies::biteq)),
     row(1582, "bitne", &[BIT, BIT], BOOL, STRICT, I, Scalar(bodies::bitne)),
     row(1592, "bitge", &[BIT, BIT], BOOL, STRICT, I, Scalar(bodies::bitge)),
@@ -43,12 +43,12 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(1812, "bit_length", &[BIT], INT4, STRICT, I, Scalar(bodies::bit_bit_length)),
     row(2075, "bit", &[INT8, INT4], BIT, STRICT, I, Scalar(bodies::bitfromint8)),
     row(2076, "int8", &[BIT], INT8, STRICT, I, Scalar(bodies::bittoint8)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(2242, "bit_and", &[BIT], BIT, LAX, I, Aggregate(&bodies::BIT_AND)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(2243, "bit_or", &[BIT], BIT, LAX, I, Aggregate(&bodies::BIT_OR)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(2242, "bit_and", &[BIT], BIT, LAX, I, Aggregate(&bodies::BIT_AND)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(2243, "bit_or", &[BIT], BIT, LAX, I, Aggregate(&bodies::BIT_OR)) },
     row(3030, "overlay", &[BIT, BIT, INT4, INT4], BIT, STRICT, I, Scalar(bodies::bitoverlay)),
     row(3031, "overlay", &[BIT, BIT, INT4], BIT, STRICT, I, Scalar(bodies::bitoverlay_no_len)),
     row(3032, "get_bit", &[BIT, INT4], INT4, STRICT, I, Scalar(bodies::bitgetbit)),
     row(3033, "set_bit", &[BIT, INT4, INT4], BIT, STRICT, I, Scalar(bodies::bitsetbit)),
     row(6162, "bit_count", &[BIT], INT8, STRICT, I, Scalar(bodies::bit_bit_count)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(6167, "bit_xor", &[BIT], BIT, LAX, I, Aggregate(&bodies::BIT_XOR)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(6167, "bit_xor", &[BIT], BIT, LAX, I, Aggregate(&bodies::BIT_XOR)) },
 ];

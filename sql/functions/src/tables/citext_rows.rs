@@ -4,13 +4,13 @@ use types::oid::*;
 
 use crate::bodies::{aggregates, citext as bodies};
 use crate::definition::FunctionBody::*;
-use crate::definition::{CastContext, CastDef, CastMethod, FunctionDef, FunctionKind, OperatorDef};
+use crate::definition::{CastContext, CastDef, CastMethod, FunctionKind, FunctionRow, OperatorDef};
 use crate::tables::cast_rows::cast;
 use crate::tables::operator_rows::operator;
 use crate::tables::row::{I, LAX, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(9872, "citext_eq", &[CITEXT, CITEXT], BOOL, STRICT, I, Scalar(bodies::citext_eq)),
     row(9873, "citext_ne", &[CITEXT, CITEXT], BOOL, STRICT, I, Scalar(bodies::citext_ne)),
     row(9874, "citext_lt", &[CITEXT, CITEXT], BOOL, STRICT, I, Scalar(bodies::citext_lt)),
@@ -22,8 +22,8 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(9880, "citext_hash_extended", &[CITEXT, INT8], INT8, STRICT, I, Scalar(bodies::citext_hash_extended)),
     row(9881, "citext_smaller", &[CITEXT, CITEXT], CITEXT, STRICT, I, Scalar(bodies::citext_smaller)),
     row(9882, "citext_larger", &[CITEXT, CITEXT], CITEXT, STRICT, I, Scalar(bodies::citext_larger)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(9883, "min", &[CITEXT], CITEXT, LAX, I, Aggregate(&aggregates::MINIMUM)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(9884, "max", &[CITEXT], CITEXT, LAX, I, Aggregate(&aggregates::MAXIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(9883, "min", &[CITEXT], CITEXT, LAX, I, Aggregate(&aggregates::MINIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(9884, "max", &[CITEXT], CITEXT, LAX, I, Aggregate(&aggregates::MAXIMUM)) },
     row(9885, "citext", &[BPCHAR], CITEXT, STRICT, I, Scalar(bodies::citext)),
     row(9886, "citext", &[BOOL], CITEXT, STRICT, I, Scalar(bodies::citext)),
     row(9887, "citext", &[INET], CITEXT, STRICT, I, Scalar(bodies::citext)),
@@ -37,14 +37,14 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(9895, "texticregexne", &[CITEXT, TEXT], BOOL, STRICT, I, Scalar(bodies::texticregexne)),
     row(9896, "regexp_match", &[CITEXT, CITEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::regexp_match)),
     row(9897, "regexp_match", &[CITEXT, CITEXT, TEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::regexp_match)),
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(9898, "regexp_matches", &[CITEXT, CITEXT], TEXT_ARRAY, STRICT, I, Set(bodies::regexp_matches)) },
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(9899, "regexp_matches", &[CITEXT, CITEXT, TEXT], TEXT_ARRAY, STRICT, I, Set(bodies::regexp_matches)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(9898, "regexp_matches", &[CITEXT, CITEXT], TEXT_ARRAY, STRICT, I, Set(bodies::regexp_matches)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(9899, "regexp_matches", &[CITEXT, CITEXT, TEXT], TEXT_ARRAY, STRICT, I, Set(bodies::regexp_matches)) },
     row(9900, "regexp_replace", &[CITEXT, CITEXT, TEXT], TEXT, STRICT, I, Scalar(bodies::regexp_replace)),
     row(9901, "regexp_replace", &[CITEXT, CITEXT, TEXT, TEXT], TEXT, STRICT, I, Scalar(bodies::regexp_replace)),
     row(9902, "regexp_split_to_array", &[CITEXT, CITEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::regexp_split_to_array)),
     row(9903, "regexp_split_to_array", &[CITEXT, CITEXT, TEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::regexp_split_to_array)),
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(9904, "regexp_split_to_table", &[CITEXT, CITEXT], TEXT, STRICT, I, Set(bodies::regexp_split_to_table)) },
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(9905, "regexp_split_to_table", &[CITEXT, CITEXT, TEXT], TEXT, STRICT, I, Set(bodies::regexp_split_to_table)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(9904, "regexp_split_to_table", &[CITEXT, CITEXT], TEXT, STRICT, I, Set(bodies::regexp_split_to_table)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(9905, "regexp_split_to_table", &[CITEXT, CITEXT, TEXT], TEXT, STRICT, I, Set(bodies::regexp_split_to_table)) },
     row(9906, "strpos", &[CITEXT, CITEXT], INT4, STRICT, I, Scalar(bodies::strpos)),
     row(9907, "replace", &[CITEXT, CITEXT, CITEXT], TEXT, STRICT, I, Scalar(bodies::replace)),
     row(9908, "split_part", &[CITEXT, CITEXT, INT4], TEXT, STRICT, I, Scalar(bodies::split_part)),

@@ -4,11 +4,11 @@ use types::oid::*;
 
 use crate::bodies::comparison as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, S, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(56, "boollt", &[BOOL, BOOL], BOOL, STRICT, I, Scalar(bodies::boollt)),
     row(57, "boolgt", &[BOOL, BOOL], BOOL, STRICT, I, Scalar(bodies::boolgt)),
     row(60, "booleq", &[BOOL, BOOL], BOOL, STRICT, I, Scalar(bodies::booleq)),

@@ -4,11 +4,11 @@ use types::oid::*;
 
 use crate::bodies::datetimes as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, S, STRICT, V, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(274, "timeofday", &[], TEXT, STRICT, V, Scalar(bodies::timeofday)),
     row(1026, "timezone", &[INTERVAL, TIMESTAMPTZ], TIMESTAMP, STRICT, I, Scalar(bodies::timestamptz_izone)),
     row(1140, "date_mi", &[DATE, DATE], INT4, STRICT, I, Scalar(bodies::date_mi)),
@@ -107,12 +107,12 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(2648, "statement_timestamp", &[], TIMESTAMPTZ, STRICT, S, Scalar(bodies::statement_timestamp)),
     row(2649, "clock_timestamp", &[], TIMESTAMPTZ, STRICT, V, Scalar(bodies::clock_timestamp)),
     row(2711, "justify_interval", &[INTERVAL], INTERVAL, STRICT, I, Scalar(bodies::interval_justify_interval)),
-    FunctionDef { argument_names: &["year", "month", "mday", "hour", "min", "sec"], ..row(3461, "make_timestamp", &[INT4, INT4, INT4, INT4, INT4, FLOAT8], TIMESTAMP, STRICT, I, Scalar(bodies::make_timestamp)) },
-    FunctionDef { argument_names: &["year", "month", "mday", "hour", "min", "sec"], ..row(3462, "make_timestamptz", &[INT4, INT4, INT4, INT4, INT4, FLOAT8], TIMESTAMPTZ, STRICT, S, Scalar(bodies::make_timestamptz)) },
-    FunctionDef { argument_names: &["year", "month", "mday", "hour", "min", "sec", "timezone"], ..row(3463, "make_timestamptz", &[INT4, INT4, INT4, INT4, INT4, FLOAT8, TEXT], TIMESTAMPTZ, STRICT, S, Scalar(bodies::make_timestamptz_at_timezone)) },
-    FunctionDef { argument_names: &["years", "months", "weeks", "days", "hours", "mins", "secs"], defaults: &["0", "0", "0", "0", "0", "0", "0.0"], ..row(3464, "make_interval", &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8], INTERVAL, STRICT, I, Scalar(bodies::make_interval)) },
-    FunctionDef { argument_names: &["year", "month", "day"], ..row(3846, "make_date", &[INT4, INT4, INT4], DATE, STRICT, I, Scalar(bodies::make_date)) },
-    FunctionDef { argument_names: &["hour", "min", "sec"], ..row(3847, "make_time", &[INT4, INT4, FLOAT8], TIME, STRICT, I, Scalar(bodies::make_time)) },
+    FunctionRow { argument_names: &["year", "month", "mday", "hour", "min", "sec"], ..row(3461, "make_timestamp", &[INT4, INT4, INT4, INT4, INT4, FLOAT8], TIMESTAMP, STRICT, I, Scalar(bodies::make_timestamp)) },
+    FunctionRow { argument_names: &["year", "month", "mday", "hour", "min", "sec"], ..row(3462, "make_timestamptz", &[INT4, INT4, INT4, INT4, INT4, FLOAT8], TIMESTAMPTZ, STRICT, S, Scalar(bodies::make_timestamptz)) },
+    FunctionRow { argument_names: &["year", "month", "mday", "hour", "min", "sec", "timezone"], ..row(3463, "make_timestamptz", &[INT4, INT4, INT4, INT4, INT4, FLOAT8, TEXT], TIMESTAMPTZ, STRICT, S, Scalar(bodies::make_timestamptz_at_timezone)) },
+    FunctionRow { argument_names: &["years", "months", "weeks", "days", "hours", "mins", "secs"], defaults: &["0", "0", "0", "0", "0", "0", "0.0"], ..row(3464, "make_interval", &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8], INTERVAL, STRICT, I, Scalar(bodies::make_interval)) },
+    FunctionRow { argument_names: &["year", "month", "day"], ..row(3846, "make_date", &[INT4, INT4, INT4], DATE, STRICT, I, Scalar(bodies::make_date)) },
+    FunctionRow { argument_names: &["hour", "min", "sec"], ..row(3847, "make_time", &[INT4, INT4, FLOAT8], TIME, STRICT, I, Scalar(bodies::make_time)) },
     row(6177, "date_bin", &[INTERVAL, TIMESTAMP, TIMESTAMP], TIMESTAMP, STRICT, I, Scalar(bodies::timestamp_bin)),
     row(6178, "date_bin", &[INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ], TIMESTAMPTZ, STRICT, I, Scalar(bodies::timestamptz_bin)),
     row(6199, "extract", &[TEXT, DATE], NUMERIC, STRICT, I, Scalar(bodies::extract_date)),

@@ -5,11 +5,11 @@ use types::oid::*;
 
 use crate::bodies::{extensions as bodies, fuzzy};
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, S, STRICT, V, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(9710, "digest", &[TEXT, TEXT], BYTEA, STRICT, I, Scalar(bodies::pg_digest)),
     row(9711, "digest", &[BYTEA, TEXT], BYTEA, STRICT, I, Scalar(bodies::pg_digest)),
     row(9712, "hmac", &[TEXT, TEXT, TEXT], BYTEA, STRICT, I, Scalar(bodies::pg_hmac)),

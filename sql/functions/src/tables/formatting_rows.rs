@@ -4,11 +4,11 @@ use types::oid::*;
 
 use crate::bodies::formatting as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{S, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(1768, "to_char", &[INTERVAL, TEXT], TEXT, STRICT, S, Scalar(bodies::interval_to_char)),
     row(1770, "to_char", &[TIMESTAMPTZ, TEXT], TEXT, STRICT, S, Scalar(bodies::timestamptz_to_char)),
     row(1772, "to_char", &[NUMERIC, TEXT], TEXT, STRICT, S, Scalar(bodies::numeric_to_char)),

@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::{hashing, mathematics, unicode};
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, S, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(400, "hashtext", &[TEXT], INT4, STRICT, I, Scalar(hashing::hashtext)),
     row(425, "hashint4extended", &[INT4, INT8], INT8, STRICT, I, Scalar(hashing::hashint2extended)),
     row(432, "hash_numeric", &[NUMERIC], INT4, STRICT, I, Scalar(hashing::hash_numeric)),
@@ -44,11 +44,11 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(3411, "timestamp_hash_extended", &[TIMESTAMP, INT8], INT8, STRICT, I, Scalar(hashing::moment_hash_extended)),
     row(3412, "uuid_hash_extended", &[UUID, INT8], INT8, STRICT, I, Scalar(hashing::uuid_hash_extended)),
     row(3418, "interval_hash_extended", &[INTERVAL, INT8], INT8, STRICT, I, Scalar(hashing::interval_hash_extended)),
-    FunctionDef { defaults: &["'NFC'::text"], ..row(4350, "normalize", &[TEXT, TEXT], TEXT, STRICT, I, Scalar(unicode::unicode_normalize_func)) },
-    FunctionDef { defaults: &["'NFC'::text"], ..row(4351, "is_normalized", &[TEXT, TEXT], BOOL, STRICT, I, Scalar(unicode::unicode_is_normalized)) },
+    FunctionRow { defaults: &["'NFC'::text"], ..row(4350, "normalize", &[TEXT, TEXT], TEXT, STRICT, I, Scalar(unicode::unicode_normalize_func)) },
+    FunctionRow { defaults: &["'NFC'::text"], ..row(4351, "is_normalized", &[TEXT, TEXT], BOOL, STRICT, I, Scalar(unicode::unicode_is_normalized)) },
     row(6198, "unistr", &[TEXT], TEXT, STRICT, I, Scalar(unicode::unistr)),
     row(6210, "pg_input_is_valid", &[TEXT, TEXT], BOOL, STRICT, S, Scalar(unicode::pg_input_is_valid)),
-    FunctionDef { argument_names: &["value", "type_name"], columns: &[("message", TEXT), ("detail", TEXT), ("hint", TEXT), ("sql_error_code", TEXT)], kind: FunctionKind::SetReturning, ..row(6211, "pg_input_error_info", &[TEXT, TEXT], RECORD, STRICT, S, Set(unicode::pg_input_error_info)) },
+    FunctionRow { argument_names: &["value", "type_name"], columns: &[("message", TEXT), ("detail", TEXT), ("hint", TEXT), ("sql_error_code", TEXT)], kind: FunctionKind::SetReturning, ..row(6211, "pg_input_error_info", &[TEXT, TEXT], RECORD, STRICT, S, Set(unicode::pg_input_error_info)) },
     row(6219, "erf", &[FLOAT8], FLOAT8, STRICT, I, Scalar(mathematics::derf)),
     row(6220, "erfc", &[FLOAT8], FLOAT8, STRICT, I, Scalar(mathematics::derfc)),
 ];

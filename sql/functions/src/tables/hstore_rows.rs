@@ -4,13 +4,13 @@ use types::oid::*;
 
 use crate::bodies::{hashing, hstore as bodies, json_records, subscripts, type_support as support};
 use crate::definition::FunctionBody::*;
-use crate::definition::{CastContext, CastDef, CastMethod, FunctionDef, FunctionKind, OperatorDef};
+use crate::definition::{CastContext, CastDef, CastMethod, FunctionKind, FunctionRow, OperatorDef};
 use crate::tables::cast_rows::cast;
 use crate::tables::operator_rows::operator;
 use crate::tables::row::{I, LAX, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(15100, "hstore_in", &[CSTRING], HSTORE, STRICT, I, TypedScalar(support::input)),
     row(15101, "hstore_out", &[HSTORE], CSTRING, STRICT, I, TypedScalar(support::output)),
     row(15102, "hstore_send", &[HSTORE], BYTEA, STRICT, I, TypedScalar(support::send)),
@@ -42,9 +42,9 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(15128, "hstore_to_matrix", &[HSTORE], TEXT_ARRAY, STRICT, I, Scalar(bodies::to_matrix)),
     row(15129, "akeys", &[HSTORE], TEXT_ARRAY, STRICT, I, Scalar(bodies::akeys)),
     row(15130, "avals", &[HSTORE], TEXT_ARRAY, STRICT, I, Scalar(bodies::avals)),
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(15131, "skeys", &[HSTORE], TEXT, STRICT, I, Set(bodies::skeys)) },
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(15132, "svals", &[HSTORE], TEXT, STRICT, I, Set(bodies::svals)) },
-    FunctionDef { columns: &[("key", TEXT), ("value", TEXT)], kind: FunctionKind::SetReturning, ..row(15133, "each", &[HSTORE], RECORD, STRICT, I, Set(bodies::each)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(15131, "skeys", &[HSTORE], TEXT, STRICT, I, Set(bodies::skeys)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(15132, "svals", &[HSTORE], TEXT, STRICT, I, Set(bodies::svals)) },
+    FunctionRow { columns: &[("key", TEXT), ("value", TEXT)], kind: FunctionKind::SetReturning, ..row(15133, "each", &[HSTORE], RECORD, STRICT, I, Set(bodies::each)) },
     row(15134, "populate_record", &[ANYELEMENT, HSTORE], ANYELEMENT, LAX, I, TypedScalar(json_records::populate_from_hstore)),
     row(15135, "hstore_eq", &[HSTORE, HSTORE], BOOL, STRICT, I, Scalar(support::eq)),
     row(15136, "hstore_ne", &[HSTORE, HSTORE], BOOL, STRICT, I, Scalar(support::ne)),

@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::{ltree as bodies, type_support as support};
 use crate::definition::FunctionBody::*;
-use crate::definition::{FunctionDef, OperatorDef};
+use crate::definition::{FunctionRow, OperatorDef};
 use crate::tables::operator_rows::operator;
 use crate::tables::row::{I, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(15200, "ltree_in", &[CSTRING], LTREE, STRICT, I, TypedScalar(support::input)),
     row(15201, "ltree_out", &[LTREE], CSTRING, STRICT, I, TypedScalar(support::output)),
     row(15202, "ltree_cmp", &[LTREE, LTREE], INT4, STRICT, I, Scalar(support::cmp)),

@@ -4,11 +4,11 @@ use types::oid::*;
 
 use crate::bodies::mathematics as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, STRICT, V, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(228, "dround", &[FLOAT8], FLOAT8, STRICT, I, Scalar(bodies::dround)),
     row(229, "dtrunc", &[FLOAT8], FLOAT8, STRICT, I, Scalar(bodies::dtrunc)),
     row(230, "dsqrt", &[FLOAT8], FLOAT8, STRICT, I, Scalar(bodies::dsqrt)),
@@ -112,5 +112,5 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(5043, "trim_scale", &[NUMERIC], NUMERIC, STRICT, I, Scalar(bodies::numeric_trim_scale)),
     row(5048, "gcd", &[NUMERIC, NUMERIC], NUMERIC, STRICT, I, Scalar(bodies::numeric_gcd)),
     row(5049, "lcm", &[NUMERIC, NUMERIC], NUMERIC, STRICT, I, Scalar(bodies::numeric_lcm)),
-    FunctionDef { argument_names: &["mean", "stddev"], defaults: &["0", "1"], ..row(6212, "random_normal", &[FLOAT8, FLOAT8], FLOAT8, STRICT, V, Scalar(bodies::random_normal)) },
+    FunctionRow { argument_names: &["mean", "stddev"], defaults: &["0", "1"], ..row(6212, "random_normal", &[FLOAT8, FLOAT8], FLOAT8, STRICT, V, Scalar(bodies::random_normal)) },
 ];

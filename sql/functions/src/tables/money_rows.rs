@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::money as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, S, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(377, "cash_cmp", &[MONEY, MONEY], INT4, STRICT, I, Scalar(bodies::cash_cmp)),
     row(846, "cash_mul_flt4", &[MONEY, FLOAT4], MONEY, STRICT, I, Scalar(bodies::cash_mul_flt4)),
     row(847, "cash_div_flt4", &[MONEY, FLOAT4], MONEY, STRICT, I, Scalar(bodies::cash_div_flt4)),
@@ -34,9 +34,9 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(899, "cashsmaller", &[MONEY, MONEY], MONEY, STRICT, I, Scalar(bodies::cashsmaller)),
     row(919, "flt8_mul_cash", &[FLOAT8, MONEY], MONEY, STRICT, I, Scalar(bodies::flt8_mul_cash)),
     row(935, "cash_words", &[MONEY], TEXT, STRICT, I, Scalar(bodies::cash_words)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(2112, "sum", &[MONEY], MONEY, LAX, I, Aggregate(&bodies::SUM)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(2125, "max", &[MONEY], MONEY, LAX, I, Aggregate(&crate::bodies::aggregates::MAXIMUM)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(2141, "min", &[MONEY], MONEY, LAX, I, Aggregate(&crate::bodies::aggregates::MINIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(2112, "sum", &[MONEY], MONEY, LAX, I, Aggregate(&bodies::SUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(2125, "max", &[MONEY], MONEY, LAX, I, Aggregate(&crate::bodies::aggregates::MAXIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(2141, "min", &[MONEY], MONEY, LAX, I, Aggregate(&crate::bodies::aggregates::MINIMUM)) },
     row(3344, "cash_mul_int8", &[MONEY, INT8], MONEY, STRICT, I, Scalar(bodies::cash_mul_int8)),
     row(3345, "cash_div_int8", &[MONEY, INT8], MONEY, STRICT, I, Scalar(bodies::cash_div_int8)),
     row(3399, "int8_mul_cash", &[INT8, MONEY], MONEY, STRICT, I, Scalar(bodies::int8_mul_cash)),

@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::networks as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(598, "abbrev", &[INET], TEXT, STRICT, I, Scalar(bodies::inet_abbrev)),
     row(599, "abbrev", &[CIDR], TEXT, STRICT, I, Scalar(bodies::cidr_abbrev)),
     row(605, "set_masklen", &[INET, INT4], INET, STRICT, I, Scalar(bodies::inet_set_masklen)),
@@ -55,8 +55,8 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(3551, "network_overlap", &[INET, INET], BOOL, STRICT, I, Scalar(bodies::network_overlap)),
     row(3562, "network_larger", &[INET, INET], INET, STRICT, I, Scalar(bodies::network_larger)),
     row(3563, "network_smaller", &[INET, INET], INET, STRICT, I, Scalar(bodies::network_smaller)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(3564, "max", &[INET], INET, LAX, I, Aggregate(&crate::bodies::aggregates::MAXIMUM)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(3565, "min", &[INET], INET, LAX, I, Aggregate(&crate::bodies::aggregates::MINIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(3564, "max", &[INET], INET, LAX, I, Aggregate(&crate::bodies::aggregates::MAXIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(3565, "min", &[INET], INET, LAX, I, Aggregate(&crate::bodies::aggregates::MINIMUM)) },
     row(4063, "inet_merge", &[INET, INET], CIDR, STRICT, I, Scalar(bodies::inet_merge)),
     row(4071, "inet_same_family", &[INET, INET], BOOL, STRICT, I, Scalar(bodies::inet_same_family)),
     row(4112, "trunc", &[MACADDR8], MACADDR8, STRICT, I, Scalar(bodies::macaddr8_trunc)),

@@ -1,5 +1,7 @@
 //! Rows of `pg_operator`.
 
+use std::borrow::Cow;
+
 use types::Oid;
 use types::oid::*;
 
@@ -17,6 +19,7 @@ pub(super) const fn operator(
     hashes: bool,
     merges: bool,
 ) -> OperatorDef {
+    let name = Cow::Borrowed(name);
     OperatorDef { oid, name, left, right, result, function, commutator, negator, hashes, merges }
 }
 

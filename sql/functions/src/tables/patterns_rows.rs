@@ -4,11 +4,11 @@ use types::oid::*;
 
 use crate::bodies::patterns as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(850, "textlike", &[TEXT, TEXT], BOOL, STRICT, I, Scalar(bodies::textlike)),
     row(851, "textnlike", &[TEXT, TEXT], BOOL, STRICT, I, Scalar(bodies::textnlike)),
     row(858, "namelike", &[NAME, TEXT], BOOL, STRICT, I, Scalar(bodies::namelike)),

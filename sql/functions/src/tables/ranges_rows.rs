@@ -4,13 +4,13 @@ use types::oid::*;
 
 use crate::bodies::ranges as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(1293, "unnest", &[ANYMULTIRANGE], ANYRANGE, STRICT, I, Set(bodies::multirange_unnest)) },
+pub(super) static ROWS: &[FunctionRow] = &[
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(1293, "unnest", &[ANYMULTIRANGE], ANYRANGE, STRICT, I, Set(bodies::multirange_unnest)) },
     row(3840, "int4range", &[INT4, INT4], INT4RANGE, LAX, I, TypedScalar(bodies::range_constructor2)),
     row(3841, "int4range", &[INT4, INT4, TEXT], INT4RANGE, LAX, I, TypedScalar(bodies::range_constructor3)),
     row(3844, "numrange", &[NUMERIC, NUMERIC], NUMRANGE, LAX, I, TypedScalar(bodies::range_constructor2)),
@@ -98,28 +98,28 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(4277, "multirange_gt", &[ANYMULTIRANGE, ANYMULTIRANGE], BOOL, STRICT, I, Scalar(bodies::multirange_gt)),
     row(4280, "int4multirange", &[], INT4MULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor0)),
     row(4281, "int4multirange", &[INT4RANGE], INT4MULTIRANGE, STRICT, I, Scalar(bodies::multirange_constructor1)),
-    FunctionDef { variadic: INT4RANGE, ..row(4282, "int4multirange", &[3905], INT4MULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
+    FunctionRow { variadic: INT4RANGE, ..row(4282, "int4multirange", &[3905], INT4MULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
     row(4283, "nummultirange", &[], NUMMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor0)),
     row(4284, "nummultirange", &[NUMRANGE], NUMMULTIRANGE, STRICT, I, Scalar(bodies::multirange_constructor1)),
-    FunctionDef { variadic: NUMRANGE, ..row(4285, "nummultirange", &[3907], NUMMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
+    FunctionRow { variadic: NUMRANGE, ..row(4285, "nummultirange", &[3907], NUMMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
     row(4286, "tsmultirange", &[], TSMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor0)),
     row(4287, "tsmultirange", &[TSRANGE], TSMULTIRANGE, STRICT, I, Scalar(bodies::multirange_constructor1)),
-    FunctionDef { variadic: TSRANGE, ..row(4288, "tsmultirange", &[3909], TSMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
+    FunctionRow { variadic: TSRANGE, ..row(4288, "tsmultirange", &[3909], TSMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
     row(4289, "tstzmultirange", &[], TSTZMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor0)),
     row(4290, "tstzmultirange", &[TSTZRANGE], TSTZMULTIRANGE, STRICT, I, Scalar(bodies::multirange_constructor1)),
-    FunctionDef { variadic: TSTZRANGE, ..row(4291, "tstzmultirange", &[3911], TSTZMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
+    FunctionRow { variadic: TSTZRANGE, ..row(4291, "tstzmultirange", &[3911], TSTZMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
     row(4292, "datemultirange", &[], DATEMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor0)),
     row(4293, "datemultirange", &[DATERANGE], DATEMULTIRANGE, STRICT, I, Scalar(bodies::multirange_constructor1)),
-    FunctionDef { variadic: DATERANGE, ..row(4294, "datemultirange", &[3913], DATEMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
+    FunctionRow { variadic: DATERANGE, ..row(4294, "datemultirange", &[3913], DATEMULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
     row(4295, "int8multirange", &[], INT8MULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor0)),
     row(4296, "int8multirange", &[INT8RANGE], INT8MULTIRANGE, STRICT, I, Scalar(bodies::multirange_constructor1)),
-    FunctionDef { variadic: INT8RANGE, ..row(4297, "int8multirange", &[3927], INT8MULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
+    FunctionRow { variadic: INT8RANGE, ..row(4297, "int8multirange", &[3927], INT8MULTIRANGE, STRICT, I, TypedScalar(bodies::multirange_constructor2)) },
     row(4298, "multirange", &[ANYRANGE], ANYMULTIRANGE, STRICT, I, Scalar(bodies::multirange_constructor1)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(4301, "range_agg", &[ANYRANGE], ANYMULTIRANGE, LAX, I, Aggregate(&bodies::RANGE_AGG)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(4389, "range_intersect_agg", &[ANYMULTIRANGE], ANYMULTIRANGE, LAX, I, Aggregate(&bodies::RANGE_INTERSECT_AGG)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(4301, "range_agg", &[ANYRANGE], ANYMULTIRANGE, LAX, I, Aggregate(&bodies::RANGE_AGG)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(4389, "range_intersect_agg", &[ANYMULTIRANGE], ANYMULTIRANGE, LAX, I, Aggregate(&bodies::RANGE_INTERSECT_AGG)) },
     row(4401, "range_intersect_agg_transfn", &[ANYRANGE, ANYRANGE], ANYRANGE, STRICT, I, Scalar(bodies::range_intersect_agg_transfn)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(4450, "range_intersect_agg", &[ANYRANGE], ANYRANGE, LAX, I, Aggregate(&bodies::RANGE_INTERSECT_AGG)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(4450, "range_intersect_agg", &[ANYRANGE], ANYRANGE, LAX, I, Aggregate(&bodies::RANGE_INTERSECT_AGG)) },
     row(4541, "range_contains_multirange", &[ANYRANGE, ANYMULTIRANGE], BOOL, STRICT, I, Scalar(bodies::range_contains_multirange)),
     row(4542, "multirange_contained_by_range", &[ANYMULTIRANGE, ANYRANGE], BOOL, STRICT, I, Scalar(bodies::multirange_contained_by_range)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(6227, "range_agg", &[ANYMULTIRANGE], ANYMULTIRANGE, LAX, I, Aggregate(&bodies::RANGE_AGG)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(6227, "range_agg", &[ANYMULTIRANGE], ANYMULTIRANGE, LAX, I, Aggregate(&bodies::RANGE_AGG)) },
 ];

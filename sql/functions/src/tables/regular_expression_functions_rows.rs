@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::regular_expression_functions as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(79, "nameregexeq", &[NAME, TEXT], BOOL, STRICT, I, Scalar(bodies::nameregexeq)),
     row(1238, "texticregexeq", &[TEXT, TEXT], BOOL, STRICT, I, Scalar(bodies::texticregexeq)),
     row(1239, "texticregexne", &[TEXT, TEXT], BOOL, STRICT, I, Scalar(bodies::texticregexne)),
@@ -29,10 +29,10 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(2074, "substring", &[TEXT, TEXT, TEXT], TEXT, STRICT, I, Scalar(bodies::substring_similar)),
     row(2284, "regexp_replace", &[TEXT, TEXT, TEXT], TEXT, STRICT, I, Scalar(bodies::textregexreplace_noopt)),
     row(2285, "regexp_replace", &[TEXT, TEXT, TEXT, TEXT], TEXT, STRICT, I, Scalar(bodies::textregexreplace)),
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(2763, "regexp_matches", &[TEXT, TEXT], TEXT_ARRAY, STRICT, I, Set(bodies::regexp_matches)) },
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(2764, "regexp_matches", &[TEXT, TEXT, TEXT], TEXT_ARRAY, STRICT, I, Set(bodies::regexp_matches)) },
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(2765, "regexp_split_to_table", &[TEXT, TEXT], TEXT, STRICT, I, Set(bodies::regexp_split_to_table)) },
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(2766, "regexp_split_to_table", &[TEXT, TEXT, TEXT], TEXT, STRICT, I, Set(bodies::regexp_split_to_table)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(2763, "regexp_matches", &[TEXT, TEXT], TEXT_ARRAY, STRICT, I, Set(bodies::regexp_matches)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(2764, "regexp_matches", &[TEXT, TEXT, TEXT], TEXT_ARRAY, STRICT, I, Set(bodies::regexp_matches)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(2765, "regexp_split_to_table", &[TEXT, TEXT], TEXT, STRICT, I, Set(bodies::regexp_split_to_table)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(2766, "regexp_split_to_table", &[TEXT, TEXT, TEXT], TEXT, STRICT, I, Set(bodies::regexp_split_to_table)) },
     row(2767, "regexp_split_to_array", &[TEXT, TEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::regexp_split_to_array)),
     row(2768, "regexp_split_to_array", &[TEXT, TEXT, TEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::regexp_split_to_array)),
     row(3396, "regexp_match", &[TEXT, TEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::regexp_match)),

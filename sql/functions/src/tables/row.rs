@@ -2,7 +2,7 @@
 
 use types::Oid;
 
-use crate::definition::{FunctionBody, FunctionDef, FunctionKind, Volatility};
+use crate::definition::{FunctionBody, FunctionKind, FunctionRow, Volatility};
 
 pub(super) const I: Volatility = Volatility::Immutable;
 pub(super) const S: Volatility = Volatility::Stable;
@@ -20,8 +20,8 @@ pub(super) const fn row(
     strict: bool,
     volatility: Volatility,
     body: FunctionBody,
-) -> FunctionDef {
-    FunctionDef {
+) -> FunctionRow {
+    FunctionRow {
         oid,
         name,
         arguments,

@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::strings as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, S, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(376, "string_to_array", &[TEXT, TEXT, TEXT], TEXT_ARRAY, LAX, I, Scalar(bodies::text_to_array_null)),
     row(394, "string_to_array", &[TEXT, TEXT], TEXT_ARRAY, LAX, I, Scalar(bodies::text_to_array)),
     row(401, "text", &[BPCHAR], TEXT, STRICT, I, Scalar(bodies::rtrim1)),
@@ -44,7 +44,7 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(946, "text", &[CHAR], TEXT, STRICT, I, Scalar(bodies::char_text)),
     row(1257, "textlen", &[TEXT], INT4, STRICT, I, Scalar(bodies::textlen)),
     row(1258, "textcat", &[TEXT, TEXT], TEXT, STRICT, I, Scalar(bodies::textcat)),
-    FunctionDef { argument_names: &["str", "strict"], defaults: &["true"], ..row(1268, "parse_ident", &[TEXT, BOOL], TEXT_ARRAY, STRICT, I, Scalar(bodies::parse_ident)) },
+    FunctionRow { argument_names: &["str", "strict"], defaults: &["true"], ..row(1268, "parse_ident", &[TEXT, BOOL], TEXT_ARRAY, STRICT, I, Scalar(bodies::parse_ident)) },
     row(1282, "quote_ident", &[TEXT], TEXT, STRICT, I, Scalar(bodies::quote_ident)),
     row(1283, "quote_literal", &[TEXT], TEXT, STRICT, I, Scalar(bodies::quote_literal)),
     row(1285, "quote_literal", &[ANYELEMENT], TEXT, STRICT, S, TypedScalar(bodies::quote_any_literal)),
@@ -77,6 +77,6 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(3061, "right", &[TEXT, INT4], TEXT, STRICT, I, Scalar(bodies::text_right)),
     row(3062, "reverse", &[TEXT], TEXT, STRICT, I, Scalar(bodies::text_reverse)),
     row(3696, "starts_with", &[TEXT, TEXT], BOOL, STRICT, I, Scalar(bodies::text_starts_with)),
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(6160, "string_to_table", &[TEXT, TEXT], TEXT, LAX, I, Set(bodies::text_to_table)) },
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(6161, "string_to_table", &[TEXT, TEXT, TEXT], TEXT, LAX, I, Set(bodies::text_to_table_null)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(6160, "string_to_table", &[TEXT, TEXT], TEXT, LAX, I, Set(bodies::text_to_table)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(6161, "string_to_table", &[TEXT, TEXT, TEXT], TEXT, LAX, I, Set(bodies::text_to_table_null)) },
 ];

@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::system_numbers as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, S, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(246, "btnametextcmp", &[NAME, TEXT], INT4, STRICT, I, Scalar(bodies::btnametextcmp)),
     row(253, "bttextnamecmp", &[TEXT, NAME], INT4, STRICT, I, Scalar(bodies::bttextnamecmp)),
     row(266, "nameconcatoid", &[NAME, OID], NAME, STRICT, I, Scalar(bodies::nameconcatoid)),
@@ -23,8 +23,8 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(3525, "enum_larger", &[ANYENUM, ANYENUM], ANYENUM, STRICT, I, Scalar(bodies::enum_larger)),
     row(4187, "pg_lsn_larger", &[PG_LSN, PG_LSN], PG_LSN, STRICT, I, Scalar(bodies::pg_lsn_larger)),
     row(4188, "pg_lsn_smaller", &[PG_LSN, PG_LSN], PG_LSN, STRICT, I, Scalar(bodies::pg_lsn_smaller)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(4189, "max", &[PG_LSN], PG_LSN, LAX, I, Aggregate(&crate::bodies::aggregates::MAXIMUM)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(4190, "min", &[PG_LSN], PG_LSN, LAX, I, Aggregate(&crate::bodies::aggregates::MINIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(4189, "max", &[PG_LSN], PG_LSN, LAX, I, Aggregate(&crate::bodies::aggregates::MAXIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(4190, "min", &[PG_LSN], PG_LSN, LAX, I, Aggregate(&crate::bodies::aggregates::MINIMUM)) },
     row(5022, "pg_lsn_pli", &[PG_LSN, NUMERIC], PG_LSN, STRICT, I, Scalar(bodies::pg_lsn_pli)),
     row(5023, "numeric_pl_pg_lsn", &[NUMERIC, PG_LSN], PG_LSN, STRICT, I, Scalar(bodies::numeric_pl_pg_lsn)),
     row(5024, "pg_lsn_mii", &[PG_LSN, NUMERIC], PG_LSN, STRICT, I, Scalar(bodies::pg_lsn_mii)),
@@ -32,7 +32,7 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(5096, "xid8cmp", &[XID8, XID8], INT4, STRICT, I, Scalar(bodies::xid8cmp)),
     row(5097, "xid8_larger", &[XID8, XID8], XID8, STRICT, I, Scalar(bodies::xid8_larger)),
     row(5098, "xid8_smaller", &[XID8, XID8], XID8, STRICT, I, Scalar(bodies::xid8_smaller)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(5099, "max", &[XID8], XID8, LAX, I, Aggregate(&crate::bodies::aggregates::MAXIMUM)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(5100, "min", &[XID8], XID8, LAX, I, Aggregate(&crate::bodies::aggregates::MINIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(5099, "max", &[XID8], XID8, LAX, I, Aggregate(&crate::bodies::aggregates::MAXIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(5100, "min", &[XID8], XID8, LAX, I, Aggregate(&crate::bodies::aggregates::MINIMUM)) },
     row(6103, "pg_lsn", &[NUMERIC], PG_LSN, STRICT, I, Scalar(bodies::numeric_pg_lsn)),
 ];

@@ -4,11 +4,11 @@ use types::oid::*;
 
 use crate::bodies::system as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, LAX, S, STRICT, V, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(89, "version", &[], TEXT, STRICT, S, Scalar(bodies::pgsql_version)),
     row(315, "pg_jit_available", &[], BOOL, STRICT, V, Scalar(bodies::pg_jit_available)),
     row(710, "getpgusername", &[], NAME, STRICT, S, Scalar(bodies::current_user)),

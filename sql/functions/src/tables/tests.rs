@@ -39,7 +39,7 @@ fn functions_are_declared_consistently() {
             let fits = last == row.variadic || element == row.variadic || last == oid::ANYARRAY;
             assert!(fits, "{}", row.name);
         }
-        for &argument in row.arguments {
+        for &argument in row.arguments.iter() {
             assert!(BuiltinTypes.facts(argument).is_some(), "{} takes {argument}", row.name);
         }
     }
@@ -203,9 +203,9 @@ fn panics(what: &str, run: impl FnOnce() + std::panic::UnwindSafe) -> Option<Str
 fn no_function_panics_on_hostile_arguments() {
     let context = NoSession::default();
     let mut failures = Vec::new();
-    for row in all_functions().filter(|row| !SLOW.contains(&row.name)) {
+    for row in all_functions().filter(|row| !SLOW.contains(&&*row.name)) {
         let types: Vec<Oid> = row.arguments.iter().map(|&argument| real_type(argument)).collect();
-        for arguments in combinations(row.arguments, row.strict) {
+        for arguments in combinations(&row.arguments, row.strict) {
             let what = format!("{} {}({arguments:?})", row.oid, row.name);
             let failure = panics(
                 &what,

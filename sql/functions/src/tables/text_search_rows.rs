@@ -4,8 +4,8 @@ use types::oid::*;
 
 use crate::bodies::text_search as bodies;
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionDef;
 use crate::definition::FunctionKind;
+use crate::definition::FunctionRow;
 use crate::tables::row::{I, S, STRICT, V, row};
 
 const DEBUG_COLUMNS: &[(&str, Oid)] = &[
@@ -18,11 +18,11 @@ const DEBUG_COLUMNS: &[(&str, Oid)] = &[
 ];
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(3319, "ts_filter", &[TSVECTOR, CHAR_ARRAY], TSVECTOR, STRICT, I, Scalar(bodies::tsvector_filter)),
     row(3320, "setweight", &[TSVECTOR, CHAR, TEXT_ARRAY], TSVECTOR, STRICT, I, Scalar(bodies::tsvector_setweight)),
     row(3321, "ts_delete", &[TSVECTOR, TEXT], TSVECTOR, STRICT, I, Scalar(bodies::tsvector_delete_str)),
-    FunctionDef { argument_names: &["tsvector"], columns: &[("lexeme", TEXT), ("positions", INT2_ARRAY), ("weights", TEXT_ARRAY)], kind: FunctionKind::SetReturning, ..row(3322, "unnest", &[TSVECTOR], RECORD, STRICT, I, Set(bodies::tsvector_unnest)) },
+    FunctionRow { argument_names: &["tsvector"], columns: &[("lexeme", TEXT), ("positions", INT2_ARRAY), ("weights", TEXT_ARRAY)], kind: FunctionKind::SetReturning, ..row(3322, "unnest", &[TSVECTOR], RECORD, STRICT, I, Set(bodies::tsvector_unnest)) },
     row(3323, "ts_delete", &[TSVECTOR, TEXT_ARRAY], TSVECTOR, STRICT, I, Scalar(bodies::tsvector_delete_arr)),
     row(3326, "tsvector_to_array", &[TSVECTOR], TEXT_ARRAY, STRICT, I, Scalar(bodies::tsvector_to_array)),
     row(3327, "array_to_tsvector", &[TEXT_ARRAY], TSVECTOR, STRICT, I, Scalar(bodies::array_to_tsvector)),
@@ -52,8 +52,8 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(3673, "querytree", &[TSQUERY], TEXT, STRICT, I, Scalar(bodies::tsquerytree)),
     row(3684, "ts_rewrite", &[TSQUERY, TSQUERY, TSQUERY], TSQUERY, STRICT, I, Scalar(bodies::tsquery_rewrite)),
     row(3685, "ts_rewrite", &[TSQUERY, TEXT], TSQUERY, STRICT, V, Scalar(bodies::tsquery_rewrite_query)),
-    FunctionDef { argument_names: &["query"], columns: &[("word", TEXT), ("ndoc", INT4), ("nentry", INT4)], kind: FunctionKind::SetReturning, ..row(3689, "ts_stat", &[TEXT], RECORD, STRICT, V, Set(bodies::ts_stat)) },
-    FunctionDef { argument_names: &["query", "weights"], columns: &[("word", TEXT), ("ndoc", INT4), ("nentry", INT4)], kind: FunctionKind::SetReturning, ..row(3690, "ts_stat", &[TEXT, TEXT], RECORD, STRICT, V, Set(bodies::ts_stat)) },
+    FunctionRow { argument_names: &["query"], columns: &[("word", TEXT), ("ndoc", INT4), ("nentry", INT4)], kind: FunctionKind::SetReturning, ..row(3689, "ts_stat", &[TEXT], RECORD, STRICT, V, Set(bodies::ts_stat)) },
+    FunctionRow { argument_names: &["query", "weights"], columns: &[("word", TEXT), ("ndoc", INT4), ("nentry", INT4)], kind: FunctionKind::SetReturning, ..row(3690, "ts_stat", &[TEXT, TEXT], RECORD, STRICT, V, Set(bodies::ts_stat)) },
     row(3691, "tsq_mcontains", &[TSQUERY, TSQUERY], BOOL, STRICT, I, Scalar(bodies::tsq_mcontains)),
     row(3692, "tsq_mcontained", &[TSQUERY, TSQUERY], BOOL, STRICT, I, Scalar(bodies::tsq_mcontained)),
     row(3703, "ts_rank", &[FLOAT4_ARRAY, TSVECTOR, TSQUERY, INT4], FLOAT4, STRICT, I, Scalar(bodies::ts_rank_wttf)),
@@ -65,10 +65,10 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(3709, "ts_rank_cd", &[TSVECTOR, TSQUERY, INT4], FLOAT4, STRICT, I, Scalar(bodies::ts_rankcd_ttf)),
     row(3710, "ts_rank_cd", &[TSVECTOR, TSQUERY], FLOAT4, STRICT, I, Scalar(bodies::ts_rankcd_tt)),
     row(3711, "length", &[TSVECTOR], INT4, STRICT, I, Scalar(bodies::tsvector_length)),
-    FunctionDef { argument_names: &["parser_oid"], columns: &[("tokid", INT4), ("alias", TEXT), ("description", TEXT)], kind: FunctionKind::SetReturning, ..row(3713, "ts_token_type", &[OID], RECORD, STRICT, I, Set(bodies::ts_token_type)) },
-    FunctionDef { argument_names: &["parser_name"], columns: &[("tokid", INT4), ("alias", TEXT), ("description", TEXT)], kind: FunctionKind::SetReturning, ..row(3714, "ts_token_type", &[TEXT], RECORD, STRICT, S, Set(bodies::ts_token_type)) },
-    FunctionDef { argument_names: &["parser_oid", "txt"], columns: &[("tokid", INT4), ("token", TEXT)], kind: FunctionKind::SetReturning, ..row(3715, "ts_parse", &[OID, TEXT], RECORD, STRICT, I, Set(bodies::ts_parse)) },
-    FunctionDef { argument_names: &["parser_name", "txt"], columns: &[("tokid", INT4), ("token", TEXT)], kind: FunctionKind::SetReturning, ..row(3716, "ts_parse", &[TEXT, TEXT], RECORD, STRICT, S, Set(bodies::ts_parse)) },
+    FunctionRow { argument_names: &["parser_oid"], columns: &[("tokid", INT4), ("alias", TEXT), ("description", TEXT)], kind: FunctionKind::SetReturning, ..row(3713, "ts_token_type", &[OID], RECORD, STRICT, I, Set(bodies::ts_token_type)) },
+    FunctionRow { argument_names: &["parser_name"], columns: &[("tokid", INT4), ("alias", TEXT), ("description", TEXT)], kind: FunctionKind::SetReturning, ..row(3714, "ts_token_type", &[TEXT], RECORD, STRICT, S, Set(bodies::ts_token_type)) },
+    FunctionRow { argument_names: &["parser_oid", "txt"], columns: &[("tokid", INT4), ("token", TEXT)], kind: FunctionKind::SetReturning, ..row(3715, "ts_parse", &[OID, TEXT], RECORD, STRICT, I, Set(bodies::ts_parse)) },
+    FunctionRow { argument_names: &["parser_name", "txt"], columns: &[("tokid", INT4), ("token", TEXT)], kind: FunctionKind::SetReturning, ..row(3716, "ts_parse", &[TEXT, TEXT], RECORD, STRICT, S, Set(bodies::ts_parse)) },
     row(3723, "ts_lexize", &[REGDICTIONARY, TEXT], TEXT_ARRAY, STRICT, I, Scalar(bodies::ts_lexize)),
     row(3743, "ts_headline", &[REGCONFIG, TEXT, TSQUERY, TEXT], TEXT, STRICT, I, Scalar(bodies::ts_headline_byid_opt)),
     row(3744, "ts_headline", &[REGCONFIG, TEXT, TSQUERY], TEXT, STRICT, I, Scalar(bodies::ts_headline_byid)),
@@ -105,8 +105,8 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(5006, "phraseto_tsquery", &[REGCONFIG, TEXT], TSQUERY, STRICT, I, Scalar(bodies::phraseto_tsquery_byid)),
     row(5007, "websearch_to_tsquery", &[REGCONFIG, TEXT], TSQUERY, STRICT, I, Scalar(bodies::websearch_to_tsquery_byid)),
     row(5009, "websearch_to_tsquery", &[TEXT], TSQUERY, STRICT, S, Scalar(bodies::websearch_to_tsquery)),
-    FunctionDef { argument_names: &["config", "document"], columns: DEBUG_COLUMNS, kind: FunctionKind::SetReturning, ..row(6183, "ts_debug", &[REGCONFIG, TEXT], RECORD, STRICT, S, Set(bodies::ts_debug)) },
-    FunctionDef { argument_names: &["document"], columns: DEBUG_COLUMNS, kind: FunctionKind::SetReturning, ..row(6184, "ts_debug", &[TEXT], RECORD, STRICT, S, Set(bodies::ts_debug)) },
+    FunctionRow { argument_names: &["config", "document"], columns: DEBUG_COLUMNS, kind: FunctionKind::SetReturning, ..row(6183, "ts_debug", &[REGCONFIG, TEXT], RECORD, STRICT, S, Set(bodies::ts_debug)) },
+    FunctionRow { argument_names: &["document"], columns: DEBUG_COLUMNS, kind: FunctionKind::SetReturning, ..row(6184, "ts_debug", &[TEXT], RECORD, STRICT, S, Set(bodies::ts_debug)) },
     row(15022, "unaccent", &[REGDICTIONARY, TEXT], TEXT, STRICT, S, Scalar(bodies::unaccent)),
     row(15023, "unaccent", &[TEXT], TEXT, STRICT, S, Scalar(bodies::unaccent)),
 ];

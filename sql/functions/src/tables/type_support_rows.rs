@@ -4,12 +4,12 @@ use types::oid::*;
 
 use crate::bodies::{aggregates, patterns, subscripts, type_support as support};
 use crate::definition::FunctionBody::*;
-use crate::definition::{FunctionDef, FunctionKind, OperatorDef};
+use crate::definition::{FunctionKind, FunctionRow, OperatorDef};
 use crate::tables::operator_rows::operator;
 use crate::tables::row::{I, LAX, S, STRICT, row};
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     row(31, "byteaout", &[BYTEA], CSTRING, STRICT, I, TypedScalar(support::output)),
     row(34, "namein", &[CSTRING], NAME, STRICT, I, TypedScalar(support::input)),
     row(35, "nameout", &[NAME], CSTRING, STRICT, I, TypedScalar(support::output)),
@@ -91,7 +91,7 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(2806, "float8_regr_accum", &[FLOAT8_ARRAY, FLOAT8, FLOAT8], FLOAT8_ARRAY, STRICT, I, Scalar(support::regr_accum)),
     row(2945, "txid_snapshot_xmin", &[TXID_SNAPSHOT], INT8, STRICT, I, Scalar(support::txid_xmin)),
     row(2946, "txid_snapshot_xmax", &[TXID_SNAPSHOT], INT8, STRICT, I, Scalar(support::txid_xmax)),
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(2947, "txid_snapshot_xip", &[TXID_SNAPSHOT], INT8, STRICT, I, Set(support::txid_xip)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(2947, "txid_snapshot_xip", &[TXID_SNAPSHOT], INT8, STRICT, I, Set(support::txid_xip)) },
     row(2948, "txid_visible_in_snapshot", &[INT8, TXID_SNAPSHOT], BOOL, STRICT, I, Scalar(support::visible_in_snapshot)),
     row(2952, "uuid_in", &[CSTRING], UUID, STRICT, I, TypedScalar(support::input)),
     row(2953, "uuid_out", &[UUID], CSTRING, STRICT, I, TypedScalar(support::output)),
@@ -114,10 +114,10 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(3806, "jsonb_in", &[CSTRING], JSONB, STRICT, I, TypedScalar(support::input)),
     row(5062, "pg_snapshot_xmin", &[PG_SNAPSHOT], XID8, STRICT, I, Scalar(support::snapshot_xmin)),
     row(5063, "pg_snapshot_xmax", &[PG_SNAPSHOT], XID8, STRICT, I, Scalar(support::snapshot_xmax)),
-    FunctionDef { kind: FunctionKind::SetReturning, ..row(5064, "pg_snapshot_xip", &[PG_SNAPSHOT], XID8, STRICT, I, Set(support::snapshot_xip)) },
+    FunctionRow { kind: FunctionKind::SetReturning, ..row(5064, "pg_snapshot_xip", &[PG_SNAPSHOT], XID8, STRICT, I, Set(support::snapshot_xip)) },
     row(5065, "pg_visible_in_snapshot", &[XID8, PG_SNAPSHOT], BOOL, STRICT, I, Scalar(support::visible_in_snapshot)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(2797, "max", &[TID], TID, LAX, I, Aggregate(&aggregates::MAXIMUM)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(2798, "min", &[TID], TID, LAX, I, Aggregate(&aggregates::MINIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(2797, "max", &[TID], TID, LAX, I, Aggregate(&aggregates::MAXIMUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(2798, "min", &[TID], TID, LAX, I, Aggregate(&aggregates::MINIMUM)) },
     row(15080, "jsonb_subscript", &[JSONB, TEXT], JSONB, STRICT, I, Scalar(subscripts::jsonb_fetch)),
 ];
 

@@ -25,7 +25,7 @@ fn ask(oid: u32, arguments: &[&str]) -> String {
         match row.body {
             FunctionBody::Scalar(body) => written(&body(&context, &values)?, row.result),
             FunctionBody::TypedScalar(body) => {
-                written(&body(&context, &values, row.arguments, row.result)?, row.result)
+                written(&body(&context, &values, &row.arguments, row.result)?, row.result)
             }
             FunctionBody::Set(body) => {
                 let mut rows = Vec::new();

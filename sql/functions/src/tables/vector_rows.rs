@@ -6,22 +6,22 @@ use types::oid::*;
 use crate::bodies::vectors as bodies;
 use crate::definition::FunctionBody::*;
 use crate::definition::{
-    CastContext, CastDef, CastMethod, FunctionDef, FunctionKind, OperatorDef, ScalarFn,
+    CastContext, CastDef, CastMethod, FunctionKind, FunctionRow, OperatorDef, ScalarFn,
 };
 use crate::tables::cast_rows::cast;
 use crate::tables::operator_rows::operator;
 use crate::tables::row::{I, LAX, STRICT, row};
 
-const fn distance(oid: types::Oid, name: &'static str, body: ScalarFn) -> FunctionDef {
+const fn distance(oid: types::Oid, name: &'static str, body: ScalarFn) -> FunctionRow {
     row(oid, name, &[VECTOR, VECTOR], FLOAT8, STRICT, I, Scalar(body))
 }
 
-const fn test(oid: types::Oid, name: &'static str, body: ScalarFn) -> FunctionDef {
+const fn test(oid: types::Oid, name: &'static str, body: ScalarFn) -> FunctionRow {
     row(oid, name, &[VECTOR, VECTOR], BOOL, STRICT, I, Scalar(body))
 }
 
 #[rustfmt::skip]
-pub(super) static ROWS: &[FunctionDef] = &[
+pub(super) static ROWS: &[FunctionRow] = &[
     distance(9810, "l2_distance", bodies::l2_distance),
     distance(9811, "inner_product", bodies::inner_product),
     distance(9812, "cosine_distance", bodies::cosine_distance),
@@ -49,8 +49,8 @@ pub(super) static ROWS: &[FunctionDef] = &[
     row(9834, "array_to_vector", &[FLOAT8_ARRAY, INT4, BOOL], VECTOR, STRICT, I, Scalar(bodies::array_to_vector)),
     row(9835, "array_to_vector", &[NUMERIC_ARRAY, INT4, BOOL], VECTOR, STRICT, I, Scalar(bodies::array_to_vector)),
     row(9836, "vector_to_float4", &[VECTOR, INT4, BOOL], FLOAT4_ARRAY, STRICT, I, Scalar(bodies::vector_to_float4)),
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(9837, "sum", &[VECTOR], VECTOR, LAX, I, Aggregate(&bodies::SUM)) },
-    FunctionDef { kind: FunctionKind::Aggregate, ..row(9838, "avg", &[VECTOR], VECTOR, LAX, I, Aggregate(&bodies::AVERAGE)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(9837, "sum", &[VECTOR], VECTOR, LAX, I, Aggregate(&bodies::SUM)) },
+    FunctionRow { kind: FunctionKind::Aggregate, ..row(9838, "avg", &[VECTOR], VECTOR, LAX, I, Aggregate(&bodies::AVERAGE)) },
 ];
 
 #[rustfmt::skip]

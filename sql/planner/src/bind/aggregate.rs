@@ -46,15 +46,15 @@ impl Binder<'_> {
         let bound = self.aggregate(call);
         self.level().in_aggregate = false;
         let aggregate = bound?;
-        let function = aggregate.function;
+        let function = aggregate.function.clone();
         let below = super::collations::type_below(&aggregate.arguments);
         let known = self.level().aggregates.iter().find(|known| same_call(&known.1, &aggregate));
         if let Some(known) = known.map(|known| known.0) {
-            return Ok(self.uncollated(self.columns.column(known), function, below, location));
+            return Ok(self.uncollated(self.columns.column(known), &function, below, location));
         }
-        let id = self.columns.add(aggregate.function.name, aggregate.ty);
+        let id = self.columns.add(&function.name, aggregate.ty);
         self.level().aggregates.push((id, aggregate));
-        Ok(self.uncollated(self.columns.column(id), function, below, location))
+        Ok(self.uncollated(self.columns.column(id), &function, below, location))
     }
 
     /// An aggregate belongs to the innermost query whose columns it uses; gives that one if it is not
@@ -263,7 +263,7 @@ impl Binder<'_> {
             }
         }
         // What is distinct is found by sorting: functions that show the order of their values show this one.
-        let shows_order = definition.made.is_some() || shows_order(name);
+        let shows_order = ready.resolved.definition.aggregate.is_some() || shows_order(name);
         if call.distinct && !call.within_group && shows_order {
             for argument in &arguments {
                 if !order_by.iter().any(|key| walk::same(&key.expression, argument)) {
@@ -444,7 +444,7 @@ fn same_call(left: &Aggregate, right: &Aggregate) -> bool {
     let lists = |a: &[Expr], b: &[Expr]| {
         a.len() == b.len() && a.iter().zip(b).all(|(a, b)| walk::same(a, b))
     };
-    std::ptr::eq(left.function, right.function)
+    left.function == right.function
         && left.distinct == right.distinct
         && lists(&left.arguments, &right.arguments)
         && lists(&left.direct, &right.direct)

@@ -35,8 +35,8 @@ impl Binder<'_> {
             failure
         })?;
         let mut called = self.columns.routines.iter().rev();
-        let definition =
-            called.find_map(|oid| known.iter().copied().find(|known| known.oid == *oid));
+        let definition = called.find_map(|oid| known.iter().find(|known| known.oid == *oid));
+        let definition: Option<&functions::FunctionDef> = definition.map(|found| &**found);
         let Some(definition) = definition.filter(|found| found.kind == FunctionKind::Procedure)
         else {
             let built_in = functions::tables::functions_named(name);

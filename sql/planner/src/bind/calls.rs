@@ -2,8 +2,8 @@
 
 use functions::polymorphism::bind;
 use functions::{
-    AggregateDef, ArgumentSource, Call as GivenCall, FunctionBody, FunctionKind, Resolution,
-    ResolvedFunction, resolve_function,
+    ArgumentSource, Call as GivenCall, FunctionBody, FunctionKind, Resolution, ResolvedFunction,
+    resolve_function,
 };
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -180,7 +180,7 @@ impl Binder<'_> {
             return Ok(None);
         };
         let takes_row =
-            |routine: &&functions::FunctionDef| routine.arguments == [type_of(only).oid];
+            |routine: &functions::FunctionRef| *routine.arguments == [type_of(only).oid];
         if !functions::tables::functions_named(name).is_empty()
             || self.catalog.routines(None, name).iter().any(takes_row)
         {
@@ -275,8 +275,8 @@ impl Binder<'_> {
             Resolution::Function(resolved) => resolved,
         };
         self.note_call(location, &resolved);
-        let called = resolved.definition;
-        self.uses_function(called);
+        let called = resolved.definition.clone();
+        self.uses_function(&called);
         let mut slots: Vec<Option<Expr>> = arguments.into_iter().map(Some).collect();
         let mut fitted = Vec::with_capacity(resolved.sources.len());
         for (source, &wanted) in resolved.sources.iter().zip(&resolved.argument_types) {
@@ -289,8 +289,8 @@ impl Binder<'_> {
                         .and_then(Option::take)
                         .ok_or_else(|| undefined(self, name, &types, location))?
                 }
-                ArgumentSource::Default(text) => {
-                    let parsed = parse_expression(text)?;
+                ArgumentSource::Default(index) => {
+                    let parsed = parse_expression(&called.defaults[*index])?;
                     let default = self.stored_text(|binder| binder.expr(&parsed))?;
                     self.assign(default, SqlType::new(wanted), name, location)?
                 }
@@ -316,8 +316,8 @@ impl Binder<'_> {
                 *ty = type_of(argument).oid;
             }
         }
-        if let FunctionBody::Aggregate(AggregateDef { made: Some(made), .. }) = called.body {
-            let bindings = bind(self.catalog.types(), &argument_types, called.arguments, false)
+        if let Some(made) = &called.aggregate {
+            let bindings = bind(self.catalog.types(), &argument_types, &called.arguments, false)
                 .map_err(|failure| failure.located(location))?;
             argument_types.extend([bindings.apply(made.state), resolved.result.oid]);
         }
@@ -338,11 +338,11 @@ impl Binder<'_> {
     }
 
     fn finish_call(&mut self, mut ready: ReadyCall, location: u32) -> SqlResult<Expr> {
-        let definition = ready.resolved.definition;
+        let definition = ready.resolved.definition.clone();
         if takes_fields(definition.oid) {
             let result = ready.resolved.result.oid;
-            let fields = self.populated_fields(result, definition.name, location)?;
-            ready.arguments.push(self.row_shape(definition.name, result, &fields));
+            let fields = self.populated_fields(result, &definition.name, location)?;
+            ready.arguments.push(self.row_shape(&definition.name, result, &fields));
             ready.argument_types.push(oid::JSONB);
         }
         match definition.kind {
@@ -352,7 +352,7 @@ impl Binder<'_> {
                 format!("window function {} requires an OVER clause", definition.name),
                 location,
             )),
-            FunctionKind::Procedure => Err(self.procedure_in_expression(definition, location)),
+            FunctionKind::Procedure => Err(self.procedure_in_expression(&definition, location)),
             FunctionKind::Aggregate | FunctionKind::Scalar => self.collated_call(Call {
                 function: definition,
                 arguments: ready.arguments,
@@ -392,7 +392,7 @@ impl Binder<'_> {
         }
         let mut ready = ready;
         ready.resolved.result = self.derived_type(ready.resolved.result, &ready.arguments)?;
-        let id = self.columns.add(ready.resolved.definition.name, ready.resolved.result);
+        let id = self.columns.add(&ready.resolved.definition.name, ready.resolved.result);
         let call = self.set_call(ready);
         self.level().sets.push((id, call));
         self.level().last_set = location;

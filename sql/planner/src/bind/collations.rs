@@ -134,7 +134,7 @@ impl<'a> Binder<'a> {
         let operand = self.coerce(expr, oid::TEXT, location)?;
         let arguments = vec![operand, constant(Datum::text(known.locale), oid::TEXT)];
         Ok(Expr::Call(Box::new(Call {
-            function: &collations::KEY,
+            function: (&collations::KEY).into(),
             arguments,
             argument_types: vec![oid::TEXT, oid::TEXT],
             ty: SqlType::new(oid::BYTEA),
@@ -229,7 +229,8 @@ impl<'a> Binder<'a> {
     /// Functions that depend on the collation of their arguments.
     pub fn collated_call(&mut self, call: Call) -> SqlResult<Expr> {
         let mut call = call;
-        let name = call.function.name;
+        let called = call.function.clone();
+        let name = &*called.name;
         if name == "pg_collation_for" {
             return self.collation_for(&call);
         }
@@ -249,7 +250,7 @@ impl<'a> Binder<'a> {
         let applied =
             collation.applied().ok_or_else(|| undetermined(&format!("{name}() function")))?;
         if let Some(known) = self.linguistic(applied) {
-            call.function = function;
+            call.function = function.into();
             call.arguments.push(constant(Datum::text(known.locale), oid::TEXT));
             call.argument_types.push(oid::TEXT);
         }
@@ -280,7 +281,7 @@ impl<'a> Binder<'a> {
     /// `min` and `max` compare keys if a collation of ICU orders their argument.
     pub fn collated_aggregate(&mut self, ready: &mut ReadyCall, location: u32) -> SqlResult<()> {
         ready.resolved.result = self.derived_type(ready.resolved.result, &ready.arguments)?;
-        let function = match ready.resolved.definition.name {
+        let function = match &*ready.resolved.definition.name {
             "min" => &collations::MINIMUM,
             "max" => &collations::MAXIMUM,
             _ => return Ok(()),
@@ -293,7 +294,7 @@ impl<'a> Binder<'a> {
         let is_key = type_of(&argument).oid != before;
         ready.arguments[0] = argument;
         if is_key {
-            ready.resolved.definition = function;
+            ready.resolved.definition = function.into();
             ready.resolved.result = SqlType::new(oid::BYTEA);
             ready.argument_types = vec![oid::BYTEA];
         }
@@ -336,7 +337,7 @@ impl<'a> Binder<'a> {
 /// The type of the string below a key.
 pub fn type_below(arguments: &[Expr]) -> SqlType {
     match arguments {
-        [Expr::Call(call)] if std::ptr::eq(call.function, &collations::KEY) => {
+        [Expr::Call(call)] if std::ptr::eq(&*call.function, &collations::KEY) => {
             let collation = call
                 .arguments
                 .first()
@@ -349,7 +350,7 @@ pub fn type_below(arguments: &[Expr]) -> SqlType {
 
 fn string_of(key: Expr, ty: SqlType, location: u32) -> Expr {
     Expr::Call(Box::new(Call {
-        function: &collations::VALUE,
+        function: (&collations::VALUE).into(),
         arguments: vec![key],
         argument_types: vec![oid::BYTEA],
         ty,

@@ -48,7 +48,7 @@ impl Binder<'_> {
         let record = SqlType::new(oid::RECORD);
         let function = functions::tables::function(UNNEST).expect("unnest is built in");
         let call = SetCall {
-            function,
+            function: function.into(),
             arguments: vec![array],
             argument_types: vec![oid::RECORD_ARRAY],
             columns: vec![record],

@@ -66,7 +66,7 @@ fn added(value: &Expr, column: ColumnId) -> Option<&Expr> {
     let Expr::Call(call) = value else { return None };
     let [left, right] = call.arguments.as_slice() else { return None };
     let is_column = |expr: &Expr| matches!(expr, Expr::Column { index, .. } if *index == column);
-    let name = call.function.name;
+    let name = &*call.function.name;
     if is_column(left) && (SUMS.contains(&name) || DIFFERENCES.contains(&name)) {
         Some(right)
     } else if is_column(right) && SUMS.contains(&name) {

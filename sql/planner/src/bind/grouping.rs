@@ -173,7 +173,7 @@ impl Binder<'_> {
             call.arguments =
                 call.arguments.into_iter().map(|argument| substituted(argument, &known)).collect();
             let same = self.level().sets[..before].iter().find(|(_, other)| {
-                std::ptr::eq(call.function, other.function)
+                call.function == other.function
                     && call.arguments.len() == other.arguments.len()
                     && call
                         .arguments

@@ -1,7 +1,7 @@
 //! Replaces functions whose result depends on more than the types of their arguments say: those that fold case under the
 //! locale `C`, and the order of text search values.
 
-use functions::FunctionDef;
+use functions::FunctionRef;
 use functions::collations::{self, ascii};
 use types::{Oid, SqlType, oid};
 
@@ -23,12 +23,16 @@ impl Binder<'_> {
     /// The function for the locale that the collation of its arguments has.
     pub(super) fn in_locale<'e>(
         &self,
-        function: &'static FunctionDef,
+        function: FunctionRef,
         arguments: impl IntoIterator<Item = &'e Expr>,
-    ) -> &'static FunctionDef {
-        let Some(variant) = ascii::variant(function) else { return function };
+    ) -> FunctionRef {
+        let Some(variant) = ascii::variant(&function) else { return function };
         let collation = self.derived(arguments).ok().and_then(|derived| derived.applied());
-        if collation.is_some_and(|own| self.has_ascii_locale(own)) { variant } else { function }
+        if collation.is_some_and(|own| self.has_ascii_locale(own)) {
+            variant.into()
+        } else {
+            function
+        }
     }
 
     /// The sort key of a `tsvector` or `tsquery`; any other value as it is.
@@ -40,7 +44,7 @@ impl Binder<'_> {
             _ => return value,
         };
         Expr::Call(Box::new(Call {
-            function,
+            function: function.into(),
             arguments: vec![value],
             argument_types: vec![ty],
             ty: SqlType::new(oid::BYTEA),
@@ -58,7 +62,7 @@ impl Binder<'_> {
             3621 | 3667 => "byteagt",
             _ => return call,
         };
-        call.function = functions::tables::functions_named(of_bytes)[0];
+        call.function = functions::tables::functions_named(of_bytes)[0].into();
         call.arguments = call.arguments.into_iter().map(|one| self.text_search_key(one)).collect();
         call.argument_types = vec![oid::BYTEA; 2];
         call

@@ -2,7 +2,7 @@
 
 use functions::resolve::operator_signature;
 use functions::{
-    FunctionDef, MadeOperators, ResolveError, ResolvedOperator, resolve_operator_among,
+    FunctionRef, MadeOperators, ResolveError, ResolvedOperator, resolve_operator_among,
 };
 use syntax::ast;
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
@@ -152,7 +152,7 @@ impl Binder<'_> {
         let left_type = left.as_ref().map(|left| type_of(left).oid);
         let right_type = type_of(&right).oid;
         let (resolved, function) = self.resolved_operator(name, left_type, right_type, location)?;
-        if function.arguments == [oid::RECORD, oid::RECORD]
+        if *function.arguments == [oid::RECORD, oid::RECORD]
             && let Some(record) = left.take()
         {
             right = self.like_record(right, &record, places.right)?;
@@ -182,7 +182,7 @@ impl Binder<'_> {
         left: Option<Oid>,
         right: Oid,
         location: u32,
-    ) -> SqlResult<(ResolvedOperator, &'static FunctionDef)> {
+    ) -> SqlResult<(ResolvedOperator, FunctionRef)> {
         self.check_schema_usage(self.operator_schema.as_deref(), location)?;
         let (written, pin) = (self.operator_schema.take(), self.pin.take());
         let schema = written.clone().filter(|schema| {
@@ -232,7 +232,7 @@ impl Binder<'_> {
             .catalog
             .function(resolved.definition.function)
             .ok_or_else(|| undefined().located(location))?;
-        self.uses_function(function);
+        self.uses_function(&function);
         Ok((resolved, function))
     }
 
@@ -297,7 +297,7 @@ impl Binder<'_> {
         left: Expr,
         right: Expr,
         location: u32,
-    ) -> SqlResult<(Expr, Expr, &'static functions::FunctionDef)> {
+    ) -> SqlResult<(Expr, Expr, FunctionRef)> {
         match self.operator("=", Some(left), right, location)? {
             Expr::Call(call) => {
                 let Call { function, mut arguments, .. } = *call;

@@ -3,7 +3,7 @@
 //! SQL generated from a stored definition writes `"16400".public.f(…)`: the OID in the database position *pins* the call to one
 //! overload. A pin only narrows the candidates, so it gives a user who writes one no access.
 
-use functions::FunctionDef;
+use functions::FunctionRef;
 use syntax::ast;
 use types::Oid;
 
@@ -37,7 +37,7 @@ impl Binder<'_> {
         schema: Option<&str>,
         name: &str,
         pin: Option<Oid>,
-    ) -> Vec<&'static FunctionDef> {
+    ) -> Vec<FunctionRef> {
         let mut routines = self.catalog.routines(schema, name);
         routines.retain(|routine| pin.is_none_or(|pin| pin == routine.oid));
         routines

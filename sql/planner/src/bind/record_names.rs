@@ -10,10 +10,10 @@ use crate::walk::type_of;
 /// Gives a call's result the shape of its OUT parameters or of its polymorphic arguments, and tells functions that need
 /// field names which record they get.
 pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], arguments: &[Expr]) {
-    let function = resolved.definition;
+    let function = &resolved.definition;
     if resolved.result.oid == oid::RECORD && !resolved.columns.is_empty() {
         let fields =
-            resolved.columns.iter().map(|column| (column.0.to_owned(), SqlType::new(column.1)));
+            resolved.columns.iter().map(|column| (column.0.clone(), SqlType::new(column.1)));
         resolved.result = typed_row(fields);
         return;
     }
@@ -27,7 +27,7 @@ pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], argum
         // An array records the shape as its element type.
         if *ty == oid::RECORD
             && (function.name.contains("json")
-                || matches!(function.name, "array_agg" | "hstore" | "populate_record"))
+                || matches!(&*function.name, "array_agg" | "hstore" | "populate_record"))
         {
             *ty = identifier(shaped_type(argument));
         }

@@ -3,6 +3,7 @@
 //! BERNOULLI draws for each row. SYSTEM may pick rows in bulk, but rows here have no blocks, so it does the same. With
 //! REPEATABLE the draw is a hash of the seed and the row, so that the same seed gives the same rows of an unchanged table.
 
+use std::borrow::Cow;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use functions::{EvalContext, FunctionBody, FunctionDef, FunctionKind, Volatility, tables};
@@ -29,13 +30,14 @@ const fn sampling(
 ) -> FunctionDef {
     FunctionDef {
         oid: 0,
-        name,
-        arguments,
-        argument_names: &[],
-        defaults: &[],
+        name: Cow::Borrowed(name),
+        arguments: Cow::Borrowed(arguments),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
         variadic: 0,
         result: oid::BOOL,
-        columns: &[],
+        columns: Vec::new(),
+        aggregate: None,
         kind: FunctionKind::Scalar,
         strict: false,
         volatility: Volatility::Immutable,
@@ -121,7 +123,7 @@ impl Binder<'_> {
         let mut arguments = vec![percentage, draw];
         arguments.extend::<Vec<Expr>>(rest);
         Ok(Expr::Call(Box::new(Call {
-            function,
+            function: function.into(),
             argument_types: arguments.iter().map(|one| walk::type_of(one).oid).collect(),
             arguments,
             ty: SqlType::new(oid::BOOL),
@@ -142,7 +144,7 @@ impl Binder<'_> {
 fn random() -> Expr {
     let function = tables::function(RANDOM).expect("random() is built in");
     Expr::Call(Box::new(Call {
-        function,
+        function: function.into(),
         arguments: Vec::new(),
         argument_types: Vec::new(),
         ty: SqlType::new(oid::FLOAT8),

@@ -641,7 +641,7 @@ impl Binder<'_> {
         // `t.f` also means `f(t)`.
         let row_type = self.levels[level].items[item].row_type;
         if self.catalog.routines(None, column).iter().any(|routine| {
-            routine.kind == functions::FunctionKind::Scalar && routine.arguments == [row_type]
+            routine.kind == functions::FunctionKind::Scalar && *routine.arguments == [row_type]
         }) {
             let row = self.whole_row(level, item, location)?;
             return self.call_by_name(column, vec![row], location);

@@ -167,11 +167,11 @@ impl Binder<'_> {
         }
         if let Some(source) = row_source(call.function.oid) {
             if !is_undescribed {
-                defined = self.populated_fields(result.oid, call.function.name, location)?;
+                defined = self.populated_fields(result.oid, &call.function.name, location)?;
             }
-            call.arguments.push(self.row_shape(call.function.name, result.oid, &defined));
+            call.arguments.push(self.row_shape(&call.function.name, result.oid, &defined));
             call.argument_types.push(oid::JSONB);
-            call.function = source;
+            call.function = source.into();
         } else if is_undescribed && call.function.result != oid::RECORD {
             return Ok(Shape::Composite(defined));
         } else if !is_undescribed {
@@ -208,7 +208,7 @@ impl Binder<'_> {
                 call.variadic,
                 location,
             )? {
-                let definition = ready.resolved.definition;
+                let definition = &ready.resolved.definition;
                 match definition.kind {
                     FunctionKind::Aggregate => {
                         let message = "aggregate functions are not allowed in functions in FROM";
@@ -224,8 +224,7 @@ impl Binder<'_> {
                     FunctionKind::Procedure | FunctionKind::Scalar | FunctionKind::SetReturning => {
                     }
                 }
-                let names =
-                    ready.resolved.columns.iter().map(|column| column.0.to_owned()).collect();
+                let names = ready.resolved.columns.iter().map(|column| column.0.clone()).collect();
                 let result = self.derived_type(ready.resolved.result, &ready.arguments)?;
                 return Ok(RowFunction { call: self.set_call(ready), result, names });
             }
@@ -234,7 +233,7 @@ impl Binder<'_> {
         let value = self.expr(expr)?;
         let result = type_of(&value);
         let call = SetCall {
-            function: &IDENTITY,
+            function: (&IDENTITY).into(),
             arguments: vec![value],
             argument_types: vec![result.oid],
             columns: vec![result],

@@ -68,5 +68,5 @@ fn is_current_transaction(mut expr: &Expr) -> bool {
     }
     let Expr::Call(call) = expr else { return false };
     call.function.oid < oid::FIRST_USER_OID
-        && matches!(call.function.name, "pg_current_xact_id" | "txid_current")
+        && matches!(&*call.function.name, "pg_current_xact_id" | "txid_current")
 }

@@ -171,7 +171,7 @@ impl Binder<'_> {
             return Err(error(sqlstate::WRONG_OBJECT_TYPE, message, location));
         }
         window.1.frame = self.frame(&specification)?;
-        let id = self.columns.add(window.0.name, window.1.ty);
+        let id = self.columns.add(&window.0.name, window.1.ty);
         let below = super::collations::type_below(&window.1.arguments);
         self.level().windows.push(BoundWindow {
             id,
@@ -185,7 +185,7 @@ impl Binder<'_> {
     fn window_call_inner(
         &mut self,
         call: &ast::FunctionCall,
-    ) -> SqlResult<(WindowSpecification, (&'static functions::FunctionDef, WindowCall))> {
+    ) -> SqlResult<(WindowSpecification, (functions::FunctionRef, WindowCall))> {
         let location = call.location;
         let (arguments, names) = self.call_arguments(call)?;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -231,7 +231,7 @@ impl Binder<'_> {
         };
         let function = ready.resolved.definition;
         let window = WindowCall {
-            function,
+            function: function.clone(),
             arguments: ready.arguments,
             argument_types: ready.argument_types,
             filter,
@@ -353,7 +353,7 @@ impl Binder<'_> {
                 resolve_operator(self.catalog.types(), name, Some(ty), other)
                     .ok()
                     .and_then(|found| tables::function(found.definition.function))
-                    .filter(|function| function.arguments == [ty, other])
+                    .filter(|function| *function.arguments == [ty, other])
             };
             let (Some(add), Some(subtract)) = (find("+"), find("-")) else {
                 let column = self.type_name(ty);
@@ -371,7 +371,14 @@ impl Binder<'_> {
                 )
                 .hint("Cast the offset value to an appropriate type."));
             };
-            (offset, Some(RangeOffset { add, subtract, result: add.result }))
+            (
+                offset,
+                Some(RangeOffset {
+                    add: add.into(),
+                    subtract: subtract.into(),
+                    result: add.result,
+                }),
+            )
         } else {
             let source = type_of(&offset).oid;
             let ty = types::SqlType::new(oid::INT8);

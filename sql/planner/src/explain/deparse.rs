@@ -16,7 +16,7 @@ pub fn operator_name(function: Oid) -> Option<&'static str> {
         .get_or_init(|| {
             let mut names = HashMap::new();
             for operator in tables::all_operators() {
-                names.entry(operator.function).or_insert(operator.name);
+                names.entry(operator.function).or_insert(&*operator.name);
             }
             names
         })
@@ -55,7 +55,7 @@ pub fn expression(expr: &Expr, columns: &[String]) -> String {
         Expr::Call(call) => match (operator_name(call.function.oid), call.arguments.as_slice()) {
             (Some(name), [left, right]) => format!("({} {name} {})", show(left), show(right)),
             (Some(name), [only]) => format!("({name} {})", show(only)),
-            _ if matches!(call.function.name, "current_user" | "session_user") => {
+            _ if matches!(&*call.function.name, "current_user" | "session_user") => {
                 call.function.name.to_uppercase()
             }
             _ => format!("{}({})", call.function.name, list(&call.arguments)),
@@ -129,7 +129,7 @@ pub fn expression(expr: &Expr, columns: &[String]) -> String {
             )
         }
         Expr::AnyAll { operand, array, function, all } => {
-            let name = operator_name(function.oid).unwrap_or(function.name);
+            let name = operator_name(function.oid).unwrap_or(&function.name);
             let word = if *all { "ALL" } else { "ANY" };
             format!("({} {name} {word} ({}))", show(operand), show(array))
         }

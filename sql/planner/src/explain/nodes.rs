@@ -252,7 +252,7 @@ impl Writer {
                 node
             }
             Operator::FunctionScan { functions, .. } => {
-                let name = functions.first().map_or("function", |call| call.function.name);
+                let name = functions.first().map_or("function", |call| &*call.function.name);
                 let mut node = leaf("Function Scan", format!(" on {name}"), estimate);
                 node.facts.push(("Function Name", name.to_owned()));
                 node.outputs =

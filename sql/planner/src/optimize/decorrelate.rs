@@ -132,7 +132,7 @@ fn plain_aggregate(
         }
     };
     let is_known = |(_, call): &(ColumnId, Aggregate)| {
-        let name = call.function.name;
+        let name = &*call.function.name;
         call.function.oid < oid::FIRST_USER_OID
             && (name == "count" || NULL_OVER_NOTHING.contains(&name))
     };
@@ -211,22 +211,22 @@ fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()>
 /// Sums of floats, intervals and money overflow, and arrays of different shapes do not combine.
 fn may_fail_to_accumulate(call: &Aggregate) -> bool {
     let is_exact = |ty: &types::Oid| Family::of(*ty) == Family::Integer || *ty == oid::NUMERIC;
-    match call.function.name {
+    match &*call.function.name {
         "count" | "min" | "max" | "bool_and" | "bool_or" | "every" | "string_agg" => false,
-        "array_agg" => call.function.arguments == [oid::ANYARRAY],
+        "array_agg" => *call.function.arguments == [oid::ANYARRAY],
         _ => !call.function.arguments.iter().all(is_exact),
     }
 }
 
 /// The same equality over operands of one family, so that an outer row equals the key of at most one group.
 fn in_one_family(equality: &Call) -> Option<Call> {
-    if Family::of_operator(equality.function).is_some() {
+    if Family::of_operator(&equality.function).is_some() {
         return Some(equality.clone());
     }
     let (left, right) = families::as_one_type(&equality.arguments[0], &equality.arguments[1])?;
     let ty = walk::type_of(&left).oid;
     Some(Call {
-        function: families::equality(ty)?,
+        function: families::equality(ty)?.into(),
         arguments: vec![left, right],
         argument_types: vec![ty; 2],
         ty: equality.ty,

@@ -39,7 +39,7 @@ pub enum Effort {
 fn of_function(function: &FunctionDef) -> Effort {
     let may_wait = matches!(function.body, FunctionBody::Routine { .. })
         || std::ptr::eq(function, &crate::intrinsics::RESOLVE_TID)
-        || function.volatility == Volatility::Volatile && !QUICK.contains(&function.name);
+        || function.volatility == Volatility::Volatile && !QUICK.contains(&&*function.name);
     if may_wait { Effort::General } else { Effort::Trivial }
 }
 
@@ -53,8 +53,8 @@ fn of_all<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> Effort {
 
 fn of_expression(expr: &Expr) -> Effort {
     let mut effort = match expr {
-        Expr::Call(call) => of_function(call.function),
-        Expr::Cast(cast) => highest(cast.path.made_function().map(of_function)),
+        Expr::Call(call) => of_function(&call.function),
+        Expr::Cast(cast) => highest(cast.path.made_function().map(|made| of_function(made))),
         Expr::Distinct { equal: function, .. }
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }
@@ -64,7 +64,7 @@ fn of_expression(expr: &Expr) -> Effort {
                 SubPlanKind::Quantified { tests, .. } => &tests[..],
                 SubPlanKind::Exists | SubPlanKind::Scalar | SubPlanKind::Array { .. } => &[],
             };
-            let tests = highest(tests.iter().copied().map(of_function));
+            let tests = highest(tests.iter().map(|test| of_function(test)));
             highest([Effort::SelfContained, tests, of_plan(&subplan.plan)])
         }
         Expr::Constant { .. }

@@ -48,7 +48,7 @@ pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
 /// state behind that only a rollback undoes.
 pub fn is_recoverable(expr: &Expr) -> bool {
     !walk::any(expr, &|part| match part {
-        Expr::Call(call) => !is_builtin(call.function),
+        Expr::Call(call) => !is_builtin(&call.function),
         Expr::Cast(cast) => {
             cast.path.made_function().is_some()
                 || matches!(&cast.path, CastPath::Array { element, .. }
@@ -127,21 +127,21 @@ fn is_comparison(function: &FunctionDef) -> bool {
 }
 
 fn is_total_call(call: &Call) -> bool {
-    let function = call.function;
+    let function = &call.function;
     if !is_builtin(function) {
         return false;
     }
     if leakproof::is_listed(function.oid) || is_comparison(function) {
         return true;
     }
-    match (operator_name(function.oid), function.arguments) {
+    match (operator_name(function.oid), &*function.arguments) {
         // Only a malformed pattern fails.
         (Some("~~" | "!~~" | "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*"), [_, _]) => {
             call.arguments.last().is_some_and(walk::is_constant)
         }
         (Some("->" | "->>" | "#>" | "#>>" | "@>" | "?"), [oid::JSONB, _])
         | (Some("||"), [oid::TEXT, oid::TEXT]) => true,
-        (None, [oid::TEXT]) => matches!(function.name, "lower" | "upper" | "length" | "btrim"),
+        (None, [oid::TEXT]) => matches!(&*function.name, "lower" | "upper" | "length" | "btrim"),
         _ => false,
     }
 }

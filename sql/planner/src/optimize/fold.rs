@@ -205,7 +205,7 @@ fn compare_as_dates(expr: &mut Expr) {
     ) else {
         return;
     };
-    call.function = function;
+    call.function = function.into();
     call.argument_types = vec![oid::DATE, oid::DATE];
     call.arguments[1] = Expr::Constant { value: Datum::Date(day), ty: SqlType::new(oid::DATE) };
 }

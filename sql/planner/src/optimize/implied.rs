@@ -257,7 +257,7 @@ fn needs(expr: &Expr, operand: &Expr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use functions::{BuiltinTypes, FunctionDef, tables};
+    use functions::{BuiltinTypes, FunctionRef, tables};
     use types::SqlType;
 
     use super::*;
@@ -277,10 +277,10 @@ mod tests {
         }
     }
 
-    fn function(name: &str, ty: Oid) -> &'static FunctionDef {
+    fn function(name: &str, ty: Oid) -> FunctionRef {
         let named = tables::operators_named(name);
         let operator = named.iter().find(|operator| operator.left == ty && operator.right == ty);
-        tables::function(operator.expect("an operator").function).expect("its function")
+        tables::function(operator.expect("an operator").function).expect("its function").into()
     }
 
     fn call(name: &str, left: Expr, right: Expr) -> Expr {

@@ -229,7 +229,7 @@ fn equal_columns(term: &Expr) -> Option<(ColumnId, ColumnId, &Call)> {
     let Expr::Call(call) = term else {
         return None;
     };
-    Family::of_operator(call.function)?;
+    Family::of_operator(&call.function)?;
     match comparison(term)? {
         (left, Comparison::Equal, right) => match (as_column(left)?, as_column(right)?) {
             (a, b) if a != b => Some((a, b, call)),

@@ -599,7 +599,7 @@ fn function_rows(calls: &[crate::plan::SetCall]) -> f64 {
                 Some(Expr::Constant { value: Datum::Int8(value), .. }) => Some(*value as f64),
                 _ => None,
             };
-            match (call.function.name, number(0), number(1)) {
+            match (&*call.function.name, number(0), number(1)) {
                 ("generate_series", Some(first), Some(last)) => (last - first + 1.0).max(1.0),
                 ("unnest", _, _) => 10.0,
                 _ => 1_000.0,

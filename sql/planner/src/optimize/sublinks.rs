@@ -95,7 +95,7 @@ fn as_join(
                 }
                 let right = columns.column(column);
                 on.push(Expr::Call(Box::new(Call {
-                    function: test,
+                    function: test.clone(),
                     argument_types: vec![walk::type_of(left).oid, walk::type_of(&right).oid],
                     arguments: vec![left.clone(), right],
                     ty: SqlType::new(types::oid::BOOL),

@@ -1,6 +1,7 @@
 //! A transaction in memory, and short ways to write plans.
 #![allow(dead_code)]
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
@@ -250,13 +251,14 @@ const fn scalar(
 ) -> FunctionDef {
     FunctionDef {
         oid: 0,
-        name,
-        arguments,
-        argument_names: &[],
-        defaults: &[],
+        name: Cow::Borrowed(name),
+        arguments: Cow::Borrowed(arguments),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
         variadic: 0,
         result,
-        columns: &[],
+        columns: Vec::new(),
+        aggregate: None,
         kind: FunctionKind::Scalar,
         strict: true,
         volatility: Volatility::Immutable,
@@ -327,22 +329,18 @@ impl Accumulator for Sum {
     }
 }
 
-pub static SUM: AggregateDef = AggregateDef {
-    start: |_| Box::new(Sum { total: 0, count: 0 }),
-    skips_null: true,
-    kind: 'n',
-    direct_arguments: 0,
-    made: None,
-};
+pub static SUM: AggregateDef =
+    AggregateDef { start: |_| Box::new(Sum { total: 0, count: 0 }), skips_null: true, kind: 'n' };
 pub static SUM_FUNCTION: FunctionDef = FunctionDef {
     oid: 0,
-    name: "sum",
-    arguments: &[oid::INT4],
-    argument_names: &[],
-    defaults: &[],
+    name: Cow::Borrowed("sum"),
+    arguments: Cow::Borrowed(&[oid::INT4]),
+    argument_names: Vec::new(),
+    defaults: Vec::new(),
     variadic: 0,
     result: oid::INT8,
-    columns: &[],
+    columns: Vec::new(),
+    aggregate: None,
     kind: FunctionKind::Aggregate,
     strict: false,
     volatility: Volatility::Immutable,
@@ -351,7 +349,7 @@ pub static SUM_FUNCTION: FunctionDef = FunctionDef {
 
 pub fn sum_of(index: usize) -> Aggregate {
     Aggregate {
-        function: &SUM_FUNCTION,
+        function: (&SUM_FUNCTION).into(),
         definition: &SUM,
         arguments: vec![column(index)],
         argument_types: vec![oid::INT4],
@@ -375,7 +373,7 @@ pub fn constant(value: i32) -> Expr {
 
 pub fn call(function: &'static FunctionDef, left: Expr, right: Expr) -> Expr {
     Expr::Call(Box::new(Call {
-        function,
+        function: function.into(),
         arguments: vec![left, right],
         argument_types: vec![oid::INT4, oid::INT4],
         ty: SqlType::new(function.result),

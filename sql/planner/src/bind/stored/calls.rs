@@ -5,7 +5,7 @@ use catalog::bound::tree::{
     Call, CallClauses, Callee, Frame, Json, Node, Over, SortKey, Type, Value, Window,
 };
 use functions::type_catalog::{array_type, category};
-use functions::{ArgumentSource, FunctionDef, ResolvedFunction};
+use functions::{ArgumentSource, FunctionDef, FunctionRef, ResolvedFunction};
 use syntax::ast;
 use types::{Oid, SqlResult, SqlType, oid};
 
@@ -96,7 +96,7 @@ impl Builder<'_> {
                 .each(values.into_iter().zip(types.repeat(2)), |builder, (value, ty)| {
                     builder.cast(value, SqlType::new(ty))
                 })?;
-        } else if call.distinct && function.definition.arguments == [oid::ANY] {
+        } else if call.distinct && *function.definition.arguments == [oid::ANY] {
             values = self.each(values, Self::settle)?;
         }
         let mut built = self.call(&function, values)?;
@@ -139,7 +139,7 @@ impl Builder<'_> {
     }
 
     fn call(&mut self, function: &ResolvedFunction, values: Vec<Typed>) -> SqlResult<Call> {
-        let declared = function.definition.arguments;
+        let declared = &function.definition.arguments;
         let mut nodes =
             self.each(values.into_iter().enumerate(), |builder, (written, value)| {
                 let is_it =
@@ -163,7 +163,7 @@ impl Builder<'_> {
             });
         }
         Ok(Call {
-            function: self.callee(function.definition),
+            function: self.callee(&function.definition),
             arguments: nodes.into_iter().map(|node| (None, node)).collect(),
             variadic: pack.is_some(),
             sql_syntax: false,
@@ -171,8 +171,8 @@ impl Builder<'_> {
         })
     }
 
-    fn callee(&mut self, function: &'static FunctionDef) -> Callee {
-        self.properties.functions.push(function);
+    fn callee(&mut self, function: &FunctionRef) -> Callee {
+        self.properties.functions.push(function.clone());
         self.called.push(function.kind);
         self.depends_on_extension(functions::extensions::of_function(function.oid));
         if self.context.catalog.routine(function.oid).is_some() {
@@ -183,7 +183,7 @@ impl Builder<'_> {
             Callee::Constructor(function.result)
         } else {
             Callee::Builtin {
-                name: function.name.to_owned(),
+                name: function.name.to_string(),
                 schema: catalog::pg_catalog::routines::function_schema(function),
                 extension: functions::extensions::of_function(function.oid).map(str::to_owned),
             }

@@ -125,7 +125,7 @@ impl Builder<'_> {
         let path = self.depends_on_cast(value.ty.oid, base);
         self.properties.reads_session |=
             path.as_ref().is_some_and(|path| is_mutable(catalog, path));
-        let calls = matches!(path, Some(CastPath::Function { cast }) if cast.function != 0)
+        let calls = matches!(&path, Some(CastPath::Function { cast }) if cast.function != 0)
             || to.modifier >= 0 && element_type(catalog, to.oid) == 0;
         let (operand, by_function) = (Box::new(value.node), calls && base == to.oid);
         Ok(Typed {
@@ -157,7 +157,7 @@ impl Builder<'_> {
             let cast = catalog.cast_between(source, target);
             self.references.extend(cast.map(|cast| Reference::Cast(cast.oid)));
         }
-        self.properties.functions.extend(path.made_function());
+        self.properties.functions.extend(path.made_function().cloned());
         Some(path)
     }
 }

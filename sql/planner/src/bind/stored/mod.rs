@@ -23,7 +23,7 @@ use catalog::bound::tree::{Field, Node, OwnRow, Range, Root};
 use catalog::bound::{Owner, Reference, Tree, Usage};
 use catalog::row_security::ROW;
 use functions::collations::ascii;
-use functions::{CastContext, FunctionDef, Volatility};
+use functions::{CastContext, FunctionRef, Volatility};
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
@@ -69,7 +69,7 @@ pub struct BoundDefinition {
 #[derive(Clone, Default)]
 pub struct Properties {
     /// The functions behind its calls, operators and user-defined casts.
-    pub functions: Vec<&'static FunctionDef>,
+    pub functions: Vec<FunctionRef>,
     /// A built-in cast or a keyword such as CURRENT_DATE depends on the session.
     pub reads_session: bool,
     /// A constant would have another value under another DateStyle, IntervalStyle or TimeZone.

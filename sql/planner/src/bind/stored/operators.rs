@@ -56,7 +56,7 @@ impl Builder<'_> {
             found => found?,
         };
         // Concatenation with a value of another type is a cast of that value to text.
-        if matches!(function.name, "textanycat" | "anytextcat") {
+        if matches!(&*function.name, "textanycat" | "anytextcat") {
             let operands = [found.left, found.right];
             self.properties.reads_session |=
                 operands.iter().any(|ty| has_mutable_text(catalog, *ty));
@@ -69,7 +69,7 @@ impl Builder<'_> {
             self.references.insert(Reference::Operator(operator));
             Callee::Operator(operator)
         } else {
-            builtin(found.definition.name, functions::extensions::of_operator(operator))
+            builtin(&found.definition.name, functions::extensions::of_operator(operator))
         };
         Ok(Resolved { callee, left: found.left, right: found.right, result: found.result })
     }
