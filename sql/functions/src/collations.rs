@@ -124,6 +124,8 @@ pub fn of_icu(collation: Oid) -> Option<&'static IcuCollation> {
 
 /// A locale ready to compare; made once each for the collations in use.
 fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
+    /// Users can name any number of locales, so the cache starts over when it has this many.
+    const MAXIMUM_COLLATORS: usize = 1_024;
     static MADE: OnceLock<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
         OnceLock::new();
     let made = MADE.get_or_init(RwLock::default);
@@ -137,6 +139,9 @@ fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
         .map_err(|failure| unusable(locale, &failure.to_string()))?;
     let collator = Arc::new(collator);
     if let Ok(mut made) = made.write() {
+        if made.len() >= MAXIMUM_COLLATORS {
+            made.clear();
+        }
         made.insert(locale.to_owned(), collator.clone());
     }
     Ok(collator)
