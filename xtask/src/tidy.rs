@@ -13,6 +13,7 @@
 //! | [`links`] | a relative link in a document that leads nowhere |
 //! | [`commands`] | a command in a document whose tests do not exist |
 //! | [`seams`] | clocks, files and exits outside of the crates they belong to |
+//! | [`leaks`] | memory that product code leaks on purpose |
 //!
 //! Each rule is a function from text to findings, so its tests need no files.
 
@@ -22,6 +23,7 @@ mod features;
 mod files;
 mod headers;
 mod layers;
+mod leaks;
 mod links;
 mod properties;
 mod seams;
@@ -81,6 +83,7 @@ pub fn run(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(links::check(&files, &|path| root.join(path).exists()));
     findings.extend(commands::check(&files));
     findings.extend(seams::check(&files));
+    findings.extend(leaks::check(&files));
     findings.extend(layers::check(&files));
     let metadata = crate::chores::metadata()?;
     findings.extend(dependencies::check(&metadata, &files));
