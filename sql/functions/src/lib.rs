@@ -25,6 +25,7 @@ pub mod type_catalog;
 pub mod vector_index;
 
 pub use bodies::aggregates_ordered::column_orders;
+pub use bodies::comparison::moment;
 pub use bodies::hashing::partition_hash;
 pub use coercion::{CastPath, apply_cast, apply_modifier, can_coerce, common_type, find_cast};
 pub use context::{EvalContext, RoutineCall};

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use functions::{EvalContext, FunctionBody, FunctionDef, FunctionKind, Volatility};
-use types::datetime::{self, Zone};
+use types::datetime::Zone;
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::expression::{Call, Expr};
@@ -24,7 +24,7 @@ pub(crate) static CURRENT_STAMP: FunctionDef = define(
     FunctionBody::Scalar(|session, _| Ok(Datum::Oid(transaction_stamp(session)))),
 );
 
-/// A date as operators compare it with a `timestamp`. Unlike the cast, it is infinite if it is out of range.
+/// A date as operators compare it with a `timestamp`. Unlike the cast, it does not fail if it is out of range.
 pub(crate) static AS_TIMESTAMP: FunctionDef =
     define("timestamp", FunctionBody::Scalar(as_timestamp));
 /// Likewise a date or `timestamp`, as operators compare it with a `timestamptz`.
@@ -72,20 +72,18 @@ pub(crate) fn call(function: &'static FunctionDef, arguments: Vec<Expr>, ty: Sql
     }))
 }
 
-fn infinity(is_negative: bool) -> i64 {
-    if is_negative { i64::MIN } else { i64::MAX }
-}
-
-fn as_timestamp(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let Datum::Date(day) = arguments[0] else { return Ok(arguments[0].clone()) };
-    Ok(Datum::Timestamp(datetime::date_to_timestamp(day).unwrap_or(infinity(day < 0))))
+fn as_timestamp(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    if arguments[0].is_null() {
+        return Ok(Datum::Null);
+    }
+    functions::moment(&arguments[0], false, &Zone::of(session.formats())).map(Datum::Timestamp)
 }
 
 fn as_timestamptz(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let value = as_timestamp(session, arguments)?;
-    let Datum::Timestamp(local) = value else { return Ok(value) };
-    let instant = datetime::timestamp_to_timestamptz(local, &Zone::of(session.formats()));
-    Ok(Datum::TimestampTz(instant.unwrap_or(infinity(local < 0))))
+    if arguments[0].is_null() {
+        return Ok(Datum::Null);
+    }
+    functions::moment(&arguments[0], true, &Zone::of(session.formats())).map(Datum::TimestampTz)
 }
 
 fn check_record(

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use types::datetime::{self, Zone};
+use types::datetime::{self, END_TIMESTAMP, MIN_TIMESTAMP, Zone};
 use types::{Datum, SqlResult};
 
 use crate::bodies::arguments::{float, integer, wrong_kind};
@@ -92,26 +92,19 @@ fn same(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering>
     Ok(types::compare::compare(left, right))
 }
 
-/// Microseconds of a date or timestamp; what lies beyond the range of timestamps counts as infinite.
-fn moment(value: &Datum, zoned: bool, zone: &Zone) -> SqlResult<i64> {
-    match value {
-        Datum::Date(date) if zoned => Ok(datetime::date_to_timestamptz(*date, zone)
-            .unwrap_or(if *date < 0 { i64::MIN } else { i64::MAX })),
-        Datum::Date(date) => Ok(datetime::date_to_timestamp(*date).unwrap_or(if *date < 0 {
-            i64::MIN
-        } else {
-            i64::MAX
-        })),
-        Datum::Timestamp(timestamp) if zoned => {
-            Ok(datetime::timestamp_to_timestamptz(*timestamp, zone).unwrap_or(if *timestamp < 0 {
-                i64::MIN
-            } else {
-                i64::MAX
-            }))
+/// Microseconds of a date or timestamp, as operators compare it with a `timestamptz` (if `zoned`) or a `timestamp`. What lies
+/// beyond the range of timestamps falls between the finite ones and infinity.
+pub fn moment(value: &Datum, zoned: bool, zone: &Zone) -> SqlResult<i64> {
+    let (converted, is_negative) = match *value {
+        Datum::Date(date) if zoned => (datetime::date_to_timestamptz(date, zone), date < 0),
+        Datum::Date(date) => (datetime::date_to_timestamp(date), date < 0),
+        Datum::Timestamp(local) if zoned => {
+            (datetime::timestamp_to_timestamptz(local, zone), local < 0)
         }
-        Datum::Timestamp(timestamp) | Datum::TimestampTz(timestamp) => Ok(*timestamp),
-        other => Err(wrong_kind("timestamp", other)),
-    }
+        Datum::Timestamp(timestamp) | Datum::TimestampTz(timestamp) => return Ok(timestamp),
+        _ => return Err(wrong_kind("timestamp", value)),
+    };
+    Ok(converted.unwrap_or(if is_negative { MIN_TIMESTAMP - 1 } else { END_TIMESTAMP }))
 }
 
 /// Dates and times of different types, compared in the session's time zone.
