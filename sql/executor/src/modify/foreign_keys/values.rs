@@ -13,7 +13,19 @@ pub(super) fn convert(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) 
     if from == to {
         return Some(value.clone());
     }
-    let (from, to) = (env.base_type(from), env.base_type(to));
+    let value = convert_base(env, value, env.base_type(from), env.base_type(to))?;
+    match padded_domain_modifier(env, to) {
+        Some(modifier @ 0..) => types::io::apply_modifier(oid::BPCHAR, value, modifier, false).ok(),
+        _ => Some(value),
+    }
+}
+
+/// The length modifier of a domain over `char(n)`. The index keys of such a domain keep their padding.
+fn padded_domain_modifier(env: &dyn Environment, ty: Oid) -> Option<i32> {
+    (ty != oid::BPCHAR && env.base_type(ty) == oid::BPCHAR).then(|| env.domain_modifier(ty))
+}
+
+fn convert_base(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) -> Option<Datum> {
     let cast = |value: &Datum, from, to, context| {
         apply_cast(env, &find_cast(&BuiltinTypes, from, to, context)?, value, -1, false).ok()
     };
@@ -33,7 +45,9 @@ pub(super) fn is_one_to_one(env: &dyn Environment, left: Oid, right: Oid) -> boo
         oid::VARCHAR => oid::TEXT,
         other => other,
     };
-    left == right || family(left) == family(right)
+    let has_any_padding = |ty: Oid| matches!(padded_domain_modifier(env, ty), Some(..0));
+    left == right
+        || family(left) == family(right) && !has_any_padding(left) && !has_any_padding(right)
 }
 
 /// Whether a referencing value matches a referenced one. Each comes with its type.

@@ -1,0 +1,23 @@
+-- Foreign keys between char(n) and domains over it ignore the padding.
+create domain code3 as char(3);
+create domain code5 as char(5);
+create domain any_code as bpchar;
+create table by_domain (code code3 primary key);
+insert into by_domain values ('a'), ('b');
+create table uses_domain (wide char(5) references by_domain, other code5 references by_domain, plain text references by_domain);
+create index on uses_domain (other);
+insert into uses_domain values ('a', 'b', 'a');
+insert into uses_domain (wide) values ('abcd');
+insert into uses_domain (other) values ('c');
+delete from by_domain where code = 'a';
+delete from by_domain where code = 'b';
+create table by_char (code char(3) primary key);
+insert into by_char values ('a'), ('b'), ('c');
+create table uses_char (wide code5 references by_char, free any_code references by_char on delete cascade);
+create index on uses_char (wide);
+create index on uses_char (free);
+insert into uses_char values ('a', null), (null, 'b ');
+delete from by_char where code = 'a';
+delete from by_char where code = 'b';
+delete from by_char where code = 'c';
+select * from uses_char;
