@@ -13,6 +13,7 @@ mod parallel;
 mod privileges;
 mod programs;
 mod row_security;
+mod shared_state;
 mod statistics;
 mod system_columns;
 mod temporary;
