@@ -5,7 +5,7 @@
 //! next seed; a panic or an input that takes too long fails the test and prints the seed that repeats it.
 //!
 //! ```text
-//! cargo test -p fuzz                                  two seconds for each target
+//! cargo test -p fuzz                                  a fixed number of inputs for each target
 //! FUZZ_SECONDS=1800 cargo test -p fuzz -- --nocapture half an hour for each
 //! FUZZ_SEED=17 cargo test -p fuzz rows                one input again
 //! ```
@@ -25,21 +25,18 @@ use rand::{Rng, SeedableRng};
 
 /// No input of the sizes used here may take longer on a busy machine.
 const INPUT_LIMIT: Duration = Duration::from_secs(5);
-const DEFAULT_SECONDS: u64 = 2;
 
-/// Runs a target until the time is over, or once with the seed of `FUZZ_SEED`.
-pub fn campaign(name: &str, mut target: impl FnMut(&mut StdRng)) {
+/// Runs a target on `inputs` inputs, for `FUZZ_SECONDS`, or once with the seed of `FUZZ_SEED`.
+pub fn campaign(name: &str, inputs: u64, mut target: impl FnMut(&mut StdRng)) {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     if let Some(seed) = number("FUZZ_SEED") {
         return target(&mut StdRng::seed_from_u64(seed));
     }
-    let (limit, first) = match number("FUZZ_SECONDS") {
-        Some(seconds) => (Duration::from_secs(seconds), rand::random::<u32>().into()),
-        None => (Duration::from_secs(DEFAULT_SECONDS), 0_u64),
-    };
+    let limit = number("FUZZ_SECONDS").map(Duration::from_secs);
+    let first = limit.map_or(0, |_| u64::from(rand::random::<u32>()));
     let begun = Instant::now();
     let mut seed = first << 20;
-    while begun.elapsed() < limit {
+    while limit.map_or(seed < inputs, |limit| begun.elapsed() < limit) {
         let running = Running { name, seed };
         let started = Instant::now();
         target(&mut StdRng::seed_from_u64(seed));
@@ -123,7 +120,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "found")]
     fn what_a_target_finds_fails_the_test() {
-        campaign("what_a_target_finds", |random| {
+        campaign("what_a_target_finds", 100_000, |random| {
             assert!(random.random_range(0..100) != 7, "found");
         });
     }

@@ -182,8 +182,9 @@ fn cancel_keys_are_not_guessed() {
 /// Mutations of what drivers send, statements, portals and all three forms of COPY among it. W5 and W11 of SECURITY.md.
 #[test]
 fn mutated_messages_break_nothing() {
+    const SEQUENCES: u32 = 25_000;
     let seconds = std::env::var("SECURITY_FUZZ_SECONDS").ok().and_then(|text| text.parse().ok());
-    let limit = Duration::from_secs(seconds.unwrap_or(8));
+    let limit = seconds.map(Duration::from_secs);
     let mut server = Server::start(Options::default());
     Wire::start(&server).run("create table c (a int primary key, b text, d jsonb, e numeric)");
     let binary = [
@@ -216,7 +217,7 @@ fn mutated_messages_break_nothing() {
     let mut random = StdRng::seed_from_u64(first);
     let begun = Instant::now();
     let mut rounds = 0;
-    while begun.elapsed() < limit {
+    while limit.map_or(rounds < SEQUENCES, |limit| begun.elapsed() < limit) {
         let mut wire = Wire::start(&server);
         for _ in 0..20 {
             let mut bytes = samples[random.random_range(0..samples.len())].clone();

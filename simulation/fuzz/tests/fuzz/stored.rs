@@ -63,7 +63,7 @@ fn values(random: &mut StdRng) -> (Vec<Datum>, Vec<Oid>) {
 
 #[test]
 fn rows() {
-    campaign("rows", |random| {
+    campaign("rows", 150_000, |random| {
         let (values, types) = values(random);
         let mut bytes = Vec::new();
         if encode_row(&values, &types, &mut bytes).is_err() {
@@ -89,7 +89,7 @@ fn rows() {
 
 #[test]
 fn keys() {
-    campaign("keys", |random| {
+    campaign("keys", 50_000, |random| {
         let (values, types) = values(random);
         let columns: Vec<KeyColumn> = types
             .iter()
@@ -110,7 +110,7 @@ fn keys() {
 
 #[test]
 fn spilled_values() {
-    campaign("spilled_values", |random| {
+    campaign("spilled_values", 100_000, |random| {
         let (values, _) = values(random);
         let mut bytes = Vec::new();
         for value in &values {
@@ -125,7 +125,7 @@ fn spilled_values() {
 #[test]
 fn frames() {
     const MOST: usize = 1 << 16;
-    campaign("frames", |random| {
+    campaign("frames", 100_000, |random| {
         let body = Bytes::from(noise(60, random));
         let (id, service) = (random.random(), random.random());
         let mut bytes = BytesMut::new();
@@ -177,7 +177,7 @@ fn payload(index: u64) -> Bytes {
 /// durable nothing is missing without a word.
 #[test]
 fn logs() {
-    campaign("logs", |random| {
+    campaign("logs", 200, |random| {
         let files = SimulatedFiles::new();
         let log = open(&files).expect("a new log");
         // Groups take their own indexes: each appends in order.

@@ -102,7 +102,7 @@ fn any_type(random: &mut StdRng) -> Oid {
 /// What is accepted is written so that it is read as the same again.
 #[test]
 fn text_forms() {
-    campaign("text_forms", |random| {
+    campaign("text_forms", 150_000, |random| {
         let type_oid = any_type(random);
         let text = mutated_text(TEXTS, random);
         let Some(datum) = read(type_oid, &text) else { return };
@@ -118,7 +118,7 @@ fn text_forms() {
 /// What is accepted in binary is sent as bytes that are accepted as the same again.
 #[test]
 fn binary_forms() {
-    campaign("binary_forms", |random| {
+    campaign("binary_forms", 100_000, |random| {
         let type_oid = any_type(random);
         let mut bytes = BytesMut::new();
         if let Some(datum) = read(type_oid, TEXTS[random.random_range(0..TEXTS.len())]) {
@@ -145,7 +145,7 @@ fn json_text() {
         "[[[[[]]]], -0, 1E400, \"\\ud83d\\ude00\"]",
         "\"x\"",
     ];
-    campaign("json_text", |random| {
+    campaign("json_text", 50_000, |random| {
         let text = if random.random_bool(0.02) {
             "[{\"a\":".repeat(random.random_range(1..20_000))
         } else {
@@ -181,7 +181,7 @@ const STATEMENTS: &[&str] = &[
 fn statements() {
     let deep =
         ["(", "not ", "- ", "array[", "case when ", "select (", "a.", "[", "select 1 union "];
-    campaign("statements", |random| {
+    campaign("statements", 1_000, |random| {
         let text = if random.random_bool(0.02) {
             let piece = deep[random.random_range(0..deep.len())];
             format!("select {}", piece.repeat(random.random_range(1..20_000)))
