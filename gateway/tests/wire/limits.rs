@@ -2,9 +2,24 @@
 
 use std::time::{Duration, Instant};
 
+use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::AsyncReadExt;
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::support::*;
+
+/// Raises the soft open-file limit, which is 1,024 for most users, because both ends of each connection are in this process.
+///
+/// Under `cargo test` the tests share that limit and the resident memory, so the guard admits one such test at a time.
+async fn allow_connections(count: u64) -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let mut files = getrlimit(Resource::Nofile);
+    let needed = 2 * count + 64;
+    assert!(files.maximum.is_none_or(|limit| limit >= needed), "raise `ulimit -Hn` to {needed}");
+    files.current = files.maximum;
+    setrlimit(Resource::Nofile, files).expect("the soft limit can rise to the hard limit");
+    TURN.lock().await
+}
 
 fn resident_bytes() -> usize {
     let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux");
@@ -41,6 +56,7 @@ async fn w3_the_deadline_is_absolute_in_every_phase() {
 
 #[tokio::test]
 async fn w3_stalled_clients_do_not_disturb_good_ones() {
+    let _turn = allow_connections(2_000).await;
     let server = serve(|_| {});
     let mut stalled = Vec::new();
     for number in 0..2_000u32 {
@@ -63,6 +79,7 @@ async fn w3_stalled_clients_do_not_disturb_good_ones() {
 /// Checks: B1.
 #[tokio::test]
 async fn w4_declared_sizes_take_no_memory() {
+    let _turn = allow_connections(1_000).await;
     let server = insecure();
     let before = resident_bytes();
     let mut held = Vec::new();

@@ -46,6 +46,13 @@ impl Instance {
         let folder = temporary_folder()?;
         let [sql, http, node] = distinct_ports()?;
         let mut command = Command::new(program);
+        // The caller's options could change the answers, or name a real archive or cluster.
+        for (name, _) in std::env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("QUORATE_") && text != "QUORATE_LOG" {
+                command.env_remove(&name);
+            }
+        }
         command.args(["start", "--insecure", "--data-dir"]).arg(folder.path().join("data"));
         for (option, port) in [("--sql-addr", sql), ("--http-addr", http), ("--node-addr", node)] {
             command.args([option, &format!("127.0.0.1:{port}")]);
