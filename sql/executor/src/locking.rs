@@ -53,6 +53,9 @@ pub trait Locks {
     /// Waits for those who insert or delete a unique key, and returns its value. A key without one stays locked.
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
 
+    /// Runs `search`, which writes nothing. If it returns true, the locks that it took are released.
+    fn unlock_if(&self, search: &mut dyn FnMut() -> SqlResult<bool>) -> SqlResult<()>;
+
     /// Locks a table that the statement uses without naming it.
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()>;
 

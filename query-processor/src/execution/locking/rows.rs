@@ -198,6 +198,14 @@ impl Locks for StatementEnvironment {
         Ok(value)
     }
 
+    fn unlock_if(&self, search: &mut dyn FnMut() -> SqlResult<bool>) -> SqlResult<()> {
+        let mark = self.transaction.concurrency_mark();
+        if search()? {
+            self.transaction.unlock_since(mark);
+        }
+        Ok(())
+    }
+
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {
         self.lock_table_in_place(relation, mode)
     }

@@ -70,6 +70,28 @@ impl TableWriter<'_> {
     /// The key of a row that excludes this one by one of the given unique indexes; by any if none
     /// is given.
     pub fn find_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<Bytes>> {
+        let is_arbiter = |position: usize| arbiters.is_empty() || arbiters.contains(&position);
+        let indexes = self.codec.indexes().iter().enumerate();
+        let mut unique =
+            indexes.filter(|(at, index)| index.unique && is_arbiter(*at)).map(|(at, _)| at);
+        let (first, has_several) = (unique.next(), unique.next().is_some());
+        // The range that an exclusion check has read is validated at COMMIT, so its lock must stay.
+        let has_exclusion = self.target.exclusions.iter().any(|known| is_arbiter(known.index));
+        let Some(locks) = locking::for_writes(self.env).filter(|_| has_several && !has_exclusion)
+        else {
+            return Ok(self.first_conflict(row, arbiters)?.map(|(_, key)| key));
+        };
+        // A row that conflicts is not inserted, so it gives up the keys that it has reserved in earlier indexes.
+        let mut found = None;
+        locks.unlock_if(&mut || {
+            found = self.first_conflict(row, arbiters)?;
+            Ok(found.as_ref().is_some_and(|(position, _)| Some(*position) != first))
+        })?;
+        Ok(found.map(|(_, key)| key))
+    }
+
+    /// As [`Self::find_conflict`], with the position of the index.
+    fn first_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<(usize, Bytes)>> {
         // The oldest index comes first, so a conflict there hides that a later one is deferrable.
         for (position, index) in self.codec.indexes().iter().enumerate() {
             let exclusion = self.target.exclusions.iter().find(|known| known.index == position);
@@ -87,8 +109,8 @@ impl TableWriter<'_> {
                 None if index.unique => self.find_duplicate(position, row)?,
                 None => None,
             };
-            if found.is_some() {
-                return Ok(found);
+            if let Some(key) = found {
+                return Ok(Some((position, key)));
             }
         }
         Ok(None)
