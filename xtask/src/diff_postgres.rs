@@ -42,7 +42,7 @@ const TOLERANCE_PERCENT: f64 = 0.01;
 
 #[derive(Args)]
 pub struct Options {
-    /// Only these areas, or files as `area/file`.
+    /// Only these areas, or files as `area/file`; for interleavings, these topics.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Compare with the stored answers instead of a running PostgreSQL.
@@ -84,6 +84,9 @@ fn run_comparison(options: &Options) -> Result<(), String> {
         let postgres = start_postgres(options)?;
         let quorate = start_quorate(options, 1)?.remove(0);
         return random::run(&options.random, &Servers { postgres, quorate });
+    }
+    if let Some(mode) = options.random.interleavings {
+        return random::interleavings::run(mode, options);
     }
     let folder = chores::root().join("tests/differential");
     let scripts = corpus::read(&folder.join("corpus"), &options.only)?;

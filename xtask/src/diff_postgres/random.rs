@@ -7,6 +7,7 @@
 mod changes;
 mod generate;
 mod grammar;
+pub mod interleavings;
 mod oracles;
 
 use std::sync::Mutex;
@@ -37,8 +38,11 @@ pub struct Options {
     /// Random DDL and DML in place of the corpus, comparing table contents after each step.
     #[arg(long, conflicts_with = "random")]
     pub random_changes: bool,
-    /// Print a short script for each difference in random changes.
-    #[arg(long, requires = "random_changes")]
+    /// Random schedules of concurrent sessions in place of the corpus.
+    #[arg(long, value_name = "MODE", conflicts_with_all = ["random", "random_changes", "stored", "update_answers"])]
+    pub interleavings: Option<interleavings::Mode>,
+    /// Print a short script for each difference in random changes or interleavings.
+    #[arg(long)]
     shrink: bool,
     /// How long random queries run.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]

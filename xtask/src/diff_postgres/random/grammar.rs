@@ -33,6 +33,17 @@ impl<'a> Grammar<'a> {
         self.rules.get(rule).map(Vec::as_slice).ok_or_else(|| format!("no grammar rule {rule}"))
     }
 
+    /// Leaves one alternative to each of the rules that `list` names.
+    pub fn fix_choices(&mut self, list: &str, random: &mut StdRng) -> Result<(), String> {
+        let rules = self.alternatives(list)?.to_vec();
+        for rule in rules {
+            let choice =
+                *self.alternatives(rule)?.choose(random).expect("a rule has an alternative");
+            self.rules.insert(rule, vec![choice]);
+        }
+        Ok(())
+    }
+
     pub fn expand(&self, template: &str, random: &mut StdRng) -> Result<String, String> {
         let mut kept: HashMap<&str, String> = HashMap::new();
         let mut text = String::new();

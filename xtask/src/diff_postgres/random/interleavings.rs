@@ -1,0 +1,123 @@
+//! `cargo xtask diff-postgres --interleavings`: two or three sessions that take turns on a few keys.
+//!
+//! A seed gives tables and some short episodes on them, and a round runs those one step at a time.
+//! A finding is therefore replayed by its seed alone.
+
+mod differences;
+mod history;
+mod round;
+mod schedule;
+mod sessions;
+
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+use round::Report;
+use schedule::{Episode, Schedule};
+
+use super::seed_of_the_clock;
+use crate::diff_postgres::{Options, start_postgres, start_quorate};
+
+/// Settings of the server. They are variables because a release ignores those that it does not know.
+pub const SERVER_ENVIRONMENT: &[(&str, &str)] = &[
+    ("QUORATE_TRANSACTION_MEMORY", "64KiB"),
+    // A stall of the machine must not abort a transaction.
+    ("QUORATE_LOCK_LEASE", "1min"),
+    ("QUORATE_LARGE_COMMIT_LEASE", "1min"),
+];
+/// Fewer episodes say nothing about the share of those that end early.
+const EPISODES_FOR_A_SHARE: usize = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Mode {
+    /// READ COMMITTED in locking mode, compared with PostgreSQL.
+    Locking,
+    /// Optimistic and locking sessions at all isolation levels, checked by invariants.
+    Mixed,
+    /// Locking sessions, some with more keys than they can lock, checked by invariants.
+    Large,
+}
+
+impl Mode {
+    fn name(self) -> &'static str {
+        match self {
+            Mode::Locking => "locking",
+            Mode::Mixed => "mixed",
+            Mode::Large => "large",
+        }
+    }
+}
+
+pub fn run(mode: Mode, options: &Options) -> Result<(), String> {
+    let postgres = (mode == Mode::Locking).then(|| start_postgres(options)).transpose()?;
+    let quorate = start_quorate(options, 1)?.remove(0);
+    let postgres = postgres.as_ref().map(|instance| &instance.address);
+    let limits = &options.random;
+    let only = match options.only.is_empty() {
+        true => String::new(),
+        false => format!(" --only {}", options.only.join(",")),
+    };
+    let first_seed = limits.seed.unwrap_or_else(seed_of_the_clock);
+    println!("seed {first_seed}");
+    let deadline =
+        (limits.rounds == u64::MAX).then(|| Instant::now() + Duration::from_secs(limits.seconds));
+    let (mut rounds, mut steps, mut waits, mut findings) = (0, 0, 0, 0);
+    let (mut episodes, mut diverged) = (0, 0);
+    while rounds < limits.rounds
+        && findings < limits.findings
+        && deadline.is_none_or(|deadline| Instant::now() < deadline)
+    {
+        let seed = first_seed.wrapping_add(rounds);
+        let replay = format!(
+            "replay: cargo xtask diff-postgres --interleavings {}{only} --seed {seed} --rounds 1 --shrink",
+            mode.name()
+        );
+        let schedule = Schedule::generate(mode, &options.only, seed)?;
+        let run_episodes = |episodes: &[Episode]| {
+            round::run(&schedule, episodes, &quorate.address, postgres)
+                .map_err(|error| format!("{error}\n{replay}"))
+        };
+        let mut report = run_episodes(&schedule.episodes)?;
+        rounds += 1;
+        steps += report.steps;
+        waits += report.waits;
+        episodes += report.episodes;
+        diverged += report.diverged;
+        if report.finding.is_some() {
+            findings += 1;
+            if limits.shrink {
+                let episode = schedule.episodes[report.episodes - 1].clone();
+                report = shrink(episode, report, run_episodes)?;
+            }
+            println!("{}\n{}\n    {replay}\n", schedule.describe(), report.log.join("\n"));
+        }
+    }
+    println!("{steps} steps and {waits} waits in {rounds} rounds");
+    println!("{diverged} of {episodes} episodes ended at an accepted difference");
+    if findings > 0 {
+        return Err(format!("{findings} wrong results"));
+    }
+    if episodes >= EPISODES_FOR_A_SHARE && (waits == 0 || diverged * 4 > episodes) {
+        return Err(
+            "the rounds check too little: nothing waits, or many episodes end early".to_owned()
+        );
+    }
+    Ok(())
+}
+
+/// Removes steps for as long as the episode has the same kind of finding.
+fn shrink(
+    mut episode: Episode,
+    mut report: Report,
+    run_episodes: impl Fn(&[Episode]) -> Result<Report, String>,
+) -> Result<Report, String> {
+    for position in (0..episode.steps.len()).rev() {
+        let mut shorter = episode.clone();
+        shorter.steps.remove(position);
+        let tried = run_episodes(std::slice::from_ref(&shorter))?;
+        if tried.finding == report.finding {
+            (episode, report) = (shorter, tried);
+        }
+    }
+    Ok(report)
+}

@@ -1,0 +1,143 @@
+//! The differences from PostgreSQL that a round accepts. `docs/locking.md` lists them.
+
+use super::history::History;
+use super::round::Waiter;
+use super::schedule::{Schedule, Step};
+use super::sessions::Status;
+
+/// Marks a statement that may meet its errors and waits in either order.
+const ANY_ORDER: &str = "/* any order */";
+
+/// A step on which the servers disagree.
+pub struct Difference<'a> {
+    pub step: &'a Step,
+    pub postgres: &'a Status,
+    pub quorate: &'a Status,
+    pub schedule: &'a Schedule,
+    pub history: &'a History,
+    pub waiter: Option<&'a Waiter>,
+}
+
+impl Difference<'_> {
+    pub fn is_accepted(&self) -> bool {
+        self.is_order_of_checks()
+            || self.is_lock_of_waiting_statement()
+            || self.is_conflict_reported_without_wait()
+            || self.is_wait_for_deferrable_key_or_exclusion()
+            || self.is_repeated_parent_check()
+            || self.is_wait_despite_skip_locked()
+            || self.is_effect_of_restart()
+            || self.is_privilege_changed_during_wait()
+            || self.is_cursor_on_replaced_row()
+    }
+
+    /// SQL does not say in which order a statement visits its rows and constraints.
+    fn is_order_of_checks(&self) -> bool {
+        let is_stopped = |status: &Status| {
+            let is_data_error = |code: &str| code.starts_with("22") || code.starts_with("23");
+            status.is_waiting() || status.sqlstate().is_some_and(is_data_error)
+        };
+        let one_waits = self.postgres.is_waiting() || self.quorate.is_waiting();
+        self.step.sql.contains(ANY_ORDER)
+            && ((is_stopped(self.postgres) && is_stopped(self.quorate))
+                || (one_waits && self.hides_conflicts()))
+    }
+
+    /// For the same reason, a statement that waits may hold other locks.
+    fn is_lock_of_waiting_statement(&self) -> bool {
+        self.waiter.map(|waiter| waiter.step.session).is_some_and(|waiter| {
+            waiter != self.step.session
+                && (self.postgres.waits_for(waiter)
+                    || self.quorate.waits_for(waiter)
+                    || self.avoids_waits())
+        })
+    }
+
+    /// A key check waits for those who insert or delete the key. PostgreSQL also waits for others who hold its row.
+    fn is_conflict_reported_without_wait(&self) -> bool {
+        let Status::Waiting(blockers) = self.postgres else { return false };
+        let holds_row = |session: &usize| {
+            let statements = &self.history.open[*session].statements;
+            statements.contains("update")
+                || (statements.contains("delete") && self.schedule.setup.contains("set null"))
+        };
+        blockers.iter().any(holds_row)
+            && !self.quorate.is_waiting()
+            && (self.hides_conflicts()
+                || matches!(self.quorate.sqlstate(), Some("23505" | "23503")))
+    }
+
+    /// These constraints lock a range of their index when they are checked, and compare only committed rows.
+    fn is_wait_for_deferrable_key_or_exclusion(&self) -> bool {
+        let setup = &self.schedule.setup;
+        (setup.contains("exclude using") || setup.contains("unique deferrable"))
+            && (self.postgres.is_waiting() || self.quorate.is_waiting())
+    }
+
+    /// PostgreSQL locks a parent again if a transaction updates a child that it has already written.
+    fn is_repeated_parent_check(&self) -> bool {
+        let is_stopped_in_postgres = self.postgres.is_waiting() || self.avoids_waits();
+        let writes_twice = |session: usize| {
+            let running = if session == self.step.session { self.step.sql.as_str() } else { "" };
+            let statements = format!("{}{running}", self.history.open[session].statements);
+            statements.rsplit_once("update child").is_some_and(|(before, _)| {
+                ["into child", "update child", "update parent"]
+                    .iter()
+                    .any(|one| before.contains(one))
+            })
+        };
+        is_stopped_in_postgres
+            && !self.quorate.is_waiting()
+            && (0..self.history.open.len()).any(writes_twice)
+    }
+
+    /// PostgreSQL's FOR KEY SHARE always waits for the locks on a row's newer versions.
+    fn is_wait_despite_skip_locked(&self) -> bool {
+        self.has("key share") && self.avoids_waits() && self.postgres.is_waiting()
+    }
+
+    /// A statement that runs again computes nothing from the outdated rows.
+    fn is_effect_of_restart(&self) -> bool {
+        self.own_wait().is_some()
+            && self.postgres.sqlstate() == Some("22012")
+            && self.quorate.sqlstate().is_none()
+    }
+
+    /// Privileges are read when a client's statement starts or runs again. PostgreSQL reads them for each statement of a block.
+    fn is_privilege_changed_during_wait(&self) -> bool {
+        let is_change = |sql: &String| sql.starts_with("grant ") || sql.starts_with("revoke ");
+        [self.postgres, self.quorate].iter().any(|status| status.sqlstate() == Some("42501"))
+            && self.own_wait().is_some_and(|waiter| {
+                self.history.commits[waiter.commits_before..].iter().any(is_change)
+            })
+    }
+
+    /// `WHERE CURRENT OF` finds its row by the primary key.
+    fn is_cursor_on_replaced_row(&self) -> bool {
+        let since = self.history.open[self.step.session].commits_before_cursor;
+        self.has("current of")
+            && self.history.commits[since..].iter().any(|statements| replaces_rows(statements))
+    }
+
+    fn own_wait(&self) -> Option<&Waiter> {
+        self.waiter.filter(|waiter| waiter.step.session == self.step.session)
+    }
+
+    fn hides_conflicts(&self) -> bool {
+        self.has("do nothing") || self.has("exception when")
+    }
+
+    fn avoids_waits(&self) -> bool {
+        self.has("nowait") || self.has("skip locked")
+    }
+
+    fn has(&self, text: &str) -> bool {
+        self.step.sql.contains(text)
+    }
+}
+
+/// Whether these statements may have moved a row to another primary key, or put a new row in the place of a deleted one.
+pub fn replaces_rows(statements: &str) -> bool {
+    let inserts = statements.split("insert into ").skip(1).any(|rest| !rest.starts_with("filler"));
+    statements.contains("set id") || (inserts && statements.contains("delete from"))
+}

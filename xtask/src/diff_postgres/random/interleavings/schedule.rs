@@ -1,0 +1,151 @@
+//! Expands the grammars of `tests/differential/interleavings` into tables and an order of steps.
+
+use std::collections::VecDeque;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::Mode;
+use crate::chores;
+use crate::diff_postgres::random::grammar::Grammar;
+
+/// The role of the sessions, other than the administrator's.
+pub const ROLE: &str = "diff_interleavings_user";
+const FOLDER: &str = "tests/differential/interleavings";
+/// Consecutive seeds take these in turn.
+const TOPICS: [&str; 6] =
+    ["foreign-keys", "unique-keys", "counters", "foreign-keys", "exclusion", "batches"];
+const EPISODES_PER_ROUND: usize = 10;
+/// The most steps that other sessions take between two steps of an episode's transaction.
+const LONGEST_INTERFERENCE: usize = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    pub session: usize,
+    pub sql: String,
+}
+
+/// Steps that start from known rows, with no transaction open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Episode {
+    /// Replaces the rows of all tables.
+    pub reset: String,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Client {
+    pub concurrency: String,
+    /// Sets a savepoint after each statement of a block, and returns to it after an error.
+    pub recovers: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Schedule {
+    pub setup: String,
+    /// The administrator's session follows these.
+    pub clients: Vec<Client>,
+    pub episodes: Vec<Episode>,
+    /// The query for the rows of all tables.
+    pub contents: String,
+    /// A query that returns a row for each broken invariant.
+    pub violations: String,
+    /// The query for the sum of the counters, if there are any.
+    pub total: Option<String>,
+}
+
+impl Schedule {
+    /// `only` names topics to use instead of all.
+    pub fn generate(mode: Mode, only: &[String], seed: u64) -> Result<Schedule, String> {
+        let topics: Vec<&str> = if only.is_empty() {
+            TOPICS.to_vec()
+        } else {
+            only.iter().map(String::as_str).collect()
+        };
+        let topic = format!("topics/{}", topics[(seed % topics.len() as u64) as usize]);
+        let read = |name: &str| {
+            let path = format!("{FOLDER}/{name}.grammar");
+            std::fs::read_to_string(chores::root().join(&path))
+                .map_err(|error| format!("{path}: {error}"))
+        };
+        let text = [read("sessions")?, read(mode.name())?, read(&topic)?].concat();
+        let mut grammar = Grammar::parse(&text, &[("role", ROLE)]);
+        let random = &mut StdRng::seed_from_u64(seed);
+        grammar.fix_choices("fixed", random)?;
+        let setup = expand_all(&grammar, "setup", ";\n", random)?;
+        let contents = expand_all(&grammar, "contents", " union all ", random)?;
+        let violations = expand_all(&grammar, "violations", " union all ", random)?;
+        let has_total = grammar.alternatives("total").is_ok();
+        let total = has_total.then(|| grammar.expand("{total}", random)).transpose()?;
+        let mut clients = Vec::new();
+        for _ in 0..if random.random_ratio(1, 3) { 2 } else { 3 } {
+            let concurrency = grammar.expand("{concurrency}", random)?;
+            clients.push(Client { concurrency, recovers: random.random_bool(0.5) });
+        }
+        let episodes = (0..EPISODES_PER_ROUND).map(|_| episode(&grammar, clients.len(), random));
+        let episodes = episodes.collect::<Result<_, _>>()?;
+        Ok(Schedule { setup, clients, episodes, contents, violations, total })
+    }
+
+    /// What a reader needs besides the steps.
+    pub fn describe(&self) -> String {
+        let modes: Vec<&str> = self.clients.iter().map(|one| one.concurrency.as_str()).collect();
+        format!("{};\n-- sessions from 0: {}, administrator", self.setup, modes.join(", "))
+    }
+}
+
+fn expand_all(
+    grammar: &Grammar<'_>,
+    rule: &str,
+    separator: &str,
+    random: &mut StdRng,
+) -> Result<String, String> {
+    let parts = grammar.alternatives(rule)?.iter().map(|one| grammar.expand(one, random));
+    Ok(parts.collect::<Result<Vec<_>, _>>()?.join(separator))
+}
+
+fn episode(grammar: &Grammar<'_>, clients: usize, random: &mut StdRng) -> Result<Episode, String> {
+    let script = |template: &str, random: &mut StdRng| -> Result<VecDeque<String>, String> {
+        Ok(grammar.expand(template, random)?.split(" ;; ").map(str::to_owned).collect())
+    };
+    let step = |session: usize, sql: String| {
+        let is_administrative = sql.starts_with("grant ") || sql.starts_with("revoke ");
+        Step { session: if is_administrative { clients } else { session }, sql }
+    };
+    let main = random.random_range(0..clients);
+    let mut pending = vec![VecDeque::new(); clients];
+    let mut steps = Vec::new();
+    for (position, sql) in script("{transaction}", random)?.into_iter().enumerate() {
+        // Nothing can interfere with a transaction before its first statement.
+        let count = if position < 2 { 0 } else { random.random_range(0..=LONGEST_INTERFERENCE) };
+        for _ in 0..count {
+            let other = (main + random.random_range(1..clients)) % clients;
+            if pending[other].is_empty() {
+                pending[other] = script("{interference}", random)?;
+            }
+            steps.extend(pending[other].pop_front().map(|sql| step(other, sql)));
+        }
+        steps.push(step(main, sql));
+    }
+    for (session, rest) in pending.into_iter().enumerate() {
+        steps.extend(rest.into_iter().map(|sql| step(session, sql)));
+    }
+    Ok(Episode { reset: expand_all(grammar, "reset", ";\n", random)?, steps })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_topic_expands_in_every_mode_and_repeats_with_its_seed() {
+        for mode in [Mode::Locking, Mode::Mixed, Mode::Large] {
+            for seed in 0..60 {
+                let schedule =
+                    Schedule::generate(mode, &[], seed).expect("the grammar is complete");
+                assert!(schedule.episodes.iter().all(|episode| episode.steps.len() >= 3));
+                assert_eq!(Schedule::generate(mode, &[], seed), Ok(schedule));
+            }
+        }
+    }
+}
