@@ -130,9 +130,10 @@ fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, Strin
         return Ok(vec![Instance::at(url)?]);
     }
     let program = options.program.clone().map_or_else(chores::debug_program, Ok)?;
-    (0..count)
-        .map(|_| Instance::start_quorate(&program, &options.tiny.server_arguments()))
-        .collect()
+    let arguments = options.tiny.server_arguments();
+    let environment =
+        options.random.interleavings.map_or(&[][..], |_| random::interleavings::SERVER_ENVIRONMENT);
+    (0..count).map(|_| Instance::start_quorate_with(&program, &arguments, environment)).collect()
 }
 
 /// Prints the differences, and checks them against `known.toml` and `rates.toml`.

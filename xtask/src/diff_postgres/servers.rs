@@ -43,6 +43,14 @@ impl Instance {
     }
 
     pub fn start_quorate(program: &Path, arguments: &[String]) -> Result<Instance, String> {
+        Instance::start_quorate_with(program, arguments, &[])
+    }
+
+    pub fn start_quorate_with(
+        program: &Path,
+        arguments: &[String],
+        environment: &[(&str, &str)],
+    ) -> Result<Instance, String> {
         let folder = temporary_folder()?;
         let [sql, http, node] = distinct_ports()?;
         let mut command = Command::new(program);
@@ -53,6 +61,7 @@ impl Instance {
                 command.env_remove(&name);
             }
         }
+        command.envs(environment.iter().copied());
         command.args(["start", "--insecure", "--data-dir"]).arg(folder.path().join("data"));
         for (option, port) in [("--sql-addr", sql), ("--http-addr", http), ("--node-addr", node)] {
             command.args([option, &format!("127.0.0.1:{port}")]);
