@@ -179,7 +179,7 @@ impl Binder<'_> {
             order: specification.order,
             call: window.1,
         });
-        Ok(self.uncollated(self.columns.column(id), window.0, below, location))
+        Ok(self.uncollated(self.columns.column(id), &window.0, below, location))
     }
 
     fn window_call_inner(
