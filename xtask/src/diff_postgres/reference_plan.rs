@@ -7,7 +7,7 @@ mod queries;
 mod tables;
 mod types;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use queries::{Generator, Query};
@@ -67,8 +67,9 @@ struct Counts {
 
 pub fn run(options: &Options) -> Result<(), String> {
     let program = options.program.clone().map_or_else(chores::debug_program, Ok)?;
-    let server = Instance::start_quorate(&program)?;
-    let other = options.normal_program.as_deref().map(Instance::start_quorate).transpose()?;
+    let start = |program: &Path| Instance::start_quorate(program, &[]);
+    let server = start(&program)?;
+    let other = options.normal_program.as_deref().map(start).transpose()?;
     let mut counts = Counts::default();
     for number in 0..options.rounds {
         let mut round = Round {
@@ -141,6 +142,8 @@ impl Round<'_> {
             }
             self.unprinted_setup.extend(is_done.then(|| step.sql.clone()));
         }
+        // SET alone would accept the name as a custom parameter on a server without reference plans.
+        require(&mut self.reference, "show quorate.reference_plan")?;
         require(&mut self.reference, "set quorate.reference_plan = on")
     }
 

@@ -113,9 +113,7 @@ impl Schema {
         let (key, values) = (COLUMNS[position], table.types[position].1.values);
         let mut points: Vec<String> = values.iter().map(|value| format!("'{value}'")).collect();
         points.retain(|_| random.random_bool(0.6));
-        // As in PostgreSQL, these types have no hash function.
-        let is_hashable =
-            !matches!(table.types[position].1.name, "tsvector" | "money" | "bit(2)" | "varbit");
+        let is_hashable = types::can_partition_by_hash(table.types[position]);
         let ranges = |points: Vec<String>, least: &str| -> Vec<String> {
             let starts = std::iter::once(least).chain(points.iter().map(String::as_str));
             starts.zip(&points).map(|(from, to)| format!("from ({from}) to ({to})")).collect()

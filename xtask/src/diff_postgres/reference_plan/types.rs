@@ -172,6 +172,13 @@ pub static OTHERS: [Group; 20] = [
     group(&[exact("tsvector", &["", "a", "b", "ab", "a b", "a:1"])]),
 ];
 
+/// Hash partitioning refuses the other types with 0A000.
+pub fn can_partition_by_hash((group, ty): (&Group, &Type)) -> bool {
+    let is_mixed = MIXED.iter().any(|mixed| std::ptr::eq(*mixed, group));
+    is_mixed && ty.name != CITEXT.name
+        || matches!(ty.name, "bool" | "bytea" | "uuid" | "time" | "oid" | "int[]" | "numeric[]")
+}
+
 impl Type {
     /// A constant of this type.
     pub fn constant(&self, value: &str) -> String {
