@@ -194,7 +194,8 @@ impl Locks {
 /// Weakens the locks of `DETACH PARTITION … CONCURRENTLY` so that writers go on, and returns the partition. The caller must
 /// commit the statement by itself, and then exclude the writers that still route rows to that partition.
 ///
-/// Tables whose foreign keys are checked against the departure keep their writers out.
+/// Tables whose foreign keys are checked against the departure keep their writers out. So does a partition that loses a
+/// deferrable trigger, because the pending events of its writers would be dropped.
 pub fn weaken_concurrent_detach(
     statement: &Statement,
     catalog: &Catalog,
@@ -211,13 +212,17 @@ pub fn weaken_concurrent_detach(
         (leaves && !new.is_temporary()).then_some(new.oid)
     })?;
     let scanned = made.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
-    let referencing: BTreeSet<Oid> =
+    let mut excluded: BTreeSet<Oid> =
         scanned.flat_map(|used| catalog.with_descendants(used.table().0)).collect();
+    let parent = catalog.relation(catalog.relation(partition)?.partition.as_ref()?.parent)?;
+    if parent.triggers.iter().any(|trigger| trigger.deferrable) {
+        excluded.extend(catalog.with_descendants(partition));
+    }
     for (oid, mode) in &mut made.locks.modes {
-        *mode = if referencing.contains(oid) { Share } else { ShareUpdateExclusive };
+        *mode = if excluded.contains(oid) { Share } else { ShareUpdateExclusive };
     }
     // A new foreign key into any ancestor must not rely on the rows that leave.
-    made.schema.retain(|used| referencing.contains(&used.table().0));
+    made.schema.retain(|used| excluded.contains(&used.table().0));
     for table in catalog.with_ancestors(partition) {
         made.locks.take(table, RowExclusive);
         made.schema.push(SchemaUse::Rows(TableId(table)));
