@@ -632,6 +632,26 @@ impl Index {
 }
 
 impl Relation {
+    /// The relation without what may change under open readers and writers: comments, statistics settings, the storage
+    /// parameters that have no effect, and whether constraints are validated. For comparisons only.
+    pub fn without_annotations(mut self) -> Relation {
+        self.comment = None;
+        self.marks.clustered_on = 0;
+        self.index_statistics.clear();
+        // A view keeps its options in `view` too.
+        self.options.retain(|(name, _)| name == "home_region");
+        for column in &mut self.columns {
+            (column.comment, column.statistics_target) = (None, None);
+            column.options.retain(|(name, _)| name == MERGE.0);
+        }
+        for constraint in &mut self.constraints {
+            (constraint.comment, constraint.validated) = (None, false);
+        }
+        self.indexes.iter_mut().for_each(|index| index.comment = None);
+        self.triggers.iter_mut().for_each(|trigger| trigger.comment = None);
+        self
+    }
+
     /// Columns that exist.
     pub fn live_columns(&self) -> impl Iterator<Item = &Column> {
         self.columns.iter().filter(|column| !column.dropped)

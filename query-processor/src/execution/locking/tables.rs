@@ -1,8 +1,8 @@
 //! Table locks of locking transactions.
 
 use bytes::Bytes;
-use catalog::Relation;
 use catalog::databases::key_in;
+use catalog::{Descriptor, Relation};
 use locks::{Mode, Wait};
 use planner::plan::{Access, Statement};
 use protocol::{TableId, Timestamp};
@@ -104,21 +104,48 @@ impl StatementEnvironment {
         Ok(())
     }
 
-    /// Whether the definition of the relation or of a descendant differs between the two timestamps.
-    fn is_redefined(
+    /// The descriptor keys of the relation and its descendants that changed between the two timestamps.
+    fn changed_descriptors(
         &self,
         relation: Oid,
         known_at: Timestamp,
         latest: Timestamp,
-    ) -> SqlResult<bool> {
+    ) -> SqlResult<Vec<Bytes>> {
         let storage = &self.services.storage;
         if latest.min(storage.catalog_changed_at()) <= known_at {
-            return Ok(false);
+            return Ok(Vec::new());
         }
         let key = |oid| key_in(self.catalog.database, catalog::descriptor_key(oid));
         let keys: Vec<Bytes> =
             self.catalog.with_descendants(relation).into_iter().map(key).collect();
-        Ok(!storage.changed_keys(&keys, known_at, latest).map_err(errors::from_read)?.is_empty())
+        let changed = storage.changed_keys(&keys, known_at, latest).map_err(errors::from_read)?;
+        Ok(changed.iter().map(|one| keys[one.position].clone()).collect())
+    }
+
+    /// Whether a statement that locks the relation in `mode` needs a catalog newer than `known_at`.
+    ///
+    /// A reader or writer cannot always load one, and its lock does not keep out VALIDATE CONSTRAINT or COMMENT. So it
+    /// ignores such changes. DDL does not, since it would store the old descriptor again.
+    fn is_redefined(
+        &self,
+        (relation, mode): (Oid, Mode),
+        known_at: Timestamp,
+        latest: Timestamp,
+    ) -> SqlResult<bool> {
+        let read = |key: &Bytes, tau: Timestamp| -> SqlResult<Option<Relation>> {
+            let stored = self.services.storage.get(key, tau).map_err(errors::from_read)?;
+            Ok(match stored.and_then(|bytes| Descriptor::decode(&bytes)) {
+                Some(Descriptor::Relation(found)) => Some(found.without_annotations()),
+                _ => None,
+            })
+        };
+        for key in self.changed_descriptors(relation, known_at, latest)? {
+            let old = read(&key, known_at)?;
+            if !mode.is_weak() || old.is_none() || old != read(&key, latest)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether a transaction with one snapshot is about to write or lock rows of a table that was altered after it.
@@ -128,7 +155,7 @@ impl StatementEnvironment {
         }
         let (snapshot, latest) = (self.transaction.tau_start(), self.services.readable_up_to());
         for used in plan.relations.iter().filter(|used| used.access != Access::Select) {
-            if self.is_redefined(used.relation.oid, snapshot, latest)? {
+            if !self.changed_descriptors(used.relation.oid, snapshot, latest)?.is_empty() {
                 return Ok(true);
             }
         }
@@ -141,7 +168,7 @@ impl StatementEnvironment {
             return Ok(Changes::None);
         }
         let latest = self.transaction.tau_start();
-        if self.is_redefined(relation, self.attempt.catalog_at(), latest)? {
+        if self.is_redefined((relation, mode), self.attempt.catalog_at(), latest)? {
             return Ok(Changes::Definitions);
         }
         if let Some(mut timestamps) =
