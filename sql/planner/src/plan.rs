@@ -498,7 +498,7 @@ pub struct Exclusion {
     pub keys: TargetIndex,
     /// So many columns of the index, the first ones, are compared by `=`.
     pub equal: usize,
-    /// One column is left, of ranges that must not overlap.
+    /// One ascending column is left, of ranges that must not overlap.
     pub is_ordered: bool,
     /// Over the index's columns of one row ++ those of the other; none if all that are equal exclude each other.
     pub condition: Option<Expr>,

@@ -89,3 +89,17 @@ async fn of_two_transactions_that_insert_one_deferrable_key_one_is_refused() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_in_descending_order_exclude_each_other() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let table = "create table d (during int4range, exclude using gist (during desc with &&));
+                 insert into d values ('[1,5)'), ('[10,12)'), ('empty')";
+    client.batch_execute(table).await.expect("no ranges overlap");
+    for range in ["[2,3)", "[0,9)", "[11,)", "(,2)"] {
+        let insert = format!("insert into d values ('{range}')");
+        let error = client.batch_execute(&insert).await.expect_err(range);
+        assert_eq!(sqlstate(&error), "23P01", "{range}");
+    }
+}

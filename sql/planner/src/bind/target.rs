@@ -300,6 +300,7 @@ impl Binder<'_> {
                 );
                 types::builtin::range_of(base).is_some()
             });
+            let descends = keys.index.columns.last().is_some_and(|column| column.descending);
             let Some(condition) = walk::conjunction(terms) else { continue };
             exclusions.push(Exclusion {
                 constraint: constraint.oid,
@@ -309,7 +310,7 @@ impl Binder<'_> {
                 initially_deferred: constraint.initially_deferred,
                 index,
                 equal,
-                is_ordered: equal + 1 == width && overlaps && is_range,
+                is_ordered: equal + 1 == width && overlaps && is_range && !descends,
                 condition: Some(condition),
                 written: definition.elements.iter().map(|(place, _)| usize::from(*place)).collect(),
                 keys,
