@@ -1,7 +1,7 @@
 //! `x IN (a, b, …)`, also with very many items.
 
-use functions::common_type;
 use functions::type_catalog::array_type;
+use functions::{CastContext, common_type, find_cast};
 use syntax::ast;
 use types::{SqlResult, oid, sqlstate};
 
@@ -60,6 +60,7 @@ impl Binder<'_> {
             if let Ok(common) = common_type(self.catalog.types(), &members, "IN")
                 && array_type(self.catalog.types(), common) != 0
                 && common != oid::RECORD
+                && members.iter().all(|member| self.converts_implicitly(*member, common))
             {
                 // Literals are read as the common type, which may not be the one that its equality takes: regclass has oid's.
                 for (item, syntax) in items.iter_mut().zip(&list.list) {
@@ -83,6 +84,12 @@ impl Binder<'_> {
         Ok(if list.negated { Expr::And(tests) } else { Expr::Or(tests) })
     }
 
+    fn converts_implicitly(&self, from: types::Oid, to: types::Oid) -> bool {
+        from == to
+            || from == oid::UNKNOWN
+            || find_cast(self.catalog.types(), from, to, CastContext::Implicit).is_some()
+    }
+
     fn flat_list(
         &mut self,
         operand: Expr,
@@ -95,7 +102,8 @@ impl Binder<'_> {
         let sample = Expr::Constant { value: types::Datum::Null, ty: types::SqlType::new(common) };
         let (operand, sample, equal) = self.equality(operand, sample, list.location)?;
         let wanted = type_of(&sample).oid;
-        if type_of(&operand).oid != wanted {
+        let own = type_of(&operand).oid;
+        if own != wanted && self.converts_implicitly(own, wanted) {
             // A cross-type equality: the list has the operand's own type only if both agree.
             let operand = self.coerce(operand, wanted, list.location)?;
             return self.finish_list(operand, items, wanted, list);
@@ -103,6 +111,10 @@ impl Binder<'_> {
         let mut values = Vec::with_capacity(items.len());
         for (item, syntax) in items.into_iter().zip(&list.list) {
             values.push(self.coerce(item, wanted, location_of(syntax))?);
+        }
+        if own != wanted {
+            // The operand has become wider than the list, as an integer that is compared with `real` does.
+            return self.finish_list(operand, values, own, list);
         }
         Ok(Expr::InList {
             operand: Box::new(operand),
