@@ -41,7 +41,7 @@ pub struct Options {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// End after so many rounds.
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     rounds: u64,
     /// End after the round that reaches so many findings.
     #[arg(long, default_value_t = 20)]

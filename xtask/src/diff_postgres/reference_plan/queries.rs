@@ -78,13 +78,13 @@ impl<'a> Generator<'a> {
         let kind = self.number(0..100);
         let (sql, is_ordered) = match kind {
             0..4 => (self.modification(), false),
-            4..24 => (self.search(), false),
-            24..34 => (self.equal_columns(), false),
-            34..40 => (self.dropped_rows(), false),
-            40..52 => (self.grouped(), false),
-            52..62 => (self.windowed(), false),
-            62..74 => (self.ordered(), true),
-            74..78 => (self.with_ties(), false),
+            4..28 => (self.search(), false),
+            28..40 => (self.equal_columns(), false),
+            40..44 => (self.dropped_rows(), false),
+            44..54 => (self.grouped(), false),
+            54..64 => (self.windowed(), false),
+            64..76 => (self.ordered(), true),
+            76..80 => (self.with_ties(), false),
             _ => (self.plain(), false),
         };
         let sql = match self.parameters.take().filter(|parameters| !parameters.is_empty()) {
@@ -146,7 +146,13 @@ impl<'a> Generator<'a> {
 
     fn search(&mut self) -> String {
         let table = self.table();
-        let (shown, condition) = (self.column(&table), self.condition(&table, 0, &[]));
+        let shown = self.column(&table);
+        // Most partition and index keys begin with the first column.
+        let condition = if self.chance(60) {
+            self.comparison(&table.columns[0])
+        } else {
+            self.condition(&table, 0, &[])
+        };
         format!("select {}, {} from {} where {condition}", table.ids[0], shown.sql, table.sql)
     }
 

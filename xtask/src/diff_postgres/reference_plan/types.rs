@@ -37,7 +37,7 @@ const fn group(types: &'static [Type]) -> Group {
     Group { types, operators: &[], patterns: &[], has_total_casts: false, has_extremes: false }
 }
 
-const WORDS: &[&str] = &["", "A", "a", "a\t", "a ", "ab", "b"];
+const WORDS: &[&str] = &["", "A", "a", "a\t", "a ", "a  ", "ab", "b"];
 const CITEXT: Type = Type { name: "citext", canonical: "lower((#)::text)", values: WORDS };
 const FLOATS: &[&str] = &["-Infinity", "-0", "0", "0.1", "1", "2", "16777217", "NaN"];
 const DAYS: &[&str] = &["-infinity", "2024-03-09", "2024-03-10", "2024-03-11", "infinity"];

@@ -91,7 +91,7 @@ impl Generator<'_> {
             4..7 if !column.ty.name.ends_with(']') => {
                 let ty = pick_type(&mut self.random, group);
                 let elements: Vec<String> =
-                    (0..self.number(0..4)).map(|_| self.typed(ty)).collect();
+                    (0..self.pick::<u32>(&[0, 1, 2, 2, 3, 3])).map(|_| self.typed(ty)).collect();
                 let test = self.pick(&["= any", "= any", "= any", "<> all", "< any", ">= all"]);
                 format!("{operand} {test} (array[{}]::{}[])", elements.join(", "), ty.name)
             }
