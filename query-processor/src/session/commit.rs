@@ -238,7 +238,12 @@ impl Session {
                 }
                 Ok(())
             }
-            Err(CommitFailure::Refused(refusal)) => Err(self.refused(&transaction, refusal)?),
+            Err(CommitFailure::Refused(refusal)) => {
+                if let Some(staged) = staged {
+                    Box::pin(self.abort_staged(staged, &refusal)).await;
+                }
+                Err(self.refused(&transaction, refusal)?)
+            }
             Err(CommitFailure::Unknown { reason, .. }) => {
                 metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "unknown")
                     .increment(1);

@@ -81,6 +81,23 @@ impl Session {
         self.handle.stop(StopReason::Terminate);
     }
 
+    /// After a refusal that is no conflict, the abort would be refused too, and is left to the background.
+    pub async fn abort_staged(&mut self, staged: StagedCommit, refusal: &Refusal) {
+        if !matches!(
+            refusal,
+            Refusal::Data { .. } | Refusal::Schema { .. } | Refusal::Fenced { .. }
+        ) {
+            return;
+        }
+        let abort = move || {
+            staged.abort();
+            Ok(())
+        };
+        if let Err(error) = self.run_blocking(abort).await {
+            tracing::debug!(%error, "a large transaction is aborted in the background");
+        }
+    }
+
     /// What a revalidation of the request must know; `None` if some node may not log its locks.
     pub fn revalidation_scope(
         &self,

@@ -20,7 +20,7 @@ use crate::services::commit::lock_log::Lock;
 use crate::services::commit::revalidation::{Invalid, Validator};
 use crate::services::staged::blocks::{BLOCK_BYTES, BlockReader};
 use crate::services::staged::state::{Phase, State, block_key, decision, fence_of};
-use crate::services::staged::steps::{commit_step, finish, lease_end, step_size};
+use crate::services::staged::steps::{abort, commit_step, finish, lease_end, step_size};
 use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
@@ -115,7 +115,10 @@ impl Transaction {
         let prepared_at = staged.prepare()?;
         match staged.validate(self, prepared_at) {
             Ok(()) => Ok(Ok(staged)),
-            Err(Failure::Refused(refusal)) => Ok(Err(refusal)),
+            Err(Failure::Refused(refusal)) => {
+                staged.abort();
+                Ok(Err(refusal))
+            }
             Err(Failure::Error(error)) => Err(error),
         }
     }
@@ -271,6 +274,15 @@ impl StagedCommit {
     /// The writes to temporary tables, which the session must apply once the transaction has committed.
     pub fn take_temporary(&mut self) -> Option<Claims> {
         self.temporary.get_mut().take()
+    }
+
+    /// Aborts a transaction that lost a conflict, before its client can retry and meet it still prepared. Blocks.
+    pub fn abort(self) {
+        if self.is_shared
+            && let Err(error) = abort(&self.services, self.state.id)
+        {
+            tracing::debug!(%error, "a large transaction is aborted in the background");
+        }
     }
 
     /// Moves the writes that were published at `tau` to their tables. Blocks.

@@ -84,6 +84,23 @@ pub fn commit_step(
     }
 }
 
+fn add_abort(state: State, request: &mut CommitRequest) {
+    request.checks.push(decision(state.id));
+    request.writes.push(State { phase: Phase::Aborted, ..state }.write());
+}
+
+/// Aborts the transaction unless it is decided, and leaves its blocks to [`finish`].
+pub fn abort(services: &Services, id: TransactionId) -> SqlResult<()> {
+    let step = |state: Option<State>, request: &mut CommitRequest| {
+        let is_open = |state: &State| matches!(state.phase, Phase::Staging | Phase::Prepared);
+        if let Some(state) = state.filter(is_open) {
+            add_abort(State { lease_until: lease_end(services), ..state }, request);
+        }
+        Ok(())
+    };
+    commit_step(services, id, step).map(drop)
+}
+
 /// Aborts the transaction unless it is published, then resolves or deletes its blocks. Any number of callers may do this at
 /// once. `between` runs before each commit.
 pub fn finish(
@@ -96,10 +113,7 @@ pub fn finish(
         let Some(state) = state else { return Ok(()) };
         let state = State { lease_until: lease_end(services), ..state };
         match state.phase {
-            Phase::Staging | Phase::Prepared => {
-                request.writes.push(State { phase: Phase::Aborted, ..state }.write());
-                request.checks.push(decision(id));
-            }
+            Phase::Staging | Phase::Prepared => add_abort(state, request),
             Phase::Published | Phase::Aborted => {
                 request.writes = remove_blocks(services, state, request.tau_start, done.get())?;
                 done.set(done.get() + request.writes.len());
