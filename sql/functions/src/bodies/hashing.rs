@@ -135,9 +135,8 @@ hash_functions! {
 fn hash_value(value: &Datum, seed: u64) -> SqlResult<Option<u64>> {
     Ok(Some(match value {
         Datum::Bool(value) => hash_word(u32::from(*value), seed),
-        Datum::Int2(_) | Datum::Int4(_) | Datum::Oid(_) | Datum::Date(_) => {
-            hash_word(integer(value)? as u32, seed)
-        }
+        Datum::Int2(_) | Datum::Int4(_) | Datum::Oid(_) => hash_word(integer(value)? as u32, seed),
+        Datum::Date(days) => hash_word(*days as u32, seed),
         Datum::Int8(value) => hash_long(*value, seed),
         Datum::Float4(_) | Datum::Float8(_) => hash_float(float(value)?, seed),
         Datum::Numeric(value) => hash_decimal(value, seed),
