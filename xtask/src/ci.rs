@@ -68,6 +68,7 @@ fn base_tier() -> Outcome {
         xtask(&server, &["diff-postgres", "--stored"]),
         xtask(&server, &["diff-postgres", "--stored", "--tiny-thresholds=1", TINY_AREAS]),
         xtask(&server, &["reference-plan"]),
+        xtask(&server, &["diff-postgres", "--interleavings=mixed", "--seed=1", "--rounds=12"]),
         step(&mut doc_tests),
     ])
 }
@@ -146,6 +147,7 @@ fn client_tests(server: &Path) -> Outcome {
     let clients = |parts| run(&root().join("tests/run"), parts, server);
     let [first, second] = tiers::CLIENT_PARTS;
     let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
+    let interleavings = ["diff-postgres", "--interleavings=locking", "--seed=1", "--rounds=12"];
     let tiny = |generator| {
         xtask(
             server,
@@ -161,7 +163,13 @@ fn client_tests(server: &Path) -> Outcome {
                 tiny("--random"),
             ])
         },
-        || combine([clients(second), xtask(server, &["diff-postgres"])]),
+        || {
+            combine([
+                clients(second),
+                xtask(server, &["diff-postgres"]),
+                xtask(server, &interleavings),
+            ])
+        },
     )
 }
 

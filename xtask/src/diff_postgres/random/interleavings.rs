@@ -34,8 +34,6 @@ pub enum Mode {
     Locking,
     /// Optimistic and locking sessions at all isolation levels, checked by invariants.
     Mixed,
-    /// Locking sessions, some with more keys than they can lock, checked by invariants.
-    Large,
 }
 
 impl Mode {
@@ -43,7 +41,6 @@ impl Mode {
         match self {
             Mode::Locking => "locking",
             Mode::Mixed => "mixed",
-            Mode::Large => "large",
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::diff_postgres::wire::{Address, Answer, Connection};
 
 const SCHEMA: &str = "diff_interleavings";
 /// How often the observer asks whether a running statement waits. No result depends on these.
-const FIRST_POLL: Duration = Duration::from_millis(8);
-const LONGEST_POLL: Duration = Duration::from_millis(200);
+const FIRST_POLL: Duration = Duration::from_millis(20);
+const LONGEST_POLL: Duration = Duration::from_millis(500);
 /// A log line shows no more rows.
 const SHOWN_ROWS: usize = 8;
 
