@@ -24,6 +24,8 @@ const LEADER_TRIES: usize = 8;
 const WRITES_MAX: usize = 10_000;
 /// Before the second try without a leader; longer before each later one.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Before a try that follows one which met an earlier try's vote. A vote lasts a little over a second.
+const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
 /// A commit waits for leaders until it has taken this long in all. One slow refusal does not mean that the quorum is lost: a leader
 /// with a slow disk may hand over while it holds the request.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,6 +50,19 @@ pub fn request_at(id: TransactionId, tau_start: Timestamp, writes: Vec<Write>) -
 /// `id`, then all other ids under which the same commit may be attempted.
 pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
     (0..=ATTEMPT_MASK).map(move |attempt| TransactionId(Uuid::from_u128(id.0.as_u128() ^ attempt)))
+}
+
+/// Whether attempt `id` conflicts with an earlier attempt of the same commit.
+///
+/// A leader that refuses a snapshot as too old cannot know whether a predecessor has committed it, so it does not release the
+/// votes of the other shards. They hold the keys until they expire.
+fn meets_own_vote(refusal: &Refusal, id: TransactionId) -> bool {
+    let (Refusal::Fenced { holder: other, .. } | Refusal::Data { winner: Some(other), .. }) =
+        refusal
+    else {
+        return false;
+    };
+    attempt_ids(id).any(|own| own == *other)
 }
 
 /// How long to wait before asking again; `None` if that is of no use.
@@ -92,9 +107,11 @@ pub async fn decide(
             }
             Outcome::Refused(refusal) => refusal,
         };
-        let revalidation = revalidation.filter(|known| known.may_cure(&refusal));
+        let is_own_vote = meets_own_vote(&refusal, id);
+        let revalidation = revalidation.filter(|known| is_own_vote || known.may_cure(&refusal));
         let has_waited = begun.elapsed() >= LEADER_TIMEOUT;
         let pause = match revalidation {
+            Some(_) if is_own_vote => Some(OWN_VOTE_PAUSE),
             // Each new leader refuses snapshots below its own floor, which may be a second ahead.
             Some(_) => Some(PAUSE * (1 << tries_made >> 1)),
             None => pause(&refusal, has_waited, tries_made),
@@ -206,6 +223,18 @@ mod tests {
         let refusal = Refusal::TooOld { floor: Timestamp(9) };
         let (_, asked) = run(0, Refusal::Expired, Outcome::Refused(refusal)).await;
         assert_eq!(asked.len(), 1);
+    }
+
+    #[test]
+    fn only_the_vote_of_another_attempt_is_an_own_vote() {
+        let [id, stranger] = [0x10, 0x20].map(|number| TransactionId(Uuid::from_u128(number)));
+        let retry = attempt_ids(id).nth(1).expect("several attempts");
+        let (table, key) = (protocol::TableId(2_000), bytes::Bytes::new());
+        for (other, is_own) in [(id, true), (stranger, false)] {
+            let fenced = Refusal::Fenced { table, key: key.clone(), holder: other };
+            let written = Refusal::Data { table, key: key.clone(), winner: Some(other) };
+            assert_eq!([fenced, written].map(|one| meets_own_vote(&one, retry)), [is_own; 2]);
+        }
     }
 
     #[tokio::test]
