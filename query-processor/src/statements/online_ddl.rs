@@ -7,7 +7,7 @@ use definition::{Definition, Work};
 use planner::plan::OutputColumn;
 use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, SchemaUse};
-use syntax::ast::{CreateIndex, IndexBuild, Statement};
+use syntax::ast::{AlterTableAction, CreateIndex, IndexBuild, Statement};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::ddl::job_record::{self, Job, State, Task, wait};
@@ -35,6 +35,12 @@ fn build(statement: &Statement) -> IndexBuild {
         Statement::CreateIndex(create) => create.build,
         _ => IndexBuild::Blocking,
     }
+}
+
+/// Whether the statement changes more than the one index or constraint that a failed job takes back.
+fn has_further_effects(statement: &Statement) -> bool {
+    let Statement::AlterTable(alter) = statement else { return false };
+    alter.actions.len() > 1 || matches!(alter.actions[..], [AlterTableAction::AddColumn { .. }])
 }
 
 impl Session {
@@ -90,6 +96,9 @@ impl Session {
                 }
                 _ => Vec::new(),
             });
+        }
+        if has_further_effects(statement) {
+            return Ok(Vec::new());
         }
         let catalog = &environment.catalog;
         let mut is_wanted = build(statement) != IndexBuild::Blocking;
