@@ -228,7 +228,7 @@ fn sign_in_from_the_network() {
         assert_eq!(page.status, 307);
         assert!(page.head.contains(&format!("https://{}/", server.http_address())), "{page:?}");
         assert_eq!(plain.try_sign_in("admin", &server.password()).status, 403);
-        assert_eq!(http_get(server.http_address(), "/readyz").unwrap().0, 200);
+        assert_eq!(http_get(server.http_address(), "/readyz").expect("an answer").0, 200);
 
         let secure = plain.with_tls(&server);
         assert_eq!([secure.get("/").status, secure.get("/readyz").status], [200, 200]);
@@ -237,7 +237,7 @@ fn sign_in_from_the_network() {
         assert_eq!(Browser { tls: None, ..admin.clone() }.get("/console/api/cluster").status, 403);
 
         let try_with_rules = |rules: &str, password: &str| {
-            std::fs::write(server.data_directory().join("pg_hba.conf"), rules).unwrap();
+            std::fs::write(server.data_directory().join("pg_hba.conf"), rules).expect("written");
             assert_eq!(admin.value("SELECT pg_reload_conf()"), "t");
             secure.try_sign_in("admin", password)
         };

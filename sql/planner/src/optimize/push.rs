@@ -28,7 +28,8 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
                     follows_subquery |= uses_any(term) && !walk::has_correlated_subplan(term);
                     return false;
                 }
-                !(follows_subquery && may_fail_without_index(term, &table))
+                let is_protected = follows_subquery && may_fail_without_index(term, &table);
+                !is_protected
                     && !walk::is_volatile(term)
                     && uses_any(term)
                     && (!table.guarded || !walk::leaks(term))

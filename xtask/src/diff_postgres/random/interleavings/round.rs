@@ -153,7 +153,7 @@ impl Round<'_> {
             postgres.send(step.session, &step.sql)?;
         }
         let answer = match self.settle(&step, false)? {
-            Status::Done(answer) => answer,
+            Status::Done(answer) => *answer,
             Status::Waiting(_) if self.waiter.is_none() => {
                 self.report.waits += 1;
                 self.waiter = Some(Waiter { step, commits_before: self.history.commits.len() });
@@ -228,7 +228,11 @@ impl Round<'_> {
         if let Some(sessions) = self.postgres.as_mut().filter(|_| postgres.is_waiting()) {
             sessions.cancel(session)?;
         }
-        Ok(if quorate.is_waiting() { Status::Done(self.quorate.cancel(session)?) } else { quorate })
+        Ok(if quorate.is_waiting() {
+            Status::Done(Box::new(self.quorate.cancel(session)?))
+        } else {
+            quorate
+        })
     }
 
     /// Returns the session if its transaction has ended.

@@ -21,7 +21,7 @@ const SHOWN_ROWS: usize = 8;
 pub enum Status {
     /// For these sessions.
     Waiting(BTreeSet<usize>),
-    Done(Answer),
+    Done(Box<Answer>),
 }
 
 impl Status {
@@ -59,10 +59,10 @@ impl fmt::Display for Status {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Status::Waiting(blockers) => write!(out, "waits for {blockers:?}"),
-            Status::Done(Answer { error: Some(error), .. }) => {
-                write!(out, "{} {}", error.code, error.message)
-            }
             Status::Done(answer) => {
+                if let Some(error) = &answer.error {
+                    return write!(out, "{} {}", error.code, error.message);
+                }
                 out.write_str(&answer.tags.join(", "))?;
                 rows(answer).iter().take(SHOWN_ROWS).try_for_each(|row| write!(out, "  {row}"))
             }
@@ -179,7 +179,7 @@ impl Sessions {
         let mut poll = FIRST_POLL;
         loop {
             if let Some(answer) = self.sessions[session].answer_within(poll)? {
-                return Ok(Status::Done(answer));
+                return Ok(Status::Done(Box::new(answer)));
             }
             let process_ids = self.query(&sql)?;
             let is_blocker = |at: &usize| process_ids.contains(&self.sessions[*at].process_id);
