@@ -54,10 +54,15 @@ fn result_columns(
     environment: &StatementEnvironment,
 ) -> SqlResult<Arc<[planner::plan::OutputColumn]>> {
     let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
+    // A record's modifier is not sent to the client, and may change when the session moves.
+    let modifier = |ty: types::SqlType| match ty.oid {
+        types::oid::RECORD | types::oid::RECORD_ARRAY => -1,
+        _ => ty.modifier,
+    };
     let is_same = |told: &Arc<[planner::plan::OutputColumn]>| {
         told.len() == columns.len()
             && told.iter().zip(&*columns).all(|(a, b)| {
-                (a.ty.oid, a.ty.modifier, &a.name) == (b.ty.oid, b.ty.modifier, &b.name)
+                (a.ty.oid, modifier(a.ty), &a.name) == (b.ty.oid, modifier(b.ty), &b.name)
             })
     };
     if !prepared.columns.as_ref().is_none_or(is_same) {

@@ -38,6 +38,9 @@ async fn state_survives(options: Options) {
     run(&client, "set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'").await;
     run(&client, "prepare opening as select timestamptz '01/03/2024 09:00'").await;
     run(&client, "set timezone = 'UTC'; reset datestyle").await;
+    // The first shape takes the number that a new process would give to the second.
+    run(&client, "select to_json(s) from (select 1 as earlier) s").await;
+    run(&client, "prepare pairs as select s, array[s] from (select 1 as a, 2 as b) s").await;
     let typed = client.prepare("select id from t where id = $1").await.expect("valid");
     let first = rows(&client, "select setseed(0.5); select random(); select random()").await;
     run(
@@ -54,6 +57,7 @@ async fn state_survives(options: Options) {
     assert_eq!(value(&client, "select random()").await, first[2]);
     assert_eq!(value(&client, "execute q").await, "accepted");
     assert_eq!(value(&client, "execute opening").await, "2024-03-01 00:00:00+00");
+    assert_eq!(value(&client, "execute pairs").await, r#"(1,2)|{"(1,2)"}"#);
     assert_eq!(value(&client, "fetch c").await, "3|calm|[1]");
     assert_eq!(value(&client, "fetch replaced").await, "new");
     assert_eq!(failure(&client, "fetch closed").await, "34000");
