@@ -119,12 +119,13 @@ pub struct Governor {
 
 impl Governor {
     pub fn new(handle: SessionHandle) -> Governor {
+        let retained = handle.retained().clone();
         let interrupts = Arc::new(Interrupts {
             handle,
             deadlines: Mutex::default(),
             has_deadline: AtomicBool::new(false),
         });
-        let account = Account::new(Arc::clone(&interrupts) as Arc<_>);
+        let account = Account::with_retained(Arc::clone(&interrupts) as Arc<_>, retained);
         Governor { account, interrupts, threads: Arc::new(Semaphore::new(MAXIMUM_THREADS)) }
     }
 

@@ -56,12 +56,13 @@ thread_local! {
 
 impl Account {
     pub fn new(supervisor: Arc<dyn Supervisor>) -> Arc<Account> {
+        Account::with_retained(supervisor, Retained::default())
+    }
+
+    /// For a session that may outlive this account.
+    pub fn with_retained(supervisor: Arc<dyn Supervisor>, retained: Retained) -> Arc<Account> {
         ticker::start();
-        Arc::new(Account {
-            charged: AtomicUsize::new(0),
-            supervisor,
-            retained: Retained::default(),
-        })
+        Arc::new(Account { charged: AtomicUsize::new(0), supervisor, retained })
     }
 
     /// Runs `work` on behalf of this account.

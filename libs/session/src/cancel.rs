@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use dashmap::DashMap;
+use limits::Retained;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use types::Oid;
@@ -49,11 +50,17 @@ pub struct SessionHandle {
     pub process_id: i32,
     key: Arc<CancelKey>,
     signals: Arc<Signals>,
+    retained: Retained,
 }
 
 impl SessionHandle {
     pub fn key(&self) -> &CancelKey {
         &self.key
+    }
+
+    /// Owns the session's row shapes, also while it moves between the query processors of one process.
+    pub fn retained(&self) -> &Retained {
+        &self.retained
     }
 
     /// Asks the running statement, if there is one, to fail with 57014.
@@ -118,6 +125,7 @@ impl CancelRegistry {
                 stop: AtomicU8::new(0),
                 wake: Notify::new(),
             }),
+            retained: Retained::default(),
         };
         match self.sessions.entry(process_id) {
             dashmap::Entry::Occupied(_) => None,

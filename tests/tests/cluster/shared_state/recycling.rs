@@ -84,3 +84,20 @@ async fn session_state_survives_recycling_within_the_node() {
 async fn session_state_survives_recycling_between_processes() {
     state_survives(isolated()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn held_records_keep_their_field_names_within_the_node() {
+    let server = Server::start(Options::default().with(&["--qp-max-age", "1s"]));
+    let client = connect(&server).await;
+    run(
+        &client,
+        "create function next_json(c refcursor) returns json language plpgsql as
+         $$ declare r record; begin fetch c into r; return to_json(r.pairs); end $$",
+    )
+    .await;
+    let declare =
+        "declare held cursor with hold for select array[s] pairs from (select 1 a, 2 b) s";
+    run(&client, declare).await;
+    wait_for_move(&server);
+    assert_eq!(value(&client, "select next_json('held')").await, r#"[{"a":1,"b":2}]"#);
+}
