@@ -219,7 +219,7 @@ fn a_secure_node_is_held_until_the_policy_finalizes_it() {
     );
     assert_eq!(read()["format"], 3);
     Policy::write(&folder, &format!("finalize = true\n{}", text("0s", "1min"))).run(&new, &[], 0);
-    assert_eq!(read()["cluster_version"], 2);
+    assert_eq!(read()["cluster_version"], 3);
 }
 
 #[test]

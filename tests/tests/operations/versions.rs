@@ -43,7 +43,7 @@ fn wait_for(node: &Server, active: u32, pending: &str) {
 async fn a_lone_node_waits_and_a_hold_outlasts_restarts() {
     const SHOW: &str = "SELECT active FROM sys.cluster_version";
     let mut node = Server::start(Options::default().with(&["--qp-isolation", "process"]));
-    assert_eq!(rows(&connect(&node).await, SHOW).await, ["2"], "new clusters start at the latest");
+    assert_eq!(rows(&connect(&node).await, SHOW).await, ["3"], "new clusters start at the latest");
     restart_at_version_1(&mut node, 3);
     wait_for(&node, 1, "finalizing in");
     assert!(cluster(&node, "hold").status.success());
@@ -55,8 +55,8 @@ async fn a_lone_node_waits_and_a_hold_outlasts_restarts() {
     let client = connect(&node).await;
     assert_eq!(rows(&client, SHOW).await, ["1"]);
     assert!(cluster(&node, "finalize").status.success());
-    assert_eq!(rows(&client, SHOW).await, ["2"]);
-    assert_eq!(marker(&node)["format"], 5);
+    assert_eq!(rows(&client, SHOW).await, ["3"]);
+    assert_eq!(marker(&node)["format"], 6);
 }
 
 #[test]
@@ -75,12 +75,12 @@ fn a_cluster_finalizes_by_itself_once_every_node_agrees() {
     first.kill();
     first.options_mut().more = vec!["--finalize-after=1s".to_owned()];
     first.restart();
-    others.iter().chain([&first]).for_each(|node| wait_for(node, 2, "null"));
+    others.iter().chain([&first]).for_each(|node| wait_for(node, 3, "null"));
 
     // As if it had crashed after preparing, while another node is down too.
     others[1].kill();
-    restart_at_version_1(&mut others[0], 5);
-    wait_for(&others[0], 2, "null");
+    restart_at_version_1(&mut others[0], 6);
+    wait_for(&others[0], 3, "null");
     let late = forming::join(&first, vec![Options::default().with(&["--finalize-after=never"])]);
-    assert_eq!(marker(&late[0])["cluster_version"], 2);
+    assert_eq!(marker(&late[0])["cluster_version"], 3);
 }
