@@ -99,7 +99,7 @@ impl<'a> TableWriter<'a> {
                 secondary.push(position);
             }
             let plain = layout.attributes.iter().all(Option::is_some) && index.predicate.is_none();
-            if index.unique && plain {
+            if plain && target.relation.is_key(index) {
                 for attribute in layout.attributes.iter().flatten() {
                     if let Some(mark) = is_key.get_mut(*attribute) {
                         *mark = true;
