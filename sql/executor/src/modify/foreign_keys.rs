@@ -349,7 +349,14 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
         // The constraint was dropped since.
         return Ok(());
     };
-    require_parent(env, &target.relation, key, &check.values, (check.rows, &check.row_key))
+    let rows = (check.rows, &check.row_key);
+    // Locking the parent of a deleted row could wait, or deadlock, for nothing.
+    if locking::for_writes(env).is_some()
+        && children::is_obsolete(env, &target.relation, &key.columns, &check.values, rows)?
+    {
+        return Ok(());
+    }
+    require_parent(env, &target.relation, key, &check.values, rows)
 }
 
 /// Fails if these values have no parent, and one of `rows` still has them.

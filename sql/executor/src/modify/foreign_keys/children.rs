@@ -63,6 +63,22 @@ pub(super) fn has_children(
     }
 }
 
+/// Whether a pending check is known to have no rows left. A search that would scan the table is not made.
+pub(super) fn is_obsolete(
+    env: &dyn Environment,
+    child: &Arc<Relation>,
+    columns: &[usize],
+    values: &[Datum],
+    rows: (CheckedRows, &Bytes),
+) -> SqlResult<bool> {
+    let is_cheap = match rows.0 {
+        CheckedRows::One => true,
+        CheckedRows::Written => best_index(&*RowCodec::cached(child)?, columns).is_some(),
+        CheckedRows::All => false,
+    };
+    Ok(is_cheap && !has_children(env, child, columns, values, rows)?)
+}
+
 /// The index that starts with the most of `columns`.
 fn best_index(codec: &RowCodec, columns: &[usize]) -> Option<usize> {
     let is_wanted = |attribute: &&Option<usize>| attribute.is_some_and(|at| columns.contains(&at));
