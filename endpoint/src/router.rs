@@ -1,7 +1,8 @@
 //! Turns the nodes' topology documents into routes. A state machine without I/O.
 //!
 //! A node's role and readiness are taken only from its own document. What it says about other nodes serves to discover
-//! them. A node is *usable* if it answered the last poll, is ready and is in the highest epoch ever seen.
+//! them. A node is *usable* if it answered the last poll, is ready, is in the highest epoch ever seen, and its cluster was
+//! not removed.
 //!
 //! | service | usable nodes |
 //! | --- | --- |
@@ -15,11 +16,14 @@
 //! as primary. After one answer from B, nothing goes to A. If B then crashes, connections wait: the epoch never goes
 //! back, because commits on A would be lost when it rejoins.
 
+mod members;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use topology::{Cluster, ClusterRole, Node, Topology};
 
+use self::members::Members;
 use crate::config::Preferences;
 use crate::routes::{Backend, NodeKey, Routes, Service};
 
@@ -73,14 +77,15 @@ impl Target {
 pub(crate) struct Router {
     global_id: String,
     preferences: Preferences,
-    epoch: u64,
+    members: Members,
     targets: BTreeMap<String, Target>,
 }
 
 impl Router {
     pub(crate) fn new(global_id: String, seeds: &[String], preferences: Preferences) -> Router {
         let seed = |seed: &String| (seed.clone(), Target { is_seed: true, ..Target::default() });
-        Router { global_id, preferences, epoch: 0, targets: seeds.iter().map(seed).collect() }
+        let targets = seeds.iter().map(seed).collect();
+        Router { global_id, preferences, members: Members::default(), targets }
     }
 
     /// The HTTP addresses to poll.
@@ -95,9 +100,14 @@ impl Router {
         address: &str,
         topology: &Topology,
     ) -> Result<(), Rejected> {
+        if topology.global_id != self.global_id {
+            self.members.note_independent(&topology.cluster_id);
+        }
         let report =
             self.read(now, address, topology).inspect_err(|_| self.failed(now, address))?;
-        self.epoch = self.epoch.max(report.epoch);
+        let clusters = topology.clusters.iter().map(|cluster| cluster.id.clone()).collect();
+        let is_ready_primary = report.role == ClusterRole::Primary && report.node.ready;
+        self.members.observe(&report.key.cluster, report.epoch, is_ready_primary, &clusters);
         for listed in &report.listed {
             if self.targets.len() < MAXIMUM_ADDRESSES && !self.targets.contains_key(listed) {
                 self.targets.insert(listed.clone(), Target::default());
@@ -150,11 +160,13 @@ impl Router {
     }
 
     pub(crate) fn routes(&self) -> Routes {
-        let mut routes = Routes { epoch: self.epoch, ..Routes::default() };
+        let mut routes = Routes { epoch: self.members.epoch(), ..Routes::default() };
         let mut cancel_addresses = BTreeMap::new();
         let mut usable = Vec::new();
         for (target, report) in self.nodes() {
-            if target.failing_for() >= Some(ABANDON_AFTER) || report.role == ClusterRole::Fenced {
+            let is_removed = self.members.is_removed(&report.key.cluster);
+            let is_silent = target.failing_for() >= Some(ABANDON_AFTER);
+            if is_silent || is_removed || report.role == ClusterRole::Fenced {
                 routes.abandoned.insert(report.key.clone());
             }
             for tag in &report.node.tags {
@@ -163,7 +175,7 @@ impl Router {
             let Some(sql_addr) = &report.node.sql_addr else { continue };
             if target.failing.is_none() && report.node.ready {
                 cancel_addresses.entry(&report.key.cluster).or_insert(sql_addr);
-                if report.epoch == self.epoch && self.serves_reads(report) {
+                if report.epoch == routes.epoch && !is_removed && self.serves_reads(report) {
                     usable.push(report);
                 }
             }

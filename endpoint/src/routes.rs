@@ -46,7 +46,7 @@ pub struct Routes {
     pub(crate) backends: BTreeMap<Service, Vec<Backend>>,
     /// One answering node of each cluster. It passes a cancel request on to the node that has the session.
     pub(crate) cancel_addresses: Vec<String>,
-    /// Nodes that are silent or fenced.
+    /// Nodes that are silent, fenced or removed.
     pub(crate) abandoned: BTreeSet<NodeKey>,
 }
 

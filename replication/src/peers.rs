@@ -128,6 +128,8 @@ impl Peers {
         let latest = timelines.fold(own.announcement.timeline, TimelineId::max);
         let describe = |cluster: Uuid, summary: Option<&Summary>, age: Duration, nodes: &[Node]| {
             let role = match summary.map(|one| (one.announcement.timeline, one.announcement.role)) {
+                // Clients of every release avoid a fenced cluster.
+                _ if record.directory.is_removed(cluster) => ClusterRole::Fenced,
                 Some((timeline, role)) if timeline == latest => role,
                 _ if cluster == latest.primary => ClusterRole::Primary,
                 Some((_, ClusterRole::Primary)) => ClusterRole::Fenced,

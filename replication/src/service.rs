@@ -9,6 +9,7 @@ mod commands;
 mod exchange;
 mod export;
 mod link;
+mod removal;
 mod reports;
 mod seeding;
 mod sender;

@@ -65,6 +65,11 @@ impl Record {
         Record { state: self.state.clone(), directory }
     }
 
+    /// Whether this cluster knows that it was removed from its global database.
+    pub fn is_removed(&self) -> bool {
+        self.directory.is_removed(self.state.cluster())
+    }
+
     /// The other clusters. A copy of the directory may not list the primary yet.
     pub fn others(&self) -> impl Iterator<Item = Uuid> {
         let (members, primary) = (self.directory.members(), self.state.timeline().primary);

@@ -40,6 +40,8 @@ pub enum Request {
     Exchange { header: Header, summary: Box<Summary>, revision: Revision, wants_others: bool },
     /// A client's CancelRequest. Answered with nothing.
     Cancel { header: Header, process_id: i32, key: Vec<u8> },
+    /// The sender has removed the receiver. Answered with nothing. From cluster version 3.
+    Removal { header: Header },
 }
 
 #[derive(Serialize, Deserialize)]

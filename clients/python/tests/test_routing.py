@@ -129,3 +129,20 @@ def test_every_host_is_a_seed() -> None:
 def test_settings_that_would_be_ignored_are_refused(conninfo: str) -> None:
     with pytest.raises(quorate.ConfigError):
         Login(conninfo)
+
+
+def test_a_removed_standby_gets_neither_reads_nor_writes_although_it_does_not_know() -> None:
+    routing = primary_and_standby()
+    hear(routing, "a1", "primary", clusters=frozenset("ab"))
+    assert chosen(routing) == ("a1 a2", "b1")
+    hear(routing, "a1", "primary", clusters=frozenset("a"))
+    assert chosen(routing) == ("a1 a2", "a1 a2")
+    hear(routing, "b1", "primary", 2, clusters=frozenset("ab"))
+    assert chosen(routing) == ("a1 a2", "a1 a2")
+
+
+def test_the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() -> None:
+    routing = primary_and_standby()
+    hear(routing, "b1", "primary", 2)
+    hear(routing, "b1", "primary", 2, global_id="other")
+    assert chosen(routing) == ("a1 a2", "a1 a2")

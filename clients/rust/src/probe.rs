@@ -1,5 +1,6 @@
 //! The probe query, and what its rows say about the node that answered.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow};
@@ -33,6 +34,8 @@ pub(crate) struct Report {
     pub(crate) is_read_only: bool,
     /// The SQL and reader addresses of all nodes.
     pub(crate) listed: Vec<Address>,
+    /// The ids of all clusters.
+    pub(crate) clusters: BTreeSet<String>,
     pub(crate) round_trip: Duration,
 }
 
@@ -43,6 +46,7 @@ impl Report {
         let own = rows.iter().find(|row| field(row, "is_self") == Some("t"))?;
         let addresses =
             rows.iter().flat_map(|row| [field(row, "sql_addr"), field(row, "reader_addr")]);
+        let clusters = rows.iter().filter_map(|row| field(row, "cluster_id"));
         Some(Report {
             global_id: field(own, "global_id")?.to_owned(),
             epoch: field(own, "epoch")?.parse().ok()?,
@@ -59,6 +63,7 @@ impl Report {
             is_ready: field(own, "ready") == Some("t"),
             is_read_only: field(own, "read_only") == Some("t"),
             listed: addresses.flatten().filter_map(Address::parse).collect(),
+            clusters: clusters.map(str::to_owned).collect(),
             round_trip,
         })
     }

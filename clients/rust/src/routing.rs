@@ -3,9 +3,12 @@
 //! An address is usable if its last probe succeeded, and its node is ready and in the highest epoch ever seen. Writes go to
 //! the nearest usable addresses of the primary. Reads go to the nearest usable addresses, preferably read-only ones.
 
+mod members;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use self::members::Members;
 use crate::config::Config;
 use crate::connector::Address;
 use crate::probe::{Report, Role};
@@ -60,7 +63,7 @@ pub(crate) struct Routing {
     max_lag: Option<Duration>,
     discovery: bool,
     global_id: Option<String>,
-    epoch: u64,
+    members: Members,
     targets: BTreeMap<Address, Target>,
 }
 
@@ -72,7 +75,7 @@ impl Routing {
             max_lag: config.max_lag,
             discovery: config.discovery,
             global_id: None,
-            epoch: 0,
+            members: Members::default(),
             targets: seeds.into_iter().map(seed).collect(),
         }
     }
@@ -84,9 +87,11 @@ impl Routing {
 
     pub(crate) fn answered(&mut self, address: &Address, report: Report) {
         if *self.global_id.get_or_insert_with(|| report.global_id.clone()) != report.global_id {
+            self.members.note_independent(&report.cluster_id);
             return self.set_unusable(address, Health::Foreign(report.global_id));
         }
-        self.epoch = self.epoch.max(report.epoch);
+        let is_ready_primary = report.role == Role::Primary && report.is_ready;
+        self.members.observe(&report.cluster_id, report.epoch, is_ready_primary, &report.clusters);
         for listed in &report.listed {
             if self.discovery && self.targets.len() < MAXIMUM_ADDRESSES {
                 self.targets.entry(listed.clone()).or_default();
@@ -170,10 +175,11 @@ impl Routing {
     /// At most one writable and one read-only address of each node. An advertised address beats a seed, which may be a
     /// load balancer.
     fn usable(&self) -> Vec<Candidate<'_>> {
-        let mut candidates = BTreeMap::new();
+        let (mut candidates, epoch) = (BTreeMap::new(), self.members.epoch());
         for (address, target) in &self.targets {
             let Health::Up(report) = &target.health else { continue };
-            if !report.is_ready || report.epoch < self.epoch || !self.serves_reads(report) {
+            let is_current = report.epoch >= epoch && !self.members.is_removed(&report.cluster_id);
+            if !report.is_ready || !is_current || !self.serves_reads(report) {
                 continue;
             }
             let key = (&report.cluster_id, report.node_id, report.is_read_only);
@@ -201,6 +207,9 @@ impl Routing {
             Health::Unprobed | Health::Silent => format!("{address}: no answer"),
             Health::Down(reason) => format!("{address}: {reason}"),
             Health::Foreign(id) => format!("{address}: belongs to global database {id}"),
+            Health::Up(report) if self.members.is_removed(&report.cluster_id) => {
+                format!("{address}: removed")
+            }
             Health::Up(Report { is_ready: false, .. }) => format!("{address}: not ready"),
             Health::Up(Report { role, epoch, .. }) => {
                 format!("{address}: {} in epoch {epoch}", format!("{role:?}").to_lowercase())

@@ -214,3 +214,38 @@ fn a_removed_node_is_forgotten_only_while_another_answers() {
     fixture.fail(Duration::ZERO, "a2:3");
     assert!(!is_polled(&fixture));
 }
+
+/// Node 1 of `a` as the primary, with these standbys.
+fn primary_listing(standbys: &[&str]) -> Topology {
+    let mut document = topology("a", Primary, 1, &[node("a", 1)]);
+    let clusters = |id: &&str| topology(id, Standby, 1, &[node(id, 1)]).clusters;
+    document.clusters.extend(standbys.iter().flat_map(clusters));
+    document
+}
+
+#[test]
+fn a_removed_standby_gets_neither_reads_nor_writes_although_it_does_not_know() {
+    let mut fixture = Fixture::new(Preferences::default());
+    fixture.answer("a1:3", &primary_listing(&["b"])).unwrap();
+    fixture.hear("b", 1, Standby, 1);
+    let open = fixture.first(Service::Reader);
+    assert_eq!(open.address, "b1:1");
+    fixture.answer("a1:3", &primary_listing(&[])).unwrap();
+    assert_eq!(fixture.addresses(Service::Reader), "a1:1");
+    assert!(!fixture.router.routes().keeps(&Service::Reader, &open, 1));
+    fixture.fail(Duration::ZERO, "a1:3");
+    fixture.hear("b", 1, Primary, 2);
+    assert_eq!(fixture.addresses(Service::Writer), "");
+    fixture.answer("a1:3", &primary_listing(&[])).unwrap();
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1");
+}
+
+#[test]
+fn the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() {
+    let mut fixture = primary_and_standby();
+    fixture.hear("b", 1, Primary, 2);
+    let mut independent = topology("b", Primary, 2, &[node("b", 1)]);
+    independent.global_id = "other".to_owned();
+    assert!(fixture.answer("b1:3", &independent).is_err());
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
+}

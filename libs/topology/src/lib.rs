@@ -48,6 +48,7 @@ pub enum ClusterRole {
     /// A standby that is still copying rows, and serves no SQL.
     Seeding,
     /// A former primary that has seen a higher epoch. It accepts no writes, and may hold commits that the primary lacks.
+    /// A standby that was removed also has this role.
     Fenced,
 }
 

@@ -263,14 +263,15 @@ impl Run<'_> {
             .state
             .fail_over(&Default::default())
             .ok_or_else(|| not_a_standby(before.state.role()))?;
-        let is_removed = replies.iter().any(|(_, reply)| matches!(reply, Err(Error::Removed)));
+        let is_removed = before.is_removed()
+            || replies.iter().any(|(_, reply)| matches!(reply, Err(Error::Removed)));
         let notes = failover_notes(&before, &replies, is_removed);
         let mut complete = service.complete(&before.state);
         let (mut outcome, mut epoch) = (Outcome::DryRun, planned.timeline().epoch);
         if !self.command.dry_run {
             let detached = crate::directory::Directory::new(Uuid::new_v4());
             let promote = |record: &Record, start: &_| {
-                let record = if is_removed {
+                let record = if is_removed || record.is_removed() {
                     record.with_directory(detached.clone())
                 } else {
                     record.clone()
@@ -345,9 +346,17 @@ impl Run<'_> {
                 Err(Error::Refused(format!("cluster {cluster} is not a standby of this primary")))
             }
         };
+        let addresses = self.service.addresses(cluster);
         let outcome = self.change_directory(remove).await?;
+        let mut note = "";
+        if outcome == Outcome::Done {
+            let announced = self.service.announce_removal(cluster, &addresses);
+            if !matches!(tokio::time::timeout(CONTACT_LIMIT, announced).await, Ok(Ok(()))) {
+                note = "; it learns of that when it next reaches this cluster";
+            }
+        }
         let verb = if outcome == Outcome::DryRun { "would be" } else { "is" };
-        Ok(self.report(outcome, format!("standby {cluster} {verb} removed")))
+        Ok(self.report(outcome, format!("standby {cluster} {verb} removed{note}")))
     }
 
     async fn set_rpo_limit(&self) -> Result<Report> {

@@ -43,6 +43,9 @@ impl Service for PeerService {
             match service.check_active().and_then(|()| wire::from_json(&body)) {
                 Err(error) => wire::to_json(&Err::<(), Error>(error)),
                 Ok(Request::Describe) => wire::to_json(&service.description().await),
+                Ok(Request::Removal { header }) => {
+                    wire::to_json(&service.answer_removal(&header).await)
+                }
                 Ok(Request::Cancel { header, process_id, key }) => {
                     wire::to_json(&service.answer_cancel(&header, process_id, key).await)
                 }
@@ -119,6 +122,9 @@ impl Replication {
         if header.from == own || header.to.is_some_and(|to| to != own) {
             return Err(Error::Unavailable(format!("the address belongs to cluster {own}")));
         }
+        if self.is_removed() {
+            return Err(Error::Refused(format!("cluster {own} was removed")));
+        }
         match self.record().is_some_and(|record| record.directory.is_removed(header.from)) {
             true => Err(Error::Removed),
             false => Ok(()),
@@ -132,6 +138,9 @@ impl Replication {
     async fn description(&self) -> Result<Description> {
         self.store.present().await?;
         self.refresh()?;
+        if self.is_removed() {
+            return Err(Error::Removed);
+        }
         let others =
             self.record().map(|record| Vec::from_iter(record.others())).unwrap_or_default();
         Ok(Description {
@@ -223,6 +232,9 @@ impl Replication {
     /// Exchanges summaries with a cluster, and returns its own.
     pub(super) async fn contact(&self, cluster: Uuid, wants_others: bool) -> Result<Summary> {
         let record = self.record().ok_or_else(|| Error::unavailable("the node is starting"))?;
+        if record.is_removed() {
+            return Err(Error::Removed);
+        }
         let known = self.memory.lock().peers.timeline(cluster);
         let request = Request::Exchange {
             header: self.header(cluster),
@@ -231,14 +243,19 @@ impl Replication {
             wants_others,
         };
         let (link, addresses) = (self.link(cluster), self.addresses(cluster));
-        let Exchanged { summary, others, directory } =
-            link.call(&self.config.transport, &addresses, &request).await?;
+        let reply: Result<Exchanged> =
+            link.call(&self.config.transport, &addresses, &request).await;
+        if matches!(reply, Err(Error::Removed)) {
+            self.store_removal(cluster).await?;
+        }
+        let Exchanged { summary, others, directory } = reply?;
         self.memory.lock().peers.note_relayed(others, self.uptime());
         // A cluster that this one has removed must not be taken for the reverse.
         let record = self.hear(summary.clone()).await.map_err(Error::unavailable)?;
         let replace = |record: &Record, directory: &Directory| {
-            let is_outdated =
-                record.directory.is_outdated_by(directory.revision(), record.state.timeline());
+            let is_outdated = !record.is_removed()
+                && record.directory.global_id == directory.global_id
+                && record.directory.is_outdated_by(directory.revision(), record.state.timeline());
             is_outdated.then(|| record.with_directory(directory.clone()))
         };
         if let Some(directory) = directory.filter(|directory| replace(&record, directory).is_some())

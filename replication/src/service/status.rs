@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use topology::{ClusterRole, Topology};
 
 use super::Replication;
+use crate::error::Error;
 use crate::peers::Summary;
 use crate::state::State;
 use crate::store::Record;
@@ -128,7 +129,12 @@ impl Replication {
             connected: cluster.connected,
             lag_seconds: cluster.lag_seconds,
         });
-        let error = self.memory.lock().error.clone().filter(|_| !record.state.is_writable());
+        let error = match record.is_removed() {
+            true => Some(Error::Removed),
+            // A removal is shown only once it is stored, so that whoever sees it can rely on it.
+            false => self.memory.lock().error.clone().filter(|error| *error != Error::Removed),
+        };
+        let error = error.filter(|_| !record.state.is_writable());
         let export = record.state.export();
         Status {
             standbys: standbys.collect(),

@@ -159,4 +159,5 @@ def _parse(rows: list[dict[str, Any]], round_trip: float) -> Report:
         is_read_only=own["read_only"],
         listed=frozenset(address for address in listed if address),
         round_trip=round_trip,
+        clusters=frozenset(row["cluster_id"] for row in rows),
     )

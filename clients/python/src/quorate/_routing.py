@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from ._config import Address
+from ._members import Members
 
 # Addresses within this many seconds of the shortest round trip count as equally near.
 LATENCY_WINDOW = 0.015
@@ -58,6 +59,8 @@ class Report:
     # The SQL and reader addresses of all nodes.
     listed: frozenset[Address]
     round_trip: float
+    # The ids of all clusters.
+    clusters: frozenset[str] = frozenset()
 
 
 @dataclass
@@ -82,7 +85,7 @@ class Routing:
         self._max_lag = max_lag
         self._discovery = discovery
         self._global_id: str | None = None
-        self._epoch = 0
+        self._members = Members()
         self._targets = {seed: _Target(is_seed=True) for seed in seeds}
 
     def addresses(self) -> set[Address]:
@@ -92,9 +95,13 @@ class Routing:
     def answered(self, address: Address, report: Report) -> None:
         self._global_id = self._global_id or report.global_id
         if report.global_id != self._global_id:
+            self._members.note_independent(report.cluster_id)
             self.failed(address, f"belongs to global database {report.global_id}", Health.FOREIGN)
             return
-        self._epoch = max(self._epoch, report.epoch)
+        is_ready_primary = report.role == "primary" and report.is_ready
+        self._members.observe(
+            report.cluster_id, report.epoch, report.clusters, is_ready_primary=is_ready_primary
+        )
         if self._discovery:
             for listed in report.listed - self._targets.keys():
                 if len(self._targets) < MAXIMUM_ADDRESSES:
@@ -103,6 +110,8 @@ class Routing:
             target.health, target.report = Health.UP, report
             target.round_trips.append(report.round_trip)
             state = f"{report.role} in epoch {report.epoch}"
+            if self._members.is_removed(report.cluster_id):
+                state = "removed"
             target.description = state if report.is_ready else "not ready"
 
     def failed(self, address: Address, reason: str, health: Health = Health.DOWN) -> None:
@@ -148,15 +157,18 @@ class Routing:
         An advertised address beats a seed, which may be a load balancer.
         """
         best: dict[tuple[str, int, bool], tuple[Address, Report]] = {}
+        epoch = self._members.epoch
         for address, target in self._targets.items():
             report = target.report
-            if report and report.is_ready and report.epoch == self._epoch and self._serves(report):
+            if report and report.is_ready and report.epoch == epoch and self._serves(report):
                 key = (report.cluster_id, report.node_id, report.is_read_only)
                 if key not in best or address in report.listed:
                     best[key] = (address, report)
         return dict(best.values())
 
     def _serves(self, report: Report) -> bool:
+        if self._members.is_removed(report.cluster_id):
+            return False
         if report.role == "standby" and self._max_lag is not None:
             return report.lag_seconds is not None and report.lag_seconds <= self._max_lag
         return report.role in ("primary", "switching", "standby")

@@ -18,6 +18,7 @@ fn report(host: &str, role: Role, epoch: u64) -> Report {
         is_ready: true,
         is_read_only: role != Role::Primary,
         listed: ["a1", "a2", "b1"].map(address).to_vec(),
+        clusters: ["a", "b"].map(str::to_owned).into(),
         round_trip: Duration::from_millis(1),
     }
 }
@@ -129,5 +130,24 @@ fn startup_waits_for_every_address_and_refuses_mixed_seeds() {
     let foreign = Report { global_id: "other".to_owned(), ..report("x1", Role::Primary, 9) };
     routing.answered(&address("alias"), foreign);
     assert_eq!(routing.startup(), Startup::MixedSeeds);
+    assert_eq!(chosen(&routing, Access::Write), "a1 a2");
+}
+
+#[test]
+fn a_removed_standby_gets_neither_reads_nor_writes_although_it_does_not_know() {
+    let mut routing = primary_and_standby(|_| {});
+    let alone = Report { clusters: ["a".to_owned()].into(), ..report("a1", Role::Primary, 1) };
+    routing.answered(&address("a1"), alone);
+    assert_eq!(chosen(&routing, Access::Read), "a1 a2");
+    hear(&mut routing, "b1", Role::Primary, 2);
+    assert_eq!(chosen(&routing, Access::Write), "a1 a2");
+}
+
+#[test]
+fn the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() {
+    let mut routing = primary_and_standby(|_| {});
+    hear(&mut routing, "b1", Role::Primary, 2);
+    let independent = Report { global_id: "other".to_owned(), ..report("b1", Role::Primary, 2) };
+    routing.answered(&address("b1"), independent);
     assert_eq!(chosen(&routing, Access::Write), "a1 a2");
 }

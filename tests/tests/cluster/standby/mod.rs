@@ -1,6 +1,7 @@
 //! Standby clusters: streaming, switchover and failover between real clusters.
 
 mod failover;
+mod removal;
 mod streaming;
 mod switchover;
 

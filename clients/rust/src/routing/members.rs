@@ -1,0 +1,56 @@
+//! Which clusters belong to the global database, and the highest epoch among them.
+//!
+//! A cluster that the primary has listed and lists no more was removed. It may not know that, so nothing that it says
+//! counts, not even a higher epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(crate) struct Members {
+    /// The highest that each cluster has reported.
+    epochs: BTreeMap<String, u64>,
+    /// As the primary last listed them.
+    listed: BTreeSet<String>,
+    removed: BTreeSet<String>,
+}
+
+impl Members {
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epochs.values().copied().max().unwrap_or(0)
+    }
+
+    pub(crate) fn is_removed(&self, cluster: &str) -> bool {
+        self.removed.contains(cluster)
+    }
+
+    /// Takes the report of a node of `cluster`. A node that is not ready may have an old list.
+    pub(crate) fn observe(
+        &mut self,
+        cluster: &str,
+        epoch: u64,
+        is_ready_primary: bool,
+        listed: &BTreeSet<String>,
+    ) {
+        let before = self.epoch();
+        if self.is_removed(cluster) {
+            return;
+        }
+        let highest = self.epochs.entry(cluster.to_owned()).or_default();
+        *highest = epoch.max(*highest);
+        if epoch < before {
+            return;
+        }
+        if is_ready_primary {
+            self.removed.extend(self.listed.difference(listed).cloned());
+            self.listed.clone_from(listed);
+        }
+        if is_ready_primary || epoch > before {
+            self.removed.retain(|one| !listed.contains(one));
+        }
+    }
+
+    /// The cluster has answered with another global id, so its epoch was never one of this database.
+    pub(crate) fn note_independent(&mut self, cluster: &str) {
+        self.epochs.remove(cluster);
+    }
+}

@@ -1,0 +1,130 @@
+//! How a standby learns that it was removed, and what it then stores.
+//!
+//! The primary tells it, and every cluster that knows refuses its requests. The standby then lists itself as removed in its
+//! own directory. From there on it talks to no other cluster, and a failover gives it a new global id. If it was promoted
+//! before it heard, it takes the new global id when it does.
+
+use protocol::ClusterVersion;
+use uuid::Uuid;
+
+use super::Replication;
+use crate::batch::Changes;
+use crate::directory::Directory;
+use crate::error::{Error, Result};
+use crate::state::Step;
+use crate::store::Record;
+use crate::wire::{Header, Request};
+
+/// What a cluster stores when `informant` says that it was removed. The nil id stands for `--standby-of`.
+fn after_removal(record: &Record, informant: Uuid, new_global_id: Uuid) -> Option<Record> {
+    let Record { state, directory } = record;
+    let timeline = state.timeline();
+    if state.next_step() == Step::Lead {
+        let fork = state.history().last()?.fork.as_ref()?;
+        // With a follower this cluster is the real primary, and the informant is the one that was left behind.
+        let has_followers = directory
+            .members()
+            .iter()
+            .any(|(cluster, member)| member.has_streamed && *cluster != state.cluster());
+        let was_removed_first =
+            timeline.is_forced && fork.timeline.primary == informant && !has_followers;
+        let own = Directory::new(new_global_id).for_new_primary(timeline);
+        return was_removed_first.then(|| record.with_directory(own));
+    }
+    // A former primary may not know that it was replaced.
+    let may_be_replaced = informant != timeline.primary
+        && state.history().iter().any(|one| one.id.primary == informant || informant.is_nil());
+    (!may_be_replaced && !record.is_removed())
+        .then(|| record.with_directory(directory.without(state.cluster(), timeline)))
+}
+
+impl Replication {
+    pub(super) fn is_removed(&self) -> bool {
+        self.record().is_some_and(|record| record.is_removed())
+    }
+
+    pub(super) async fn store_removal(&self, informant: Uuid) -> Result<()> {
+        let global_id = Uuid::new_v4();
+        let decide = |record: &Record| after_removal(record, informant, global_id);
+        if self.record().is_some_and(|record| decide(&record).is_some()) {
+            let record = self.update(Changes::NONE, |record, _| Ok(decide(record))).await?;
+            if record.directory.global_id == global_id {
+                tracing::error!(
+                    %global_id,
+                    "this cluster was removed before its failover; it is now an independent database"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn answer_removal(&self, header: &Header) -> Result<()> {
+        self.check_header(header)?;
+        if header.to.is_none() {
+            return Err(Error::refused("a removal must name its cluster"));
+        }
+        match self.record().is_some_and(|record| record.state.next_step() != Step::Lead) {
+            true => self.store_removal(header.from).await,
+            false => Err(Error::refused("this cluster is not a standby")),
+        }
+    }
+
+    /// Tells a standby that this primary has removed it.
+    pub(super) async fn announce_removal(&self, cluster: Uuid, addresses: &[String]) -> Result<()> {
+        if self.active_version() < ClusterVersion::V3 {
+            return Err(Error::refused("this needs cluster version 3"));
+        }
+        let request = Request::Removal { header: self.header(cluster) };
+        self.link(cluster).call(&self.config.transport, addresses, &request).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::State;
+    use crate::timeline::{Checkpoint, TimelineId};
+
+    const GLOBAL: Uuid = Uuid::from_u128(10);
+    const NEW: Uuid = Uuid::from_u128(11);
+    const PRIMARY: Uuid = Uuid::from_u128(1);
+    const OTHER: Uuid = Uuid::from_u128(3);
+
+    fn standby(cluster: Uuid) -> Record {
+        let primary = State::first_primary(PRIMARY, Default::default());
+        let snapshot = Checkpoint::of_snapshot(primary.timeline(), Default::default());
+        let state = State::new_standby(cluster)
+            .receive(&primary.announce(TimelineId::default()))
+            .and_then(|state| state.finish_seeding(0, &snapshot, Default::default()))
+            .expect("it has seeded");
+        Record { state, directory: Directory::new(GLOBAL) }
+    }
+
+    fn promoted(record: &Record) -> Record {
+        record.with_state(record.state.fail_over(&Default::default()).expect("a standby"))
+    }
+
+    #[test]
+    fn a_standby_stores_its_removal_once_and_does_not_believe_a_replaced_primary() {
+        let record = standby(Uuid::from_u128(2));
+        for informant in [PRIMARY, OTHER] {
+            let removed = after_removal(&record, informant, NEW).expect("it is stored");
+            assert!(removed.is_removed() && removed.directory.global_id == GLOBAL);
+            assert_eq!(after_removal(&removed, informant, NEW), None);
+        }
+        let news = promoted(&standby(OTHER)).state.announce(TimelineId::default());
+        let record = record.with_state(record.state.receive(&news).expect("a later timeline"));
+        assert_eq!(after_removal(&record, PRIMARY, NEW), None);
+        assert_eq!(after_removal(&record, Uuid::nil(), NEW), None);
+        assert!(after_removal(&record, OTHER, NEW).is_some_and(|next| next.is_removed()));
+    }
+
+    #[test]
+    fn a_standby_that_was_promoted_before_it_heard_takes_a_new_global_id() {
+        let record = promoted(&standby(Uuid::from_u128(2)));
+        assert_eq!(after_removal(&record, OTHER, NEW), None);
+        let next = after_removal(&record, PRIMARY, NEW).expect("it leaves");
+        assert_eq!((next.directory.global_id, next.others().count()), (NEW, 0));
+        assert!(next.state.is_writable() && !next.is_removed());
+    }
+}

@@ -1,0 +1,52 @@
+//! Standbys that lose their primary: by their own removal, or because its disk is wiped.
+
+use serde_json::Value;
+use tests::global;
+use tests::{Options, Server, forming};
+
+use super::{catch_up, run};
+
+async fn pair() -> (Server, Server, String) {
+    let primary = Server::start(Options::adjudicators(1));
+    let standby = global::standby(&primary, Options::adjudicators(1));
+    catch_up(&primary, &standby).await;
+    let id = forming::status(&standby)["cluster_id"].as_str().expect("an id").to_owned();
+    (primary, standby, id)
+}
+
+fn has_error(status: &Value, text: &str) -> bool {
+    status["error"].as_str().is_some_and(|error| error.contains(text))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_survives_a_restart_and_a_failover_starts_a_new_global_database() {
+    let (mut primary, mut standby, id) = pair().await;
+    let global_id = global::status(&primary)["global_id"].take();
+    assert_eq!(global::run(&primary, &["remove-standby", &id]).1["outcome"], "done");
+    global::wait_status(&standby, |status| has_error(status, "removed"));
+    primary.kill();
+    standby.kill();
+    standby.restart();
+    global::wait_status(&standby, |status| has_error(status, "removed"));
+    assert_eq!(global::topology(&standby)["clusters"][0]["role"], "fenced");
+    global::failover(&standby);
+    run(&standby, "delete from ticks").await;
+    assert_ne!(global::status(&standby)["global_id"], global_id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_that_is_promoted_before_it_hears_of_its_removal_leaves_when_it_does() {
+    let (mut primary, mut standby, id) = pair().await;
+    let global_id = global::status(&primary)["global_id"].take();
+    standby.kill();
+    assert_eq!(global::run(&primary, &["remove-standby", &id]).1["outcome"], "done");
+    primary.kill();
+    standby.restart();
+    global::failover(&standby);
+    primary.restart();
+    global::wait_status(&standby, |status| {
+        status["global_id"].is_string() && status["global_id"] != global_id
+    });
+    run(&primary, "delete from ticks").await;
+    assert_eq!(global::status(&primary)["epoch"], 1);
+}
