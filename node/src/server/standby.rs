@@ -21,11 +21,13 @@ use types::{SqlError, sqlstate};
 use super::Server;
 use super::disk_space::SpaceGuard;
 use crate::cli::StartOptions;
-use crate::data_directory::DataDirectory;
+use crate::data_directory::{DataDirectory, read_json, write_json};
 use crate::exit::{Code, Exit};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const LOST_TRANSACTIONS: &str = "lost-transactions";
+/// The last `--standby-of` that was not refused.
+const ACCEPTED_UPSTREAM: &str = "standby-of.json";
 
 fn seed_archive(
     options: &StartOptions,
@@ -170,29 +172,55 @@ fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
     let path = directory.path.display();
     Exit::new(
         Code::DataDirectory,
-        format!("wrong cluster: {path} {problem}; omit --standby-of, or use an empty --data-dir"),
+        format!(
+            "wrong cluster: {path} {problem}; its data is unchanged: correct or omit --standby-of"
+        ),
     )
 }
 
-/// Resolves if `--standby-of` names a cluster of another global database than the data directory's.
+/// Resolves if `--standby-of` was changed to name a cluster of another global database than the data directory's.
 pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
-    let (addresses, replication) =
-        (&server.options.standby.addresses(), &server.status.replication);
-    if !addresses.is_empty()
-        && replication.is_global()
-        && let Ok(primary) = find_primary(addresses, &server.transport).await
-        && let own = replication.topology()
-        && own.global_id != primary.global_id.to_string()
-        // The address of a cluster that was replaced may have a new owner.
-        && replication.status().role != topology::ClusterRole::Primary
-    {
-        let problem = format!(
-            "belongs to global database {}, but --standby-of to {}",
-            own.global_id, primary.global_id
-        );
-        return wrong_cluster(&server.directory, &problem);
+    match check_upstream(server).await {
+        Ok(()) => std::future::pending().await,
+        Err(exit) => exit,
     }
-    std::future::pending().await
+}
+
+/// Another database at an address that was right before is no mistake in this node's options: the primary has lost its
+/// data or was replaced. This cluster may then have the only copy, so it keeps serving.
+async fn check_upstream(server: &Server) -> Result<(), Exit> {
+    let (addresses, replication) = (server.options.standby.addresses(), &server.status.replication);
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    let path = server.directory.file(ACCEPTED_UPSTREAM);
+    let accepted: Option<Vec<String>> = read_json(&path).unwrap_or_default();
+    if accepted.as_ref() == Some(&addresses) {
+        return Ok(());
+    }
+    if let Some(mut known) = accepted.filter(|_| replication.is_global()) {
+        let nodes = replication.topology().clusters.into_iter().flat_map(|cluster| cluster.nodes);
+        known.extend(nodes.map(|node| node.node_addr));
+        let new = Vec::from_iter(addresses.iter().filter(|one| !known.contains(one)).cloned());
+        if !new.is_empty() {
+            let Ok(primary) = find_primary(&new, &server.transport).await else { return Ok(()) };
+            let own = replication.status();
+            // The address of a cluster that was replaced may have a new owner.
+            if own.global_id != primary.global_id.to_string()
+                && own.role != topology::ClusterRole::Primary
+            {
+                let problem = format!(
+                    "belongs to global database {}, but --standby-of to {}",
+                    own.global_id, primary.global_id
+                );
+                return Err(wrong_cluster(&server.directory, &problem));
+            }
+        }
+    }
+    if let Err(error) = write_json(&path, &addresses) {
+        tracing::warn!(%error, "could not store --standby-of");
+    }
+    Ok(())
 }
 
 /// Sessions, caches and reserved sequence values do not survive a new copy of the rows, so the process starts again.

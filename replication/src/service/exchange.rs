@@ -115,7 +115,9 @@ impl Replication {
         let (own, global_id) = (self.cluster_id(), self.global_id());
         if header.global_id != global_id {
             return Err(Error::Refused(format!(
-                "wrong cluster: cluster {own} belongs to global database {global_id}, not {}",
+                "wrong cluster: cluster {own} belongs to global database {global_id}, not {}; if the primary has lost its \
+                 data, the standby may have the only copy: keep its data directory, and promote it with quorate cluster \
+                 failover --allow-data-loss",
                 header.global_id
             )));
         }

@@ -50,3 +50,17 @@ async fn a_standby_that_is_promoted_before_it_hears_of_its_removal_leaves_when_i
     run(&primary, "delete from ticks").await;
     assert_eq!(global::status(&primary)["epoch"], 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_keeps_serving_and_keeps_its_rows_when_its_primary_returns_empty() {
+    let (mut primary, mut standby, _) = pair().await;
+    primary.kill();
+    standby.kill();
+    std::fs::remove_dir_all(primary.data_directory()).expect("removed");
+    primary.restart();
+    standby.restart();
+    global::wait_status(&standby, |status| has_error(status, "may have the only copy"));
+    assert_eq!(global::run(&standby, &["rejoin", "--allow-data-loss"]).1["outcome"], "refused");
+    global::failover(&standby);
+    assert_eq!(global::try_rows(&standby, "table ticks").await, Some(vec!["1".to_owned()]));
+}
