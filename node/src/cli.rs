@@ -9,6 +9,7 @@ mod check;
 #[cfg(test)]
 mod compatibility_tests;
 pub mod config;
+mod copies;
 mod demo;
 mod endpoint;
 mod http_client;

@@ -14,6 +14,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::copies::Provenance;
 use crate::exit::{Code, Exit, from_io};
 use crate::origin;
 
@@ -23,6 +24,8 @@ const LOCK: &str = "lock";
 const DRAFT: &str = "founding";
 /// The folder of the node's certificates, unless it is told another.
 pub const CERTIFICATES: &str = "certs";
+/// The nodes of the cluster, as this one last knew them.
+pub const ADDRESS_CACHE: &str = "nodes.json";
 
 /// How to reach the running node, for the commands of the same program.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -50,6 +53,8 @@ pub struct DataDirectory {
     pub path: PathBuf,
     pub identity: Identity,
     pub is_new: bool,
+    /// Set by [`crate::copies::examine`].
+    pub provenance: Provenance,
     _lock: File,
 }
 
@@ -181,7 +186,8 @@ impl DirectoryLock {
                 format!("{} was initialized {was}; start it {flag}", path.display()),
             ));
         }
-        Ok(DataDirectory { path: self.path, identity, is_new, _lock: self.lock })
+        let provenance = Provenance::Original;
+        Ok(DataDirectory { path: self.path, identity, is_new, provenance, _lock: self.lock })
     }
 }
 

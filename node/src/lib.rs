@@ -11,6 +11,7 @@
 use std::process::ExitCode;
 
 mod cli;
+mod copies;
 mod data_directory;
 mod exit;
 mod http;

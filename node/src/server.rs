@@ -37,6 +37,7 @@ use self::open_files::{FileBudget, LimitedListener};
 use self::platform::SystemPlatform;
 use self::serving::{Ended, SqlAddress, SqlListener, StopSignals, signals};
 use crate::cli::StartOptions;
+use crate::copies::Provenance;
 use crate::data_directory::{self, DataDirectory, Running};
 use crate::exit::{Code, Exit};
 use crate::http::check::CheckService;
@@ -78,7 +79,8 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     let mut stops = StopSignals::listen()?;
     let Some((server, sql)) = Server::open(options, &mut stops).await? else { return Ok(()) };
     let (peers, own) = (&server.options.join, &server.description.node_addr);
-    let peers = if server.directory.is_new { &[] } else { &peers[..] };
+    let is_copy = server.directory.provenance != Provenance::Original;
+    let peers = if server.directory.is_new || is_copy { &[] } else { &peers[..] };
     let ended = tokio::select! {
         biased;
         error = server.member.failed() => Err(error.into()),

@@ -43,5 +43,5 @@ mod wire;
 pub use crate::command::{Command, LossWindow, Operation, Outcome, Report};
 pub use crate::error::{Error, Result};
 pub use crate::gate::Gate;
-pub use crate::service::{Replication, Status};
+pub use crate::service::{COPY_ADVICE, Replication, Status};
 pub use crate::wire::Description;

@@ -6,6 +6,7 @@
 mod applier;
 mod cancel;
 mod commands;
+mod copies;
 mod exchange;
 mod export;
 mod link;
@@ -35,6 +36,7 @@ use topology::ClusterRole;
 use transport::TransportConfig;
 use uuid::Uuid;
 
+pub use self::copies::COPY_ADVICE;
 pub use self::export::Describer;
 use self::link::Link;
 pub use self::link::describe;
@@ -62,6 +64,8 @@ pub struct Config {
     pub retention: Arc<Retention>,
     /// How much journal this node can afford to keep for other clusters now.
     pub journal_budget_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
+    /// The data directory is a copy, and `identity` has the cluster id under which it runs.
+    pub is_copy: bool,
     /// `--standby-of`.
     pub upstream: Vec<String>,
     /// `--seed-from`, with its key file.
@@ -106,6 +110,7 @@ pub struct Replication {
     links: Mutex<BTreeMap<Uuid, Arc<Link>>>,
     is_read_only: AtomicBool,
     is_paused: AtomicBool,
+    has_inherited_record: AtomicBool,
     epoch: AtomicU64,
     /// Set once the node can commit.
     is_ready: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
@@ -146,6 +151,7 @@ impl Replication {
             links: Mutex::default(),
             is_read_only: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
+            has_inherited_record: AtomicBool::new(false),
             epoch: AtomicU64::new(1),
             is_ready: OnceLock::new(),
             describer: OnceLock::new(),
@@ -177,7 +183,8 @@ impl Replication {
 
     /// Lets a node that can commit take part. A primary first asks its standbys whether it still is one.
     pub async fn activate(self: &Arc<Self>, is_ready: impl Fn() -> bool + Send + Sync + 'static) {
-        if self.is_ready.set(Box::new(is_ready)).is_err() || !self.serves_sql() {
+        let is_first = self.is_ready.set(Box::new(is_ready)).is_ok();
+        if !is_first || !self.serves_sql() || self.has_inherited_record() {
             return;
         }
         if self.record().is_some_and(|record| record.state.is_writable()) {
@@ -272,7 +279,8 @@ impl Replication {
             return Ok(());
         }
         let watermark = self.store.source.storage.watermark();
-        let record = store::read(&*self.store.source.storage, watermark)?;
+        let stored = store::read(&*self.store.source.storage, watermark)?;
+        let record = stored.map(|stored| self.own_view(stored));
         let needed = record.as_ref().map(|record| self.needed_journals(&mut memory, record));
         self.config.retention.set(Holder::Standbys, needed.filter(|_| self.serves_sql()).as_ref());
         let Some(record) = record else { return Ok(()) };

@@ -142,6 +142,19 @@ impl State {
         State { history, role: Role::Primary, ..State::new_standby(cluster) }
     }
 
+    /// The first primary of a new global database, which has this cluster's rows.
+    pub fn detached(&self, cluster: Uuid, start: StreamPosition) -> State {
+        State { seeded: self.seeded, ..State::first_primary(cluster, start) }
+    }
+
+    /// The same role in a global database that has no other cluster.
+    pub fn of_copy(&self, cluster: Uuid) -> State {
+        if self.is_writable() {
+            return self.detached(cluster, StreamPosition::default());
+        }
+        State { role: self.role.clone(), seeded: self.seeded, ..State::new_standby(cluster) }
+    }
+
     pub fn with_checkpoint(self, checkpoint: Option<Checkpoint>) -> State {
         State { checkpoint, ..self }
     }

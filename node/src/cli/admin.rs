@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use units::parse_duration;
 
 use super::backup::{self, BackupOptions};
+use super::copies::{ConfirmMoveOptions, DetachOptions};
 use super::replication::{ReplicationCommand, RpoLimit};
 use super::{http_client, status};
 use crate::data_directory::{self, Running};
@@ -63,11 +64,14 @@ pub enum NodeChange {
         #[command(flatten)]
         target: Target,
     },
+    /// Declare that a stopped node's data directory was moved, not copied, so that it keeps its place in its cluster.
+    ConfirmMove(ConfirmMoveOptions),
 }
 
 impl NodeChange {
     pub async fn run(self) -> Result<(), Exit> {
         let (command, target) = match self {
+            NodeChange::ConfirmMove(options) => return options.run(),
             NodeChange::Drain { node, target } => (Command::Drain { node }, target),
             NodeChange::Undrain { node, target } => (Command::Undrain { node }, target),
             NodeChange::Decommission { nodes, force, target } => {
@@ -121,6 +125,8 @@ pub enum ClusterChange {
         #[command(flatten)]
         target: Target,
     },
+    /// Make the copy of a single node's data directory an independent database, without standbys or an archive.
+    Detach(DetachOptions),
     #[command(flatten)]
     Replication(ReplicationCommand),
 }
@@ -134,6 +140,7 @@ impl ClusterChange {
             ClusterChange::Finalize(target) => {
                 return run_upgrade(&target, UpgradeCommand::Finalize).await;
             }
+            ClusterChange::Detach(options) => return options.run(),
             ClusterChange::Replication(command) => return command.run().await,
             ClusterChange::Recover { lost, target } => (Command::Recover { lost }, target),
             ClusterChange::Set {

@@ -131,6 +131,13 @@ pub fn start(
     Ok(service)
 }
 
+/// Drops the archive that a detached copy has inherited. The options of this start then all apply.
+pub(super) async fn forget_archive(server: &Server) -> Result<(), Exit> {
+    let off = SettingsChange { turn_off: true, ..SettingsChange::default() };
+    server.status.backup.configure(&off, IfUnavailable::Accept).await?;
+    write_json(&server.directory.file(LAST_OPTIONS), &SettingsChange::default())
+}
+
 /// Applies the options that have changed since the last start, so that a restart does not undo `quorate cluster set`.
 pub(super) async fn activate(server: &Server) -> Result<(), Exit> {
     let Server { options, directory, status, .. } = server;

@@ -100,7 +100,7 @@ pub async fn open_directory(
     };
     let lock = DirectoryLock::take(&options.data_dir)?;
     let admission = join_if_new(options, request, listener, &lock).await?;
-    let directory = match &admission {
+    let mut directory = match &admission {
         Some(admission) => lock.open_admitted(&config, admission.identity().clone())?,
         None if !options.standby.addresses().is_empty() && lock.identity()?.is_none() => {
             if !options.insecure && options.ca_dir.is_some() {
@@ -111,6 +111,7 @@ pub async fn open_directory(
         }
         None => lock.open(&config, || Identity::new_cluster(&config))?,
     };
+    crate::copies::examine(&mut directory, &request.node_addr)?;
     if let Some(password) = password {
         bootstrap::store_password(&directory, &password)?;
     }

@@ -12,10 +12,8 @@ use runtime::files::{Files, SystemFiles};
 use storage::{DiskEngine, DiskOptions, EngineError, KvEngine, Maintenance, Storage};
 
 use super::disk_space::SpaceGuard;
-use crate::data_directory::{self, write_private};
+use crate::data_directory::{self, ADDRESS_CACHE, write_private};
 use crate::exit::from_io;
-
-const ADDRESS_CACHE: &str = "nodes.json";
 
 pub struct SystemPlatform {
     directory: PathBuf,

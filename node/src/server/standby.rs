@@ -21,6 +21,7 @@ use types::{SqlError, sqlstate};
 use super::Server;
 use super::disk_space::SpaceGuard;
 use crate::cli::StartOptions;
+use crate::copies::{self, Provenance};
 use crate::data_directory::{DataDirectory, read_json, write_json};
 use crate::exit::{Code, Exit};
 
@@ -111,6 +112,14 @@ pub async fn new_identity(
     })
 }
 
+/// A copy ignores the `--standby-of` that it shares with its original.
+fn upstream(options: &StartOptions, directory: &DataDirectory) -> Vec<String> {
+    match directory.provenance {
+        Provenance::Original => options.standby.addresses(),
+        Provenance::Copy | Provenance::Detaching => Vec::new(),
+    }
+}
+
 pub fn start(
     options: &StartOptions,
     directory: &DataDirectory,
@@ -132,7 +141,8 @@ pub fn start(
         transport: transport.clone(),
         retention,
         journal_budget_bytes: Box::new(budget),
-        upstream: options.standby.addresses(),
+        is_copy: directory.provenance == Provenance::Copy,
+        upstream: upstream(options, directory),
         seed_archive: seed_archive(options)?,
         reader_addr,
         export_folder: std::path::absolute(&folder).unwrap_or(folder),
@@ -153,7 +163,12 @@ pub(super) async fn prepare(server: &Server) -> Result<u64, Exit> {
         return Ok(0);
     }
     replication.initialize().await.map_err(failed)?;
-    if !options.standby.addresses().is_empty() && !replication.is_global() {
+    if directory.provenance == Provenance::Detaching {
+        replication.detach().await.map_err(failed)?;
+        super::backup::forget_archive(server).await?;
+        copies::complete_detach(&directory.path, &server.description.node_addr)?;
+    }
+    if !upstream(options, directory).is_empty() && !replication.is_global() {
         return Err(wrong_cluster(directory, "is of a cluster that is not a standby"));
     }
     if replication.is_seeding() {
@@ -189,7 +204,8 @@ pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
 /// Another database at an address that was right before is no mistake in this node's options: the primary has lost its
 /// data or was replaced. This cluster may then have the only copy, so it keeps serving.
 async fn check_upstream(server: &Server) -> Result<(), Exit> {
-    let (addresses, replication) = (server.options.standby.addresses(), &server.status.replication);
+    let (addresses, replication) =
+        (upstream(&server.options, &server.directory), &server.status.replication);
     if addresses.is_empty() {
         return Ok(());
     }

@@ -87,6 +87,9 @@ impl Replication {
                 "node {node} serves no SQL; use the address of one that does"
             )));
         }
+        if self.has_inherited_record() {
+            return Err(Error::refused(super::COPY_ADVICE));
+        }
         if self.is_ready.get().is_none() || self.config.member.quorum().is_lost() {
             return Err(Error::Unavailable(format!("node {node} is starting or has no quorum")));
         }

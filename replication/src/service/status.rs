@@ -28,6 +28,8 @@ pub struct Status {
     pub lag_seconds: Option<f64>,
     pub rpo_limit_seconds: Option<f64>,
     pub commits_paused: bool,
+    /// The data directory is a copy that was neither detached nor declared to be moved.
+    pub is_copy: bool,
     /// Why the primary is not being followed.
     pub error: Option<String>,
     /// Of the last failover that this cluster was the primary before. The file is on `lost_transactions_node`.
@@ -53,6 +55,7 @@ impl Status {
         let paused = "Commits are paused: all standbys lag by more than the RPO limit.";
         let error = self.error.iter().map(|error| format!("Replication is interrupted: {error}."));
         error
+            .chain(self.is_copy.then(|| super::COPY_ADVICE.to_owned()))
             .chain(self.commits_paused.then(|| paused.to_owned()))
             .chain(
                 silent.map(|standby| format!("Standby {} is not connected.", standby.cluster_id)),
@@ -145,6 +148,7 @@ impl Replication {
             lag_seconds: topology.own_cluster().and_then(|own| own.lag_seconds),
             rpo_limit_seconds: record.directory.rpo_limit().map(|limit| limit.as_secs_f64()),
             commits_paused: self.is_paused(),
+            is_copy: self.config.is_copy || self.has_inherited_record(),
             error: error.map(|error| error.to_string()),
             lost_transactions: export.map(|export| export.transactions),
             lost_transactions_file: export.map(|export| export.file.clone()),

@@ -158,7 +158,9 @@ impl Deployment {
         let mut members: Vec<_> = files.map(|name| copy(&self.path(name), name)).collect();
         members.extend(servers.iter().map(|(name, server)| copy(&server.data_directory(), name)));
         let mut tar = Command::new("tar");
-        tar.args(["--sparse", "--exclude=running.json", "-I", "gzip -9", "-cf"]).arg(file);
+        // With the record of its last start, an unpacked directory would be taken for a copy.
+        tar.args(["--exclude=running.json", "--exclude=last-start.json"]);
+        tar.args(["--sparse", "-I", "gzip -9", "-cf"]).arg(file);
         succeed(tar.arg("-C").arg(staging.path()).args(members));
     }
 }

@@ -1,5 +1,6 @@
 //! Standby clusters: streaming, switchover and failover between real clusters.
 
+mod copies;
 mod failover;
 mod removal;
 mod streaming;

@@ -1,0 +1,121 @@
+//! Copies of a data directory that start beside their original.
+
+use serde_json::Value;
+use tests::connect::{connect, failure};
+use tests::global::{self, converge, try_rows};
+use tests::{Options, Server, command, forming};
+
+use super::{catch_up, run};
+
+fn single() -> Options {
+    Options::adjudicators(1)
+}
+
+/// A node on other ports that does not run yet. The original must be stopped.
+fn copy_of(original: &Server, options: Options) -> Server {
+    let copy = Server::prepare(options);
+    let mut cp = std::process::Command::new("cp");
+    cp.args(["-a", "--sparse=always"]).args([original.data_directory(), copy.data_directory()]);
+    assert!(cp.status().expect("cp runs").success());
+    copy
+}
+
+fn exit_code(server: &Server, arguments: &[&str]) -> Option<i32> {
+    command::run(&server.data_directory(), arguments).code
+}
+
+fn ids(server: &Server) -> [Value; 2] {
+    [forming::status(server)["cluster_id"].take(), global::status(server)["global_id"].take()]
+}
+
+fn assert_unrelated(one: &Server, other: &Server) {
+    let (own, others) = (ids(one), ids(other));
+    assert!(own.iter().all(|id| id.is_string() && !others.contains(id)), "{own:?} {others:?}");
+    assert_eq!(global::topology(one)["clusters"].as_array().map(Vec::len), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_primary_serves_but_reaches_neither_standby_nor_archive_and_can_be_detached() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let archive = |name: &str| folder.path().join(name).display().to_string();
+    let options = single().with(&["--archive", &archive("original")]);
+    let mut primary = Server::start(options.clone());
+    let standby = global::standby(&primary, single());
+    catch_up(&primary, &standby).await;
+    primary.stop();
+    assert_eq!(exit_code(&primary, &["cluster", "detach"]), Some(1));
+    let mut copy = copy_of(&primary, options);
+    copy.restart();
+    run(&copy, "delete from ticks").await;
+    assert_unrelated(&copy, &standby);
+    assert!(forming::status(&copy)["messages"].to_string().contains("quorate cluster detach"));
+    assert!(copy.log().contains("quorate cluster detach"));
+    let listed = command::run(&copy.data_directory(), &["backup", "list"]);
+    assert!(listed.stderr.contains("belongs to another cluster"), "{listed:?}");
+    assert_eq!(exit_code(&copy, &["cluster", "detach"]), Some(6), "the node is running");
+
+    primary.restart();
+    catch_up(&primary, &standby).await;
+    assert_eq!(converge(&primary, &standby, "select count(*) from ticks").await, ["2"]);
+
+    copy.kill();
+    assert_eq!(exit_code(&copy, &["cluster", "detach"]), Some(0));
+    *copy.options_mut() = single();
+    copy.restart();
+    assert_unrelated(&copy, &primary);
+    assert_eq!(global::status(&copy)["is_copy"], false);
+    assert_eq!(forming::status(&copy)["backup"]["enabled"], false);
+    assert_eq!(try_rows(&copy, "select count(*) from ticks").await, Some(vec!["0".to_owned()]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_standby_cannot_replace_the_primary_and_is_writable_once_detached() {
+    let primary = Server::start(single());
+    let mut standby = global::standby(&primary, single());
+    catch_up(&primary, &standby).await;
+    standby.kill();
+    let mut copy = copy_of(&standby, global::standby_of(&primary, single()));
+    copy.restart();
+    assert_unrelated(&copy, &primary);
+    assert_eq!(failure(&connect(&copy).await, "delete from ticks").await, "25006");
+    assert_eq!(global::run(&copy, &["failover", "--allow-data-loss"]).1["outcome"], "refused");
+    copy.kill();
+    assert_eq!(exit_code(&copy, &["cluster", "detach"]), Some(0));
+    copy.restart();
+    run(&copy, "delete from ticks").await;
+    assert_unrelated(&copy, &primary);
+    assert_eq!(global::status(&primary)["role"], "primary");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_whose_move_is_confirmed_keeps_its_standby() {
+    let mut primary = Server::start(single());
+    let standby = global::standby(&primary, single());
+    catch_up(&primary, &standby).await;
+    let before = ids(&primary);
+    primary.stop();
+    let mut moved = copy_of(&primary, single());
+    assert_eq!(exit_code(&moved, &["node", "confirm-move"]), Some(0));
+    moved.restart();
+    assert_eq!(ids(&moved), before);
+    catch_up(&moved, &standby).await;
+}
+
+#[test]
+fn a_copy_of_a_member_is_not_taken_for_it() {
+    let first = Server::start(single());
+    let mut member = forming::join(&first, vec![Options::default()]).remove(0);
+    let address = member.node_address().to_string();
+    member.kill();
+    let options = Options { node: None, ..member.options_mut().clone() };
+    let mut copy = copy_of(&member, options);
+    copy.spawn();
+    let is_refused = || {
+        let problem = forming::status(&copy)["nodes"][0]["problem"].to_string();
+        problem.contains("another cluster").then_some(())
+    };
+    tests::wait::poll(global::LIMIT, is_refused).expect("the first node refuses the copy");
+    assert_eq!(forming::status(&first)["nodes"][1]["node_addr"], address);
+    copy.kill();
+    assert_eq!(exit_code(&copy, &["cluster", "detach"]), Some(1));
+}
