@@ -78,6 +78,8 @@ pub(crate) struct Router {
     global_id: String,
     preferences: Preferences,
     members: Members,
+    /// Every cluster that has answered for this database, or for one that it was restored from.
+    clusters: BTreeSet<String>,
     targets: BTreeMap<String, Target>,
 }
 
@@ -85,7 +87,8 @@ impl Router {
     pub(crate) fn new(global_id: String, seeds: &[String], preferences: Preferences) -> Router {
         let seed = |seed: &String| (seed.clone(), Target { is_seed: true, ..Target::default() });
         let targets = seeds.iter().map(seed).collect();
-        Router { global_id, preferences, members: Members::default(), targets }
+        let (members, clusters) = Default::default();
+        Router { global_id, preferences, members, clusters, targets }
     }
 
     /// The HTTP addresses to poll.
@@ -102,9 +105,15 @@ impl Router {
     ) -> Result<(), Rejected> {
         if topology.global_id != self.global_id {
             self.members.note_independent(&topology.cluster_id);
+            if self.is_restored_in_place(address, topology) {
+                self.follow_restore(address, topology);
+            }
         }
         let report =
             self.read(now, address, topology).inspect_err(|_| self.failed(now, address))?;
+        if !self.clusters.contains(&report.key.cluster) && self.clusters.len() < MAXIMUM_ADDRESSES {
+            self.clusters.insert(report.key.cluster.clone());
+        }
         let clusters = topology.clusters.iter().map(|cluster| cluster.id.clone()).collect();
         let is_ready_primary = report.role == ClusterRole::Primary && report.node.ready;
         self.members.observe(&report.key.cluster, report.epoch, is_ready_primary, &clusters);
@@ -117,6 +126,35 @@ impl Router {
             (target.report, target.failing) = (Some(report), None);
         }
         Ok(())
+    }
+
+    /// Whether a restore of this database has taken an address of its primary, of which no other node answers. An empty
+    /// database at that address is not followed: its writes would hide that the data is missing.
+    fn is_restored_in_place(&self, address: &str, topology: &Topology) -> bool {
+        let is_primary = |report: &Report| {
+            matches!(report.role, ClusterRole::Primary | ClusterRole::Switching)
+                && report.epoch == self.members.epoch()
+                && !self.members.is_removed(&report.key.cluster)
+        };
+        let last = self.targets.get(address).and_then(|target| target.report.as_ref());
+        let others = self.targets.iter().filter(|(other, _)| *other != address);
+        topology.restored_from.as_ref().is_some_and(|source| self.clusters.contains(source))
+            && last.is_some_and(is_primary)
+            && !others.filter_map(|(_, target)| target.current_report()).any(is_primary)
+    }
+
+    fn follow_restore(&mut self, address: &str, topology: &Topology) {
+        tracing::warn!(
+            address,
+            global_id = topology.global_id,
+            "the primary was replaced by a restore of its database; following that"
+        );
+        self.global_id.clone_from(&topology.global_id);
+        self.members = Members::default();
+        // The reports stay, so that the connections to these nodes are closed.
+        for report in self.targets.values_mut().filter_map(|target| target.report.as_mut()) {
+            report.role = ClusterRole::Fenced;
+        }
     }
 
     pub(crate) fn failed(&mut self, now: Instant, address: &str) {

@@ -66,6 +66,8 @@ pub struct Config {
     pub journal_budget_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     /// The data directory is a copy, and `identity` has the cluster id under which it runs.
     pub is_copy: bool,
+    /// The cluster from whose archive the data directory was restored or cloned.
+    pub restored_from: Option<Uuid>,
     /// `--standby-of`.
     pub upstream: Vec<String>,
     /// `--seed-from`, with its key file.

@@ -249,3 +249,23 @@ fn the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() {
     assert!(fixture.answer("b1:3", &independent).is_err());
     assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
 }
+
+#[test]
+fn a_restore_in_the_place_of_the_primary_is_followed_but_no_other_database() {
+    let mut fixture = primary_and_standby();
+    let standby = fixture.first(Service::Reader);
+    let replacement = |source: Option<&str>| Topology {
+        global_id: "new".to_owned(),
+        restored_from: source.map(str::to_owned),
+        ..topology("r", Primary, 1, &[node("a", 1)])
+    };
+    assert!(fixture.answer("a1:3", &replacement(Some("a"))).is_err(), "node 2 still answers");
+    fixture.fail(Duration::ZERO, "a2:3");
+    for (address, source) in [("a1:3", None), ("a1:3", Some("x")), ("seed:3", Some("a"))] {
+        assert!(fixture.answer(address, &replacement(source)).is_err(), "{address} {source:?}");
+    }
+    fixture.answer("a1:3", &replacement(Some("a"))).unwrap();
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1");
+    assert_eq!(fixture.addresses(Service::Reader), "a1:1");
+    assert!(!fixture.router.routes().keeps(&Service::Reader, &standby, 1));
+}

@@ -22,6 +22,9 @@ pub struct Topology {
     pub node_id: u32,
     /// The answering node's own cluster, and the others as it last heard of them.
     pub clusters: Vec<Cluster>,
+    /// The cluster from whose archive the answering node's data directory was restored or cloned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_from: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

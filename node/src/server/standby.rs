@@ -24,6 +24,7 @@ use crate::cli::StartOptions;
 use crate::copies::{self, Provenance};
 use crate::data_directory::{DataDirectory, read_json, write_json};
 use crate::exit::{Code, Exit};
+use crate::origin::Origin;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const LOST_TRANSACTIONS: &str = "lost-transactions";
@@ -135,6 +136,8 @@ pub fn start(
         if space.is_low() { 0 } else { retention::limit_bytes(limit, storage.approximate_bytes()) }
     };
     let folder = directory.file(LOST_TRANSACTIONS);
+    let origin = Origin::read(&directory.path)?;
+    let origin = origin.filter(|_| directory.provenance == Provenance::Original);
     let config = Config {
         identity: directory.identity.clone(),
         member: member.clone(),
@@ -142,6 +145,7 @@ pub fn start(
         retention,
         journal_budget_bytes: Box::new(budget),
         is_copy: directory.provenance == Provenance::Copy,
+        restored_from: origin.map(|origin| origin.parent.cluster_id),
         upstream: upstream(options, directory),
         seed_archive: seed_archive(options)?,
         reader_addr,

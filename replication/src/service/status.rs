@@ -116,6 +116,7 @@ impl Replication {
             cluster_id: self.cluster_id().to_string(),
             node_id: self.config.identity.node_id,
             clusters,
+            restored_from: self.config.restored_from.map(|cluster| cluster.to_string()),
         }
     }
 
