@@ -63,7 +63,7 @@ impl Service for PeerService {
 }
 
 /// What a summary changes in a record.
-fn receive(record: &Record, peer: &Summary) -> Result<Option<Record>> {
+pub(super) fn receive(record: &Record, peer: &Summary) -> Result<Option<Record>> {
     if record.directory.is_removed(peer.announcement.cluster) {
         return Err(Error::Removed);
     }

@@ -4,6 +4,9 @@
 //! own directory. From there on it talks to no other cluster, and a failover gives it a new global id. If it was promoted
 //! before it heard, it takes the new global id when it does.
 
+#[cfg(test)]
+mod simulation;
+
 use protocol::ClusterVersion;
 use uuid::Uuid;
 
@@ -85,12 +88,12 @@ mod tests {
     use crate::state::State;
     use crate::timeline::{Checkpoint, TimelineId};
 
-    const GLOBAL: Uuid = Uuid::from_u128(10);
+    pub(super) const GLOBAL: Uuid = Uuid::from_u128(10);
     const NEW: Uuid = Uuid::from_u128(11);
-    const PRIMARY: Uuid = Uuid::from_u128(1);
+    pub(super) const PRIMARY: Uuid = Uuid::from_u128(1);
     const OTHER: Uuid = Uuid::from_u128(3);
 
-    fn standby(cluster: Uuid) -> Record {
+    pub(super) fn standby(cluster: Uuid) -> Record {
         let primary = State::first_primary(PRIMARY, Default::default());
         let snapshot = Checkpoint::of_snapshot(primary.timeline(), Default::default());
         let state = State::new_standby(cluster)
@@ -100,7 +103,7 @@ mod tests {
         Record { state, directory: Directory::new(GLOBAL) }
     }
 
-    fn promoted(record: &Record) -> Record {
+    pub(super) fn promoted(record: &Record) -> Record {
         record.with_state(record.state.fail_over(&Default::default()).expect("a standby"))
     }
 
