@@ -104,7 +104,7 @@ impl Router {
         topology: &Topology,
     ) -> Result<(), Rejected> {
         if topology.global_id != self.global_id {
-            self.members.note_independent(&topology.cluster_id);
+            self.members.note_independent(&topology.cluster_id, &topology.global_id);
             if self.is_restored_in_place(address, topology) {
                 self.follow_restore(address, topology);
             }
@@ -115,7 +115,9 @@ impl Router {
             self.clusters.insert(report.key.cluster.clone());
         }
         let clusters = topology.clusters.iter().map(|cluster| cluster.id.clone()).collect();
-        let is_ready_primary = report.role == ClusterRole::Primary && report.node.ready;
+        // A witness is ready before it has heard of the standbys.
+        let serves_sql = report.node.ready && report.node.sql_addr.is_some();
+        let is_ready_primary = report.role == ClusterRole::Primary && serves_sql;
         self.members.observe(&report.key.cluster, report.epoch, is_ready_primary, &clusters);
         for listed in &report.listed {
             if self.targets.len() < MAXIMUM_ADDRESSES && !self.targets.contains_key(listed) {

@@ -87,7 +87,7 @@ impl Routing {
 
     pub(crate) fn answered(&mut self, address: &Address, report: Report) {
         if *self.global_id.get_or_insert_with(|| report.global_id.clone()) != report.global_id {
-            self.members.note_independent(&report.cluster_id);
+            self.members.note_independent(&report.cluster_id, &report.global_id);
             return self.set_unusable(address, Health::Foreign(report.global_id));
         }
         let is_ready_primary = report.role == Role::Primary && report.is_ready;

@@ -50,7 +50,10 @@ impl Members {
     }
 
     /// The cluster has answered with another global id, so its epoch was never one of this database.
-    pub(crate) fn note_independent(&mut self, cluster: &str) {
-        self.epochs.remove(cluster);
+    pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
+        // A node that has not learned the global id yet gives its cluster's id instead.
+        if global_id != cluster {
+            self.epochs.remove(cluster);
+        }
     }
 }

@@ -245,6 +245,9 @@ fn the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() {
     let mut fixture = primary_and_standby();
     fixture.hear("b", 1, Primary, 2);
     let mut independent = topology("b", Primary, 2, &[node("b", 1)]);
+    independent.global_id = "b".to_owned();
+    assert!(fixture.answer("b1:3", &independent).is_err());
+    assert_eq!(fixture.addresses(Service::Writer), "", "that node is only starting");
     independent.global_id = "other".to_owned();
     assert!(fixture.answer("b1:3", &independent).is_err());
     assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");

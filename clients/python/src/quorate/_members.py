@@ -36,6 +36,8 @@ class Members:
         if is_ready_primary or epoch > before:
             self._removed -= listed
 
-    def note_independent(self, cluster: str) -> None:
+    def note_independent(self, cluster: str, global_id: str) -> None:
         """Forget the epoch of a cluster that has answered with another global id."""
-        self._epochs.pop(cluster, None)
+        # A node that has not learned the global id yet gives its cluster's id instead.
+        if global_id != cluster:
+            self._epochs.pop(cluster, None)

@@ -95,7 +95,7 @@ class Routing:
     def answered(self, address: Address, report: Report) -> None:
         self._global_id = self._global_id or report.global_id
         if report.global_id != self._global_id:
-            self._members.note_independent(report.cluster_id)
+            self._members.note_independent(report.cluster_id, report.global_id)
             self.failed(address, f"belongs to global database {report.global_id}", Health.FOREIGN)
             return
         is_ready_primary = report.role == "primary" and report.is_ready
