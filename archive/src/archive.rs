@@ -11,9 +11,14 @@ use uuid::Uuid;
 use crate::envelope::{Key, Objects};
 use crate::error::{Error, Result};
 use crate::image::Image;
-use crate::manifest::{Edit, Manifest, ManifestLog, PinKind};
+use crate::layer::{self, LayerId};
+use crate::manifest::{Edit, Manifest, ManifestLog, PinKind, pins};
+use crate::nearest;
 use crate::store::{Location, Store};
 use crate::time::{Target, check_name};
+
+/// How long status shows a repair: a day.
+const REPAIR_NOTICE_NANOS: u64 = 86_400 * 1_000_000_000;
 
 /// Displays as its URL.
 pub struct Archive {
@@ -22,6 +27,9 @@ pub struct Archive {
     log: Mutex<ManifestLog>,
     /// The log's manifest, for readers that must not wait for the store.
     manifest: Mutex<Arc<Manifest>>,
+    epoch_at_open: u64,
+    /// The last damage that this process has repaired, and the archive's end at the time.
+    repair: Mutex<Option<(Error, Timestamp)>>,
 }
 
 impl Archive {
@@ -34,7 +42,13 @@ impl Archive {
             opened => Arc::new(opened?),
         };
         let log = ManifestLog::load(objects.clone())?;
-        Ok(Archive { objects, manifest: Mutex::new(log.manifest().clone()), log: Mutex::new(log) })
+        Ok(Archive {
+            objects,
+            manifest: Mutex::new(log.manifest().clone()),
+            epoch_at_open: log.manifest().epoch(),
+            repair: Mutex::default(),
+            log: Mutex::new(log),
+        })
     }
 
     /// Opens the existing archive of any cluster.
@@ -63,7 +77,55 @@ impl Archive {
         self.manifest.lock().clone()
     }
 
-    fn with_log<T>(&self, work: impl FnOnce(&mut ManifestLog) -> T) -> T {
+    pub(crate) fn epoch_at_open(&self) -> u64 {
+        self.epoch_at_open
+    }
+
+    fn end(&self) -> Timestamp {
+        self.manifest().last_span().unwrap_or_default().1
+    }
+
+    pub(crate) fn note_repair(&self, damage: &Error) {
+        tracing::warn!(%damage, "repaired the archive");
+        *self.repair.lock() = Some((damage.clone(), self.end()));
+    }
+
+    pub(crate) fn recent_repair(&self) -> Option<Error> {
+        let (damage, at) = self.repair.lock().clone()?;
+        (self.end().nanos_since(at) < REPAIR_NOTICE_NANOS).then_some(damage)
+    }
+
+    /// Like [`Manifest::resolve`], but logs damage, and refuses a target beyond it with the nearest restorable time.
+    pub fn resolve(&self, target: &Target) -> Result<Timestamp> {
+        let manifest = self.manifest();
+        if let Some(damage) = manifest.describe_damage() {
+            tracing::warn!("{damage}");
+        } else if *target == Target::Latest && self.has_files_beyond_end().unwrap_or(false) {
+            tracing::warn!(
+                "later commits may be missing: the archive has layer files beyond its last edit, because an upload is \
+                 running or was interrupted, or because edits were deleted"
+            );
+        }
+        let at = match target {
+            Target::Time(time) => manifest.clock().timestamp(*time),
+            Target::Latest | Target::Name(_) => Timestamp::MAX,
+        };
+        manifest.resolve(target).map_err(|error| nearest::explain(self, at, error))
+    }
+
+    /// Whether the last archiver has written files that no edit names. That is the only trace of deleted last edits.
+    pub fn has_files_beyond_end(&self) -> Result<bool> {
+        let (manifest, files) = (self.manifest(), self.objects.store().list(layer::FOLDER)?);
+        let mut ids = files.iter().filter_map(|(name, _)| LayerId::of_file(name));
+        Ok(ids.any(|id| id.epoch >= manifest.epoch() && !manifest.layers().contains_key(&id)))
+    }
+
+    /// Makes the archive's present end survive the loss of any one edit. Otherwise the next edit does that.
+    pub fn protect_end(&self) -> Result<()> {
+        self.with_log(ManifestLog::repeat_last_edit)
+    }
+
+    pub(crate) fn with_log<T>(&self, work: impl FnOnce(&mut ManifestLog) -> T) -> T {
         let mut log = self.log.lock();
         let result = work(&mut log);
         *self.manifest.lock() = log.manifest().clone();
@@ -78,8 +140,9 @@ impl Archive {
     pub(crate) fn commit(&self, edit: &Edit) -> Result<()> {
         let freed = self.with_log(|log| log.commit(edit))?;
         let names: Vec<String> = freed.iter().flat_map(|layer| layer.file_names()).collect();
+        // Without this edit, the manifest would still need the files.
         if !names.is_empty()
-            && let Err(error) = self.objects.store().delete(names)
+            && let Err(error) = self.protect_end().and_then(|()| self.objects.store().delete(names))
         {
             tracing::warn!(%error, "could not delete unused archive objects; the next sweep retries");
         }
@@ -92,11 +155,22 @@ impl Archive {
 
     /// Keeps `at` restorable until [`Archive::unpin`]. Repeating the call is harmless.
     pub fn pin(&self, name: &str, kind: PinKind, at: Timestamp) -> Result<()> {
-        self.commit(&Edit::Pin { name: name.to_owned(), kind, at })
+        self.commit(&Edit::Pin { name: name.to_owned(), kind, at })?;
+        let copied = pins::write(&self.objects, &self.manifest(), name)
+            .and_then(|is_lasting| if is_lasting { self.protect_end() } else { Ok(()) });
+        if let Err(error) = copied {
+            tracing::warn!(%error, name, "could not store a copy of the pin; the archiver will");
+        }
+        Ok(())
     }
 
     pub fn unpin(&self, name: &str) -> Result<()> {
-        self.commit(&Edit::Unpin { name: name.to_owned() })
+        let before = self.manifest();
+        self.commit(&Edit::Unpin { name: name.to_owned() })?;
+        if let Err(error) = pins::delete(&self.objects, &before, name) {
+            tracing::warn!(%error, name, "could not delete the copy of the pin; the archiver will");
+        }
+        Ok(())
     }
 
     /// Pins a timestamp under a new name that a user has chosen.

@@ -5,7 +5,6 @@
 //!   database, and keeps the space for snapshots proportional to the log.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use protocol::Timestamp;
 
@@ -60,11 +59,10 @@ pub fn level(layer: &Layer) -> u8 {
     }
 }
 
-pub fn next_job(manifest: &Manifest, tuning: &Tuning, retention: Duration) -> Option<Job> {
+/// Data before `cutoff` may expire.
+pub fn next_job(manifest: &Manifest, tuning: &Tuning, cutoff: Timestamp) -> Option<Job> {
     let (start, tip) = manifest.last_span()?;
     let is_sound = |tau| manifest.damaged_until() < Some(tau);
-    let retention = u64::try_from(retention.as_nanos()).unwrap_or(u64::MAX);
-    let cutoff = tip.minus_nanos(retention);
     // Expiry comes first: it may free the space that the other jobs need.
     let windows = manifest.windows();
     if let (Some(first), Some(last)) = (windows.first(), windows.last())

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -25,6 +24,8 @@ use crate::store::Store;
 
 /// The only object that is plain text.
 pub const HEADER: &str = "archive.json";
+/// No frame can be read without the header.
+pub const HEADER_COPY: &str = "archive-copy.json";
 const FORMAT: u8 = 1;
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 
@@ -84,11 +85,20 @@ impl Header {
     }
 
     fn read(store: &dyn Store) -> Result<Header> {
-        let header: Header = serde_json::from_slice(&store.read(HEADER, None)?)
-            .map_err(|error| Error::damaged(HEADER, error))?;
+        match Header::read_from(store, HEADER) {
+            Err(error) if !matches!(error, Error::Unavailable(_)) => {
+                Header::read_from(store, HEADER_COPY).map_err(|_| error)
+            }
+            read => read,
+        }
+    }
+
+    fn read_from(store: &dyn Store, name: &str) -> Result<Header> {
+        let header: Header = serde_json::from_slice(&store.read(name, None)?)
+            .map_err(|error| Error::damaged(name, error))?;
         check_format(header.format)?;
         if header.checksum != header.expected_checksum() {
-            return Err(Error::damaged(HEADER, "checksum mismatch"));
+            return Err(Error::damaged(name, "checksum mismatch"));
         }
         Ok(header)
     }
@@ -162,6 +172,39 @@ impl Objects {
             Ok(_) | Err(Error::Missing(_)) => Err(Error::NoArchive(self.store.to_string())),
             Err(error) => Err(error),
         }
+    }
+
+    /// Verifies the header, and its copy if there is one.
+    pub fn check_header(&self) -> Result<()> {
+        Header::read_from(self.store(), HEADER)?;
+        match Header::read_from(self.store(), HEADER_COPY) {
+            Err(Error::Missing(_)) => Ok(()),
+            read => read.map(drop),
+        }
+    }
+
+    /// Replaces the header or its copy as long as the other one is intact. Returns the damage that it has repaired.
+    pub fn repair_header(&self, keeps_copy: bool) -> Result<Option<Error>> {
+        let mut repaired = None;
+        for name in [HEADER].into_iter().chain(keeps_copy.then_some(HEADER_COPY)) {
+            let error = match Header::read_from(self.store(), name) {
+                Ok(_) => continue,
+                Err(error) if error.is_damage() => error,
+                Err(error) => return Err(error),
+            };
+            self.check_identity()?;
+            let is_missing = matches!(error, Error::Missing(_));
+            if !is_missing {
+                self.store.delete(vec![name.to_owned()])?;
+            }
+            let text = serde_json::to_vec_pretty(&self.header).expect("plain data");
+            self.store.create(name, text.into())?;
+            // This is also how the copy is first written.
+            if name == HEADER || !is_missing {
+                repaired = Some(error);
+            }
+        }
+        Ok(repaired)
     }
 
     pub fn store(&self) -> &dyn Store {
@@ -241,8 +284,8 @@ impl Objects {
         self.store.create(name, object.into())
     }
 
-    pub fn read<T: DeserializeOwned>(&self, name: &str) -> Result<T> {
-        let plain = self.unseal(name, 0, &self.store.read(name, None)?)?;
-        postcard::from_bytes(&plain).map_err(|error| Error::damaged(name, error))
+    /// The contents of an object of one frame.
+    pub fn read(&self, name: &str) -> Result<Vec<u8>> {
+        self.unseal(name, 0, &self.store.read(name, None)?)
     }
 }

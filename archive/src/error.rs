@@ -3,6 +3,8 @@
 use protocol::storage::ReadError;
 use storage::EngineError;
 
+use crate::time::WallTime;
+
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// Messages never contain credentials or keys.
@@ -20,6 +22,9 @@ pub enum Error {
     Missing(String),
     #[error("archive object {name} is damaged: {reason}")]
     Damaged { name: String, reason: String },
+    /// Damage prevents a restore to the time that was asked for.
+    #[error("{cause}; {}", describe_nearest(.nearest.as_ref()))]
+    Unrestorable { cause: Box<Error>, nearest: Option<WallTime> },
     /// Intact objects do not add up to the expected rows.
     #[error("the archive is inconsistent: {0}")]
     Inconsistent(String),
@@ -37,6 +42,13 @@ pub enum Error {
     Storage(#[from] EngineError),
 }
 
+fn describe_nearest(nearest: Option<&WallTime>) -> String {
+    match nearest {
+        Some(time) => format!("the nearest restorable time is {time}"),
+        None => "there is no restorable time, but named snapshots may be intact".to_owned(),
+    }
+}
+
 impl Error {
     pub(crate) fn damaged(name: &str, reason: impl ToString) -> Error {
         Error::Damaged { name: name.to_owned(), reason: reason.to_string() }
@@ -44,7 +56,13 @@ impl Error {
 
     /// Whether data in the archive is lost.
     pub fn is_damage(&self) -> bool {
-        matches!(self, Error::Missing(_) | Error::Damaged { .. } | Error::Inconsistent(_))
+        matches!(
+            self,
+            Error::Missing(_)
+                | Error::Damaged { .. }
+                | Error::Unrestorable { .. }
+                | Error::Inconsistent(_)
+        )
     }
 }
 

@@ -11,7 +11,7 @@ use storage::engine::Pair;
 
 use crate::change::{Change, is_delta};
 use crate::envelope::Objects;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::layer::{self, Cache, Cursor, KeyRange, Layer, LayerReader, Merge};
 use crate::store::map_concurrently;
 
@@ -124,16 +124,9 @@ impl Image {
         let sizes: HashMap<String, u64> = store.list(layer::FOLDER)?.into_iter().collect();
         let mut sample = Vec::new();
         for reader in self.readers.iter().rev() {
-            for (file, name) in reader.layer().file_names().enumerate() {
-                let expected = reader.layer().files[file].end;
-                let size = *sizes.get(&name).ok_or_else(|| Error::Missing(name.clone()))?;
-                if size != expected {
-                    return Err(Error::damaged(
-                        &name,
-                        format!("{size} bytes instead of {expected}"),
-                    ));
-                }
-                if let Some(left) = budget_bytes.checked_sub(size) {
+            reader.layer().check_sizes(&sizes)?;
+            for (file, extent) in reader.layer().files.iter().enumerate() {
+                if let Some(left) = budget_bytes.checked_sub(extent.end) {
                     budget_bytes = left;
                     sample.push((reader, file));
                 }

@@ -14,6 +14,8 @@ mod merge;
 mod reader;
 mod writer;
 
+use std::collections::HashMap;
+
 use bytes::Bytes;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,7 @@ pub use self::cursor::Cursor;
 pub use self::merge::Merge;
 pub use self::reader::{Cache, LayerReader};
 pub use self::writer::LayerWriter;
+use crate::error::{Error, Result};
 
 pub const FOLDER: &str = "layers";
 
@@ -72,6 +75,17 @@ impl Layer {
 
     pub fn file_names(&self) -> impl Iterator<Item = String> + '_ {
         (0..self.files.len()).map(|file| self.id.file_name(file))
+    }
+
+    /// Fails unless a listing of the store has each file with its size.
+    pub fn check_sizes(&self, sizes: &HashMap<String, u64>) -> Result<()> {
+        self.file_names().zip(&self.files).try_for_each(|(name, file)| match sizes.get(&name) {
+            Some(size) if *size == file.end => Ok(()),
+            Some(size) => {
+                Err(Error::damaged(&name, format!("{size} bytes instead of {}", file.end)))
+            }
+            None => Err(Error::Missing(name)),
+        })
     }
 }
 

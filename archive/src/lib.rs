@@ -11,11 +11,12 @@
 //!
 //! # Rules
 //!
-//! 1. Objects are created once and never changed. A layer counts only when the manifest names it.
+//! 1. Objects are created once and never changed, unless they are damaged. A layer counts only when the manifest names it.
 //! 2. The manifest changes by numbered, create-only edits. That orders all writers without a lock.
 //! 3. An archiver first claims a new epoch, which fences its predecessor.
 //! 4. A log layer and the journal positions it ends at are one edit, so each commit is archived exactly once.
 //! 5. A layer is deleted only after an edit has dropped its last reference. Readers pin first.
+//! 6. Damage never changes a result. A time that needs a lost object is refused, and other times are not.
 //!
 //! # A worked example, with a crash
 //!
@@ -34,10 +35,13 @@ mod clone;
 mod compaction;
 mod envelope;
 mod error;
+mod expiry;
 mod image;
 mod layer;
 mod manifest;
+mod nearest;
 pub mod restore;
+mod scrub;
 pub mod service;
 mod source;
 pub mod store;
@@ -52,9 +56,11 @@ pub use crate::clone::open_clone;
 pub use crate::compaction::Tuning;
 pub use crate::envelope::Key;
 pub use crate::error::{Error, Result};
+pub use crate::expiry::ExpiryClock;
 pub use crate::image::{Image, Rows};
 pub use crate::layer::KeyRange;
 pub use crate::manifest::{ClusterShape, Manifest, Parent, PinKind};
+pub use crate::scrub::Scrubber;
 pub use crate::source::{Source, is_archived, seeding_key};
 pub use crate::store::Location;
 pub use crate::summary::{Backup, Summary, Window};

@@ -13,9 +13,13 @@
 
 mod edit;
 mod log;
+pub(crate) mod pins;
+mod replay;
+mod salvage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::{ClusterVersion, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -23,10 +27,15 @@ use uuid::Uuid;
 
 pub use self::edit::{Edit, Update};
 pub use self::log::ManifestLog;
+pub(crate) use self::replay::separate_damage;
+use self::salvage::Damage;
 use crate::error::{Error, Result};
 use crate::layer::{Layer, LayerId};
 use crate::stream::StreamPosition;
 use crate::time::{ClockHistory, Target, WallTime};
+
+/// How long the pin of an abandoned restore lasts: 7 days.
+const RESTORE_PIN_NANOS: u64 = 7 * 86_400 * 1_000_000_000;
 
 /// What a restored cluster inherits besides rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +100,8 @@ pub struct Manifest {
     cutoff: Timestamp,
     /// The end of the newest layer that was found damaged.
     damaged_until: Option<Timestamp>,
+    #[serde(skip)]
+    damage: Option<Damage>,
 }
 
 impl Manifest {
@@ -123,6 +134,41 @@ impl Manifest {
         self.damaged_until
     }
 
+    /// Whether the times at the archive's end need a layer that may be damaged.
+    pub(crate) fn is_end_damaged(&self) -> bool {
+        self.damaged_until.is_some()
+            && self.damaged_until >= self.snapshots().next_back().map(|snapshot| snapshot.to)
+    }
+
+    /// Whether the cluster's version has the copies of edits, pins and the header, and the stored time for expiry.
+    pub(crate) fn keeps_copies(&self) -> bool {
+        self.shape.version >= ClusterVersion::V3
+    }
+
+    pub(crate) fn has_expired_data(&self) -> bool {
+        self.cutoff > Timestamp::ZERO
+    }
+
+    /// The timestamp before which data may expire, if the time of day is `now`.
+    pub fn cutoff_at(&self, now: WallTime, retention: Duration) -> Timestamp {
+        // Timestamps keep a jump forward after its correction, and times of day repeat after a jump back. Data is old
+        // only if both say so.
+        let before = |nanos: u64| {
+            let time = WallTime::from_nanos(now.nanos().saturating_sub(nanos));
+            self.clock.timestamp(time).min(self.end().minus_nanos(nanos))
+        };
+        // The edit that expires data also drops the pins of restores, by their timestamps alone.
+        let too_early = before(RESTORE_PIN_NANOS)..self.end().minus_nanos(RESTORE_PIN_NANOS);
+        if self
+            .pins
+            .values()
+            .any(|pin| pin.kind == PinKind::Restore && too_early.contains(&pin.created))
+        {
+            return Timestamp::ZERO;
+        }
+        before(u64::try_from(retention.as_nanos()).unwrap_or(u64::MAX))
+    }
+
     pub(crate) fn pins(&self) -> &BTreeMap<String, Pin> {
         &self.pins
     }
@@ -145,6 +191,7 @@ impl Manifest {
     /// First and last timestamps of the ranges that can be restored, ascending.
     pub fn windows(&self) -> Vec<(Timestamp, Timestamp)> {
         let window = |&(start, end): &(Timestamp, Timestamp)| {
+            let end = self.complete_until().map_or(end, |complete| complete.min(end));
             let first = self.snapshots().find(|snapshot| snapshot.to >= start)?.to.max(self.cutoff);
             (first <= end).then_some((first, end))
         };
@@ -175,6 +222,18 @@ impl Manifest {
 
     /// The timestamp that a target stands for, if it can be restored.
     pub fn resolve(&self, target: &Target) -> Result<Timestamp> {
+        if let Some((cause, complete_until)) = self.loss().zip(self.complete_until()) {
+            let is_known = match target {
+                Target::Latest => false,
+                Target::Time(time) => self.clock.timestamp(*time) <= complete_until,
+                Target::Name(name) => {
+                    self.pins.contains_key(name) && self.shape != ClusterShape::default()
+                }
+            };
+            if !is_known {
+                return Err(cause.clone());
+            }
+        }
         match target {
             Target::Latest => {
                 self.windows().last().map(|window| window.1).ok_or_else(|| self.outside("latest"))

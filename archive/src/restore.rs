@@ -18,6 +18,7 @@ use crate::error::{Error, Result};
 use crate::image::Image;
 use crate::layer::KeyRange;
 use crate::manifest::PinKind;
+use crate::nearest;
 
 /// Rows pass from the thread that merges to the one that writes in batches of this size.
 const BATCH_BYTES: usize = 1 << 20;
@@ -68,7 +69,7 @@ pub fn with_pin<T>(
 ) -> Result<T> {
     check_version(archive)?;
     let is_pinned = match archive.pin(name, PinKind::Restore, at) {
-        Err(error @ Error::Unavailable(_)) => {
+        Err(error) if error.is_damage() || matches!(error, Error::Unavailable(_)) => {
             tracing::warn!(%error, "could not pin the restore point; continuing without a pin");
             false
         }
@@ -93,7 +94,7 @@ pub fn with_pin<T>(
     {
         tracing::warn!(%error, name, "could not release the restore's pin; it expires in 7 days");
     }
-    result
+    result.map_err(|error| nearest::explain(archive, at, error))
 }
 
 /// Loads the database as of `at` into `engine`. `name` is a unique name for the pin that protects it meanwhile.
@@ -124,7 +125,9 @@ pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) 
         load(&image, Some(BASE_START.to_vec()), engine, &|_| false, &mut |_| {})
     };
     // If this fails too, the pin is listed and can be deleted.
-    prepare().inspect_err(|_| drop(archive.unpin(name)))
+    prepare()
+        .inspect_err(|_| drop(archive.unpin(name)))
+        .map_err(|error| nearest::explain(archive, at, error))
 }
 
 pub(crate) fn load(

@@ -426,7 +426,8 @@ impl BackupService {
         let _ = timeout(REPORT_INTERVAL, self.reach_now()).await;
         let ship_all = async {
             while worker::ship(self, &archiver).await? {}
-            Ok::<(), Error>(())
+            let stopping = archiver.clone();
+            blocking(move || stopping.archive().protect_end()).await
         };
         if timeout(GRACE, ship_all).await != Ok(Ok(())) {
             tracing::warn!("the last commits are not archived yet; they remain in the journals");

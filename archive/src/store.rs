@@ -1,6 +1,7 @@
 //! The object store, behind a blocking interface: every caller works on a thread of its own.
 
 mod bucket;
+mod directory;
 mod location;
 
 use std::ops::Range;

@@ -45,14 +45,23 @@ pub struct Summary {
     pub size_bytes: u64,
     /// An object with data up to this time was found damaged.
     pub damaged_until: Option<WallTime>,
+    /// That damage reaches to the latest times, until a new snapshot is complete.
+    pub is_end_damaged: bool,
+    /// Damage to other objects than layers, and what became of it.
+    pub damage: Vec<String>,
     pub parent: Option<Parent>,
 }
 
 /// Rounded inwards, so that the displayed ends can be restored.
 pub fn windows(manifest: &Manifest) -> Vec<Window> {
-    let window = |(first, last): (Timestamp, Timestamp)| Window {
-        from: manifest.wall_time(first.plus_nanos(999).min(last)),
-        to: manifest.wall_time(last),
+    let window = |(first, last): (Timestamp, Timestamp)| {
+        let to = manifest.wall_time(last);
+        // If the clock was set back to before the window's first instant, the window is shown from that change on.
+        let changes = manifest.clock().changes().filter(|change| (first..last).contains(change));
+        let mut starts = std::iter::once(first)
+            .chain(changes.map(Timestamp::next))
+            .map(|start| manifest.wall_time(start.plus_nanos(999).min(last)));
+        Window { from: starts.find(|from| *from <= to).unwrap_or(to), to }
     };
     manifest.windows().into_iter().map(window).collect()
 }
@@ -75,14 +84,18 @@ impl Summary {
         let mut backups: Vec<Backup> = backups.collect();
         backups.sort_by_key(|backup| backup.time);
         let windows = windows(&manifest);
+        let repair =
+            archive.recent_repair().map(|damage| format!("{damage}; it has been repaired"));
         Summary {
             encrypted: archive.objects().is_encrypted(),
-            earliest_restorable: windows.first().map(|window| window.from),
+            earliest_restorable: windows.iter().map(|window| window.from).min(),
             latest_restorable: windows.last().map(|window| window.to),
             windows,
             backups,
             size_bytes: manifest.layers().values().map(|layer| layer.stored_bytes()).sum(),
             damaged_until: manifest.damaged_until().map(|tau| manifest.wall_time(tau)),
+            is_end_damaged: manifest.is_end_damaged(),
+            damage: manifest.describe_damage().into_iter().chain(repair).collect(),
             parent: manifest.shape().parent,
         }
     }
@@ -94,6 +107,6 @@ impl Summary {
             .map(|pair| format!("the backup has a gap from {} to {}", pair[0].to, pair[1].from));
         let damage =
             self.damaged_until.map(|time| format!("archived data up to {time} was found damaged"));
-        gaps.chain(damage).collect()
+        gaps.chain(damage).chain(self.damage.iter().cloned()).collect()
     }
 }

@@ -10,6 +10,8 @@ use crate::error::{Error, Result};
 const MAX_NAME_BYTES: usize = 63;
 /// Smaller changes of the clock offset are not recorded.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
+/// An offset that shrinks gradually is recorded in steps, each of which seems to skip less than this.
+const SLEW_NANOS: u64 = 1_000_000_000;
 
 /// A time of day with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -126,6 +128,11 @@ impl ClockHistory {
         self.0.drain(..self.0.partition_point(|(after, _)| *after < tau).saturating_sub(1));
     }
 
+    /// The timestamps after which the offset is another one.
+    pub fn changes(&self) -> impl Iterator<Item = Timestamp> {
+        self.0.iter().map(|(after, _)| *after)
+    }
+
     pub fn wall_time(&self, tau: Timestamp) -> WallTime {
         WallTime::from_nanos(tau.minus_nanos(self.offset_at(tau)).0)
     }
@@ -133,13 +140,18 @@ impl ClockHistory {
     /// A time of day that occurred twice means the later occurrence. One that was skipped means the moment of the jump.
     pub fn timestamp(&self, time: WallTime) -> Timestamp {
         let (wall, mut end) = (Timestamp(time.nanos()), Timestamp::MAX);
+        let mut jump = None;
         for &(after, offset) in self.0.iter().rev() {
-            if wall.plus_nanos(offset) > after {
-                return wall.plus_nanos(offset).min(end);
+            match wall.plus_nanos(offset) {
+                tau if tau > end && tau.nanos_since(end) < SLEW_NANOS => return end,
+                // The clock may have shown this time before it was set back.
+                tau if tau > end => jump = jump.or(Some(end)),
+                tau if tau > after => return tau,
+                _ => {}
             }
             end = after;
         }
-        wall.min(end)
+        if wall <= end { wall } else { jump.unwrap_or(end) }
     }
 }
 

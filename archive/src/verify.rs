@@ -1,5 +1,6 @@
 //! Verifies an archive: the checksums of all its objects, and a real restore whose rows are compared.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use protocol::Timestamp;
@@ -11,8 +12,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::archive::Archive;
 use crate::error::{Error, Result};
 use crate::image::Image;
-use crate::layer::{KeyRange, LayerReader};
-use crate::manifest::{Edit, ManifestLog};
+use crate::layer::{self, KeyRange, Layer, LayerReader};
+use crate::manifest::{Edit, Manifest, ManifestLog, pins};
 use crate::restore::{OnProgress, load, with_pin};
 use crate::source;
 
@@ -55,6 +56,29 @@ fn report_damage(archive: &Archive, until: Timestamp) {
     }
 }
 
+/// The layers with a file that is missing or has the wrong size, newest first. One may have been freed meanwhile.
+pub(crate) fn incomplete_layers(
+    archive: &Archive,
+    manifest: &Manifest,
+) -> Result<Vec<(Arc<Layer>, Error)>> {
+    let sizes: HashMap<String, u64> =
+        archive.objects().store().list(layer::FOLDER)?.into_iter().collect();
+    let check =
+        |layer: &Arc<Layer>| layer.check_sizes(&sizes).err().map(|error| (layer.clone(), error));
+    let mut found: Vec<_> = manifest.layers().values().filter_map(check).collect();
+    found.sort_by_key(|(layer, _)| std::cmp::Reverse(layer.to));
+    Ok(found)
+}
+
+/// Fails with the damage that shows without reading a layer: a lost edit, or a file that is missing or cut off.
+pub fn check_complete(archive: &Archive) -> Result<()> {
+    let incomplete = incomplete_layers(archive, &archive.manifest())?;
+    let manifest = archive.refresh()?;
+    let needed =
+        incomplete.into_iter().find(|(layer, _)| manifest.layers().contains_key(&layer.id));
+    manifest.loss().cloned().or(needed.map(|(_, error)| error)).map_or(Ok(()), Err)
+}
+
 /// Reads every object and returns the number of layer files. Fails with the newest damage.
 pub fn check_objects(archive: &Archive) -> Result<usize> {
     let mut layers: Vec<_> = archive.manifest().layers().values().cloned().collect();
@@ -70,7 +94,13 @@ pub fn check_objects(archive: &Archive) -> Result<usize> {
             checked => checked?,
         }
     }
-    ManifestLog::check_objects(archive.objects())?;
+    let objects = archive.objects();
+    objects.check_header()?;
+    let (in_log, _) = ManifestLog::find_damage(objects, archive.with_log(|log| log.end()))?;
+    let in_pins = pins::find_damage(objects, &pins::list(objects)?)?.pop();
+    if let Some(damage) = in_log.or(in_pins.map(|(_, damage)| damage)) {
+        return Err(damage);
+    }
     Ok(layers.iter().map(|layer| layer.files.len()).sum())
 }
 

@@ -75,6 +75,7 @@ impl From<archive::Error> for Exit {
             Error::Incompatible(_) => Code::DataDirectory,
             Error::Missing(_)
             | Error::Damaged { .. }
+            | Error::Unrestorable { .. }
             | Error::Inconsistent(_)
             | Error::Storage(EngineError::Corrupt(_)) => Code::Corrupt,
             Error::Storage(EngineError::Full { .. }) => Code::DiskFull,

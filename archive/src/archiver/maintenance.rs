@@ -1,7 +1,6 @@
 //! Runs the jobs that [`crate::compaction`] chooses, and deletes the files that crashes have left.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use protocol::Timestamp;
 use protocol::storage::Direction;
@@ -19,8 +18,8 @@ const SWEEP_INTERVAL_NANOS: u64 = 3_600 * 1_000_000_000;
 type RowSink<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<()>;
 
 impl Archiver {
-    /// Runs one job. Returns `false` if there is nothing to do now.
-    pub fn maintain(&self, retention: Duration) -> Result<bool> {
+    /// Runs one job. Returns `false` if there is nothing to do now. `cutoff` is from [`crate::ExpiryClock`].
+    pub fn maintain(&self, cutoff: Timestamp) -> Result<bool> {
         let mut swept_at = self.swept_at.lock();
         let manifest = self.archive.manifest();
         let tip = manifest.tip().ok_or(Error::Fenced)?.watermark;
@@ -29,7 +28,7 @@ impl Archiver {
             *swept_at = Some(tip);
             return Ok(true);
         }
-        let done = match next_job(&manifest, &self.tuning, retention) {
+        let done = match next_job(&manifest, &self.tuning, cutoff) {
             None => return Ok(false),
             Some(Job::Capture(at)) if self.source.rows.watermark() < at => return Ok(false),
             Some(Job::Capture(at)) => {
@@ -51,8 +50,11 @@ impl Archiver {
         self.archive.commit(&Edit::Claim { writer: self.writer, epoch: self.epoch()? + 1 })?;
         let manifest = self.archive.manifest();
         drop(shipping);
-        let is_orphan =
-            |id: LayerId| id.epoch < manifest.epoch() && !manifest.layers().contains_key(&id);
+        // After damage, the files of earlier archivers may be those of a lost edit.
+        let first = manifest.damaged_until().map_or(0, |_| self.archive.epoch_at_open() + 1);
+        let is_orphan = |id: LayerId| {
+            (first..manifest.epoch()).contains(&id.epoch) && !manifest.layers().contains_key(&id)
+        };
         let store = self.archive.objects().store();
         let names = store.list(layer::FOLDER)?.into_iter().map(|(name, _)| name);
         store.delete(names.filter(|name| LayerId::of_file(name).is_some_and(is_orphan)).collect())

@@ -7,13 +7,10 @@ use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{ClusterShape, Manifest, Pin, PinKind};
+use super::{ClusterShape, Manifest, Pin, PinKind, RESTORE_PIN_NANOS};
 use crate::error::{Error, Result};
 use crate::layer::{Layer, LayerId, LayerKind};
 use crate::stream::StreamPosition;
-
-/// How long the pin of an abandoned restore lasts: 7 days.
-const RESTORE_PIN_NANOS: u64 = 7 * 86_400 * 1_000_000_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Edit {
@@ -109,11 +106,11 @@ impl Manifest {
         if writer == self.writer { Ok(()) } else { Err(Error::Fenced) }
     }
 
-    fn end(&self) -> Timestamp {
+    pub(super) fn end(&self) -> Timestamp {
         self.last_span().map_or(Timestamp::ZERO, |span| span.1)
     }
 
-    fn update(&mut self, update: &Update) -> Result<()> {
+    pub(super) fn update(&mut self, update: &Update) -> Result<()> {
         match update {
             Update::Describe(shape) => self.shape = shape.clone(),
             Update::SetClockOffset { nanos } => self.clock.set_offset(self.end(), *nanos),
@@ -185,7 +182,7 @@ impl Manifest {
         Ok(())
     }
 
-    fn drop_unreferenced(&mut self) -> Vec<Arc<Layer>> {
+    pub(super) fn drop_unreferenced(&mut self) -> Vec<Arc<Layer>> {
         let pinned = self.pins.values().flat_map(|pin| &pin.layers);
         let used: BTreeSet<&LayerId> =
             self.snapshots.iter().chain(&self.log).chain(pinned).collect();

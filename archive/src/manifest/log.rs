@@ -1,21 +1,23 @@
 //! Stores the manifest as numbered edits and checkpoints, using nothing but create-only writes.
 //!
 //! Whoever creates `edits/N` has made the N-th edit. `checkpoints/N` is the manifest after it. The last two checkpoints
-//! and the edits after the older one are kept, so one damaged checkpoint loses nothing.
+//! and the edits after the older one are kept, so one damaged checkpoint loses nothing. Each edit repeats its
+//! predecessor, so one damaged edit loses nothing unless it is the last.
 //!
 //! A deleted number can be created again by a writer that was stalled. Edits are deleted only up to a checkpoint, so
 //! every read and write ends by listing the checkpoints. If there is a new one, it starts over from there.
 
 use std::sync::Arc;
 
+use super::replay::{
+    CHECKPOINTS, EDITS, Replayed, name, number_of, numbers, read_edit, replay, separate_damage,
+};
 use super::{Edit, Manifest};
 use crate::envelope::Objects;
 use crate::error::{Error, Result};
 use crate::layer::Layer;
 use crate::store::{Store, map_concurrently};
 
-const EDITS: &str = "edits";
-const CHECKPOINTS: &str = "checkpoints";
 /// Edits between checkpoints: more as the manifest grows, which keeps the cost per edit flat.
 const MIN_EDITS: usize = 32;
 const MAX_EDITS: usize = 1024;
@@ -23,35 +25,30 @@ const FILES_PER_EDIT: usize = 64;
 /// Races that an operation may lose.
 const ATTEMPTS: usize = 100;
 
-fn name(folder: &str, number: u64) -> String {
-    format!("{folder}/{number:020}")
-}
-
-/// Also that of an interrupted upload, whose name has a suffix.
-fn number_of(name: &str) -> Option<u64> {
-    name.split_once('/')?.1.get(..20)?.parse().ok()
-}
-
-fn numbers(store: &dyn Store, folder: &str) -> Result<Vec<u64>> {
-    let complete = |(found, _): &(String, u64)| {
-        number_of(found).filter(|number| name(folder, *number) == *found)
-    };
-    let mut numbers: Vec<u64> = store.list(folder)?.iter().filter_map(complete).collect();
-    numbers.sort_unstable();
-    Ok(numbers)
-}
-
 fn contended() -> Error {
     Error::Unavailable("the manifest keeps changing".to_owned())
+}
+
+/// No pin has this name.
+fn empty_edit() -> Edit {
+    Edit::Unpin { name: String::new() }
+}
+
+/// How far a log has been read or written.
+#[derive(Clone, Copy, Default)]
+pub struct LogEnd {
+    /// The last edit in the manifest.
+    number: u64,
+    /// The newest checkpoint.
+    checkpoint: Option<u64>,
 }
 
 pub struct ManifestLog {
     objects: Arc<Objects>,
     manifest: Arc<Manifest>,
-    /// The last edit in `manifest`.
-    number: u64,
-    /// The newest checkpoint.
-    checkpoint: Option<u64>,
+    end: LogEnd,
+    /// For the next edit to repeat. `None` if a checkpoint has it.
+    last_edit: Option<Edit>,
 }
 
 impl ManifestLog {
@@ -59,84 +56,118 @@ impl ManifestLog {
         Ok(!numbers(store, CHECKPOINTS)?.is_empty())
     }
 
+    /// Succeeds in spite of damage; see [`Manifest::loss`].
     pub fn load(objects: Arc<Objects>) -> Result<ManifestLog> {
         let store = objects.store();
         for _ in 0..ATTEMPTS {
             let checkpoints = numbers(store, CHECKPOINTS)?;
             let checkpoint = checkpoints.last().copied();
-            let number = numbers(store, EDITS)?.pop().max(checkpoint).unwrap_or(0);
-            let mut read = Self::replay(&objects, checkpoint, number);
-            if read.as_ref().is_err_and(Error::is_damage) {
-                read = Self::replay(&objects, checkpoints.iter().rev().nth(1).copied(), number)
-                    .or(read);
-            }
+            let read = replay(&objects, &checkpoints);
             if numbers(store, CHECKPOINTS)?.pop() == checkpoint {
                 objects.check_identity()?;
-                return Ok(ManifestLog { objects, manifest: Arc::new(read?), number, checkpoint });
+                let Replayed { manifest, number, last_edit } = read?;
+                let (manifest, end) = (Arc::new(manifest), LogEnd { number, checkpoint });
+                return Ok(ManifestLog { objects, manifest, end, last_edit });
             }
         }
         Err(contended())
     }
 
-    fn replay(objects: &Objects, checkpoint: Option<u64>, last: u64) -> Result<Manifest> {
-        let mut manifest = match checkpoint {
-            Some(number) => objects.read(&name(CHECKPOINTS, number))?,
-            None => Manifest::default(),
-        };
-        for first in (checkpoint.unwrap_or(0) + 1..=last).step_by(MAX_EDITS) {
-            let names: Vec<String> =
-                (first..=last).take(MAX_EDITS).map(|number| name(EDITS, number)).collect();
-            let edits =
-                map_concurrently(objects.store(), &names, |name| objects.read::<Edit>(name))?;
-            for (name, edit) in names.iter().zip(&edits) {
-                manifest.apply(edit).map_err(|error| Error::damaged(name, error))?;
-            }
-        }
-        Ok(manifest)
+    fn reload(&mut self) -> Result<()> {
+        ManifestLog::load(self.objects.clone()).map(|log| *self = log)
     }
 
     pub fn manifest(&self) -> &Arc<Manifest> {
         &self.manifest
     }
 
-    /// Adopts `manifest` as the state after edit `number`, or reloads and returns `false`.
-    fn confirm(&mut self, manifest: Arc<Manifest>, number: u64) -> Result<bool> {
-        let is_current = numbers(self.objects.store(), CHECKPOINTS)?.pop() == self.checkpoint;
-        match is_current {
-            true => (self.manifest, self.number) = (manifest, number),
-            false => *self = ManifestLog::load(self.objects.clone())?,
+    pub fn end(&self) -> LogEnd {
+        self.end
+    }
+
+    /// Adopts `manifest` as the state after `edit`, which has `number`, or reloads and returns `false`.
+    fn confirm(
+        &mut self,
+        manifest: Arc<Manifest>,
+        number: u64,
+        edit: Option<Edit>,
+    ) -> Result<bool> {
+        let newest = numbers(self.objects.store(), CHECKPOINTS)?.pop();
+        if newest > self.end.checkpoint {
+            return self.reload().map(|()| false);
         }
-        Ok(is_current)
+        // If only a checkpoint is lost, this manifest is the one to repair it from.
+        if newest < self.end.checkpoint {
+            self.objects.check_identity()?;
+        }
+        (self.manifest, self.end.number, self.last_edit) = (manifest, number, edit);
+        Ok(true)
     }
 
     /// Reads the edits that others have made.
     pub fn refresh(&mut self) -> Result<()> {
-        let (mut manifest, mut number) = (self.manifest.clone(), self.number);
+        if self.manifest.loss().is_some() {
+            return self.reload();
+        }
+        let (mut manifest, mut number) = (self.manifest.clone(), self.end.number);
+        let mut last_edit = self.last_edit.clone();
         loop {
-            let edit = self.objects.read(&name(EDITS, number + 1));
-            match edit.and_then(|edit| Arc::make_mut(&mut manifest).apply(&edit)) {
-                Ok(_) => number += 1,
-                Err(Error::Missing(_)) => return self.confirm(manifest, number).map(drop),
+            let applied = read_edit(&self.objects, number + 1)
+                .and_then(|(edit, _)| Arc::make_mut(&mut manifest).apply(&edit).map(|_| edit));
+            match applied {
+                Ok(edit) => (number, last_edit) = (number + 1, Some(edit)),
+                Err(Error::Missing(_)) => {
+                    return self.confirm(manifest, number, last_edit).map(drop);
+                }
                 Err(error @ Error::Unavailable(_)) => return Err(error),
-                // Either a stalled writer's edit, which loading skips, or damage, which it reports.
-                Err(_) => return ManifestLog::load(self.objects.clone()).map(|log| *self = log),
+                // Either a stalled writer's edit, which loading skips, or damage, which it handles.
+                Err(_) => return self.reload(),
             }
         }
     }
 
+    fn create_edit(&self, number: u64, edit: &Edit, after: &Manifest) -> Result<bool> {
+        match self.last_edit.as_ref().filter(|_| after.keeps_copies()) {
+            Some(previous) => self.objects.create(&name(EDITS, number), &(edit, previous)),
+            None => self.objects.create(&name(EDITS, number), edit),
+        }
+    }
+
     /// Makes an edit durable and returns the layers that it has freed.
+    ///
+    /// After a loss only a claim is accepted, which makes the loss final. Until then a running archiver, which has the
+    /// whole manifest in memory, or an operator with a copy of the object can still undo it.
     pub fn commit(&mut self, edit: &Edit) -> Result<Vec<Arc<Layer>>> {
         for attempt in 0..ATTEMPTS {
-            let (mut next, number) = (Manifest::clone(&self.manifest), self.number + 1);
+            let (mut next, number) = (Manifest::clone(&self.manifest), self.end.number + 1);
+            let loss = self.manifest.loss().cloned();
+            match &loss {
+                None => {}
+                Some(_) if matches!(edit, Edit::Claim { .. }) => next.accept_loss(),
+                Some(_) if attempt == 0 => {
+                    self.reload()?;
+                    continue;
+                }
+                Some(cause) => {
+                    return Err(Error::Inconsistent(format!(
+                        "{cause}; until the cluster's backup repairs that, it can be restored but not changed"
+                    )));
+                }
+            }
             match next.apply(edit) {
                 Err(error) if attempt > 0 => return Err(error),
-                Ok(freed) if self.objects.create(&name(EDITS, number), edit)? => {
-                    if self.confirm(Arc::new(next), number)? {
-                        if let Err(error) = self.checkpoint_if_due() {
-                            tracing::warn!(%error, "could not checkpoint the archive's manifest");
-                        }
-                        return Ok(freed);
+                Ok(freed) if self.create_edit(number, edit, &next)? => {
+                    if !self.confirm(Arc::new(next), number, Some(edit.clone()))? {
+                        continue;
                     }
+                    if let Some(cause) = loss {
+                        tracing::error!(%cause, "the backup continues without a part of its manifest");
+                        // Readers cannot pass the lost edit without this checkpoint.
+                        self.checkpoint().inspect_err(|_| drop(self.reload()))?;
+                    } else if let Err(error) = self.checkpoint_if_due() {
+                        tracing::warn!(%error, "could not checkpoint the archive's manifest");
+                    }
+                    return Ok(freed);
                 }
                 _ => self.refresh()?,
             }
@@ -144,15 +175,31 @@ impl ManifestLog {
         Err(contended())
     }
 
+    /// Gives the last edit a successor, and so a copy.
+    pub fn repeat_last_edit(&mut self) -> Result<()> {
+        if self.manifest.keeps_copies() { self.commit(&empty_edit()).map(drop) } else { Ok(()) }
+    }
+
+    /// Writes two checkpoints from memory, which replace all earlier checkpoints and edits.
+    pub fn rewrite(&mut self) -> Result<()> {
+        (0..2).try_for_each(|_| self.commit(&empty_edit()).and_then(|_| self.checkpoint()))
+    }
+
     fn checkpoint_if_due(&mut self) -> Result<()> {
         let files: usize = self.manifest.layers.values().map(|layer| layer.files.len()).sum();
         let interval = (files / FILES_PER_EDIT).clamp(MIN_EDITS, MAX_EDITS) as u64;
-        if self.checkpoint.is_some_and(|last| self.number < last + interval)
-            || !self.objects.create(&name(CHECKPOINTS, self.number), &self.manifest)?
-        {
+        let is_due = self.end.checkpoint.is_none_or(|last| self.end.number >= last + interval);
+        if is_due { self.checkpoint() } else { Ok(()) }
+    }
+
+    fn checkpoint(&mut self) -> Result<()> {
+        if !self.objects.create(&name(CHECKPOINTS, self.end.number), &self.manifest)? {
             return Ok(());
         }
-        let Some(previous) = self.checkpoint.replace(self.number) else { return Ok(()) };
+        if self.manifest.damage.is_some() {
+            Arc::make_mut(&mut self.manifest).damage = None;
+        }
+        let Some(previous) = self.end.checkpoint.replace(self.end.number) else { return Ok(()) };
         let store = self.objects.store();
         let names = [store.list(CHECKPOINTS)?, store.list(EDITS)?]
             .concat()
@@ -163,16 +210,38 @@ impl ManifestLog {
         )
     }
 
-    /// Verifies the checksums of all edits and checkpoints, also those that loading does not need.
-    pub fn check_objects(objects: &Objects) -> Result<()> {
-        for folder in [CHECKPOINTS, EDITS] {
-            map_concurrently(objects.store(), &numbers(objects.store(), folder)?, |number| {
-                match objects.read::<()>(&name(folder, *number)) {
-                    Err(Error::Missing(_)) => Ok(()),
-                    other => other,
-                }
+    /// Reads the log again, also the objects that loading does not need. It must reach `known`. Returns the first damage,
+    /// and about how many objects there are.
+    pub fn find_damage(objects: &Arc<Objects>, known: LogEnd) -> Result<(Option<Error>, u64)> {
+        let store = objects.store();
+        for _ in 0..ATTEMPTS {
+            let stored = ManifestLog::load(objects.clone())?;
+            let checkpoints = numbers(store, CHECKPOINTS)?;
+            let older = checkpoints.iter().rev().take(2).min().copied();
+            let mut spare: Vec<String> = older.iter().map(|one| name(CHECKPOINTS, *one)).collect();
+            if let Some((older, newest)) = older.zip(checkpoints.last()) {
+                let edits = (older..=*newest).rev().take(2 * MAX_EDITS);
+                spare.extend(edits.map(|number| name(EDITS, number)));
+            }
+            let reads = map_concurrently(store, &spare, |name| {
+                separate_damage(objects.read(name).map(drop))
             })?;
+            // Edits are first deleted when there are two checkpoints to keep.
+            let first_edit = numbers(store, EDITS)?.first().copied().unwrap_or(0);
+            if numbers(store, CHECKPOINTS)?.pop() != stored.end.checkpoint {
+                continue;
+            }
+            let missing = |folder, number| Error::Missing(name(folder, number));
+            let one_checkpoint = || Error::Inconsistent("a checkpoint is missing".to_owned());
+            let lost_checkpoint =
+                known.checkpoint.filter(|_| stored.end.checkpoint < known.checkpoint);
+            let damage = (stored.manifest.damage.as_ref().map(|damage| damage.cause.clone()))
+                .or(reads.into_iter().find_map(Result::err))
+                .or(lost_checkpoint.map(|number| missing(CHECKPOINTS, number)))
+                .or((checkpoints.len() < 2 && first_edit > 1).then(one_checkpoint))
+                .or((stored.end.number < known.number).then(|| missing(EDITS, known.number)));
+            return Ok((damage, stored.end.number - older.unwrap_or(0).min(stored.end.number)));
         }
-        Ok(())
+        Err(contended())
     }
 }

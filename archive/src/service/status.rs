@@ -13,6 +13,9 @@ const LAG_LIMIT_SECONDS: f64 = 10.0;
 
 pub const OVER_BUDGET: &str = "unarchived commits exceed --max-journal-retention or the free disk space; the backup will have a gap";
 
+const END_DAMAGED: &str =
+    "the archive is damaged; the latest times cannot be restored until a new snapshot is complete";
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
@@ -75,6 +78,7 @@ impl Status {
             }
             own => error = own.clone().or(error),
         }
+        let error = error.or_else(|| summary.is_end_damaged.then(|| END_DAMAGED.to_owned()));
         let health = match lag_seconds {
             _ if error.is_some() => Health::Failing,
             None => Health::Starting,

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::storage::ReadStorage;
 use tokio::time::timeout;
 
 use super::settings::Settings;
 use super::{BackupService, blocking, monotonic};
-use crate::{Archiver, Error, OnGap, Result, Tuning};
+use crate::{Archiver, Error, ExpiryClock, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
 /// Without commits, the window is extended when its end is this old.
@@ -140,16 +141,28 @@ pub(super) async fn ship(service: &BackupService, archiver: &Arc<Archiver>) -> R
 
 /// Runs until the archiver is replaced.
 async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
-    let mut backoff = SHIP_INTERVAL;
+    let (clock, scrubber): (Arc<Mutex<ExpiryClock>>, Arc<Mutex<Scrubber>>) = Default::default();
+    let (mut backoff, mut scrub_at, mut scrub_error) = (SHIP_INTERVAL, Duration::ZERO, None);
     loop {
         let (retention, working) = (service.state.lock().settings.retention(), archiver.clone());
-        let result = blocking(move || working.maintain(retention)).await;
+        let clock = clock.clone();
+        let result = blocking(move || {
+            let cutoff = clock.lock().cutoff(working.archive(), retention, monotonic())?;
+            working.maintain(cutoff)
+        })
+        .await;
+        if monotonic() >= scrub_at && archiver.epoch().is_ok() {
+            let (scrubber, working) = (scrubber.clone(), archiver.clone());
+            let pause = blocking(move || scrubber.lock().run(working.archive())).await;
+            scrub_at = monotonic() + *pause.as_ref().unwrap_or(&SHIP_INTERVAL);
+            scrub_error = pause.err();
+        }
         if archiver.epoch().is_err() {
             return;
         }
         {
             let mut state = service.state.lock();
-            note(&mut state.maintenance_error, result.as_ref().err());
+            note(&mut state.maintenance_error, result.as_ref().err().or(scrub_error.as_ref()));
             if result != Ok(false) {
                 service.report(&mut state);
             }

@@ -15,8 +15,8 @@ use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
-use super::{Location, Store};
-use crate::envelope::HEADER;
+use super::{Location, Store, directory};
+use crate::envelope::{HEADER, HEADER_COPY};
 use crate::error::{Error, Result};
 
 const S3_CONCURRENCY: usize = 16;
@@ -77,11 +77,14 @@ impl Bucket {
     /// An unmounted or moved directory is an outage. It must not read as damage, nor be recreated by a write.
     fn check_mounted(&self, name: &str) -> Result<()> {
         match &self.location {
-            Location::Directory(root) if name != HEADER => {
-                root.join(HEADER).metadata().map(drop).map_err(|error| self.failure(&error))
-            }
+            Location::Directory(root) if name != HEADER => self.header_file(root).map(drop),
             _ => Ok(()),
         }
+    }
+
+    fn header_file(&self, root: &std::path::Path) -> Result<std::fs::Metadata> {
+        let copy = |error: io::Error| root.join(HEADER_COPY).metadata().map_err(|_| error);
+        root.join(HEADER).metadata().or_else(copy).map_err(|error| self.failure(&error))
     }
 }
 
@@ -118,12 +121,15 @@ impl fmt::Display for Bucket {
 
 impl Store for Bucket {
     fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
-        self.check_mounted(name)?;
-        if let (Location::Directory(root), HEADER) = (&self.location, name) {
+        metrics::counter!("quorate_backup_uploaded_bytes_total").increment(bytes.len() as u64);
+        if let Location::Directory(root) = &self.location {
+            if name != HEADER {
+                let created = directory::create(root, name, &bytes, &self.header_file(root)?);
+                return created.map_err(|error| self.failure(&error));
+            }
             let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(root);
             created.map_err(|error| self.failure(&error))?;
         }
-        metrics::counter!("quorate_backup_uploaded_bytes_total").increment(bytes.len() as u64);
         let (client, path) = (self.client.clone(), self.path(name));
         match self.run(async move {
             client.put_opts(&path, bytes.into(), PutMode::Create.into()).await

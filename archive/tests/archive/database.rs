@@ -68,7 +68,9 @@ pub fn read_engine(engine: Arc<dyn KvEngine>) -> Pairs {
 /// Ships and maintains until nothing is left to do.
 pub fn settle(archiver: &Archiver, retention: Duration) -> Result<()> {
     while archiver.ship()? {}
-    while archiver.maintain(retention)? {}
+    let manifest = archiver.archive().manifest();
+    let now = manifest.wall_time(manifest.tip().ok_or(Error::Fenced)?.watermark);
+    while archiver.maintain(manifest.cutoff_at(now, retention))? {}
     Ok(())
 }
 

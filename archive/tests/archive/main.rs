@@ -1,5 +1,7 @@
 //! The archive's real code against a model of the database, on a store that fails.
 
+mod clock;
+mod damage;
 mod database;
 mod golden;
 mod scenarios;

@@ -229,7 +229,7 @@ async fn show_status(access: &Access) -> Result<(), Exit> {
     if let Some(archive) = access.open_directly().await? {
         let summary = Summary::of(&archive);
         access.print(&summary, &describe(&summary, &summary.warnings()).join("\n"));
-        return Ok(());
+        return Ok(blocking(move || verify::check_complete(&archive)).await?);
     }
     let status = status::fetch(&access.node.running()?.http_addr).await?.backup;
     let mut lines = vec![format!("backup      {status}")];

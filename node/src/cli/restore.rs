@@ -97,7 +97,7 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
         tokio::time::sleep(POLL_INTERVAL).await;
         archive.refresh()?;
     }
-    Ok(archive.manifest().resolve(&target)?)
+    Ok(archive.resolve(&target)?)
 }
 
 /// Blocks its thread: nothing else runs in this process.

@@ -1,0 +1,89 @@
+//! The time by which data expires. Expiry cannot be undone, so it does not follow a jump of the clock.
+//!
+//! The *confirmed time* moves towards the time of day at the archive's end, but only a few times as fast as the
+//! archiver's monotonic clock runs. It keeps up with a right clock, makes up for a stop of the cluster gradually, and
+//! hardly moves while a clock is wrong for a short while. It is stored, so a restart confirms nothing either.
+
+use std::time::Duration;
+
+use protocol::Timestamp;
+
+use crate::archive::Archive;
+use crate::error::Result;
+use crate::manifest::Manifest;
+use crate::time::WallTime;
+
+const FOLDER: &str = "clock";
+/// A cluster that runs for this part of the time still keeps up.
+const MAX_SPEED: u64 = 4;
+/// A longer time between two readings counts as this much: the monotonic clock of a virtual machine can jump too.
+const MAX_STEP: Duration = Duration::from_secs(600);
+const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// See the module. Times of day are in nanoseconds.
+#[derive(Default)]
+pub struct ExpiryClock {
+    /// The confirmed time, and the monotonic clock when it was set.
+    confirmed: Option<(u64, Duration)>,
+    stored: Option<u64>,
+}
+
+impl ExpiryClock {
+    /// The timestamp before which data may expire, when a monotonic clock shows `monotonic`.
+    pub fn cutoff(
+        &mut self,
+        archive: &Archive,
+        retention: Duration,
+        monotonic: Duration,
+    ) -> Result<Timestamp> {
+        let manifest = archive.manifest();
+        let Some((_, end)) = manifest.last_span() else { return Ok(Timestamp::ZERO) };
+        let (before, read_at) = match self.confirmed {
+            Some(confirmed) => confirmed,
+            None => {
+                self.stored = stored_times(archive)?.into_iter().map(|(_, time)| time).min();
+                (self.stored.unwrap_or_else(|| implied_time(&manifest, retention)), monotonic)
+            }
+        };
+        let step = MAX_SPEED * nanos(monotonic.saturating_sub(read_at).min(MAX_STEP));
+        let shown = manifest.wall_time(end).nanos();
+        let confirmed = shown.clamp(before.saturating_sub(step), before.saturating_add(step));
+        self.confirmed = Some((confirmed, monotonic));
+        if manifest.keeps_copies()
+            && self.stored.is_none_or(|stored| stored.abs_diff(confirmed) >= STORE_STEP_NANOS)
+        {
+            self.stored = Some(confirmed);
+            // A full store must not prevent the expiry that frees it.
+            if let Err(error) = store_time(archive, confirmed) {
+                tracing::warn!(%error, "could not store the time by which the archive expires");
+            }
+        }
+        Ok(manifest.cutoff_at(WallTime::from_nanos(confirmed.min(shown)), retention))
+    }
+}
+
+/// Without a stored time: one at which nothing more expires than has already.
+fn implied_time(manifest: &Manifest, retention: Duration) -> u64 {
+    let first = manifest.windows().first().copied().or(manifest.last_span()).unwrap_or_default().0;
+    let waited = if manifest.has_expired_data() { nanos(retention) } else { 0 };
+    manifest.wall_time(first).nanos().saturating_add(waited)
+}
+
+/// The time is the object's name, which damage to its contents cannot change.
+fn stored_times(archive: &Archive) -> Result<Vec<(String, u64)>> {
+    let parse = |(name, _): (String, u64)| {
+        let time = name.split_once('/')?.1.get(..20)?.parse().ok()?;
+        Some((name, time))
+    };
+    Ok(archive.objects().store().list(FOLDER)?.into_iter().filter_map(parse).collect())
+}
+
+fn store_time(archive: &Archive, time: u64) -> Result<()> {
+    archive.objects().create(&format!("{FOLDER}/{time:020}"), &())?;
+    let others = stored_times(archive)?.into_iter().filter(|(_, other)| *other != time);
+    archive.objects().store().delete(others.map(|(name, _)| name).collect())
+}

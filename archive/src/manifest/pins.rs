@@ -1,0 +1,95 @@
+//! Gives each named snapshot and clone an object of its own, so that it needs no edit and no checkpoint.
+//!
+//! The object is a manifest with that pin alone. It is written after the pin's edit, and read only if an edit is lost.
+
+use std::collections::BTreeMap;
+
+use super::replay::{read_manifest, separate_damage};
+use super::{Manifest, Pin, PinKind};
+use crate::envelope::Objects;
+use crate::error::{Error, Result};
+
+const FOLDER: &str = "pins";
+
+/// A name can be used again, for another time.
+fn object_name(name: &str, pin: &Pin) -> String {
+    format!("{FOLDER}/{:020}-{name}", pin.at.0)
+}
+
+fn lasting(manifest: &Manifest) -> impl Iterator<Item = (&String, &Pin)> {
+    manifest.pins.iter().filter(|(_, pin)| pin.kind != PinKind::Restore && manifest.keeps_copies())
+}
+
+/// The objects' names, oldest pin first.
+pub fn list(objects: &Objects) -> Result<Vec<String>> {
+    let mut names: Vec<String> =
+        objects.store().list(FOLDER)?.into_iter().map(|(name, _)| name).collect();
+    // Such a file is an unfinished upload.
+    names.retain(|name| !name.contains('#'));
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Returns whether the pin is one that gets an object.
+pub fn write(objects: &Objects, manifest: &Manifest, name: &str) -> Result<bool> {
+    let Some((_, pin)) = lasting(manifest).find(|(other, _)| *other == name) else {
+        return Ok(false);
+    };
+    let single = Manifest {
+        shape: manifest.shape.clone(),
+        clock: manifest.clock.clone(),
+        pins: BTreeMap::from([(name.to_owned(), pin.clone())]),
+        layers: pin.layers.iter().map(|id| (*id, manifest.layers[id].clone())).collect(),
+        ..Manifest::default()
+    };
+    objects.create(&object_name(name, pin), &single).map(|_| true)
+}
+
+/// `manifest` still has the pin.
+pub fn delete(objects: &Objects, manifest: &Manifest, name: &str) -> Result<()> {
+    match lasting(manifest).find(|(other, _)| *other == name) {
+        Some((_, pin)) => objects.store().delete(vec![object_name(name, pin)]),
+        None => Ok(()),
+    }
+}
+
+/// Those that are intact.
+pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
+    let mut all = Vec::new();
+    for name in list(objects)? {
+        all.extend(separate_damage(read_manifest(objects, &name))?.ok());
+    }
+    Ok(all)
+}
+
+/// The damaged ones among the `listed` objects.
+pub fn find_damage(objects: &Objects, listed: &[String]) -> Result<Vec<(String, Error)>> {
+    let mut found = Vec::new();
+    for name in listed {
+        if let Err(error @ Error::Damaged { .. }) = separate_damage(objects.read(name))? {
+            found.push((name.clone(), error));
+        }
+    }
+    Ok(found)
+}
+
+/// Makes the objects match `manifest`, which was read after they were `listed`. Returns the damage that it has repaired.
+pub fn reconcile(
+    objects: &Objects,
+    manifest: &Manifest,
+    listed: &[String],
+) -> Result<Option<Error>> {
+    let wanted: BTreeMap<String, &String> =
+        lasting(manifest).map(|(name, pin)| (object_name(name, pin), name)).collect();
+    let damaged = find_damage(objects, listed)?;
+    let (kept, unwanted): (Vec<String>, Vec<String>) = listed.iter().cloned().partition(|object| {
+        wanted.contains_key(object) && !damaged.iter().any(|(other, _)| other == object)
+    });
+    if !unwanted.is_empty() {
+        objects.store().delete(unwanted)?;
+    }
+    for (_, name) in wanted.iter().filter(|(object, _)| !kept.contains(object)) {
+        write(objects, manifest, name)?;
+    }
+    Ok(damaged.into_iter().next().map(|(_, error)| error))
+}

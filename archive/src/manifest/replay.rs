@@ -1,0 +1,156 @@
+//! Reads the manifest from its checkpoints and edits, also if some of them are damaged or missing.
+//!
+//! A lost checkpoint is replaced by the one before it, and a lost edit by the copy in its successor. Without a copy the
+//! manifest is complete only up to the edit before, and [`super::salvage`] takes what it can from the later ones.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::salvage::{Damage, Loss};
+use super::{Edit, Manifest, pins};
+use crate::envelope::Objects;
+use crate::error::{Error, Result};
+use crate::layer::{self, LayerId};
+use crate::store::{Store, map_concurrently};
+
+pub(super) const EDITS: &str = "edits";
+pub(super) const CHECKPOINTS: &str = "checkpoints";
+
+pub(super) fn name(folder: &str, number: u64) -> String {
+    format!("{folder}/{number:020}")
+}
+
+/// Also that of an interrupted upload, whose name has a suffix.
+pub(super) fn number_of(name: &str) -> Option<u64> {
+    name.split_once('/')?.1.get(..20)?.parse().ok()
+}
+
+pub(super) fn numbers(store: &dyn Store, folder: &str) -> Result<Vec<u64>> {
+    let complete = |(found, _): &(String, u64)| {
+        number_of(found).filter(|number| name(folder, *number) == *found)
+    };
+    let mut numbers: Vec<u64> = store.list(folder)?.iter().filter_map(complete).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// Moves damage into the inner result. Any other error says nothing about the object.
+pub(crate) fn separate_damage<T>(read: Result<T>) -> Result<Result<T>> {
+    match read {
+        Err(error) if !error.is_damage() => Err(error),
+        read => Ok(read),
+    }
+}
+
+/// Contents with a valid checksum are not damaged, and must not be replaced by a repair.
+fn decode<'a, T: Deserialize<'a>>(name: &str, plain: &'a [u8]) -> Result<(T, &'a [u8])> {
+    postcard::take_from_bytes(plain).map_err(|error| {
+        Error::Incompatible(format!("cannot decode {name} ({error}); use a newer Quorate"))
+    })
+}
+
+pub(super) fn read_manifest(objects: &Objects, name: &str) -> Result<Manifest> {
+    Ok(decode(name, &objects.read(name)?)?.0)
+}
+
+/// An edit, and the copy of its predecessor if it has one.
+pub(super) fn read_edit(objects: &Objects, number: u64) -> Result<(Edit, Option<Edit>)> {
+    let name = name(EDITS, number);
+    let plain = objects.read(&name)?;
+    let (edit, rest) = decode(&name, &plain)?;
+    Ok((edit, if rest.is_empty() { None } else { Some(decode(&name, rest)?.0) }))
+}
+
+/// The edits after `base`, by number, and why the others of them could not be read.
+fn read_edits(
+    objects: &Objects,
+    listed: &[u64],
+    base: u64,
+) -> Result<(BTreeMap<u64, Edit>, BTreeMap<u64, Error>)> {
+    let listed = &listed[listed.partition_point(|number| *number <= base)..];
+    let reads = map_concurrently(objects.store(), listed, |number| {
+        separate_damage(read_edit(objects, *number))
+    })?;
+    let (mut edits, mut errors, mut expected) = (BTreeMap::new(), BTreeMap::new(), base + 1);
+    for (&number, read) in listed.iter().zip(reads) {
+        if number != expected {
+            errors.insert(expected, Error::Missing(name(EDITS, expected)));
+        }
+        expected = number.saturating_add(1);
+        match read {
+            Ok((edit, copy)) => {
+                edits.insert(number, edit);
+                // The copy is what this edit builds on, also if another writer has reused the number of a lost edit.
+                edits.extend(copy.filter(|_| number - 1 > base).map(|copy| (number - 1, copy)));
+            }
+            Err(error) => drop(errors.insert(number, error)),
+        }
+    }
+    Ok((edits, errors))
+}
+
+/// The numbers of the edits. One listing can miss an edit that is created meanwhile, and yet show its successor.
+fn list_edits(store: &dyn Store, base: u64) -> Result<Vec<u64>> {
+    let mut listed = numbers(store, EDITS)?;
+    let last = listed.last().copied().unwrap_or(0);
+    if (listed.iter().filter(|number| **number > base).count() as u64) < last.saturating_sub(base) {
+        listed = numbers(store, EDITS)?;
+        listed.retain(|number| *number <= last);
+    }
+    Ok(listed)
+}
+
+pub(super) struct Replayed {
+    pub manifest: Manifest,
+    /// The highest number in use.
+    pub number: u64,
+    /// The edit of that number, if it was read.
+    pub last_edit: Option<Edit>,
+}
+
+/// The result is valid only if no checkpoint has been added to `checkpoints` meanwhile.
+pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed> {
+    let store = objects.store();
+    let (mut base, mut manifest, mut bad_checkpoint) = (0, Manifest::default(), None);
+    for &number in checkpoints.iter().rev() {
+        match separate_damage(read_manifest(objects, &name(CHECKPOINTS, number)))? {
+            Ok(read) => {
+                (base, manifest) = (number, read);
+                break;
+            }
+            Err(error) => bad_checkpoint = bad_checkpoint.or(Some(error)),
+        }
+    }
+    let listed = list_edits(store, base)?;
+    let number = listed.last().max(checkpoints.last()).copied().unwrap_or(0);
+    let (mut edits, mut errors) = read_edits(objects, &listed, base)?;
+
+    let mut next = base + 1;
+    while let Some(edit) = edits.get(&next) {
+        if let Err(error) = manifest.apply(edit) {
+            errors.insert(next, Error::damaged(&name(EDITS, next), error));
+            break;
+        }
+        next += 1;
+    }
+    // The edit of the newest checkpoint is never deleted, and no layer precedes the first edit.
+    let has_lost_its_end =
+        listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
+    if next > number && !has_lost_its_end {
+        let cause = bad_checkpoint.or(errors.into_values().next());
+        manifest.damage = cause.map(|cause| Damage { cause, loss: None });
+        return Ok(Replayed { manifest, number, last_edit: edits.remove(&number) });
+    }
+
+    let cause = bad_checkpoint.filter(|_| next == 1).or(errors.remove(&next));
+    let cause = cause.unwrap_or_else(|| Error::Missing(name(EDITS, next.min(number).max(1))));
+    let (complete_until, later) = (manifest.end(), edits.split_off(&next));
+    later.values().for_each(|edit| manifest.salvage(edit));
+    pins::read_all(objects)?.into_iter().for_each(|pin| manifest.salvage_pin(pin));
+    let files = store.list(layer::FOLDER)?;
+    let epochs = files.iter().filter_map(|(name, _)| Some(LayerId::of_file(name)?.epoch));
+    manifest.epoch = epochs.fold(manifest.epoch, u64::max);
+    manifest.conclude_salvage(cause, Loss { complete_until, later_edits: later.len() });
+    Ok(Replayed { manifest, number, last_edit: None })
+}

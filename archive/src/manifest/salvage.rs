@@ -1,0 +1,149 @@
+//! What remains of a manifest that has lost an edit. No I/O.
+//!
+//! The later edits cannot be applied as they are, but each still states a fact: a layer holds all commits of its range.
+//! They are needed even for earlier times, whose layers they may have merged. A lost append becomes a gap between spans.
+//!
+//! The lost edit may have recorded a change of the clock, so readers get no time after it. They get named snapshots,
+//! which need no clock. An archiver accepts the loss, and continues with a new snapshot.
+
+use std::sync::Arc;
+
+use protocol::Timestamp;
+
+use super::{ClusterShape, Edit, Manifest, Update};
+use crate::error::Error;
+use crate::layer::Layer;
+
+/// What was wrong with the objects that a manifest was read from.
+#[derive(Clone, Debug)]
+pub(super) struct Damage {
+    pub cause: Error,
+    /// `None` if other objects had the same contents.
+    pub loss: Option<Loss>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    /// The end of the archive at the last good edit.
+    pub complete_until: Timestamp,
+    /// Those that could be read.
+    pub later_edits: usize,
+}
+
+impl Manifest {
+    /// Takes what still fits from an edit after a lost one.
+    pub(super) fn salvage(&mut self, edit: &Edit) {
+        match edit {
+            Edit::Claim { writer, epoch } => {
+                (self.writer, self.epoch) = (*writer, self.epoch.max(*epoch))
+            }
+            Edit::Update { writer, update } => {
+                self.writer = *writer;
+                self.salvage_update(update);
+            }
+            Edit::Pin { name, at, .. } => {
+                // The lost edit may have freed the name.
+                self.pins.retain(|other, pin| other != name || pin.at == *at);
+                let _ = self.apply(edit);
+            }
+            Edit::Unpin { .. } | Edit::ReportDamage { .. } => drop(self.apply(edit)),
+        }
+    }
+
+    fn salvage_update(&mut self, update: &Update) {
+        // The edit was valid when it was made, so its layer is of the epoch of that time.
+        if let Update::Append { layer: Some(layer), .. } | Update::AddLayer(layer) = update {
+            self.epoch = layer.id.epoch;
+        }
+        if let Update::Append { from, tip, .. } = update
+            && *from >= self.end()
+        {
+            self.include_span(*from, *from);
+            // Any tip other than the edit's own lets the edit apply.
+            self.tip = Some(tip.clone());
+            self.tip.iter_mut().for_each(|before| before.watermark = *from);
+        }
+        match update {
+            Update::AddLayer(layer) => self.salvage_layer(layer),
+            other => drop(self.update(other)),
+        }
+    }
+
+    fn salvage_layer(&mut self, layer: &Arc<Layer>) {
+        let spans = self.spans.clone();
+        self.include_span(layer.from, layer.to);
+        if self.update(&Update::AddLayer(layer.clone())).is_err() {
+            self.spans = spans;
+        }
+    }
+
+    /// Records that no commit is missing in this range, which joins the spans that it touches.
+    fn include_span(&mut self, from: Timestamp, to: Timestamp) {
+        let touched = self.spans.partition_point(|span| span.1 < from)
+            ..self.spans.partition_point(|span| span.0 <= to);
+        let joined = self.spans[touched.clone()]
+            .iter()
+            .fold((from, to), |all, span| (all.0.min(span.0), all.1.max(span.1)));
+        self.spans.splice(touched, [joined]);
+    }
+
+    /// Takes a pin from its own object, which has its true layers.
+    pub(super) fn salvage_pin(&mut self, single: Manifest) {
+        let age = |shape: &ClusterShape| (shape.version, shape.home_regions.len());
+        if age(&self.shape) < age(&single.shape) {
+            self.shape = single.shape;
+        }
+        if self.tip.is_none() {
+            self.clock = single.clock;
+        }
+        self.pins.extend(single.pins);
+        self.layers.extend(single.layers);
+    }
+
+    pub(super) fn conclude_salvage(&mut self, cause: Error, mut loss: Loss) {
+        let end = self.end();
+        self.tip.take_if(|tip| tip.watermark != end);
+        if self.shape == ClusterShape::default() {
+            loss.complete_until = Timestamp::ZERO;
+        }
+        self.drop_unreferenced();
+        self.damage = Some(Damage { cause, loss: Some(loss) });
+    }
+
+    /// Makes the salvaged state the true one. Any of its layers may have been deleted after the lost edit.
+    pub(super) fn accept_loss(&mut self) {
+        self.damage = None;
+        self.damaged_until = self.damaged_until.max(Some(self.end()));
+    }
+
+    pub(super) fn complete_until(&self) -> Option<Timestamp> {
+        Some(self.damage.as_ref()?.loss?.complete_until)
+    }
+
+    /// Why a part of the manifest is lost, if one is.
+    pub fn loss(&self) -> Option<&Error> {
+        self.damage.as_ref().filter(|damage| damage.loss.is_some()).map(|damage| &damage.cause)
+    }
+
+    /// The damage that reading has met, and what lies beyond it.
+    pub(crate) fn describe_damage(&self) -> Option<String> {
+        let Damage { cause, loss } = self.damage.as_ref()?;
+        let Some(Loss { complete_until, later_edits }) = *loss else {
+            return Some(format!("{cause}; nothing is lost, because other objects replace it"));
+        };
+        let usable = match self.windows().last() {
+            Some(window) => {
+                format!("the last good edit ends the backup at {}", self.wall_time(window.1))
+            }
+            None => "only named snapshots may be restorable".to_owned(),
+        };
+        let beyond = match self.end() > complete_until && later_edits > 0 {
+            true => format!(
+                "{later_edits} later edits with the commits up to {} lie beyond it",
+                self.wall_time(self.end())
+            ),
+            false => "commits that were archived later may be lost".to_owned(),
+        };
+        Some(format!("{cause}; {usable}, and {beyond}"))
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds the restorable time that is nearest to one that damage has made unrestorable.
+
+use std::collections::BTreeSet;
+
+use protocol::Timestamp;
+
+use crate::archive::Archive;
+use crate::error::{Error, Result};
+use crate::layer::{LayerId, LayerReader};
+use crate::manifest::{Manifest, separate_damage};
+use crate::time::{Target, WallTime};
+use crate::verify::incomplete_layers;
+
+/// How much is downloaded to verify the answer. Of larger layers only the files' sizes are checked.
+const CHECK_BYTES: u64 = 256 << 20;
+/// The precision of a [`WallTime`].
+const MICROSECOND: u64 = 1_000;
+
+/// Adds the nearest restorable time to an error that names a damaged or missing object.
+pub(crate) fn explain(archive: &Archive, at: Timestamp, error: Error) -> Error {
+    let (Error::Missing(name) | Error::Damaged { name, .. }) = &error else { return error };
+    match search(archive, at, LayerId::of_file(name)) {
+        Ok(nearest) => Error::Unrestorable { cause: Box::new(error), nearest },
+        Err(failure) => {
+            tracing::warn!(%failure, "could not find the nearest restorable time");
+            error
+        }
+    }
+}
+
+fn search(archive: &Archive, at: Timestamp, damaged: Option<LayerId>) -> Result<Option<WallTime>> {
+    let manifest = archive.refresh()?;
+    let incomplete = incomplete_layers(archive, &manifest)?;
+    let mut bad: BTreeSet<LayerId> = incomplete.iter().map(|(layer, _)| layer.id).collect();
+    bad.extend(damaged);
+    let (mut checked, mut budget) = (BTreeSet::new(), CHECK_BYTES);
+    // Each round but the last finds another bad layer.
+    while let Some((found, time)) = nearest_without(&manifest, at, &bad) {
+        let known = bad.len();
+        for layer in manifest.layers_at(found)? {
+            let Some(left) = budget.checked_sub(layer.stored_bytes()) else { continue };
+            if checked.insert(layer.id) {
+                budget = left;
+                let reader = LayerReader::history(archive.objects().clone(), layer.clone());
+                let read = (0..layer.files.len()).try_for_each(|file| reader.check_file(file));
+                bad.extend(separate_damage(read)?.is_err().then_some(layer.id));
+            }
+        }
+        if bad.len() == known {
+            return Ok(Some(time));
+        }
+    }
+    Ok(None)
+}
+
+/// The nearest time that needs no `bad` layer, with its timestamp.
+fn nearest_without(
+    manifest: &Manifest,
+    at: Timestamp,
+    bad: &BTreeSet<LayerId>,
+) -> Option<(Timestamp, WallTime)> {
+    let (snapshots, mut candidates) = (Vec::from_iter(manifest.snapshots()), Vec::new());
+    for (first, last) in manifest.windows() {
+        for (index, snapshot) in snapshots.iter().enumerate() {
+            let end = snapshots.get(index + 1).map_or(last, |next| next.to.previous().min(last));
+            let mut log = manifest.log_from(snapshot.to).take_while(|layer| layer.from < end);
+            let end = log.find(|layer| bad.contains(&layer.id)).map_or(end, |layer| layer.from);
+            let start = first.max(snapshot.to);
+            if start <= end {
+                // Rounding may leave the range, and a pinned instant has layers of its own.
+                let tau = at.clamp(start, end);
+                candidates.extend([tau, tau.minus_nanos(MICROSECOND), tau.plus_nanos(MICROSECOND)]);
+            }
+        }
+    }
+    candidates.sort_by_key(|tau| tau.0.abs_diff(at.0));
+    candidates.into_iter().find_map(|tau| {
+        let time = manifest.wall_time(tau);
+        let found = manifest.resolve(&Target::Time(time)).ok()?;
+        let layers = manifest.layers_at(found).ok()?;
+        layers.iter().all(|layer| !bad.contains(&layer.id)).then_some((found, time))
+    })
+}

@@ -1,0 +1,95 @@
+//! Looks for damage while the archiver runs, and repairs it.
+//!
+//! The header, the manifest and the pins' objects are written again from memory. A layer cannot be: it is recorded as
+//! damaged, which makes the archiver take a new snapshot. No layer is deleted, since its other files and blocks, or a
+//! copy that an operator puts back, may still restore something.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::archive::Archive;
+use crate::error::{Error, Result};
+use crate::layer::{Layer, LayerId, LayerReader};
+use crate::manifest::{Edit, Manifest, ManifestLog, pins, separate_damage};
+use crate::verify::incomplete_layers;
+
+/// A round ends when it has verified so many layer files, or bytes of them.
+const ROUND_FILES: u64 = 32;
+const ROUND_BYTES: u64 = 4 << 20;
+/// The pause between rounds keeps the load on the store below these rates.
+const OBJECTS_PER_SECOND: u64 = 10;
+const BYTES_PER_SECOND: u64 = 1 << 20;
+const MIN_PAUSE: Duration = Duration::from_secs(5);
+/// Of S3.
+const NAMES_PER_LISTING: u64 = 1_000;
+
+/// See the module.
+#[derive(Default)]
+pub struct Scrubber {
+    /// The layer file that was verified last.
+    position: Option<(LayerId, usize)>,
+}
+
+impl Scrubber {
+    /// Checks everything but the layers' checksums, and the next part of those. Returns the pause before the next round.
+    pub fn run(&mut self, archive: &Archive) -> Result<Duration> {
+        let objects = archive.objects();
+        if let Some(damage) = objects.repair_header(archive.manifest().keeps_copies())? {
+            archive.note_repair(&damage);
+        }
+        let (damage, edits) = ManifestLog::find_damage(objects, archive.with_log(|log| log.end()))?;
+        if let Some(damage) = damage {
+            tracing::error!(%damage, "writing the archive's manifest again");
+            archive.with_log(ManifestLog::rewrite)?;
+            archive.note_repair(&damage);
+        }
+        let listed = pins::list(objects)?;
+        let manifest = archive.refresh()?;
+        if let Some(cause) = manifest.loss() {
+            return Err(cause.clone());
+        }
+        if let Some(damage) = pins::reconcile(objects, &manifest, &listed)? {
+            archive.note_repair(&damage);
+        }
+        for (layer, damage) in incomplete_layers(archive, &manifest)? {
+            report(archive, &layer, &damage)?;
+        }
+        let (files, bytes) = self.verify_next_files(archive, &manifest)?;
+        let listings = manifest.layers().len() as u64 / NAMES_PER_LISTING;
+        let requests = edits + listed.len() as u64 + listings + files;
+        let seconds = (requests / OBJECTS_PER_SECOND).max(bytes / BYTES_PER_SECOND);
+        Ok(Duration::from_secs(seconds).max(MIN_PAUSE))
+    }
+
+    /// Returns how many files and bytes it has read.
+    fn verify_next_files(&mut self, archive: &Archive, manifest: &Manifest) -> Result<(u64, u64)> {
+        let all = manifest.layers().values();
+        let all = all.flat_map(|layer| (0..layer.files.len()).map(move |file| (layer, file)));
+        let (done, due): (Vec<_>, Vec<_>) =
+            all.partition(|(layer, file)| Some((layer.id, *file)) <= self.position);
+        let (mut files, mut bytes) = (0, 0);
+        for (layer, file) in due.into_iter().chain(done) {
+            if files == ROUND_FILES || bytes >= ROUND_BYTES {
+                break;
+            }
+            (files, bytes) = (files + 1, bytes + layer.files[file].end);
+            self.position = Some((layer.id, file));
+            let reader = LayerReader::history(archive.objects().clone(), layer.clone());
+            if let Err(damage) = separate_damage(reader.check_file(file))? {
+                report(archive, layer, &damage)?;
+            }
+        }
+        Ok((files, bytes))
+    }
+}
+
+fn report(archive: &Archive, layer: &Arc<Layer>, damage: &Error) -> Result<()> {
+    // Deleting a pin may have freed the layer meanwhile.
+    if archive.manifest().damaged_until() >= Some(layer.to)
+        || !archive.refresh()?.layers().contains_key(&layer.id)
+    {
+        return Ok(());
+    }
+    tracing::error!(%damage, "some times cannot be restored; run quorate backup verify");
+    archive.commit(&Edit::ReportDamage { until: layer.to })
+}

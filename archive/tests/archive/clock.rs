@@ -1,0 +1,140 @@
+//! Expiry and the displayed window while the wall clock is wrong.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::{Archiver, ClusterShape, ExpiryClock, OnGap, PinKind, Summary, Target, WallTime};
+use protocol::{ClusterVersion, Timestamp};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use crate::database::{Database, SECOND};
+use crate::store::TestStore;
+
+const STEP: u64 = 600;
+const MONTH: u64 = 30 * 86_400;
+const RETENTION: Duration = Duration::from_secs(12 * STEP);
+
+/// Times are in seconds.
+struct Node {
+    database: Database,
+    archiver: Archiver,
+    random: StdRng,
+    version: ClusterVersion,
+    clock: ExpiryClock,
+    uptime: u64,
+    /// How far timestamps are ahead of the wall clock.
+    offset: u64,
+}
+
+impl Node {
+    fn new(version: ClusterVersion) -> Node {
+        let database = Database::empty();
+        let archiver = database.claim(Arc::<TestStore>::default(), OnGap::Refuse).expect("claims");
+        let (random, clock) = (StdRng::seed_from_u64(1), ExpiryClock::default());
+        let mut node = Node { database, archiver, random, version, clock, uptime: 0, offset: 0 };
+        node.run(1, 1);
+        node
+    }
+
+    /// Timestamps advance by `shown` while `elapsed` pass.
+    fn tick(&mut self, shown: u64, elapsed: u64) {
+        let shape = ClusterShape { version: self.version, ..ClusterShape::default() };
+        self.archiver.describe(shape, Duration::from_secs(self.offset)).expect("describes");
+        self.database.work(&mut self.random, 1, shown);
+        self.uptime += elapsed;
+        while self.archiver.ship().expect("ships") {}
+        let (archive, uptime) = (self.archiver.archive(), Duration::from_secs(self.uptime));
+        let cutoff = self.clock.cutoff(archive, RETENTION, uptime).expect("decides");
+        while self.archiver.maintain(cutoff).expect("maintains") {}
+        assert!(Summary::of(archive).windows.iter().all(|window| window.from <= window.to));
+    }
+
+    fn run(&mut self, ticks: u64, seconds: u64) {
+        (0..ticks).for_each(|_| self.tick(seconds, seconds));
+    }
+
+    fn restart(&mut self) {
+        (self.clock, self.uptime) = (ExpiryClock::default(), 0);
+    }
+
+    fn first(&self) -> Timestamp {
+        self.archiver.archive().manifest().windows()[0].0
+    }
+
+    fn assert_restores_time_of(&self, at: Timestamp) {
+        let archive = self.archiver.archive();
+        assert_eq!(archive.resolve(&Target::Time(WallTime::from_nanos(at.0))), Ok(at));
+        self.database.assert_restores(archive, at);
+    }
+
+    fn assert_window_is_the_retention(&self) {
+        let window = Summary::of(self.archiver.archive()).windows[0];
+        let excess = window.to.seconds_since(window.from) - RETENTION.as_secs_f64();
+        assert!((-0.001..=STEP as f64).contains(&excess), "{window}");
+    }
+}
+
+#[test]
+fn a_clock_that_jumps_forward_expires_nothing_also_across_a_restart() {
+    for version in [ClusterVersion::V2, ClusterVersion::V3] {
+        for age in [2, 18] {
+            let mut node = Node::new(version);
+            node.run(age, STEP);
+            let (first, before) = (node.first(), node.database.now);
+            node.archiver.archive().pin("running", PinKind::Restore, before).expect("pinned");
+            node.tick(MONTH, 1);
+            node.run(4, 1);
+            node.restart();
+            node.run(4, 1);
+            assert_eq!(node.first(), first);
+            node.offset = MONTH;
+            node.run(2, STEP);
+            node.assert_restores_time_of(before);
+            assert_eq!(Summary::of(node.archiver.archive()).backups.len(), 1);
+            node.archiver.archive().unpin("running").expect("released");
+            for _ in 0..2 {
+                node.run(9, STEP);
+                node.assert_window_is_the_retention();
+            }
+        }
+    }
+}
+
+#[test]
+fn a_jump_forward_expires_nothing_when_no_restore_is_running() {
+    let mut node = Node::new(ClusterVersion::V3);
+    node.run(18, STEP);
+    let first = node.first();
+    node.tick(MONTH, 1);
+    node.run(4, 1);
+    node.restart();
+    node.run(4, 1);
+    assert_eq!(node.first(), first);
+}
+
+#[test]
+fn a_clock_that_jumps_back_expires_and_hides_nothing() {
+    let mut node = Node::new(ClusterVersion::V3);
+    node.run(18, STEP);
+    let (first, before) = (node.first(), node.database.now.minus_nanos(STEP * SECOND));
+    node.offset = MONTH;
+    node.run(8, 1);
+    node.offset = 0;
+    node.run(2, 1);
+    assert_eq!(node.first(), first);
+    node.assert_restores_time_of(before);
+    node.run(3, STEP);
+    node.assert_window_is_the_retention();
+}
+
+#[test]
+fn expiry_keeps_up_with_a_cluster_that_stops_often() {
+    let mut node = Node::new(ClusterVersion::V3);
+    for _ in 0..12 {
+        node.restart();
+        node.tick(STEP, 0);
+        node.run(1, STEP);
+    }
+    node.assert_window_is_the_retention();
+}

@@ -1,0 +1,251 @@
+//! Each object of a small archive is deleted and then damaged: what can be restored, and how backup repairs it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::restore::with_pin;
+use archive::verify::{check_complete, check_objects};
+use archive::{Archive, ClusterShape, Error, OnGap, Result, Scrubber, Summary, Target, WallTime};
+use protocol::{ClusterVersion, Timestamp};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use crate::database::{DAY, Database, pairs, read_image, settle};
+use crate::store::TestStore;
+
+const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::V2, ClusterVersion::V3];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Harm {
+    Delete,
+    Flip,
+}
+
+fn harm(store: &TestStore, name: &str, harm: Harm) {
+    let mut objects = store.objects.lock();
+    let mut bytes = objects.remove(name).expect("exists").to_vec();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    objects.extend((harm == Harm::Flip).then(|| (name.to_owned(), bytes.into())));
+}
+
+fn open(store: &Arc<TestStore>) -> Archive {
+    Archive::open(store.clone(), None, None).expect("opens")
+}
+
+fn time(at: Timestamp) -> Target {
+    Target::Time(WallTime::from_nanos(at.0))
+}
+
+struct Sample {
+    database: Database,
+    random: StdRng,
+    store: Arc<TestStore>,
+    version: ClusterVersion,
+    /// Times, named snapshots and `latest`, with what they stand for.
+    targets: Vec<(Target, Timestamp)>,
+}
+
+impl Sample {
+    /// Has two checkpoints. Appends, merges and a named snapshot precede and follow the second.
+    fn new(version: ClusterVersion) -> Sample {
+        let (mut database, mut random) = (Database::empty(), StdRng::seed_from_u64(3));
+        database.work(&mut random, 20, 1);
+        let (store, mut targets) = (Arc::<TestStore>::default(), Vec::new());
+        let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
+        let shape = ClusterShape { adjudicators: 1, version, ..ClusterShape::default() };
+        archiver.describe(shape, Duration::ZERO).expect("describes");
+        let archive = archiver.archive();
+        for name in ["early", "late"] {
+            for round in 0..5 {
+                database.work(&mut random, 2, 1);
+                settle(&archiver, DAY).expect("settles");
+                targets.extend((round % 2 == 0).then(|| (time(database.now), database.now)));
+                if round == 1 {
+                    archive.create_snapshot(name, database.now).expect("created");
+                    targets.push((Target::Name(name.to_owned()), database.now));
+                }
+            }
+            while !store.objects.lock().contains_key("checkpoints/00000000000000000033") {
+                archive.unpin("padding").expect("committed");
+            }
+        }
+        Scrubber::default().run(archive).expect("checks");
+        archive.protect_end().expect("committed");
+        // Version 2 cannot tell a deleted last edit from one that was never made.
+        if version == ClusterVersion::V2 {
+            archive.unpin("padding").expect("committed");
+        }
+        assert_eq!(Summary::of(archive).warnings(), [""; 0]);
+        targets.push((Target::Latest, database.now));
+        Sample { database, random, store, version, targets }
+    }
+
+    /// Version 2 has no copy of the header, without which nothing can be read.
+    fn harms(&self) -> Vec<(String, Harm)> {
+        let objects = self.store.objects.lock();
+        let has_copy = self.version == ClusterVersion::V3;
+        let names = objects.keys().filter(|name| has_copy || *name != "archive.json");
+        names.flat_map(|name| [Harm::Delete, Harm::Flip].map(|harm| (name.clone(), harm))).collect()
+    }
+
+    /// The restored timestamp, whose rows are checked.
+    fn restore(&self, archive: &Archive, target: &Target) -> Result<Timestamp> {
+        let at = archive.resolve(target)?;
+        let rows = with_pin(archive, "r", at, read_image)?;
+        assert_eq!(rows, pairs(self.database.state_at(at)), "{target:?}");
+        Ok(at)
+    }
+
+    /// Checks that each target is exact or is refused with the nearest restorable time. Returns the exact ones.
+    fn restorable(&self, store: &TestStore, case: &str) -> Vec<(Target, Timestamp)> {
+        let store = store.copy();
+        *store.is_read_only.lock() = true;
+        let (archive, mut exact, mut refused) = (open(&store), Vec::new(), Vec::new());
+        for (target, at) in &self.targets {
+            match self.restore(&archive, target) {
+                Ok(restored) => {
+                    assert_eq!(restored, *at, "{case}: {target:?}");
+                    exact.push((target.clone(), *at));
+                }
+                Err(Error::Unrestorable { nearest, .. }) => refused.push((target, *at, nearest)),
+                Err(other) => panic!("{case}: {target:?}: {other}"),
+            }
+        }
+        for (target, at, nearest) in refused {
+            let offered = nearest.map(|nearest| {
+                let restored = self.restore(&archive, &Target::Time(nearest));
+                restored.unwrap_or_else(|error| panic!("{case}: {nearest}: {error}"))
+            });
+            let distance = offered.map_or(u64::MAX, |offered| offered.0.abs_diff(at.0));
+            let is_nearer = |(other, other_at): &(Target, Timestamp)| {
+                matches!(other, Target::Time(_)) && other_at.0.abs_diff(at.0) + 2_000 < distance
+            };
+            // A name whose edit is lost stands for no time.
+            let has_time =
+                !matches!(target, Target::Name(_)) || archive.manifest().loss().is_none();
+            assert!(!has_time || !exact.iter().any(is_nearer), "{case}: {target:?}: {nearest:?}");
+        }
+        exact
+    }
+
+    fn last_edit(&self) -> String {
+        let objects = self.store.objects.lock();
+        objects.keys().rfind(|name| name.starts_with("edits")).expect("an edit").clone()
+    }
+}
+
+#[test]
+fn with_any_object_deleted_or_damaged_a_restore_is_exact_or_names_the_nearest_time() {
+    for sample in VERSIONS.map(Sample::new) {
+        let (all, mut refusals) = (sample.targets.len(), 0);
+        for (name, how) in sample.harms() {
+            let (store, case) = (sample.store.copy(), format!("{} {name} {how:?}", sample.version));
+            harm(&store, &name, how);
+            let exact = sample.restorable(&store, &case);
+            refusals += all - exact.len();
+            if name.starts_with("layers") {
+                continue;
+            }
+            assert!(exact.iter().any(|one| one.0 == Target::Name("early".into())), "{case}");
+            if (&name, how) == (&sample.last_edit(), Harm::Flip) {
+                assert_eq!(exact, sample.targets[..all - 1], "{case}");
+                assert!(Summary::of(&open(&store)).warnings()[0].contains("last good edit"));
+                assert!(check_complete(&open(&store)).is_err_and(|error| error.is_damage()));
+            } else if sample.version == ClusterVersion::V3 || name.starts_with("checkpoints") {
+                assert_eq!(exact, sample.targets, "{case}");
+            }
+        }
+        assert!(refusals > all);
+    }
+}
+
+#[test]
+fn named_snapshots_restore_without_any_edit_or_checkpoint() {
+    let sample = Sample::new(ClusterVersion::V3);
+    for folders in [&["edits"][..], &["checkpoints"], &["edits", "checkpoints"]] {
+        let store = sample.store.copy();
+        store.objects.lock().retain(|name, _| !folders.iter().any(|one| name.starts_with(one)));
+        let exact = sample.restorable(&store, &folders.join(" "));
+        assert_eq!(exact.iter().filter(|one| matches!(one.0, Target::Name(_))).count(), 2);
+    }
+    open(&sample.store).unpin("late").expect("deleted");
+    assert_eq!(
+        sample.store.objects.lock().keys().filter(|name| name.starts_with("pins")).count(),
+        1
+    );
+}
+
+#[test]
+fn deleted_last_edits_leave_layer_files_that_show_the_loss() {
+    let sample = Sample::new(ClusterVersion::V3);
+    assert_eq!(open(&sample.store).has_files_beyond_end(), Ok(false));
+    while open(&sample.store).resolve(&Target::Latest) == Ok(sample.database.now) {
+        harm(&sample.store, &sample.last_edit(), Harm::Delete);
+    }
+    assert_eq!(open(&sample.store).has_files_beyond_end(), Ok(true));
+}
+
+#[test]
+fn a_running_archiver_notices_and_repairs_any_object() {
+    for mut sample in VERSIONS.map(Sample::new) {
+        for (name, how) in sample.harms() {
+            let (store, case) = (sample.store.copy(), format!("{} {name} {how:?}", sample.version));
+            let archiver = sample.database.claim(store.clone(), OnGap::Refuse).expect("claims");
+            harm(&store, &name, how);
+            let layer_bytes = store.bytes("layers");
+            Scrubber::default().run(archiver.archive()).expect(&case);
+            assert_eq!(store.bytes("layers"), layer_bytes, "{case}");
+            // These are written again as if for the first time, or are not needed.
+            let spare = ["pins", "archive-copy", "checkpoints/00000000000000000001"];
+            let is_spare = how == Harm::Delete && spare.iter().any(|one| name.starts_with(one));
+            assert_eq!(Summary::of(archiver.archive()).warnings().is_empty(), is_spare, "{case}");
+            if name.starts_with("layers") {
+                sample.database.work(&mut sample.random, 1, 1);
+                settle(&archiver, DAY).expect(&case);
+                assert!(!Summary::of(archiver.archive()).is_end_damaged, "{case}");
+                assert_eq!(sample.restore(&open(&store), &Target::Latest), Ok(sample.database.now));
+            } else {
+                let archive = open(&store);
+                check_objects(&archive).expect(&case);
+                assert_eq!(archive.manifest().windows(), open(&sample.store).manifest().windows());
+                assert_eq!(Summary::of(&archive).backups.len(), 2, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_new_archiver_continues_after_a_lost_edit_and_keeps_what_was_restorable() {
+    for mut sample in VERSIONS.map(Sample::new) {
+        let mut harms = sample.harms();
+        harms.retain(|(name, how)| {
+            *how == Harm::Flip && ("edits/00000000000000000034".."edits0").contains(&name.as_str())
+        });
+        assert!(harms.len() > 5);
+        for (name, how) in harms {
+            let (store, case) = (sample.store.copy(), format!("{} {name}", sample.version));
+            harm(&store, &name, how);
+            let mut before = sample.restorable(&store, &case);
+            before.retain(|(target, _)| *target != Target::Latest);
+            let archiver = sample.database.claim(store.clone(), OnGap::Refuse).expect(&case);
+            sample.database.work(&mut sample.random, 1, 1);
+            settle(&archiver, DAY).expect(&case);
+            Scrubber::default().run(archiver.archive()).expect(&case);
+            assert!(!Summary::of(archiver.archive()).warnings().is_empty(), "{case}");
+            let archive = open(&store);
+            assert_eq!(Summary::of(&archive).damage, [""; 0], "{case}");
+            for (target, at) in before.into_iter().chain([(Target::Latest, sample.database.now)]) {
+                assert_eq!(sample.restore(&archive, &target), Ok(at), "{case}");
+            }
+            // The times beyond the lost edit are offered again, and must be exact too.
+            for (target, _) in &sample.targets {
+                let restored = sample.restore(&archive, target);
+                assert!(matches!(
+                    restored,
+                    Ok(_) | Err(Error::Unrestorable { .. } | Error::Invalid(_))
+                ));
+            }
+        }
+    }
+}
