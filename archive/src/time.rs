@@ -80,14 +80,50 @@ impl Target {
             Some(ago) => {
                 humantime::parse_duration(ago).ok().and_then(|ago| now.0.checked_sub(ago).ok())
             }
-            None => text.parse().ok(),
+            None => parse_time(text),
         };
         time.map(|time| Target::Time(WallTime(time))).ok_or_else(|| {
             Error::Invalid(format!(
                 "invalid time \"{text}\": expected latest, a backup's name, a duration such as -10m, or a time with a \
-                 UTC offset such as 2027-01-31T12:00:00Z or \"2027-01-31 13:00:00.5+01\""
+                 UTC offset such as 2027-01-31T12:00:00Z, \"2027-01-31 12:00 UTC\" or \"2027-01-31 13:00:00.5+01\""
             ))
         })
+    }
+}
+
+/// RFC 3339, or a date and a time of day followed by a zone: an offset, `UTC`, or a name such as `Europe/Berlin`.
+/// Other abbreviations are ambiguous, and so is a local time that a change of the clocks skips or repeats.
+fn parse_time(text: &str) -> Option<jiff::Timestamp> {
+    let is_letter = |one: char| one.is_ascii_alphabetic();
+    let is_offset = |zone: &str| zone.starts_with(['+', '-']);
+    let mut words: Vec<&str> = text.split_whitespace().collect();
+    // Go prints the zone's abbreviation after its offset.
+    if let [_, _, offset, name] = words[..]
+        && is_offset(offset)
+        && (name.chars().all(is_letter) || is_offset(name) && offset.starts_with(name))
+    {
+        words.pop();
+    }
+    if let [local @ .., zone] = &words[..]
+        && (is_offset(zone) || zone.starts_with(is_letter) && zone.contains('/'))
+    {
+        let local = local.join(" ");
+        if is_offset(zone) {
+            return format!("{local}{zone}").parse().ok();
+        }
+        // jiff would read a lone date as midnight, and ignore an offset.
+        if !local.contains(':') || local.parse::<jiff::Timestamp>().is_ok() {
+            return None;
+        }
+        let zone = jiff::tz::TimeZone::get(zone).ok()?;
+        return zone.to_ambiguous_timestamp(local.parse().ok()?).unambiguous().ok();
+    }
+    let text = words.join(" ");
+    let local = text.trim_end_matches(is_letter);
+    match text[local.len()..].to_ascii_uppercase().as_str() {
+        "" => text.parse().ok(),
+        "Z" | "UTC" | "GMT" | "ZULU" => format!("{}Z", local.trim_end()).parse().ok(),
+        _ => None,
     }
 }
 
@@ -176,6 +212,46 @@ mod tests {
         }
         assert_eq!(parse("v1.2"), Ok(Target::Name("v1.2".to_owned())));
         for text in ["", "10m", "-", "1970-01-01", "1970-01-01 01:00:00", "../x", "-99999years"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_zone_may_follow_the_time_unless_it_is_ambiguous() {
+        let parse = |text| Target::parse(text, WallTime::from_nanos(0));
+        let expected = Ok(Target::Time(WallTime("2027-01-31T12:00:00Z".parse().unwrap())));
+        for text in [
+            "2027-01-31 12:00:00 UTC",
+            "2027-01-31  12:00:00.000  utc",
+            "2027-01-31T12:00:00UTC",
+            "2027-01-31T12:00:00z",
+            "2027-01-31 12:00 GMT",
+            "2027-01-31 12:00:00 Z",
+            "2027-01-31 12:00:00 +00:00",
+            "2027-01-31T13:00:00 +01",
+            "2027-01-31 06:30:00 -0530",
+            "2027-01-31 12:00:00 +0000 UTC",
+            "2027-01-31 13:00:00 +0100 CET",
+            "2027-01-31 09:00:00 -0300 -03",
+            "2027-01-31 13:00:00 Europe/Berlin",
+            "2027-01-31T13:00:00+01:00[Europe/Berlin]",
+        ] {
+            assert_eq!(parse(text), expected, "{text}");
+        }
+        for text in [
+            "2027-01-31 UTC",
+            "2027-01-31 +01",
+            "2027-01-31 Europe/Berlin",
+            "2027-01-31 12:00:00 CST",
+            "2027-01-31 12:00:00 UTC+1",
+            "2027-01-31 12:00:00+01 UTC",
+            "2027-01-31 12:00:00 +01 +02",
+            "2027-01-31 12:00:00+05 Europe/Berlin",
+            "2027-01-31 12:00:00 Nowhere/Else",
+            "2027-03-28 02:30:00 Europe/Berlin",
+            "2027-10-31 02:30:00 Europe/Berlin",
+            "+01",
+        ] {
             assert!(parse(text).is_err(), "{text}");
         }
     }

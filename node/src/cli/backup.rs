@@ -52,7 +52,7 @@ pub fn absolute(key_file: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
 impl BackupOptions {
     /// The URL is parsed here, because clap would quote one that is refused for containing a secret.
     pub fn change(&self) -> Result<SettingsChange, Exit> {
-        let turn_off = self.archive.as_deref() == Some("off");
+        let turn_off = self.archive.as_deref().is_some_and(super::config::is_off);
         Ok(SettingsChange {
             turn_off,
             location: self.archive.as_deref().filter(|_| !turn_off).map(str::parse).transpose()?,

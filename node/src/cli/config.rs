@@ -66,6 +66,12 @@ fn parse_boolean(text: &str) -> Result<bool, &'static str> {
     }
 }
 
+/// Whether the value of an option such as `--archive` turns it off. YAML templates render a bare `off` as `false`.
+pub fn is_off(text: &str) -> bool {
+    let words = ["off", "none", "no", "false", "disabled"];
+    words.iter().any(|word| text.trim().eq_ignore_ascii_case(word))
+}
+
 /// Templates for service managers and containers often leave a variable empty to mean that it is not set.
 fn ignore_empty_variables(command: Command) -> Command {
     command.mut_subcommands(ignore_empty_variables).mut_args(|option| {

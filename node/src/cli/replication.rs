@@ -131,7 +131,7 @@ pub struct RpoLimit(Option<Duration>);
 
 impl RpoLimit {
     pub fn parse(text: &str) -> Result<RpoLimit, units::ParseError> {
-        Ok(RpoLimit((text != "off").then(|| parse_duration(text)).transpose()?))
+        Ok(RpoLimit((!super::config::is_off(text)).then(|| parse_duration(text)).transpose()?))
     }
 
     pub async fn set(self, data_dir: &Path, timeout: Duration) -> Result<(), Exit> {

@@ -57,8 +57,10 @@ async fn settings_and_snapshots_are_managed_on_a_running_cluster() {
     succeeded(quorate(&node, &["backup", "delete", "two"]));
     refused(quorate(&node, &["backup", "delete", "two"]), 2, "does not exist");
     assert_eq!(succeeded(quorate(&node, &["backup", "list", "--json"])), serde_json::json!([]));
-    succeeded(quorate(&node, &["cluster", "set", "--archive", "off"]));
-    assert_eq!(forming::status(&node)["backup"]["enabled"], false);
+    for off in ["off", "OFF", "None"] {
+        succeeded(quorate(&node, &["cluster", "set", "--archive", off]));
+        assert_eq!(forming::status(&node)["backup"]["enabled"], false);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
