@@ -133,6 +133,16 @@ system_functions! {
         if type_oid == 0 {
             return Ok(Datum::text("-"));
         }
+        // In a column definition, `character` and `bit` would mean a length of one.
+        if modifier == -1 && !a[1].is_null() {
+            let element = types::builtin::element_of(type_oid);
+            let name = [(oid::BPCHAR, "bpchar"), (oid::BIT, "\"bit\"")]
+                .into_iter()
+                .find(|(known, _)| *known == element.unwrap_or(type_oid));
+            if let Some((_, name)) = name {
+                return Ok(Datum::text(format!("{name}{}", element.map_or("", |_| "[]"))));
+            }
+        }
         let named = || c.object_name(oid::REGTYPE, type_oid);
         let known = types::builtin::format_type(type_oid, modifier).or_else(named);
         // The type of an extension may need the name of its schema.
