@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 
 use protocol::storage::ReadError;
 use protocol::transaction::Refusal;
+use session::StopReason;
 use types::formats::Formats;
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
@@ -215,6 +216,20 @@ pub fn rows_reclaimed() -> SqlError {
 pub fn admin_shutdown() -> SqlError {
     SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
         .severity(types::Severity::Fatal)
+}
+
+/// The error for a session that was asked to stop.
+pub fn stopped(reason: StopReason) -> SqlError {
+    match reason {
+        StopReason::None | StopReason::Drain | StopReason::Terminate => admin_shutdown(),
+        StopReason::Demotion => {
+            let message = "terminating connection because the cluster is no longer the primary";
+            SqlError::new(sqlstate::ADMIN_SHUTDOWN, message)
+                .severity(Severity::Fatal)
+                .detail("LISTEN and advisory locks do not move to the new primary.")
+                .hint("Reconnect to the primary, then repeat LISTEN and take the locks again.")
+        }
+    }
 }
 
 /// What a session hears in a transaction while its node is being drained.

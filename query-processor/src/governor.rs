@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use limits::{Account, Exceeded, Supervisor, ThreadKind};
 use parking_lot::Mutex;
 use protocol::transaction::CommitRequest;
-use session::{SessionHandle, StopReason};
+use session::SessionHandle;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use types::{Severity, SqlError, SqlResult, sqlstate};
@@ -63,11 +63,9 @@ impl Deadlines {
     pub fn check(self, handle: &SessionHandle, now: Instant) -> SqlResult<()> {
         let cancelled = |message| Err(SqlError::new(sqlstate::QUERY_CANCELED, message));
         if handle.is_cancelled() {
-            if handle.stop_reason() == StopReason::Terminate {
-                let message = "terminating connection due to administrator command";
-                return Err(
-                    SqlError::new(sqlstate::ADMIN_SHUTDOWN, message).severity(Severity::Fatal)
-                );
+            let reason = handle.stop_reason();
+            if reason.is_immediate() {
+                return Err(errors::stopped(reason));
             }
             return cancelled("canceling statement due to user request");
         }

@@ -7,6 +7,7 @@ mod applier;
 mod cancel;
 mod commands;
 mod copies;
+mod demotions;
 mod exchange;
 mod export;
 mod link;

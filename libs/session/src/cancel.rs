@@ -34,12 +34,26 @@ pub enum StopReason {
     Terminate = 2,
     /// The node drains: 57P01 at the next transaction boundary.
     Drain = 1,
+    /// The cluster is no longer the primary, and the session listens or has advisory locks: 57P01 at once.
+    Demotion = 3,
+}
+
+impl StopReason {
+    /// Whether it also ends a running statement and an open transaction.
+    pub fn is_immediate(self) -> bool {
+        match self {
+            StopReason::Terminate | StopReason::Demotion => true,
+            StopReason::None | StopReason::Drain => false,
+        }
+    }
 }
 
 struct Signals {
     /// The running statement is to be cancelled (57014).
     cancel: AtomicBool,
     stop: AtomicU8,
+    /// The session was open when its cluster stopped being the primary.
+    has_seen_demotion: AtomicBool,
     /// Wakes the session's task, which then looks at the others.
     wake: Notify,
 }
@@ -80,7 +94,7 @@ impl SessionHandle {
 
     pub fn stop(&self, reason: StopReason) {
         self.signals.stop.fetch_max(reason as u8, Ordering::SeqCst);
-        if reason == StopReason::Terminate {
+        if reason.is_immediate() {
             self.signals.cancel.store(true, Ordering::SeqCst);
         }
         self.signals.wake.notify_waiters();
@@ -88,6 +102,7 @@ impl SessionHandle {
 
     pub fn stop_reason(&self) -> StopReason {
         match self.signals.stop.load(Ordering::Relaxed) {
+            3 => StopReason::Demotion,
             2 => StopReason::Terminate,
             1 => StopReason::Drain,
             _ => StopReason::None,
@@ -123,6 +138,7 @@ impl CancelRegistry {
             signals: Arc::new(Signals {
                 cancel: AtomicBool::new(false),
                 stop: AtomicU8::new(0),
+                has_seen_demotion: AtomicBool::new(false),
                 wake: Notify::new(),
             }),
             retained: Retained::default(),
@@ -202,6 +218,28 @@ impl CancelRegistry {
             session.stop(StopReason::Drain);
             true
         })
+    }
+
+    pub fn stop_by_process(&self, process_id: i32, reason: StopReason) {
+        if let Some(session) = self.sessions.get(&process_id) {
+            session.stop(reason);
+        }
+    }
+
+    /// Records in every session that the cluster has stopped being the primary, and returns their process ids.
+    pub fn note_demotion(&self) -> Vec<i32> {
+        let mut process_ids = Vec::new();
+        for session in &self.sessions {
+            session.signals.has_seen_demotion.store(true, Ordering::SeqCst);
+            process_ids.push(session.process_id);
+        }
+        process_ids
+    }
+
+    pub fn has_seen_demotion(&self, process_id: i32) -> bool {
+        self.sessions
+            .get(&process_id)
+            .is_some_and(|session| session.signals.has_seen_demotion.load(Ordering::SeqCst))
     }
 
     pub fn stop_all(&self, reason: StopReason) {

@@ -30,6 +30,8 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     }
     status.replication.set_describer(standby::describer(&services));
     status.replication.set_sequence_skipper(standby::sequence_skipper(services.clone()));
+    let sessions = services.clone();
+    runtime::spawn(status.replication.on_demotion(move || sessions.end_sessions_of_primary()));
     server.checks.enable_sql(&services);
     server.sql_services.get_or_init(|| services.clone());
     restart::reap_inherited_children();

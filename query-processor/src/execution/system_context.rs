@@ -245,6 +245,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn notify(&self, channel: &str, payload: &str) -> SqlResult<()> {
+        self.services.require_primary("NOTIFY")?;
         notify::gather(&self.services, &self.transaction, channel, payload)
     }
 

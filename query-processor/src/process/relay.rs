@@ -241,7 +241,7 @@ impl Relay {
             if is_idle && self.handle.stop_reason() != StopReason::None {
                 wire::error(
                     &mut self.connection.output,
-                    &errors::admin_shutdown(),
+                    &errors::stopped(self.handle.stop_reason()),
                     "",
                     self.charset,
                 );

@@ -67,6 +67,10 @@ impl LockService for RemoteLocks {
     /// Only the node knows whether the session has ended or moved to another process.
     fn end_session(&self, _: i32) {}
 
+    fn sessions(&self) -> Vec<i32> {
+        shown(&self.rpc).iter().map(|lock| lock.process_id).collect()
+    }
+
     fn blockers_of(&self, process_id: i32) -> Vec<i32> {
         self.rpc.call(&Request::Blockers { process_id }).unwrap_or_default()
     }
@@ -110,13 +114,13 @@ fn obtain(
         now,
     };
     // Nearly always somebody can have it at once.
-    let taken: bool = requests.call(rpc, &call(false, None, 0))?;
+    let taken: bool = requests.call(rpc, &call(false, None, 0)).map_err(with_severity)?;
     let Some(waiter) = waiter.filter(|_| !taken) else { return Ok(taken) };
     let millis = |timeout: Duration| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     let request = call(true, waiter.timeout.map(millis), waiter.now);
     let (answer, interrupted) = wait(rpc, &request, &waiter).map_err(NodeUnreachable::from)?;
     match interrupted {
-        None => Ok(answer?),
+        None => answer.map_err(|error| with_severity(error.into())),
         Some(interrupted) => {
             // It may have come at the last moment.
             if let Ok(true) = answer {
@@ -125,6 +129,12 @@ fn obtain(
             Err(interrupted)
         }
     }
+}
+
+/// An error of the node arrives without its severity.
+fn with_severity(error: SqlError) -> SqlError {
+    let is_fatal = error.sqlstate() == types::sqlstate::ADMIN_SHUTDOWN;
+    if is_fatal { error.severity(types::Severity::Fatal) } else { error }
 }
 
 type Answer = (Result<bool, WireError>, Option<SqlError>);

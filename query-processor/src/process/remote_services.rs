@@ -122,7 +122,7 @@ impl NotificationService for RemoteNode {
         self.rpc.call(&request).unwrap_or_default()
     }
 
-    fn restore(&self, mailbox: &Arc<Mailbox>, channels: BTreeMap<String, Timestamp>) {
+    fn restore(&self, _: &Services, mailbox: &Arc<Mailbox>, channels: BTreeMap<String, Timestamp>) {
         let (process_id, database) = (mailbox.process_id(), mailbox.database());
         let _ = self.rpc.call::<()>(&Request::RestoreChannels { process_id, database, channels });
     }

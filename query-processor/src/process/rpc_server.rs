@@ -196,7 +196,7 @@ fn answer_shared(
         }
         Request::RestoreChannels { process_id, database, channels } => {
             let mailbox = notifications.mailbox(process_id, database);
-            respond(services, &notifications.restore(&mailbox, channels))
+            respond(services, &notifications.restore(services, &mailbox, channels))
         }
         Request::Channels { process_id, database } => {
             respond(services, &notifications.mailbox(process_id, database).channels())

@@ -215,9 +215,10 @@ impl Session {
 
     /// Whether somebody asked this session to stop, now that nothing runs; tells the client why.
     fn stop_now(&mut self, boundary: bool) -> bool {
-        let stop = match self.handle.stop_reason() {
+        let reason = self.handle.stop_reason();
+        let stop = match reason {
             StopReason::None => false,
-            StopReason::Terminate => true,
+            StopReason::Terminate | StopReason::Demotion => true,
             StopReason::Drain => {
                 if !boundary && self.lifecycle.take_drain_warning() {
                     self.cell.notice(errors::node_draining());
@@ -227,7 +228,7 @@ impl Session {
             }
         };
         if stop {
-            self.send_error(&errors::admin_shutdown(), "");
+            self.send_error(&errors::stopped(reason), "");
         }
         stop
     }

@@ -7,6 +7,7 @@ pub(crate) mod advisory;
 mod catalogs;
 pub(crate) mod claim;
 pub mod commit;
+mod demotion;
 pub mod directory;
 pub(crate) mod hot_keys;
 pub(crate) mod identifiers;

@@ -225,7 +225,12 @@ pub trait NotificationService: Send + Sync {
     ) -> BTreeMap<String, Timestamp>;
 
     /// Undoes [`NotificationService::change`] after a failed commit.
-    fn restore(&self, mailbox: &Arc<Mailbox>, channels: BTreeMap<String, Timestamp>);
+    fn restore(
+        &self,
+        services: &Services,
+        mailbox: &Arc<Mailbox>,
+        channels: BTreeMap<String, Timestamp>,
+    );
 
     /// Removes a session that has ended.
     fn forget(&self, process_id: i32);
@@ -286,6 +291,7 @@ impl NotificationService for Notifications {
         drop(waiting);
         if listens {
             self.listeners.insert(mailbox.process_id, Arc::clone(mailbox));
+            services.check_listener_role(mailbox.process_id);
             self.poll(services);
         } else {
             self.listeners.remove(&mailbox.process_id);
@@ -293,13 +299,20 @@ impl NotificationService for Notifications {
         before
     }
 
-    fn restore(&self, mailbox: &Arc<Mailbox>, channels: BTreeMap<String, Timestamp>) {
+    fn restore(
+        &self,
+        services: &Services,
+        mailbox: &Arc<Mailbox>,
+        channels: BTreeMap<String, Timestamp>,
+    ) {
         let listens = !channels.is_empty();
         mailbox.waiting.lock().channels = channels;
-        match listens {
-            true => self.listeners.insert(mailbox.process_id, Arc::clone(mailbox)).map(drop),
-            false => self.listeners.remove(&mailbox.process_id).map(drop),
-        };
+        if listens {
+            self.listeners.insert(mailbox.process_id, Arc::clone(mailbox));
+            services.check_listener_role(mailbox.process_id);
+        } else {
+            self.listeners.remove(&mailbox.process_id);
+        }
     }
 
     fn forget(&self, process_id: i32) {

@@ -77,7 +77,11 @@ impl Session {
             (Some(key), Err(_)) => self.services.shared.notifications.refused(key),
         }
         if let (Err(_), Some(channels)) = (&result, listening) {
-            self.services.shared.notifications.restore(self.cell.mailbox(), channels);
+            self.services.shared.notifications.restore(
+                &self.services,
+                self.cell.mailbox(),
+                channels,
+            );
         }
         match &result {
             Ok(()) => {

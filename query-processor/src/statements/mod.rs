@@ -130,6 +130,7 @@ impl Session {
             Statement::Fetch(fetch) => self.fetch(fetch).await,
             Statement::Close(name) => self.close_cursor(name.as_deref()),
             Statement::Listen(channel) => {
+                self.services.require_primary("LISTEN")?;
                 self.ensure_block().listening.push(Listening::Begin(channel.clone()));
                 tag("LISTEN")
             }

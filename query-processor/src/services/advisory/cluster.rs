@@ -420,6 +420,11 @@ impl ClusterLocks {
         }
     }
 
+    /// This node's sessions that hold a lock or wait for one.
+    pub fn sessions(&self) -> Vec<i32> {
+        self.holders.lock().process_ids()
+    }
+
     pub fn blockers_of(&self, process_id: i32) -> Vec<Party> {
         let blockers = self.services().and_then(|services| {
             let all = Self::read(&services, None, services.storage.watermark())?;

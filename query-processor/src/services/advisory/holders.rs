@@ -44,6 +44,10 @@ impl Holders {
         self.sessions.get(&process_id).copied()
     }
 
+    pub fn process_ids(&self) -> Vec<i32> {
+        self.sessions.keys().copied().collect()
+    }
+
     /// Counts locks before they are taken. A session that already holds some keeps its epoch, even one that has lapsed.
     pub fn enter(
         &mut self,

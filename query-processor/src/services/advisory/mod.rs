@@ -52,6 +52,9 @@ pub trait LockService: Send + Sync {
     /// Releases all locks of a session that has ended.
     fn end_session(&self, process_id: i32);
 
+    /// The process ids of the sessions that hold a lock or wait for one; an id may repeat.
+    fn sessions(&self) -> Vec<i32>;
+
     /// `pg_blocking_pids`.
     fn blockers_of(&self, process_id: i32) -> Vec<i32>;
 
@@ -137,6 +140,38 @@ impl AdvisoryLocks {
             this: locks.clone(),
             ..AdvisoryLocks::default()
         })
+    }
+
+    fn check_role(&self, process_id: i32) -> SqlResult<()> {
+        let services = self.cluster.as_ref().and_then(|cluster| cluster.services().ok());
+        services.map_or(Ok(()), |services| services.check_lock_role(process_id))
+    }
+
+    fn take_or_wait(
+        &self,
+        wanted: &LockRequest,
+        for_transaction: bool,
+        waiter: Option<Waiter<'_>>,
+    ) -> SqlResult<bool> {
+        if let Some(cluster) = self.in_cluster() {
+            return cluster.obtain(wanted, for_transaction, waiter);
+        }
+        if self.take(wanted, for_transaction)? {
+            self.watch();
+            return Ok(true);
+        }
+        let Some(waiter) = waiter else { return Ok(false) };
+        self.wait(wanted, for_transaction, &waiter)?;
+        match self.in_cluster() {
+            // The node is not alone any more, and the lock is not here.
+            Some(cluster) if !self.is_held_here(wanted) => {
+                cluster.obtain(wanted, for_transaction, Some(waiter))
+            }
+            _ => {
+                self.watch();
+                Ok(true)
+            }
+        }
     }
 
     /// Takes the lock if nobody keeps the session from it.
@@ -325,25 +360,10 @@ impl LockService for AdvisoryLocks {
         for_transaction: bool,
         waiter: Option<Waiter<'_>>,
     ) -> SqlResult<bool> {
-        if let Some(cluster) = self.in_cluster() {
-            return cluster.obtain(wanted, for_transaction, waiter);
-        }
-        if self.take(wanted, for_transaction)? {
-            self.watch();
-            return Ok(true);
-        }
-        let Some(waiter) = waiter else { return Ok(false) };
-        self.wait(wanted, for_transaction, &waiter)?;
-        match self.in_cluster() {
-            // The node is not alone any more, and the lock is not here.
-            Some(cluster) if !self.is_held_here(wanted) => {
-                cluster.obtain(wanted, for_transaction, Some(waiter))
-            }
-            _ => {
-                self.watch();
-                Ok(true)
-            }
-        }
+        self.check_role(wanted.process_id)?;
+        let taken = self.take_or_wait(wanted, for_transaction, waiter)?;
+        // The end of the session releases the lock.
+        self.check_role(wanted.process_id).map(|()| taken)
     }
 
     fn release(&self, wanted: &LockRequest, for_transaction: bool) -> bool {
@@ -369,6 +389,13 @@ impl LockService for AdvisoryLocks {
             cluster.end_session(process_id);
         }
         self.release_all(process_id, |held| (held.session, held.transaction) = (0, 0));
+    }
+
+    fn sessions(&self) -> Vec<i32> {
+        // Locks move from this table to the cluster's, so it is read first.
+        let local = shown(&self.table.lock());
+        let in_cluster = self.cluster.iter().flat_map(cluster::ClusterLocks::sessions);
+        local.iter().map(|lock| lock.process_id).chain(in_cluster).collect()
     }
 
     fn blockers_of(&self, process_id: i32) -> Vec<i32> {

@@ -3,6 +3,7 @@
 mod copies;
 mod failover;
 mod removal;
+mod sessions;
 mod streaming;
 mod switchover;
 

@@ -1,0 +1,55 @@
+//! Ends the sessions whose LISTEN or advisory locks mean nothing once the cluster is no longer the primary.
+//!
+//! Both are each cluster's own. A listener on the former primary would hear nothing, and a lock there would have a second
+//! holder on the new primary. The node keeps listeners and locks, so it does not matter where a session's query processor runs.
+//!
+//! The role changes first, then the sessions are marked, then listeners and locks are read. A session registers as a listener
+//! or takes a lock first, and then looks at the role and its mark. One of the two therefore sees the other.
+
+use std::collections::HashSet;
+
+use session::StopReason;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::services::Services;
+
+impl Services {
+    /// The node calls this when its cluster has stopped being the primary. It may block.
+    pub fn end_sessions_of_primary(&self) {
+        let open = self.registry.note_demotion();
+        let locking: HashSet<i32> = self.shared.locks.sessions().into_iter().collect();
+        for process_id in open {
+            if locking.contains(&process_id)
+                || self.shared.notifications.listener(process_id).is_some()
+            {
+                self.registry.stop_by_process(process_id, StopReason::Demotion);
+            }
+        }
+    }
+
+    /// Fails with 25006 on a standby.
+    pub(crate) fn require_primary(&self, command: &str) -> SqlResult<()> {
+        if !self.node.is_standby() {
+            return Ok(());
+        }
+        let message = format!("cannot execute {command} during recovery");
+        Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message))
+    }
+
+    /// Ends a session that has become a listener by a transaction that began on the primary and ended on a standby.
+    pub(crate) fn check_listener_role(&self, process_id: i32) {
+        if self.node.is_standby() {
+            self.registry.stop_by_process(process_id, StopReason::Demotion);
+        }
+    }
+
+    /// Ends a session that asks a former primary for an advisory lock: its client may have chosen the cluster for its role.
+    pub(crate) fn check_lock_role(&self, process_id: i32) -> SqlResult<()> {
+        if !(self.node.is_standby() && self.registry.has_seen_demotion(process_id)) {
+            return Ok(());
+        }
+        self.registry.stop_by_process(process_id, StopReason::Demotion);
+        Err(errors::stopped(StopReason::Demotion))
+    }
+}
