@@ -203,6 +203,7 @@ impl Server {
     fn serve_http(&self, listener: LimitedListener, command_token: String) -> Result<(), Exit> {
         let router = http::router(self.status.clone())
             .merge(self.checks.router())
+            .merge(http::options::router(self.options.carried.clone()))
             .merge(http::transactions::router(self.sql_services.clone()))
             .merge(http::backup::router(self.status.clone(), command_token.clone()))
             .merge(http::replication::router(

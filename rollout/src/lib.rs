@@ -16,6 +16,7 @@
 //! | [`runner`] | the loop that observes, saves and acts |
 //! | [`agent`] | observes, stops and starts one node |
 //! | [`guardrails`] | when a blue/green switch is refused |
+//! | [`options`] | which start options green takes from blue, and which must agree |
 //!
 //! The state is saved before each action, and every action can be repeated. If the command is killed after it has stopped
 //! node 2, the next run finds the stage `restart` in the state file and no process on the data directory. It starts the
@@ -28,6 +29,7 @@ pub mod guardrails;
 pub mod health;
 pub mod machine;
 pub mod observation;
+pub mod options;
 pub mod policy;
 pub mod preflight;
 pub mod progress;

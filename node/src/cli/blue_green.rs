@@ -4,12 +4,14 @@
 //! topology, so every command can be repeated.
 
 mod create;
+mod options;
 mod survey;
 mod switch;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use replication::Outcome;
 use rollout::guardrails::{Direction, Limits};
@@ -51,7 +53,7 @@ pub struct Deployment {
     json: bool,
 }
 
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Debug, Args)]
 pub struct Guardrails {
     /// Refuse if the standby is further behind.
     #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "TIME")]
@@ -59,6 +61,9 @@ pub struct Guardrails {
     /// Refuse if a transaction on the primary has been open for longer; a switch would fail its COMMIT.
     #[arg(long, default_value = "10s", value_parser = parse_duration, value_name = "TIME")]
     max_transaction_age: Duration,
+    /// Switch although these options of `quorate start` differ between blue and green.
+    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(rollout::options::compared()), value_name = "OPTION,...")]
+    allow_different: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -93,9 +98,15 @@ fn sibling(path: &std::path::Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-impl From<Guardrails> for Limits {
-    fn from(options: Guardrails) -> Limits {
-        Limits { lag: options.max_lag, transaction_age: options.max_transaction_age }
+impl Guardrails {
+    /// A rollback does not compare options: it returns to those that the clients had.
+    async fn violations(&self, survey: &Survey, direction: Direction) -> Vec<String> {
+        let limits = Limits { lag: self.max_lag, transaction_age: self.max_transaction_age };
+        let mut found = survey.violations(direction, limits);
+        if direction == Direction::Switch {
+            found.extend(options::violations(survey, &self.allow_different).await);
+        }
+        found
     }
 }
 
@@ -156,7 +167,7 @@ impl BlueGreenCommand {
                 ("create", options.deployment.json, create::run(options).await)
             }
             Self::Status { deployment, guardrails } => {
-                ("status", deployment.json, switch::status(deployment, *guardrails).await)
+                ("status", deployment.json, switch::status(deployment, guardrails).await)
             }
             Self::Switch(options) => {
                 ("switch", options.deployment.json, switch::run(Direction::Switch, options).await)

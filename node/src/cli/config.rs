@@ -7,6 +7,7 @@
 //! Top-level keys are the options of `quorate start`. Another command takes a key if its option has the same name and the
 //! same variable, as `--data-dir` does. A table named after a command, such as `[endpoint]`, holds options of that command.
 
+pub mod carried;
 mod file;
 #[cfg(test)]
 mod tests;
@@ -94,7 +95,12 @@ pub fn parse() -> Result<Option<CommandLine>, Exit> {
         print!("{}", describe(selected(&command, &matches).0, start, &settings));
         return Ok(None);
     }
-    Ok(Some(CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())))
+    let mut parsed = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if let super::Command::Start(options) = &mut parsed.command {
+        let (start, matches) = selected(&command, &matches);
+        options.carried = carried::of_matches(start, matches);
+    }
+    Ok(Some(parsed))
 }
 
 /// The innermost subcommand and its matches.

@@ -224,6 +224,9 @@ pub struct StartOptions {
     /// Shut down gracefully when the parent process exits.
     #[arg(long)]
     pub end_with_parent: bool,
+    /// The options that a blue/green deployment carries, as they were written.
+    #[arg(skip)]
+    pub carried: rollout::options::Options,
 }
 
 fn role_parser() -> impl TypedValueParser<Value = Role> {

@@ -12,15 +12,12 @@ use crate::cli::StartOptions;
 const NODE_PERCENT: u64 = 60;
 /// What a default budget leaves to statements at least, however large the caches are.
 const WORKING_BYTES: u64 = 256 << 20;
-const STATEMENT_BYTES: u64 = 1 << 30;
-/// A statement must be able to spill well before it fails.
-const SPILL_FACTOR: u64 = 8;
 
 pub fn budget(options: &StartOptions) -> Budget {
     let caches = options.cache.saturating_add(options.row_cache);
     let node = options.max_memory.or_else(|| Some(default_node_bytes(available_bytes()?, caches)));
-    let for_spilling = options.query_memory.saturating_mul(SPILL_FACTOR);
-    let statement = options.max_statement_memory.unwrap_or(for_spilling.max(STATEMENT_BYTES));
+    let default = rollout::options::default_statement_memory(options.query_memory);
+    let statement = options.max_statement_memory.unwrap_or(default);
     let limit = |bytes: u64| usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
     Budget {
         statement_bytes: limit(statement).unwrap_or(usize::MAX),

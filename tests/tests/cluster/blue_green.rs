@@ -65,10 +65,7 @@ impl Deployment {
     }
 
     fn on_green(&self, sql: &str) -> command::Finished {
-        let blue = &self.blue[0];
-        let password = if blue.is_secure() { blue.password() } else { String::new() };
-        let arguments = ["sql", "--quiet", "--format", "csv", "-c", sql];
-        command::run_with(&self.green[0].0, &arguments, &[("QUORATE_PASSWORD", &password)])
+        command::run(&self.green[0].0, &["sql", "--quiet", "--format", "csv", "-c", sql])
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -164,4 +161,47 @@ async fn a_secure_green_gets_certificates_and_a_switch_that_fails_changes_nothin
             .stdout
             .contains("33")
     );
+}
+
+#[test]
+fn green_gets_the_options_of_blue_and_a_difference_refuses_the_switch() {
+    let folder = TempDir::new().expect("a directory");
+    let (of_blue, of_green) = (folder.path().join("blue.toml"), folder.path().join("green.toml"));
+    std::fs::write(&of_blue, "concurrency = \"locking\"\ncache = \"32MiB\"").expect("writable");
+    std::fs::write(&of_green, "cache = \"48MiB\"").expect("writable");
+    let flags = ["--config", text(&of_blue), "--slow-query", "7s", "--max-connections", "200"];
+    let environment = vec![("QUORATE_MAX_TRANSACTION_AGE".into(), "2h".into())];
+    let deployment =
+        Deployment::start(1, Options { environment, ..Options::default() }.with(&flags));
+    let mut create = vec!["blue-green", "create", "--binary", text(tests::server::program())];
+    create.extend(["--green-dir", text(&deployment.green[0].0)]);
+    let created = std::process::Command::new(tests::server::program())
+        .args(create)
+        .args(["--", "--max-connections=100", "--config", text(&of_green)])
+        .env_clear()
+        .env("QUORATE_DATA_DIR", deployment.blue[0].data_directory())
+        .output()
+        .expect("the program can be started");
+    let printed = String::from_utf8_lossy(&created.stderr);
+    assert!(created.status.success(), "{printed}");
+    assert!(
+        printed.contains("--max-transaction-age 2h") && !printed.contains("--cache"),
+        "{printed}"
+    );
+
+    let difference = "--max-connections is 200 on blue and 100 on green";
+    let refused = poll(LIMIT, || {
+        let (code, report) = deployment.run(&["switch"]);
+        assert_eq!(code, Some(1), "{report:#}");
+        report["guardrails"].to_string().contains(difference).then_some(())
+    });
+    assert!(refused.is_some());
+    let (_, report) = deployment.past_guardrails(&["switch", "--allow-different=max-connections"]);
+    assert_eq!(report["active"], "green", "{report:#}");
+    let shown = deployment.on_green(
+        "select concat_ws('/', current_setting('transaction_isolation'), \
+         current_setting('log_min_duration_statement'), current_setting('max_connections'))",
+    );
+    assert!(shown.stdout.contains("read committed/7s/100"), "{shown:?}");
+    assert_eq!(deployment.switch("rollback")["active"], "blue");
 }

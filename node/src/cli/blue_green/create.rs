@@ -11,16 +11,19 @@ use replication::Outcome;
 use rollout::agent::process::{self, Launch, Spawned};
 use rollout::guardrails::{Direction, Limits};
 use rollout::observation::Binary;
+use rollout::options::Options;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use topology::{ClusterRole, Topology};
 
 use super::survey::{self, Survey};
 use super::{Deployment, Report, sibling, switch};
+use crate::cli::config::carried;
 use crate::cli::rollout::{agent, progress};
 use crate::data_directory::{self, CERTIFICATES, Running};
 use crate::exit::{Code, Exit, from_io};
 use crate::security::issue::{Authority, Kind, Request};
+use crate::sql::bootstrap::PASSWORD_FILE;
 
 const POLL: Duration = Duration::from_millis(100);
 const CERTIFICATE_DAYS: u32 = 365;
@@ -54,7 +57,7 @@ pub struct CreateOptions {
     /// Check everything and print green's command lines, but start nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Further options of `quorate start` for green's nodes.
+    /// Further options of `quorate start` for green's nodes. They override those taken from blue.
     #[arg(last = true, value_name = "START_OPTIONS")]
     start_options: Vec<OsString>,
 }
@@ -92,7 +95,10 @@ pub async fn run(options: &CreateOptions) -> Result<Report, Exit> {
     let own = topology.own_cluster().filter(|own| own.role == ClusterRole::Primary);
     let own = own.ok_or_else(|| Exit::failure("blue is not the primary"))?;
     let record = record(options, &green_dir, own)?;
-    let nodes = green_nodes(options, &green_dir, &record, own, &blue)?;
+    let of_blue = super::options::of_cluster(own).await.map_err(|reason| {
+        Exit::new(Code::NotReady, format!("could not read blue's options: {reason}"))
+    })?;
+    let nodes = green_nodes(options, &green_dir, &record, own, &blue, &of_blue)?;
     for node in nodes.iter().filter(|node| data_directory::running(&node.data_dir).is_some()) {
         let found = agent.observe(&node.data_dir).await.map_err(Exit::failure)?.process;
         if let Some(other) = found.filter(|process| process.binary.sha256 != binary.sha256) {
@@ -126,6 +132,9 @@ pub async fn run(options: &CreateOptions) -> Result<Report, Exit> {
         }
     }
     let survey = catch_up(deployment, &green_dir, &mut waiter).await?;
+    if blue.secure {
+        nodes.iter().try_for_each(|node| node.copy_password(&blue_dir))?;
+    }
     let outcome = if waiter.spawned.is_empty() { Outcome::Unchanged } else { Outcome::Done };
     Ok(Report::new(outcome, format!("green runs {binary} and has caught up")).with(&survey))
 }
@@ -219,6 +228,7 @@ fn green_nodes(
     record: &Record,
     blue: &topology::Cluster,
     running: &Running,
+    of_blue: &[Options],
 ) -> Result<Vec<GreenNode>, Exit> {
     let sources = blue.nodes.iter().filter(|node| node.sql_addr.is_some());
     let sources: Vec<&str> = sources.map(|node| node.node_addr.as_str()).collect();
@@ -229,11 +239,19 @@ fn green_nodes(
         .or_else(|| options.deployment.blue_dir().join("pg_hba.conf").canonicalize().ok());
     let directory =
         std::env::current_dir().map_err(|error| from_io(Path::new("."), "find", &error))?;
+    let explicit = Launch {
+        arguments: options.start_options.clone(),
+        environment: crate::cli::rollout::environment_for_new_nodes(),
+        directory,
+        log: PathBuf::new(),
+    };
+    // A flag would override green's configuration file.
+    let of_green =
+        carried::of_launch(&explicit).map_err(|reason| Exit::new(Code::Usage, reason))?;
     let is_given = |name: &str| {
-        options
-            .start_options
-            .iter()
-            .any(|one| one.to_string_lossy().split('=').next() == Some(name))
+        let mut flags = options.start_options.iter();
+        flags.any(|one| one.to_string_lossy().split('=').next() == Some(name))
+            || of_green.get(name.trim_start_matches('-')).is_some_and(|one| one.is_set)
     };
     let node = |(index, addresses): (usize, &[SocketAddr; 3])| {
         let data_dir = node_dir(green_dir, index);
@@ -256,15 +274,16 @@ fn green_nodes(
             add("--locality", format!("region={},zone={}", peer.region, peer.zone).into());
         }
         rules.iter().for_each(|file| add("--hba-file", file.into()));
+        for (name, option) in of_blue.iter().cycle().nth(index).into_iter().flatten() {
+            if let Some(value) = option.value.as_ref().filter(|_| option.is_set)
+                && of_green.contains_key(name)
+            {
+                add(&format!("--{name}"), value.into());
+            }
+        }
         arguments.extend((!running.secure && !is_given("--insecure")).then(|| "--insecure".into()));
         arguments.extend(options.start_options.iter().cloned());
-        let environment = crate::cli::rollout::environment_for_new_nodes();
-        let launch = Launch {
-            arguments,
-            environment,
-            directory: directory.clone(),
-            log: sibling(&data_dir, ".log"),
-        };
+        let launch = Launch { arguments, log: sibling(&data_dir, ".log"), ..explicit.clone() };
         GreenNode { id: index as u32 + 1, data_dir, addresses: *addresses, launch }
     };
     Ok(record.addresses.iter().enumerate().map(node).collect())
@@ -309,18 +328,24 @@ impl GreenNode {
         let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
         created.map_err(|error| from_io(&folder, "create", &error))?;
         let mut names = vec![transport::node_name(self.id.into()), "localhost".to_owned()];
-        let words = self
-            .launch
-            .arguments
-            .iter()
-            .filter_map(|word| word.to_str())
-            .flat_map(|word| word.split('='));
-        names
-            .extend(words.skip_while(|word| *word != "--advertise-host").nth(1).map(str::to_owned));
+        for option in ["advertise-host", "cert-hosts"] {
+            let hosts = carried::flag_value(&self.launch.arguments, option);
+            names.extend(hosts.iter().flat_map(|hosts| hosts.split(',')).map(str::to_owned));
+        }
         names.push(self.addresses[0].ip().to_string());
         let subject = format!("node {}", self.id);
         authority
             .issue(&folder, &Request { kind: Kind::Node, subject, names, days: CERTIFICATE_DAYS })
+    }
+
+    /// For `quorate sql --data-dir`. A node would not start on a new directory that has the file already.
+    fn copy_password(&self, blue_dir: &Path) -> Result<(), Exit> {
+        let (from, to) = (blue_dir.join(PASSWORD_FILE), self.data_dir.join(PASSWORD_FILE));
+        if !from.exists() || to.exists() {
+            return Ok(());
+        }
+        let password = std::fs::read(&from).map_err(|error| from_io(&from, "read", &error))?;
+        data_directory::write_private(&to, &password)
     }
 
     async fn is_ready(&self) -> bool {

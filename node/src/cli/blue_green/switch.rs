@@ -15,13 +15,13 @@ use crate::http::admin::{self, UpgradeCommand};
 
 const NO_PRIMARY: &str = "neither blue nor green is the primary";
 
-pub async fn status(deployment: &Deployment, guardrails: Guardrails) -> Result<Report, Exit> {
+pub async fn status(deployment: &Deployment, guardrails: &Guardrails) -> Result<Report, Exit> {
     let green = survey::running("green", &deployment.green_dir());
     let node = green.or_else(|_| survey::running("blue", &deployment.blue_dir()))?;
     let survey = Survey::take(deployment, &node).await?;
     let direction = survey.next().ok_or_else(|| Exit::failure(NO_PRIMARY))?;
     let next = if direction == Direction::Switch { "a switch" } else { "a rollback" };
-    let guardrails = survey.violations(direction, guardrails.into());
+    let guardrails = guardrails.violations(&survey, direction).await;
     let message = match guardrails.is_empty() {
         true => format!("{next} is possible"),
         false => format!("{next} would be refused: {}", guardrails.join("; ")),
@@ -51,7 +51,7 @@ pub async fn run(direction: Direction, options: &SwitchOptions) -> Result<Report
         let message = format!("{color} is already the primary");
         return Ok(Report::new(Outcome::Unchanged, message).with(&survey));
     }
-    let guardrails = survey.violations(direction, options.guardrails.into());
+    let guardrails = options.guardrails.violations(&survey, direction).await;
     if !guardrails.is_empty() {
         let message = format!("nothing was changed: {}", guardrails.join("; "));
         return Ok(Report { guardrails, ..Report::new(Outcome::Refused, message) }.with(&survey));

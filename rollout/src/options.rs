@@ -1,0 +1,236 @@
+//! Which options of `quorate start` green takes from blue, and which differences refuse a switch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// What a blue/green deployment does with an option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// Green has its own, or `create` derives it from blue by other means.
+    Own,
+    /// Carried to green. It may differ, because it tunes a node or describes its machine.
+    Tuning,
+    /// Carried, and must be equal.
+    Mode,
+    /// Carried. Green's must not be lower, or left at its default if blue's was set.
+    Limit(Unit),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    Count,
+    Size,
+    Time,
+    /// Zero is no limit, and the default follows `--query-memory`.
+    StatementMemory,
+}
+
+/// Every option of `quorate start`. A test in the `node` crate fails if one is missing.
+pub const CLASSES: &[(&str, Class)] = &[
+    ("concurrency", Class::Mode),
+    ("max-connections", Class::Limit(Unit::Count)),
+    ("max-statement-memory", Class::Limit(Unit::StatementMemory)),
+    ("max-transaction-age", Class::Limit(Unit::Time)),
+    ("max-transaction-size", Class::Limit(Unit::Size)),
+    ("version-retention", Class::Limit(Unit::Time)),
+    ("adjudicators", Class::Tuning),
+    ("advisory-lock-lease", Class::Tuning),
+    ("cache", Class::Tuning),
+    ("cert-hosts", Class::Tuning),
+    ("ddl-lease", Class::Tuning),
+    ("disk-reserve", Class::Tuning),
+    ("large-commit-lease", Class::Tuning),
+    ("lock-lease", Class::Tuning),
+    ("log-level", Class::Tuning),
+    ("max-clock-offset", Class::Tuning),
+    ("max-journal-retention", Class::Tuning),
+    ("max-memory", Class::Tuning),
+    ("min-election-timeout", Class::Tuning),
+    ("qp-isolation", Class::Tuning),
+    ("qp-max", Class::Tuning),
+    ("qp-max-age", Class::Tuning),
+    ("qp-memory", Class::Tuning),
+    ("qp-min", Class::Tuning),
+    ("query-memory", Class::Tuning),
+    ("reach", Class::Tuning),
+    ("row-cache", Class::Tuning),
+    ("slow-query", Class::Tuning),
+    ("transaction-memory", Class::Tuning),
+    // Where a node is, and how it became a member.
+    ("advertise-host", Class::Own),
+    ("data-dir", Class::Own),
+    ("ephemeral", Class::Own),
+    ("http-addr", Class::Own),
+    ("init", Class::Own),
+    ("join", Class::Own),
+    ("node-addr", Class::Own),
+    ("reader-addr", Class::Own),
+    ("role", Class::Own),
+    ("seed-from", Class::Own),
+    ("share", Class::Own),
+    ("sql-addr", Class::Own),
+    ("standby-of", Class::Own),
+    // An endpoint would send a tag's clients to green before the switch.
+    ("tags", Class::Own),
+    // Set by `create`, or replicated.
+    ("admin-password-file", Class::Own),
+    ("ca-dir", Class::Own),
+    ("certs-dir", Class::Own),
+    ("finalize-after", Class::Own),
+    ("hba-file", Class::Own),
+    ("home-regions", Class::Own),
+    ("insecure", Class::Own),
+    ("locality", Class::Own),
+    // An archive belongs to one cluster.
+    ("archive", Class::Own),
+    ("archive-key-file", Class::Own),
+    ("archive-retention", Class::Own),
+    // How the process is run.
+    ("end-with-parent", Class::Own),
+    ("json", Class::Own),
+    ("tiny-thresholds", Class::Own),
+];
+
+/// One option of a node, as it is written on a command line.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Value {
+    /// `None` if the node computes the default.
+    pub value: Option<String>,
+    /// By a flag, a variable or the configuration file.
+    pub is_set: bool,
+}
+
+/// The carried options of a node by name. Those that its binary does not have are missing.
+pub type Options = BTreeMap<String, Value>;
+
+pub fn carried() -> impl Iterator<Item = &'static str> {
+    CLASSES.iter().filter(|(_, class)| *class != Class::Own).map(|(name, _)| *name)
+}
+
+pub fn compared() -> impl Iterator<Item = &'static str> {
+    let is_compared = |class: &Class| matches!(class, Class::Mode | Class::Limit(_));
+    CLASSES.iter().filter(move |(_, class)| is_compared(class)).map(|(name, _)| *name)
+}
+
+impl Unit {
+    fn amount(self, text: Option<&str>, node: &Options) -> Option<u128> {
+        let size = |text: &str| units::parse_size(text).ok();
+        match self {
+            Unit::Count => text?.parse().ok(),
+            Unit::Size => size(text?).map(u128::from),
+            Unit::Time => units::parse_duration(text?).ok().as_ref().map(Duration::as_nanos),
+            Unit::StatementMemory => {
+                let bytes = match text {
+                    Some(text) => size(text)?,
+                    None => {
+                        default_statement_memory(size(node.get("query-memory")?.value.as_ref()?)?)
+                    }
+                };
+                Some(if bytes == 0 { u128::MAX } else { bytes.into() })
+            }
+        }
+    }
+}
+
+/// The default of `--max-statement-memory`. A statement must be able to spill well before it fails.
+pub fn default_statement_memory(query_memory: u64) -> u64 {
+    const LEAST_BYTES: u64 = 1 << 30;
+    const SPILL_FACTOR: u64 = 8;
+    query_memory.saturating_mul(SPILL_FACTOR).max(LEAST_BYTES)
+}
+
+/// Whether a node of green can take the clients of a node of blue, as far as this option goes.
+fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
+    let (Some(old), Some(new)) = (blue.get(name), green.get(name)) else { return true };
+    let (old_text, new_text) = (old.value.as_deref(), new.value.as_deref());
+    match class {
+        Class::Own | Class::Tuning => true,
+        Class::Mode => old_text.map(str::to_lowercase) == new_text.map(str::to_lowercase),
+        Class::Limit(unit) => match (unit.amount(old_text, blue), unit.amount(new_text, green)) {
+            (Some(before), Some(after)) => {
+                after == before || (after > before && (new.is_set || !old.is_set))
+            }
+            (None, _) | (_, None) => old_text == new_text,
+        },
+    }
+}
+
+/// The differences that refuse a switch, except in the `allowed` options. Each node needs a match in the other cluster.
+pub fn violations(blue: &[Options], green: &[Options], allowed: &[String]) -> Vec<String> {
+    if blue.is_empty() || green.is_empty() {
+        return Vec::new();
+    }
+    let differs = |name: &str, class: Class| {
+        let fits = |old: &Options, new: &Options| replaces(name, class, old, new);
+        blue.iter().any(|old| !green.iter().any(|new| fits(old, new)))
+            || green.iter().any(|new| !blue.iter().any(|old| fits(old, new)))
+    };
+    let shown = |name: &str, nodes: &[Options]| {
+        let values = nodes.iter().filter_map(|node| node.get(name));
+        let texts = values.map(|one| one.value.as_deref().unwrap_or("the default").to_owned());
+        Vec::from_iter(texts.collect::<BTreeSet<String>>()).join(" or ")
+    };
+    let mut found = Vec::new();
+    for &(name, class) in CLASSES {
+        if !allowed.iter().any(|one| one == name) && differs(name, class) {
+            let (old, new) = (shown(name, blue), shown(name, green));
+            found.push(format!(
+                "--{name} is {old} on blue and {new} on green (to accept that, pass --allow-different {name})"
+            ));
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A value in brackets is a default.
+    fn node(name: &str, text: &str) -> Options {
+        let value = |text: &str| Value {
+            value: Some(text.trim_matches(['[', ']']).to_owned()).filter(|text| !text.is_empty()),
+            is_set: !text.starts_with('['),
+        };
+        Options::from([
+            ("query-memory".to_owned(), value("[128MiB]")),
+            (name.to_owned(), value(text)),
+        ])
+    }
+
+    #[test]
+    fn another_mode_and_a_lower_or_forgotten_limit_refuse_a_switch() {
+        for (name, blue, green, is_refused) in [
+            ("concurrency", "locking", "[optimistic]", true),
+            ("concurrency", "[optimistic]", "locking", true),
+            ("concurrency", "LOCKING", "locking", false),
+            ("max-transaction-age", "60min", "1h", false),
+            ("max-transaction-age", "1h", "2h", false),
+            ("max-transaction-age", "1h", "59min", true),
+            ("max-transaction-age", "1h", "[24h]", true),
+            ("max-transaction-size", "65536MiB", "[64GiB]", false),
+            ("max-connections", "[10000]", "900", true),
+            ("max-connections", "[10000]", "[20000]", false),
+            ("max-statement-memory", "[]", "1GiB", false),
+            ("max-statement-memory", "[]", "512MiB", true),
+            ("max-statement-memory", "0", "8GiB", true),
+            ("cache", "1GiB", "[256MiB]", false),
+        ] {
+            let (old, new) = ([node(name, blue)], [node(name, green)]);
+            let found = violations(&old, &new, &[]);
+            assert_eq!(found.len(), usize::from(is_refused), "{name}: {blue} to {green}");
+            assert_eq!(violations(&old, &new, &[name.to_owned()]), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn one_node_that_differs_refuses_a_switch() {
+        let both = ["locking", "optimistic"].map(|mode| node("concurrency", mode));
+        assert_eq!(violations(&both, &both, &[]), [""; 0]);
+        assert_eq!(violations(&both, &both[..1], &[]).len(), 1);
+        let found = violations(&both[..1], &both, &[]).concat();
+        assert!(found.contains("locking on blue and locking or optimistic on green"), "{found}");
+    }
+}
