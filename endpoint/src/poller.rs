@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use topology::Topology;
 
+use crate::acknowledgement::Acknowledgement;
 use crate::config::Config;
 use crate::error::Error;
 use crate::router::Router;
@@ -43,11 +44,17 @@ struct NodeClient {
     address: String,
     sender: Option<SendRequest<String>>,
     connection: JoinSet<hyper::Result<()>>,
+    acknowledgement: Option<Acknowledgement>,
 }
 
 impl NodeClient {
-    fn new(address: &str) -> NodeClient {
-        NodeClient { address: address.to_owned(), sender: None, connection: JoinSet::new() }
+    fn new(address: &str, acknowledgement: Option<Acknowledgement>) -> NodeClient {
+        NodeClient {
+            address: address.to_owned(),
+            sender: None,
+            connection: JoinSet::new(),
+            acknowledgement,
+        }
     }
 
     async fn poll(&mut self) -> Result<Topology, PollError> {
@@ -65,7 +72,10 @@ impl NodeClient {
                 sender
             }
         };
-        let request = Request::get(topology::PATH).header(header::HOST, &self.address);
+        let mut request = Request::get(topology::PATH).header(header::HOST, &self.address);
+        if let Some(acknowledgement) = &self.acknowledgement {
+            request = request.header(topology::ENDPOINT_HEADER, acknowledgement.header());
+        }
         let request = request.body(String::new()).map_err(std::io::Error::other)?;
         sender.ready().await?;
         let response = sender.send_request(request).await?;
@@ -118,11 +128,13 @@ impl Poller {
     pub(crate) async fn run(mut self) {
         let (sender, mut receiver) = mpsc::channel(BATCH);
         let mut tasks = JoinSet::new();
+        let acknowledgement = Acknowledgement::new(self.routes.subscribe());
+        let client = |address: &str| NodeClient::new(address, Some(acknowledgement.clone()));
         let mut running: HashMap<String, AbortHandle> = HashMap::new();
         loop {
             let mut previous = std::mem::take(&mut running);
             for address in self.router.addresses() {
-                let start = || tasks.spawn(poll_forever(NodeClient::new(address), sender.clone()));
+                let start = || tasks.spawn(poll_forever(client(address), sender.clone()));
                 running.insert(address.clone(), previous.remove(address).unwrap_or_else(start));
             }
             for (address, task) in previous {
@@ -184,7 +196,7 @@ impl Problems {
 
 async fn poll_once(addresses: impl Iterator<Item = &String>) -> Vec<Polled> {
     let poll = |address: String| async move {
-        let result = NodeClient::new(&address).poll().await;
+        let result = NodeClient::new(&address, None).poll().await;
         (address, result)
     };
     futures::future::join_all(addresses.cloned().map(poll)).await

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod backup;
 pub mod check;
 pub mod console;
+pub mod endpoints;
 pub mod options;
 pub mod replication;
 mod status;

@@ -211,6 +211,7 @@ impl Server {
                 command_token.clone(),
             ))
             .merge(admin::router(self.member.clone(), command_token.clone()));
+        let router = http::endpoints::track(router);
         let (status, token) = (self.status.clone(), command_token.clone());
         http::console::serve(listener, router, status, &self.rpc, &self.options, token);
         let ca_file = self.options.certs_dir.as_ref().map(|folder| folder.join("ca.crt"));

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// The HTTP route of the document.
 pub const PATH: &str = "/api/v1/topology";
+/// The header of an endpoint's polls: its id, its epoch, and the cluster that gets its writers or `-`, separated by spaces.
+pub const ENDPOINT_HEADER: &str = "quorate-endpoint";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Topology {

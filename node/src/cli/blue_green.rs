@@ -4,6 +4,7 @@
 //! topology, so every command can be repeated.
 
 mod create;
+mod endpoints;
 mod options;
 mod survey;
 mod switch;

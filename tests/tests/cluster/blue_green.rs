@@ -7,6 +7,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tests::connect::{connect, failure, rows};
 use tests::endpoint::Endpoint;
+use tests::server::http_get;
 use tests::upgrades::{Detached, ReconnectingLoad, broken_binary, new_binary, old_binary, runs};
 use tests::wait::poll;
 use tests::{Options, Server, bank, command, forming};
@@ -77,6 +78,15 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
+/// One attempt, which fails if the endpoint still routes to the former primary.
+async fn write_through(endpoint: &Endpoint, sql: &str) {
+    let url = format!("postgresql://admin@{}/postgres", endpoint.writer());
+    let (client, connection) =
+        tokio_postgres::connect(&url, tokio_postgres::NoTls).await.expect("a writer");
+    tokio::spawn(connection);
+    client.batch_execute(sql).await.expect(sql);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_under_load_keeps_the_writes_that_were_made_on_green() {
     let count =
@@ -108,6 +118,7 @@ async fn a_rollback_under_load_keeps_the_writes_that_were_made_on_green() {
     deployment.expect(&["rollback"], 0, "blue is already the primary");
 
     assert_eq!(deployment.switch("switch")["active"], "green");
+    write_through(&endpoint, "create table after_switch ()").await;
     deployment.expect(&["switch"], 0, "green is already the primary");
     assert_eq!(failure(&connect(blue).await, "create table late ()").await, "25006");
     let written = deployment.on_green("create table on_green as select 42 as answer");
@@ -115,6 +126,10 @@ async fn a_rollback_under_load_keeps_the_writes_that_were_made_on_green() {
     load.progress().await;
 
     assert_eq!(deployment.switch("rollback")["active"], "blue");
+    write_through(&endpoint, "drop table after_switch").await;
+    let (_, listed) = http_get(blue.http_address(), "/api/v1/endpoints").expect("blue answers");
+    // An earlier build may not have the route.
+    assert!(old_binary() != tests::server::program() || listed.contains("epoch"), "{listed}");
     let tally = load.end().await;
     assert_eq!(tally.strange.iter().find(|error| !error.starts_with("25006")), None);
     assert_eq!(rows(&connect(blue).await, "table on_green").await, ["42"]);

@@ -6,7 +6,7 @@ use replication::{Command, Operation, Outcome};
 use rollout::guardrails::Direction;
 
 use super::survey::{self, Survey};
-use super::{Deployment, Guardrails, Report, SwitchOptions};
+use super::{Deployment, Guardrails, Report, SwitchOptions, endpoints};
 use crate::cli::http_client;
 use crate::cli::rollout::{body, progress};
 use crate::data_directory::Running;
@@ -49,7 +49,8 @@ pub async fn run(direction: Direction, options: &SwitchOptions) -> Result<Report
     let survey = Survey::take(deployment, &target).await?;
     if survey.next().ok_or_else(|| Exit::failure(NO_PRIMARY))? != direction {
         let message = format!("{color} is already the primary");
-        return Ok(Report::new(Outcome::Unchanged, message).with(&survey));
+        let report = Report::new(Outcome::Unchanged, message).with(&survey);
+        return Ok(after_endpoints(report, &survey, direction, options).await);
     }
     let guardrails = options.guardrails.violations(&survey, direction).await;
     if !guardrails.is_empty() {
@@ -77,8 +78,33 @@ pub async fn run(direction: Direction, options: &SwitchOptions) -> Result<Report
         write_gap_seconds: result.write_gap_seconds,
         ..Report::new(result.outcome, message)
     };
+    let report = after_endpoints(report, &survey, direction, options).await;
     Ok(match Survey::take(deployment, &target).await {
         Ok(survey) => report.with(&survey),
         Err(_) => report,
     })
+}
+
+/// If the report says that the switch has happened, waits until the endpoints follow it.
+async fn after_endpoints(
+    report: Report,
+    survey: &Survey,
+    direction: Direction,
+    options: &SwitchOptions,
+) -> Report {
+    if options.dry_run || !matches!(report.outcome, Outcome::Done | Outcome::Unchanged) {
+        return report;
+    }
+    let (primary, standby) = match direction {
+        Direction::Switch => (&survey.green, &survey.blue),
+        Direction::Rollback => (&survey.blue, &survey.green),
+    };
+    match endpoints::wait(&primary.cluster, &standby.cluster, options.timeout).await {
+        Ok(()) => report,
+        Err(reason) => {
+            let message =
+                format!("{}, but {reason}; repeat the command to keep waiting", report.message);
+            Report { outcome: Outcome::TimedOut, message, ..report }
+        }
+    }
 }

@@ -1,0 +1,28 @@
+//! Tells the nodes, with each poll, where this endpoint sends writers. `quorate blue-green switch` waits for that.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::routes::Routes;
+
+#[derive(Clone)]
+pub(crate) struct Acknowledgement {
+    /// The process id, made unique across hosts by a random number.
+    id: String,
+    routes: watch::Receiver<Arc<Routes>>,
+}
+
+impl Acknowledgement {
+    pub(crate) fn new(routes: watch::Receiver<Arc<Routes>>) -> Acknowledgement {
+        let random = RandomState::new().hash_one(0_u8);
+        Acknowledgement { id: format!("{}-{random:x}", std::process::id()), routes }
+    }
+
+    /// The value of [`topology::ENDPOINT_HEADER`], from the routes that the proxies use.
+    pub(crate) fn header(&self) -> String {
+        let routes = self.routes.borrow();
+        format!("{} {} {}", self.id, routes.epoch, routes.primary.as_deref().unwrap_or("-"))
+    }
+}
