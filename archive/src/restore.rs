@@ -115,8 +115,19 @@ pub fn restore(
 
 /// Pins `at` as `name` for good, and prepares `engine` for [`crate::open_clone`].
 pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) -> Result<()> {
+    clone_as(archive, name, PinKind::Clone, at, engine)
+}
+
+/// The same with a pin of any kind. That of a restore expires, which suits a clone that is only temporary.
+pub fn clone_as(
+    archive: &Archive,
+    name: &str,
+    kind: PinKind,
+    at: Timestamp,
+    engine: &DiskEngine,
+) -> Result<()> {
     check_version(archive)?;
-    archive.pin(name, PinKind::Clone, at)?;
+    archive.pin(name, kind, at)?;
     let prepare = || {
         let image = archive.image(at)?;
         image.check(CLONE_CHECK_BYTES)?;

@@ -79,8 +79,8 @@ enum Command {
     /// Show the restorable window, manage named snapshots, and verify the archive.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Prepare a new cluster from an archive, as of any time in its window.
-    Restore(restore::RestoreOptions),
+    /// Prepare a new cluster from an archive, or bring one table into a running cluster, as of any time in its window.
+    Restore(Box<restore::RestoreCommand>),
     /// Prepare a writable copy-on-write clone, which reads unchanged rows from the archive.
     Clone(restore::RestoreOptions),
     /// Switch a running node's query processors to another binary without disconnecting clients.
@@ -249,9 +249,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Bench(options) => run_bench(*options).await,
         Command::Check(options) => check::run(options).await.map(|()| ExitCode::SUCCESS),
         Command::Backup(command) => command.run().await.map(|()| ExitCode::SUCCESS),
-        Command::Restore(options) => {
-            restore::run(Method::Restore, options).await.map(|()| ExitCode::SUCCESS)
-        }
+        Command::Restore(command) => command.run().await.map(|()| ExitCode::SUCCESS),
         Command::Clone(options) => {
             restore::run(Method::Clone, options).await.map(|()| ExitCode::SUCCESS)
         }

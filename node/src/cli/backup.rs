@@ -145,7 +145,7 @@ pub fn print_line(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
-async fn ask<T: DeserializeOwned>(node: &Running, request: &Request) -> Result<T, Exit> {
+pub async fn ask<T: DeserializeOwned>(node: &Running, request: &Request) -> Result<T, Exit> {
     let mut reply = http_client::post(node, PATH, request).await?;
     match reply.status().as_u16() {
         200 => {}

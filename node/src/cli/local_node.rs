@@ -32,6 +32,10 @@ pub struct SqlTarget {
 }
 
 impl LocalNode {
+    pub fn at(data_dir: &Path) -> LocalNode {
+        LocalNode { data_dir: Some(data_dir.to_owned()) }
+    }
+
     fn path(&self) -> &Path {
         self.data_dir.as_deref().unwrap_or(Path::new(DEFAULT_DIRECTORY))
     }

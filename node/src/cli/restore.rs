@@ -1,5 +1,7 @@
 //! `quorate restore` and `quorate clone`: prepare the data directory of a new cluster from an archive.
 
+mod table;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -17,7 +19,7 @@ use serde_json::json;
 use storage::{DiskEngine, DiskOptions};
 
 use super::backup::{absolute, print_line};
-use crate::data_directory::{self, DirectoryLock};
+use crate::data_directory::{self, DataDirectory, DirectoryLock};
 use crate::exit::{Exit, from_io};
 use crate::origin::{FirstStart, Method, Origin};
 
@@ -27,12 +29,37 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Between two progress lines when standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 
+/// `quorate restore`.
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("archive", |archive| archive.required(false).required_unless_present("table")),
+    mut_arg("data_dir", |directory| directory.help(DATA_DIR_HELP))
+)]
+pub struct RestoreCommand {
+    #[command(flatten)]
+    options: RestoreOptions,
+    #[command(flatten)]
+    table: table::TableOptions,
+}
+
+const DATA_DIR_HELP: &str = "A new or empty directory; repeat the command to resume after an interruption. \
+                             With --table, the directory of a running node";
+
+impl RestoreCommand {
+    pub async fn run(self) -> Result<(), Exit> {
+        match &self.table.table {
+            Some(name) => table::run(name, &self.options, &self.table).await,
+            None => run(Method::Restore, self.options).await,
+        }
+    }
+}
+
 /// Options of `quorate restore` and `quorate clone`.
 #[derive(Debug, Args)]
 pub struct RestoreOptions {
     /// The source cluster's archive: a directory or s3://BUCKET/PREFIX.
-    #[arg(long, value_name = "URL")]
-    archive: String,
+    #[arg(long, required = true, value_name = "URL")]
+    archive: Option<String>,
     /// A time (RFC 3339, the output of SELECT now(), or a duration such as -10m), "latest", or a snapshot's name.
     #[arg(
         long,
@@ -105,7 +132,7 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     crate::logging::start("warn");
     let (started, path) = (Instant::now(), &options.data_dir);
     data_directory::check_restorable(path)?;
-    let location: Location = options.archive.parse()?;
+    let location: Location = options.archive.as_deref().expect("clap requires it").parse()?;
     let key_file = absolute(options.archive_key_file.as_deref())?;
     let archive = Archive::connect(&location, key_file.as_deref())?;
     // A repeated command keeps its point in time, also if that was relative.
@@ -138,14 +165,7 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     };
     origin.write(path)?;
     load(&archive, &origin, path)?;
-    let shape = archive.manifest().shape().clone();
-    // The first start decides about TLS.
-    let config = ClusterConfig {
-        adjudicators: Some(shape.adjudicators),
-        home_regions: shape.home_regions,
-        secure: true,
-    };
-    let directory = lock.open(&config, || Identity::new_cluster(&config))?;
+    let directory = write_identity(lock, &archive)?;
     let document = json!({
         "data_dir": path.display().to_string(),
         "cluster_id": directory.identity.cluster_id,
@@ -161,6 +181,18 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
         describe(&origin, &options, started.elapsed())
     });
     Ok(())
+}
+
+/// The last step of a restore or clone, after which a node can start on the directory.
+fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirectory, Exit> {
+    let shape = archive.manifest().shape().clone();
+    // The first start decides about TLS.
+    let config = ClusterConfig {
+        adjudicators: Some(shape.adjudicators),
+        home_regions: shape.home_regions,
+        secure: true,
+    };
+    lock.open(&config, || Identity::new_cluster(&config))
 }
 
 /// Returns whether the directory holds an interrupted run with this pin. The rows of any other are removed.

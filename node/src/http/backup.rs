@@ -30,6 +30,8 @@ pub enum Request {
     Configure(SettingsChange),
     /// Answered with a [`ClusterDigest`].
     Digest,
+    /// Answered with the path of the archive's key file on this node, or null.
+    KeyFile,
     /// Answered with a [`Summary`].
     Run(Operation),
 }
@@ -107,6 +109,7 @@ async fn answer(service: &BackupService, request: Request) -> archive::Result<Va
             let ((archive, key_file), (at, digest)) = (service.access()?, service.digest().await?);
             Ok(json!(ClusterDigest { archive, key_file, at, digest }))
         }
+        Request::KeyFile => Ok(json!(service.access()?.1)),
         Request::Run(operation) => {
             let now = match operation {
                 Operation::Create { .. } => Some(service.flush().await?),

@@ -7,6 +7,7 @@ mod failures;
 mod large_transactions;
 mod restored_state;
 mod store;
+mod tables;
 
 use std::time::Duration;
 
