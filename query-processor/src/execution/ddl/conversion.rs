@@ -64,6 +64,11 @@ impl Conversion {
         Ok((own.unwrap_or_else(|| environment.new_row_id()), after))
     }
 
+    /// The expressions of the columns that are converted.
+    pub fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        self.columns.iter().flatten()
+    }
+
     /// Whether a row has the same key each time it is converted.
     pub fn keeps_keys(&self) -> bool {
         let relation = self.new.relation();

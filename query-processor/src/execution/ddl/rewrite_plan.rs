@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use catalog::{Column, Descriptor, DescriptorChange, Relation, RelationKind};
 use definition::{Definition, Work};
+use functions::{FunctionBody, FunctionDef, Volatility};
+use planner::expression::Expr;
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -80,7 +82,8 @@ impl RewritePlan {
         if before.columns.len() != old.columns.len() {
             return Ok(None);
         }
-        if !Conversion::new(environment, before, &Arc::new(new.clone()), columns)?.keeps_keys() {
+        let conversion = Conversion::new(environment, before, &Arc::new(new.clone()), columns)?;
+        if !conversion.keeps_keys() || conversion.expressions().any(needs_statement) {
             return Ok(None);
         }
         let (old, new) = (encoded((**before).clone()), encoded(new.clone()));
@@ -95,6 +98,49 @@ impl RewritePlan {
     pub fn new_table(&self) -> SqlResult<TableId> {
         Ok(decoded(&self.new)?.table_id)
     }
+}
+
+/// Whether an expression may read or change something of the statement's session or transaction, such as its time, role or
+/// custom settings. A job has a session of its own and many transactions, and may convert a row more than once.
+fn needs_statement(expression: &Expr) -> bool {
+    /// These are not immutable, but read only the settings that [`depends_on_session`] compares.
+    const SELF_CONTAINED: [&str; 14] = [
+        "anytextcat",
+        "array_to_string",
+        "concat",
+        "concat_ws",
+        "date_part",
+        "date_trunc",
+        "extract",
+        "format",
+        "gen_random_uuid",
+        "textanycat",
+        "to_char",
+        "to_date",
+        "to_jsonb",
+        "to_timestamp",
+    ];
+    // Even an immutable routine looks up names in the session's `search_path`.
+    let is_bound = |function: &FunctionDef| {
+        matches!(function.body, FunctionBody::Routine { .. })
+            || function.volatility != Volatility::Immutable
+                && !SELF_CONTAINED.contains(&&*function.name)
+    };
+    planner::walk::any(expression, &|part| {
+        if let Expr::Call(call) = part {
+            is_bound(&call.function)
+        } else if let Expr::Cast(cast) = part {
+            cast.path.made_function().is_some()
+        } else if let Expr::Distinct { equal: function, .. }
+        | Expr::NullIf { equal: function, .. }
+        | Expr::InList { equal: function, .. }
+        | Expr::AnyAll { function, .. } = part
+        {
+            is_bound(function)
+        } else {
+            false
+        }
+    })
 }
 
 /// Whether converted values may depend on settings that the session has changed. A job runs with the defaults.

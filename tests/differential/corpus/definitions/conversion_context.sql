@@ -1,0 +1,21 @@
+-- USING sees the statement's session and transaction, also on a table large enough for a background job.
+create table t (id int primary key, a text, b text, c text, d text, e text, f text, g text);
+insert into t select i, i, i, i, i, i, i, i from generate_series(1, 1100) i;
+set app.suffix = 'x';
+alter table t alter a type text using a || current_setting('app.suffix', true);
+select count(a), min(a) from t;
+alter table t alter b type timestamptz using now();
+alter table t alter c type timestamptz using current_timestamp;
+select count(distinct b), count(distinct c) from t;
+alter table t alter d type text using current_schema;
+select count(*) from t where d = current_schema;
+create function suffixed(text) returns text language plpgsql as $$ begin return $1 || current_setting('app.suffix', true); end $$;
+alter table t alter e type text using suffixed(e);
+select count(e), min(e) from t;
+create function inner_call(text) returns text immutable language sql as $$ select $1 || '!' $$;
+create function outer_call(text) returns text immutable language plpgsql as $$ begin return inner_call($1); end $$;
+alter table t alter f type text using outer_call(f);
+select count(f), min(f) from t;
+create sequence s;
+alter table t alter g type bigint using nextval('s');
+select count(distinct g), currval('s') from t;
