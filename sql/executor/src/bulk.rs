@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use encoding::RowView;
-use planner::plan::{Check, Target, TargetIndex};
+use planner::plan::{Check, Exclusion, Target, TargetIndex};
 use protocol::key::prefix;
 use protocol::transaction::{ConflictClass, Write};
 use types::{Datum, Row, SqlError, SqlResult};
@@ -100,8 +100,15 @@ impl RowCopier {
             constraints.find(|known| known.name == check.name).is_none_or(|known| known.validated)
         };
         let checks = target.checks.iter().filter(|check| is_valid(check)).cloned().collect();
+        // The copied rows are final, and a background job has no end of statement at which to check them.
+        let immediate = |exclusion: &Exclusion| Exclusion {
+            deferrable: false,
+            initially_deferred: false,
+            ..exclusion.clone()
+        };
         let target = Target {
             checks,
+            exclusions: target.exclusions.iter().map(immediate).collect(),
             relation: Arc::new(relation),
             outgoing: Vec::new(),
             incoming: Vec::new(),

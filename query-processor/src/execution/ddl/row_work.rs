@@ -268,6 +268,14 @@ fn rewrite(
 /// A duplicate among rows that were there is told in the words of CREATE INDEX.
 pub fn while_rewriting(relation: &Relation, error: SqlError) -> SqlError {
     let name = error.fields().constraint.clone();
+    if let Some(name) = name.as_ref().filter(|_| error.sqlstate() == sqlstate::EXCLUSION_VIOLATION)
+    {
+        let message = format!("could not create exclusion constraint \"{name}\"");
+        let mut created = SqlError::new(sqlstate::EXCLUSION_VIOLATION, message).constraint(name);
+        let detail = error.fields().detail.as_ref();
+        created.fields_mut().detail = detail.map(|detail| detail.replace("existing key", "key"));
+        return created;
+    }
     let index = relation.indexes.iter().find(|index| Some(&index.name) == name.as_ref());
     match index {
         Some(index) => while_creating(index, error),

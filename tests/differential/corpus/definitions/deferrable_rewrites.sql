@@ -1,0 +1,23 @@
+-- A type change checks deferrable keys and exclusion constraints, in the statement and as a background job.
+create table few (id int primary key deferrable, a int unique deferrable, b int unique deferrable initially deferred);
+insert into few select i, i, i from generate_series(1, 10) i;
+alter table few alter id type bigint using greatest(id, 2);
+alter table few alter a type bigint using greatest(a, 2);
+alter table few alter b type bigint using greatest(b, 2);
+alter table few alter b type bigint using b + 1;
+select count(distinct id), count(distinct a), count(distinct b), min(b) from few;
+create table few_ranges (id int primary key, r int4range, exclude using gist (r with &&) deferrable);
+insert into few_ranges select i, int4range(i, i + 1) from generate_series(1, 10) i;
+alter table few_ranges alter r type int8range using int8range(greatest(id, 2), greatest(id, 2) + 1);
+select count(distinct r), pg_typeof(r) from few_ranges group by 2;
+create table many (id int primary key deferrable, a int unique deferrable, b int unique deferrable initially deferred);
+insert into many select i, i, i from generate_series(1, 1100) i;
+alter table many alter id type bigint using greatest(id, 2);
+alter table many alter a type bigint using greatest(a, 2);
+alter table many alter b type bigint using greatest(b, 2);
+alter table many alter b type bigint using b + 1;
+select count(distinct id), count(distinct a), count(distinct b), min(b) from many;
+create table many_ranges (id int primary key, r int4range, exclude using gist (r with &&) deferrable);
+insert into many_ranges select i, int4range(i, i + 1) from generate_series(1, 1100) i;
+alter table many_ranges alter r type int8range using int8range(greatest(id, 2), greatest(id, 2) + 1);
+select count(distinct r), pg_typeof(r) from many_ranges group by 2;
