@@ -161,27 +161,24 @@ impl<'a> PartitionWriters<'a> {
         self.open(leaves[found].oid)
     }
 
-    /// Moves a row that no longer belongs to its partition: it is deleted there and inserted where it belongs. Rows and the
-    /// answer are the whole table's; `None` if a trigger did not want it.
+    /// Moves a row that no longer belongs to its partition: it is deleted there and inserted where it belongs. `old` is
+    /// the partition's row; `new` and the answer are the whole table's. `None` if a trigger did not want the insertion.
     pub fn move_row(
         &self,
         from: &Leaf<'a>,
         key: &Bytes,
-        (old, new): (Row, Row),
+        (old, new): (&[Datum], Row),
         allowed: Allowed<'_>,
     ) -> SqlResult<Option<(Row, Bytes)>> {
         let to = self.for_row(&new)?;
-        let old = from.layout.to_partition(old);
-        if !from.writer.before_delete(&old)? {
-            return Ok(None);
-        }
-        let left = from.layout.to_partition(new.clone());
-        from.writer.delete_for_move(key, &old, &left)?;
+        from.writer.delete_for_move(key, old)?;
         let Some(mut row) = to.writer.before_insert(to.layout.to_partition(new))? else {
+            from.writer.queue_move(old, None);
             return Ok(None);
         };
         to.complete(&mut row, allowed)?;
         let key = to.writer.insert(&row)?;
+        from.writer.queue_move(old, Some((&to.writer, &row)));
         crate::locking::note_new_key(self.env, &key);
         Ok(Some((to.layout.to_table(row), key)))
     }
@@ -354,7 +351,11 @@ impl<'a> Writers<'a> {
         if let (Place::Partition(leaf), Some(partitions)) = (place, &self.partitions)
             && !leaf.writer.belongs(&new)?
         {
-            let moved = partitions.move_row(leaf, key, (old.clone(), place.whole(new)), allowed)?;
+            if !leaf.writer.before_delete(&own_old)? {
+                return Ok(None);
+            }
+            let rows = (&own_old[..], place.whole(new));
+            let moved = partitions.move_row(leaf, key, rows, allowed)?;
             self.changed(Event::Update, Some(old), moved.as_ref().map(|moved| &moved.0))?;
             return Ok(moved);
         }

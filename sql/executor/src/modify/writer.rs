@@ -393,7 +393,7 @@ impl<'a> TableWriter<'a> {
             self.change_entries(position, before, after)?;
         }
         self.queue_outgoing((!checks_all_keys).then_some(&changed[..]), new, &new_key)?;
-        self.queue_incoming(old, Some((new, &changed)))?;
+        self.queue_incoming(old, Some((new, &changed)));
         self.queue_triggers(Event::Update, Some(old), Some(new))?;
         Ok(new_key)
     }
@@ -434,18 +434,28 @@ impl<'a> TableWriter<'a> {
 
     pub fn delete(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
         self.remove(key, old)?;
-        self.queue_incoming(old, None)?;
+        self.queue_incoming(old, None);
         self.queue_triggers(Event::Delete, Some(old), None)
     }
 
-    /// As [`TableWriter::delete`], for a row that goes on as `new` in another partition: to those who refer to it, its key
-    /// has changed.
-    pub fn delete_for_move(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<()> {
-        let changed: Vec<bool> =
-            old.iter().zip(new).map(|(old, new)| !identical(old, new)).collect();
+    /// As [`TableWriter::delete`], for a row that goes on in another partition. [`TableWriter::queue_move`] must follow.
+    pub(super) fn delete_for_move(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
         self.remove(key, old)?;
-        self.queue_incoming(old, Some((new, &changed)))?;
         self.queue_triggers(Event::Delete, Some(old), None)
+    }
+
+    /// Queues the foreign key actions for a row that has left this partition. `to` is where and how it is stored now, unless a
+    /// trigger has discarded it. The move is an update for a key that references both partitions, and a deletion for others.
+    pub(super) fn queue_move(&self, old: &[Datum], to: Option<(&TableWriter<'_>, &Row)>) {
+        for key in &self.incoming {
+            let new = to.and_then(|(writer, row)| {
+                let same = writer.target.incoming.iter().find(|other| {
+                    (other.constraint.oid, other.child.oid) == (key.constraint.oid, key.child.oid)
+                })?;
+                Some(referenced_values(same, row))
+            });
+            self.queue_change(key, old, new);
+        }
     }
 
     fn count(&self, event: Event) {
@@ -499,35 +509,29 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    fn queue_incoming(&self, old: &[Datum], new: Option<(&Row, &[bool])>) -> SqlResult<()> {
+    fn queue_incoming(&self, old: &[Datum], new: Option<(&Row, &[bool])>) {
         for key in &self.incoming {
             let touched = new.is_none_or(|(_, changed)| {
                 key.columns.iter().any(|&column| changed.get(column) == Some(&true))
             });
-            let old_values: Row = key
-                .columns
-                .iter()
-                .map(|&column| old.get(column).cloned().unwrap_or_default())
-                .collect();
-            if !touched || old_values.iter().any(Datum::is_null) {
-                continue;
+            if touched {
+                self.queue_change(key, old, new.map(|(row, _)| referenced_values(key, row)));
             }
-            let new_values = new.map(|(row, _)| {
-                key.columns
-                    .iter()
-                    .map(|&column| row.get(column).cloned().unwrap_or_default())
-                    .collect()
-            });
-            let change = ParentChange {
-                key: Arc::clone(key),
-                parent: Arc::clone(&self.target.relation),
-                old: old_values,
-                new: new_values,
-            };
-            self.events.borrow_mut().parent_changed(change);
         }
-        Ok(())
     }
+
+    /// `new` has the key's new values, or is `None` if the row is gone.
+    fn queue_change(&self, key: &Arc<IncomingKey>, old_row: &[Datum], new: Option<Row>) {
+        let old = referenced_values(key, old_row);
+        if !old.iter().any(Datum::is_null) {
+            let (key, parent) = (Arc::clone(key), Arc::clone(&self.target.relation));
+            self.events.borrow_mut().parent_changed(ParentChange { key, parent, old, new });
+        }
+    }
+}
+
+fn referenced_values(key: &IncomingKey, row: &[Datum]) -> Row {
+    key.columns.iter().map(|&column| row.get(column).cloned().unwrap_or_default()).collect()
 }
 
 /// The values of an index's columns in a row; `None` if a partial index leaves the row out.
