@@ -386,7 +386,7 @@ fn domain_check(check: &DomainCheck, row: &[Datum], scope: &Scope<'_>) -> SqlRes
 
 fn evaluate_cast(cast: &Cast, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
     let value = evaluate_borrowed(&cast.operand, row, scope)?;
-    if value.is_null() {
+    if value.is_null() && cast.path.is_strict() {
         return Ok(Datum::Null);
     }
     functions::apply_cast(scope.session, &cast.path, &value, cast.ty.modifier, cast.explicit)

@@ -52,6 +52,17 @@ impl CastPath {
             _ => None,
         }
     }
+
+    /// Whether NULL always becomes NULL. Only a user's function can give it another value.
+    pub fn is_strict(&self) -> bool {
+        match self {
+            CastPath::Function { .. } => self.made_function().is_none_or(|made| made.strict),
+            CastPath::Domain { base, .. } => base.is_strict(),
+            CastPath::Relabel { .. } | CastPath::InputOutput { .. } | CastPath::Array { .. } => {
+                true
+            }
+        }
+    }
 }
 
 /// How `source` becomes `target` in this context, if it may. Domains count as the type under them: whoever asks checks
@@ -126,7 +137,7 @@ pub fn apply_cast(
         context.check_domain(*domain, &converted)?;
         return Ok(converted);
     }
-    if value.is_null() {
+    if value.is_null() && path.is_strict() {
         return Ok(Datum::Null);
     }
     let (converted, target) = match path {

@@ -72,7 +72,7 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
                     cast.path,
                     functions::CastPath::InputOutput { source: oid::UNKNOWN, .. }
                 );
-                (immutable || from_literal || value.is_null())
+                (immutable || from_literal || value.is_null() && cast.path.is_strict())
                     .then(|| {
                         apply_cast(context, &cast.path, value, cast.ty.modifier, cast.explicit).ok()
                     })

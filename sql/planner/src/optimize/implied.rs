@@ -249,7 +249,7 @@ fn needs(expr: &Expr, operand: &Expr) -> bool {
         Expr::Call(call) => {
             call.function.strict && call.arguments.iter().any(|argument| needs(argument, operand))
         }
-        Expr::Cast(cast) => needs(&cast.operand, operand),
+        Expr::Cast(cast) => cast.path.is_strict() && needs(&cast.operand, operand),
         Expr::Not(inner) => needs(inner, operand),
         _ => false,
     }

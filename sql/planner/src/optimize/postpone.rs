@@ -157,9 +157,8 @@ impl Lift<'_> {
 fn is_strict(value: &Expr) -> bool {
     !walk::any(value, &|part| match part {
         Expr::Call(call) => !call.function.strict,
-        Expr::Column { .. } | Expr::Constant { .. } | Expr::Parameter { .. } | Expr::Cast(_) => {
-            false
-        }
+        Expr::Cast(cast) => !cast.path.is_strict(),
+        Expr::Column { .. } | Expr::Constant { .. } | Expr::Parameter { .. } => false,
         // Anything else stays below the join.
         _ => true,
     })

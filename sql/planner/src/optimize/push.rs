@@ -313,7 +313,7 @@ fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
                 && call.function.kind == FunctionKind::Scalar
                 && call.arguments.iter().any(|argument| becomes_null(argument, of))
         }
-        Expr::Cast(cast) => becomes_null(&cast.operand, of),
+        Expr::Cast(cast) => cast.path.is_strict() && becomes_null(&cast.operand, of),
         Expr::Not(operand) => becomes_null(operand, of),
         Expr::InList { operand, .. } => becomes_null(operand, of),
         // Not ANY: over an empty array it is false.
