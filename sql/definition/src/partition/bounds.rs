@@ -6,6 +6,8 @@ use std::sync::Arc;
 use catalog::partitions::{Bound, End, Members, Partitioning, Strategy, compare_ends};
 use catalog::pg_catalog::partitions::ends_text;
 use catalog::{IndexColumn, IndexKey, Relation};
+use functions::type_catalog::{base_type, element_type};
+use functions::{TypeCatalog, TypeKind};
 use planner::bind::scope::Clause as BoundClause;
 use planner::expression::Expr as BoundExpr;
 use syntax::ast::{self, Expr, PartitionBound, PartitionBy, PartitionValues};
@@ -83,6 +85,10 @@ impl Run<'_> {
         }
         self.require_storable(ty, "partition key")?;
         self.require_partition_type(ty, strategy)?;
+        if strategy == Strategy::Hash && !self.has_partition_hash(ty) {
+            let name = self.type_name(ty);
+            return Err(unsupported(format!("hash partitioning is not supported for type {name}")));
+        }
         let own = self.collation(element.collation.as_ref(), ty)?;
         let collation = own.or(collation);
         if strategy != Strategy::Hash && self.orders_by_language(collation.as_deref()) {
@@ -109,6 +115,20 @@ impl Run<'_> {
                  class for the data type."
             ))
         })
+    }
+
+    /// Whether [`functions::partition_hash`] takes values of the type.
+    fn has_partition_hash(&self, type_oid: Oid) -> bool {
+        use types::oid::{BIT, MACADDR, MACADDR8, MONEY, PG_LSN, VARBIT, VECTOR, XID8};
+        const WITHOUT_HASH: [Oid; 8] =
+            [BIT, MACADDR, MACADDR8, MONEY, PG_LSN, VARBIT, VECTOR, XID8];
+        let base = base_type(&self.catalog, type_oid);
+        let scalar = match element_type(&self.catalog, base) {
+            0 => base,
+            element => base_type(&self.catalog, element),
+        };
+        !WITHOUT_HASH.contains(&scalar)
+            && self.catalog.facts(scalar).is_none_or(|facts| facts.kind == TypeKind::Base)
     }
 
     /// The name and type of each part of the key.

@@ -1,5 +1,6 @@
 //! `hashtext` and its relatives: Bob Jenkins's lookup3 as PostgreSQL uses it, so that the numbers are PostgreSQL's.
 
+use types::json::Json;
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::{byte, float, int8, integer, numeric, text, timetz};
@@ -146,8 +147,54 @@ fn hash_value(value: &Datum, seed: u64) -> SqlResult<Option<u64>> {
         Datum::Time(_) | Datum::Timestamp(_) | Datum::TimestampTz(_) => {
             hash_long(ticks(value)?, seed)
         }
+        Datum::TimeTz(time, west) => hash_long(*time, seed) ^ hash_word(*west as u32, seed),
+        Datum::Interval(value) => hash_long(types::datetime::interval_span(value) as i64, seed),
+        Datum::Char(value) => hash_word(*value as i8 as u32, seed),
+        Datum::Bytea(bytes) => hash_bytes(bytes, seed),
+        Datum::Citext(value) => hash_bytes(types::citext::fold(value).as_bytes(), seed),
+        Datum::Inet(value) => {
+            let (family, length) = if value.is_v6 { (3, 16) } else { (2, 4) };
+            hash_bytes(&[&[family, value.bits][..], &value.address[..length]].concat(), seed)
+        }
+        Datum::Jsonb(value) => hash_jsonb(value, seed),
         _ => return Ok(None),
     }))
+}
+
+const JSONB_ARRAY: u64 = 0x4000_0000_4000_0000;
+const JSONB_OBJECT: u64 = 0x2000_0000_2000_0000;
+
+fn hash_jsonb(value: &Json, seed: u64) -> u64 {
+    match value {
+        Json::Array(items) if items.is_empty() => seed,
+        Json::Object(pairs) if pairs.is_empty() => seed,
+        Json::Array(_) | Json::Object(_) => add_json(0, value, seed),
+        // PostgreSQL stores a scalar as an array of one element.
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => {
+            add_json(JSONB_ARRAY, value, seed)
+        }
+    }
+}
+
+fn add_json(sum: u64, value: &Json, seed: u64) -> u64 {
+    limits::check();
+    let add = |sum: u64, hash: u64| {
+        let (high, low) = (((sum >> 32) as u32).rotate_left(1), (sum as u32).rotate_left(1));
+        (u64::from(high) << 32 | u64::from(low)) ^ hash
+    };
+    match value {
+        Json::Null => add(sum, seed.wrapping_add(1)),
+        Json::Bool(value) if seed == 0 => add(sum, if *value { 2 } else { 4 }),
+        Json::Bool(value) => add(sum, hash_word(u32::from(*value), seed)),
+        Json::Number(value) => add(sum, hash_decimal(value, seed)),
+        Json::String(value) => add(sum, hash_bytes(value.as_bytes(), seed)),
+        Json::Array(items) => {
+            items.iter().fold(sum ^ JSONB_ARRAY, |sum, item| add_json(sum, item, seed))
+        }
+        Json::Object(pairs) => pairs.iter().fold(sum ^ JSONB_OBJECT, |sum, (key, item)| {
+            add_json(add(sum, hash_bytes(key.as_bytes(), seed)), item, seed)
+        }),
+    }
 }
 
 /// Where rows of a table partitioned by hash go: the hashes of the key's values, mixed as PostgreSQL mixes them.
@@ -157,7 +204,6 @@ pub fn partition_hash(key: &[Datum]) -> SqlResult<u64> {
     for value in key.iter().filter(|value| !value.is_null()) {
         let hash = match value {
             Datum::Array(_) => hash_elements(value, SEED)?,
-            Datum::Bytea(bytes) => hash_bytes(bytes, SEED),
             value => hash_value(value, SEED)?.ok_or_else(|| {
                 SqlError::new(
                     sqlstate::FEATURE_NOT_SUPPORTED,
