@@ -7,6 +7,7 @@ mod ephemeral;
 mod identity;
 mod initialization;
 mod listeners;
+mod lost_commits;
 mod memory;
 mod open_files;
 mod platform;

@@ -38,7 +38,7 @@ use transport::TransportConfig;
 use uuid::Uuid;
 
 pub use self::copies::COPY_ADVICE;
-pub use self::export::Describer;
+pub use self::export::{Describer, LostCommits};
 use self::link::Link;
 pub use self::link::describe;
 use self::reports::Colleagues;

@@ -11,7 +11,7 @@ use supervisor::Fleet;
 
 use super::open_files::FileBudget;
 use super::serving::OpenGateway;
-use super::{Server, restart, standby};
+use super::{Server, lost_commits, restart, standby};
 use crate::cli::StartOptions;
 use crate::exit::Exit;
 use crate::security::access::Access;
@@ -28,7 +28,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     if directory.identity.joined.is_none() {
         password = bootstrap::ensure(&services, directory).await?;
     }
-    status.replication.set_describer(standby::describer(&services));
+    status.replication.set_describer(lost_commits::describer(&services));
     status.replication.set_sequence_skipper(standby::sequence_skipper(services.clone()));
     let sessions = services.clone();
     runtime::spawn(status.replication.on_demotion(move || sessions.end_sessions_of_primary()));

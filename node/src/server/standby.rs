@@ -4,19 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use archive::stream::Retention;
-use archive::{Archive, Location, WallTime};
+use archive::{Archive, Location};
 use membership::identity::ClusterConfig;
 use membership::trimming::retention;
 use membership::{Identity, Member};
 use protocol::ClusterVersion;
-use protocol::transaction::DecidedTransaction;
 use query_processor::Services;
-use query_processor::jobs::commit_description::{CommitDescriber, CommitDescription};
 use query_processor::jobs::restored::sequence_skips;
-use replication::service::{Config, Describer, SequenceSkipper, describe};
+use replication::service::{Config, SequenceSkipper, describe};
 use replication::{Description, Replication};
 use transport::{Security, TransportConfig};
-use types::{SqlError, sqlstate};
 
 use super::Server;
 use super::disk_space::SpaceGuard;
@@ -255,26 +252,5 @@ pub(super) async fn until_reseeded(server: &Server, run: u64) -> Exit {
 pub fn sequence_skipper(services: Arc<Services>) -> SequenceSkipper {
     Box::new(move |tau, count| {
         sequence_skips(&services, tau, count).map_err(|error| error.to_string())
-    })
-}
-
-pub fn describer(services: &Arc<Services>) -> Describer {
-    #[derive(serde::Serialize)]
-    struct Line {
-        commit_time: WallTime,
-        commit_id: String,
-        #[serde(flatten)]
-        description: CommitDescription,
-    }
-    let (clock, describer) = (services.clock.clone(), CommitDescriber::new(services.clone()));
-    Arc::new(move |commit: &DecidedTransaction, output: &mut dyn std::io::Write| {
-        let ahead = u64::try_from(clock.ahead_of_wall().as_nanos()).unwrap_or(0);
-        let commit_time = WallTime::from_nanos(commit.tau_commit.minus_nanos(ahead).0);
-        let mut emit = |description| {
-            let line = Line { commit_time, commit_id: commit.id.to_string(), description };
-            writeln!(output, "{}", serde_json::to_string(&line).expect("plain data"))
-                .map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))
-        };
-        describer.describe(commit, &mut emit).map_err(|error| error.to_string())
     })
 }

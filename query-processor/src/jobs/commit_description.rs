@@ -1,36 +1,54 @@
-//! Describes a commit of the journals in terms of tables and columns, for the export of transactions lost in a failover.
+//! Describes the commits that a failover lost, as JSON and as a script for psql.
 //!
-//! A commit holds rows as they were afterwards, so an insert and an update look alike. Index entries, sequences and statistics
-//! are left out.
+//! The commits are read twice. The survey finds the catalog of the fork and the rows of large transactions, which reach their
+//! tables only after the commit point. The second pass describes each commit under the catalog of its time. Rows that were
+//! committed ahead wait in a file for the commit that defines their table.
+//!
+//! A commit holds rows as they were afterwards, so an insert and an update look alike. Index entries and statistics are left out.
 
-use std::collections::{BTreeMap, HashSet};
+mod ddl;
+mod history;
+mod old_rows;
+mod printer;
+mod rows;
+mod script;
+mod spool;
+
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
+use std::path::Path;
 use std::sync::Arc;
 
-use bytes::BytesMut;
-use catalog::{Catalog, Descriptor, Relation};
-use executor::RowCodec;
-use parking_lot::Mutex;
+use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
 use protocol::key::{
-    DESCRIPTOR_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, is_temporary,
-    prefix, table_of,
+    FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, is_temporary, prefix, prefix_end,
+    table_of,
 };
-use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta};
+use protocol::storage::{Direction, ScanRequest};
+use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{TableId, Timestamp, TransactionId};
 use serde::Serialize;
-use types::SqlResult;
-use types::charset::Charset;
-use types::formats::Formats;
+use types::{Oid, SqlResult};
 use uuid::Uuid;
 
+use self::history::{History, Redefinition};
+use self::old_rows::OldRows;
+use self::printer::{Printer, literal};
+use self::rows::RowChange;
+pub use self::script::HEADER as SCRIPT_HEADER;
+use self::script::{Replay, Script};
+use self::spool::{Extent, Spool};
 use crate::errors;
-use crate::execution::expressions::describe_key;
-use crate::jobs::system_session::SystemSession;
 use crate::services::Services;
 use crate::services::outcome::{Xid, records};
+use crate::services::sequences::counter::{self, Counter};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, is_block};
-use crate::wire::Format;
+
+/// A line of a large transaction ends after this many changes, or this size of their stored rows.
+const PART_CHANGES: usize = 10_000;
+const PART_BYTES: usize = 1 << 20;
+const UNKNOWN_CATALOG: &str = "the definitions of that time are no longer known";
 
 #[derive(Serialize)]
 pub struct CommitDescription {
@@ -43,33 +61,50 @@ pub struct CommitDescription {
 }
 
 /// Values are in PostgreSQL's text form.
+pub type Columns = BTreeMap<String, Option<String>>;
+
+#[derive(Serialize)]
+pub struct RowName {
+    database: String,
+    table: String,
+    /// As in an error message, so two keys may look alike.
+    key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_columns: Option<Columns>,
+    /// The previous row, in a table without a primary key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    old: Option<Columns>,
+    /// Where the new primary has the previous row, if there was one and its values are unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ctid: Option<String>,
+}
+
 #[derive(Serialize)]
 #[serde(tag = "operation", rename_all = "snake_case")]
 pub enum Change {
     Upsert {
-        database: String,
-        table: String,
-        key: String,
-        row: BTreeMap<String, Option<String>>,
+        #[serde(flatten)]
+        name: RowName,
+        row: Columns,
     },
-    Delete {
-        database: String,
-        table: String,
-        key: String,
-    },
+    Delete(RowName),
     Increment {
-        database: String,
-        table: String,
-        key: String,
+        #[serde(flatten)]
+        name: RowName,
         by: BTreeMap<String, i64>,
     },
     /// The object was created or altered.
     Define {
         oid: u32,
         name: Option<String>,
+        database: Option<String>,
+        actions: Vec<&'static str>,
     },
     Drop {
         catalog_key: String,
+        oid: Option<u32>,
+        name: Option<String>,
+        database: Option<String>,
     },
     /// A row of a table whose definition is no longer known.
     Raw {
@@ -79,11 +114,6 @@ pub enum Change {
     },
 }
 
-enum RowChange<'a> {
-    Write(Option<&'a [u8]>),
-    Add(&'a [Delta]),
-}
-
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::from("\\x"), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
@@ -91,29 +121,20 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Other kinds of objects are given by their OID.
-fn name_of(object: &Descriptor) -> Option<String> {
-    Some(match object {
-        Descriptor::Database(database) => format!("database {}", database.name),
-        Descriptor::Schema(schema) => format!("schema {}", schema.name),
-        Descriptor::Relation(relation) => format!("relation {}", relation.name),
-        Descriptor::Role(role) => format!("role {}", role.name),
-        Descriptor::Type(user_type) => format!("type {}", user_type.name),
-        Descriptor::Routine(routine) => format!("routine {}", routine.name),
-        _ => return None,
+/// The table of a key, if that is the key of a user's row.
+fn row_table(key: &[u8]) -> Option<TableId> {
+    table_of(key).filter(|table| {
+        table.0 >= FIRST_USER_TABLE
+            && !is_temporary(key)
+            && key.starts_with(&prefix(*table, PRIMARY_INDEX))
     })
-}
-
-/// The large transaction of a key in the staging table.
-fn staged_id(key: &[u8]) -> Option<TransactionId> {
-    let id = key.get(PREFIX_BYTES..)?.first_chunk()?;
-    Some(TransactionId(Uuid::from_bytes(*id)))
 }
 
 /// The large transaction whose blocks a commit moves to their tables or discards.
 fn moved_by(commit: &DecidedTransaction) -> Option<TransactionId> {
     let deletes_block = |write: &&DecidedWrite| write.value.is_none() && is_block(&write.key);
-    staged_id(&commit.writes.iter().find(deletes_block)?.key)
+    let id = commit.writes.iter().find(deletes_block)?.key.get(PREFIX_BYTES..)?.first_chunk()?;
+    Some(TransactionId(Uuid::from_bytes(*id)))
 }
 
 fn published_by(commit: &DecidedTransaction) -> Option<TransactionId> {
@@ -124,177 +145,363 @@ fn published_by(commit: &DecidedTransaction) -> Option<TransactionId> {
     (state.phase == Phase::Published).then_some(state.id)
 }
 
-/// Describes the lost commits of a cluster that accepts no more writes, in order.
+fn xid_of(commit: &DecidedTransaction) -> Option<String> {
+    commit.writes.iter().find_map(|write| {
+        let id = Xid(i64::from_be_bytes(*write.key.last_chunk()?));
+        (records::key(id) == write.key).then(|| id.0.to_string())
+    })
+}
+
+/// The sequence whose counter has this key.
+fn sequence_of(key: &[u8]) -> Option<Oid> {
+    let oid = Oid::from_be_bytes(*key.last_chunk()?);
+    (crate::services::sequences::rows::key(oid)[..] == *key).then_some(oid)
+}
+
+/// Where the description of one transaction goes.
+struct Output<'a, 'e> {
+    replay: Replay<'a>,
+    emit: &'e mut dyn FnMut(CommitDescription) -> SqlResult<()>,
+    line: CommitDescription,
+    line_bytes: usize,
+    has_lines: bool,
+}
+
+impl Output<'_, '_> {
+    fn push(&mut self, change: Change, bytes: usize) -> SqlResult<()> {
+        let is_full = self.line_bytes >= PART_BYTES || self.line.changes.len() >= PART_CHANGES;
+        if is_full && self.line.large_transaction.is_some() {
+            self.end_line()?;
+        }
+        self.line.changes.push(change);
+        self.line_bytes += bytes;
+        Ok(())
+    }
+
+    fn end_line(&mut self) -> SqlResult<()> {
+        let CommitDescription { xid, large_transaction, changes } = &mut self.line;
+        (self.line_bytes, self.has_lines) = (0, true);
+        let (xid, large_transaction) = (xid.take(), *large_transaction);
+        (self.emit)(CommitDescription { xid, large_transaction, changes: std::mem::take(changes) })
+    }
+}
+
+/// Describes the lost commits of a cluster that accepts no more writes. Its methods block.
 pub struct CommitDescriber {
+    script: Script,
+    commits: Commits,
+}
+
+struct Commits {
     services: Arc<Services>,
-    /// The large transactions published by those commits. Moving the rows of an earlier one loses nothing.
-    published: Mutex<HashSet<TransactionId>>,
+    fork: Timestamp,
+    history: History,
+    old_rows: OldRows,
+    spool: Spool,
+    /// The moved rows of the large transactions that lost commits published. Moving the rows of an earlier one loses nothing.
+    moved: HashMap<TransactionId, Vec<Extent>>,
+    /// Rows of tables that are not defined yet, by commit.
+    ahead: HashMap<TableId, Vec<(Timestamp, Extent)>>,
+    /// Counters of sequences that are not defined yet.
+    early_counters: HashMap<Oid, Counter>,
+    last_printer: Option<Arc<Printer>>,
 }
 
 impl CommitDescriber {
-    pub fn new(services: Arc<Services>) -> CommitDescriber {
-        CommitDescriber { services, published: Mutex::default() }
+    /// Temporary files go to `folder`.
+    pub fn new(services: Arc<Services>, fork: Timestamp, folder: &Path) -> SqlResult<Self> {
+        let commits = Commits {
+            old_rows: OldRows::new(services.clone(), fork, folder)?,
+            services,
+            fork,
+            history: History::default(),
+            spool: Spool::new(folder)?,
+            moved: HashMap::new(),
+            ahead: HashMap::new(),
+            early_counters: HashMap::new(),
+            last_printer: None,
+        };
+        Ok(CommitDescriber { script: Script::new(folder)?, commits })
     }
 
-    /// Emits nothing for a commit that changed nothing that users see, and one description for each part of a large
-    /// transaction. Returns whether the commit is that of a transaction that is described. Blocks.
+    /// Must see all commits, in order, before any is described.
+    pub fn survey(&mut self, commit: &DecidedTransaction) -> SqlResult<()> {
+        let Commits { history, moved, spool, .. } = &mut self.commits;
+        history.survey(commit);
+        if let Some(id) = moved_by(commit) {
+            if let Some(extents) = moved.get_mut(&id) {
+                let rows = commit.writes.iter().filter(|write| row_table(&write.key).is_some());
+                extents.push(spool.put_writes(&Vec::from_iter(rows))?);
+            }
+        } else if let Some(id) = published_by(commit) {
+            moved.entry(id).or_default();
+        }
+        Ok(())
+    }
+
+    /// Writes the commit's transaction to `sql`, under a comment with `title`, and emits one description for each part of it.
+    /// Returns whether it emitted any, which it does not for internal work and for reservations of sequence values.
     pub fn describe(
-        &self,
+        &mut self,
         commit: &DecidedTransaction,
+        title: &str,
+        sql: &mut dyn std::io::Write,
         emit: &mut dyn FnMut(CommitDescription) -> SqlResult<()>,
     ) -> SqlResult<bool> {
-        let moved = moved_by(commit);
-        if moved.is_some_and(|id| !self.published.lock().contains(&id)) {
+        let commits = &mut self.commits;
+        if commits.history.catalogs.is_empty() {
+            let is_kept = commits.old_rows.storage_has_fork();
+            commits.history.rewind(&commits.services, commits.fork, is_kept)?;
+        }
+        if moved_by(commit).is_some() {
             return Ok(false);
         }
-        let published = published_by(commit).filter(|_| moved.is_none());
-        let large_transaction = moved.or(published);
-        let mut tables = Tables::new(&self.services, commit.tau_commit)?;
-        let (mut xid, mut changes) = (None, Vec::new());
-        for DecidedWrite { key, value } in &commit.writes {
-            let id = key.last_chunk().map(|bytes| Xid(i64::from_be_bytes(*bytes)));
-            match id.filter(|id| records::key(*id) == key) {
-                Some(id) => xid = Some(id.0.to_string()),
-                None => changes.extend(tables.describe_write(key, value.as_deref())?),
+        let line =
+            CommitDescription { xid: xid_of(commit), large_transaction: None, changes: Vec::new() };
+        let replay = self.script.transaction(title, sql);
+        let mut output = Output { replay, emit, line, line_bytes: 0, has_lines: false };
+        commits.describe(commit, &mut output)?;
+        output.replay.commit()?;
+        if !output.line.changes.is_empty() {
+            output.end_line()?;
+        }
+        Ok(output.has_lines)
+    }
+}
+
+impl Commits {
+    fn printer(&mut self, catalog: &Arc<Catalog>) -> SqlResult<Arc<Printer>> {
+        let known = self.last_printer.take().filter(|last| Arc::ptr_eq(&last.catalog, catalog));
+        let printer = match known {
+            Some(printer) => printer,
+            None => Arc::new(Printer::new(&self.services, catalog)?),
+        };
+        Ok(self.last_printer.insert(printer).clone())
+    }
+
+    fn describe(&mut self, commit: &DecidedTransaction, out: &mut Output<'_, '_>) -> SqlResult<()> {
+        let (tau, before) = (commit.tau_commit, self.history.catalogs.clone());
+        let changes = self.history.apply(commit)?;
+        let staged = published_by(commit).and_then(|id| self.moved.remove_entry(&id));
+        let new_tables: Vec<TableId> = changes.iter().filter_map(ddl::new_table).collect();
+        let has_rows_ahead = new_tables.iter().any(|table| self.ahead.contains_key(table));
+        out.line.large_transaction =
+            staged.as_ref().map(|(id, _)| *id).or(has_rows_ahead.then_some(commit.id));
+        for change in &changes {
+            let catalog = self.history.catalogs.get(&change.database);
+            if let Some(change) = ddl::describe(change, catalog.or(before.get(&change.database))) {
+                out.push(change, 0)?;
             }
         }
+        let mut last = None;
+        if !changes.is_empty() {
+            // The objects of a database that is created or dropped have no catalog on one side.
+            let is_usable = |database: &Oid| {
+                *database != BOOTSTRAP_DATABASE
+                    && before.contains_key(database)
+                    && self.history.catalogs.contains_key(database)
+            };
+            let database = changes.iter().map(|change| change.database).find(is_usable);
+            let database = database.unwrap_or(BOOTSTRAP_DATABASE);
+            let old = self.printer(&before[&database])?;
+            let new = self.printer(&self.history.catalogs[&database].clone())?;
+            let plan = ddl::plan(&old, &new, &changes)?;
+            if !self.history.is_exact() || changes.iter().any(|change| !change.is_known) {
+                out.replay.stop(&old, UNKNOWN_CATALOG)?;
+            }
+            plan.stops.iter().try_for_each(|reason| out.replay.stop(&old, reason))?;
+            if !plan.before_rows.is_empty() {
+                out.replay.statements(&old, &plan.before_rows)?;
+            }
+            last = Some((old, plan.after_rows)).filter(|(_, text)| !text.is_empty());
+        }
+        for table in new_tables {
+            self.describe_ahead(table, commit, out)?;
+        }
+        if let Some((id, extents)) = staged {
+            for extent in extents {
+                self.describe_writes(&self.spool.get_writes(extent)?, tau, out)?;
+            }
+            self.describe_unmoved(id, tau, out)?;
+        }
+        self.describe_writes(&commit.writes, tau, out)?;
         for addition in &commit.additions {
-            changes.extend(tables.describe(&addition.key, RowChange::Add(&addition.deltas))?);
+            self.describe_row(&addition.key, RowChange::Add(&addition.deltas), tau, out)?;
         }
-        if changes.is_empty() && published.is_none() {
-            return Ok(false);
+        if let Some((printer, text)) = last {
+            out.replay.statements(&printer, &text)?;
         }
-        emit(CommitDescription { xid, large_transaction, changes })?;
-        if let Some(id) = published {
-            self.published.lock().insert(id);
-            self.describe_unmoved(id, &mut tables, emit)?;
+        self.describe_counters(commit, &changes, out)
+    }
+
+    /// The rows that were committed before the definition of their table.
+    fn describe_ahead(
+        &mut self,
+        table: TableId,
+        commit: &DecidedTransaction,
+        out: &mut Output<'_, '_>,
+    ) -> SqlResult<()> {
+        let Some((catalog, relation)) = self.history.table(table) else { return Ok(()) };
+        if self.old_rows.storage_has_fork() {
+            self.describe_loaded_at_fork(table, commit.id, out)?;
+        } else if commit.tau_start <= self.fork {
+            let printer = self.printer(&catalog)?;
+            let name = printer.relation(&relation);
+            let reason = format!("rows of {name} may have been loaded before the lost commits");
+            out.replay.stop(&printer, &reason)?;
         }
-        Ok(moved.is_none())
+        for (tau, extent) in self.ahead.remove(&table).unwrap_or_default() {
+            self.describe_writes(&self.spool.get_writes(extent)?, tau, out)?;
+            out.replay.flush_rows()?;
+        }
+        Ok(())
+    }
+
+    /// The new primary received these rows, but has no table for them.
+    fn describe_loaded_at_fork(
+        &mut self,
+        table: TableId,
+        id: TransactionId,
+        out: &mut Output<'_, '_>,
+    ) -> SqlResult<()> {
+        let Some((catalog, relation)) = self.history.table(table) else { return Ok(()) };
+        let (printer, start) = (self.printer(&catalog)?, prefix(table, PRIMARY_INDEX).to_vec());
+        let request = ScanRequest {
+            end: prefix_end(&start).expect("not the last key").into(),
+            start: start.into(),
+            tau: self.fork,
+            direction: Direction::Ascending,
+            filter: None,
+            limit: None,
+        };
+        let mut cursor = self.services.storage.scan(request).map_err(errors::from_read)?;
+        let (mut batch, mut has_more) = (Vec::new(), true);
+        while has_more {
+            has_more = cursor.next_batch(&mut batch, 256).map_err(errors::from_read)?;
+            for row in batch.drain(..) {
+                out.line.large_transaction.get_or_insert(id);
+                let change = rows::loaded((&printer, &relation), &row, &mut out.replay)?;
+                out.push(change, row.value.len())?;
+            }
+        }
+        out.replay.flush_rows()
     }
 
     /// The blocks that no later commit has moved.
     fn describe_unmoved(
-        &self,
+        &mut self,
         id: TransactionId,
-        tables: &mut Tables<'_>,
-        emit: &mut dyn FnMut(CommitDescription) -> SqlResult<()>,
+        published: Timestamp,
+        out: &mut Output<'_, '_>,
     ) -> SqlResult<()> {
-        let storage = &self.services.storage;
+        let storage = self.services.storage.clone();
         let tau = storage.watermark();
         let _pin = storage.hold(tau);
-        let Some(state) = State::read(&**storage, id, tau).map_err(errors::from_read)? else {
+        let Some(state) = State::read(&*storage, id, tau).map_err(errors::from_read)? else {
             return Ok(());
         };
         let (mut reader, mut key) =
-            (BlockReader::new(storage, &state, tau), state.first_key.clone());
+            (BlockReader::new(&storage, &state, tau), state.first_key.clone());
         while let Some(block) = reader.seek(&key).map_err(errors::from_read)? {
-            let mut changes = Vec::new();
             for write in block.resolution() {
-                changes.extend(tables.describe_write(&write.key, write.value.as_deref())?);
-            }
-            if !changes.is_empty() {
-                emit(CommitDescription { xid: None, large_transaction: Some(id), changes })?;
+                let change = RowChange::Write(write.value.as_deref());
+                self.describe_row(&write.key, change, published, out)?;
             }
             key = block.end();
         }
         Ok(())
     }
-}
 
-/// Finds tables in the present catalogs, and those dropped since in the catalogs of the commit while storage has them.
-struct Tables<'a> {
-    services: &'a Arc<Services>,
-    catalogs: Vec<Arc<Catalog>>,
-    not_loaded: Option<Timestamp>,
-}
-
-impl<'a> Tables<'a> {
-    fn new(services: &'a Arc<Services>, at: Timestamp) -> SqlResult<Tables<'a>> {
-        let catalogs = services.all_catalogs(services.storage.watermark())?;
-        Ok(Tables { services, catalogs, not_loaded: Some(at) })
-    }
-
-    fn find(&mut self, table: TableId) -> Option<(Arc<Catalog>, Arc<Relation>)> {
-        let has_it = |catalog: &Arc<Catalog>| {
-            Some((catalog.clone(), catalog.relation_of_table(table)?.clone()))
-        };
-        self.catalogs.iter().find_map(has_it).or_else(|| {
-            self.catalogs.extend(self.services.all_catalogs(self.not_loaded.take()?).ok()?);
-            self.catalogs.iter().find_map(has_it)
-        })
-    }
-
-    fn describe_write(&mut self, key: &[u8], value: Option<&[u8]>) -> SqlResult<Option<Change>> {
-        if table_of(key) != Some(DESCRIPTOR_TABLE) {
-            return self.describe(key, RowChange::Write(value));
-        }
-        Ok(Some(match value.and_then(Descriptor::decode) {
-            Some(object) => Change::Define { oid: object.oid(), name: name_of(&object) },
-            None => Change::Drop { catalog_key: hex(key) },
-        }))
-    }
-
-    fn describe(&mut self, key: &[u8], change: RowChange<'_>) -> SqlResult<Option<Change>> {
-        let is_row = |table: &TableId| {
-            table.0 >= FIRST_USER_TABLE
-                && !is_temporary(key)
-                && key.starts_with(&prefix(*table, PRIMARY_INDEX))
-        };
-        let Some(table_id) = table_of(key).filter(is_row) else { return Ok(None) };
-        let Some((catalog, relation)) = self.find(table_id) else {
-            let raw = |value| Some(Change::Raw { table_id: table_id.0, key: hex(key), value });
-            return Ok(match change {
-                RowChange::Write(Some(row)) => raw(hex(row)),
-                RowChange::Add(deltas) => raw(format!("{deltas:?}")),
-                // Garbage collection, or rows of a table that a later commit of the export drops.
-                RowChange::Write(None) => None,
-            });
-        };
-        let database = catalog.own_database().map(|own| own.name.clone()).unwrap_or_default();
-        let schema = catalog.schema(relation.schema).map_or("", |schema| &schema.name);
-        let table = catalog::qualified(schema, &relation.name);
-        let key =
-            describe_key(&catalog, &relation, key, &Formats::default()).unwrap_or_else(|| hex(key));
-        Ok(Some(match change {
-            RowChange::Write(None) => Change::Delete { database, table, key },
-            RowChange::Write(Some(row)) => {
-                Change::Upsert { database, table, key, row: self.columns(catalog, &relation, row)? }
+    fn describe_writes(
+        &mut self,
+        writes: &[DecidedWrite],
+        tau: Timestamp,
+        out: &mut Output<'_, '_>,
+    ) -> SqlResult<()> {
+        let mut ahead = BTreeMap::<TableId, Vec<&DecidedWrite>>::new();
+        for write in writes {
+            let Some(table) = row_table(&write.key) else { continue };
+            if self.history.is_defined_by_lost_commit(table) && self.history.table(table).is_none()
+            {
+                ahead.entry(table).or_default().push(write);
+            } else {
+                self.describe_row(&write.key, RowChange::Write(write.value.as_deref()), tau, out)?;
             }
-            RowChange::Add(deltas) => {
-                let amount = |delta: &Delta| {
-                    Some((
-                        relation.columns.get(usize::from(delta.column))?.name.clone(),
-                        delta.amount,
-                    ))
-                };
-                Change::Increment {
-                    database,
-                    table,
-                    key,
-                    by: deltas.iter().filter_map(amount).collect(),
-                }
-            }
-        }))
+        }
+        for (table, writes) in ahead {
+            self.ahead.entry(table).or_default().push((tau, self.spool.put_writes(&writes)?));
+        }
+        Ok(())
     }
 
-    fn columns(
-        &self,
-        catalog: Arc<Catalog>,
-        relation: &Arc<Relation>,
-        row: &[u8],
-    ) -> SqlResult<BTreeMap<String, Option<String>>> {
-        let session = SystemSession::in_database(self.services, &catalog)?;
-        let environment = session.begin_over(self.services.storage.watermark(), catalog);
-        let (mut codec, mut columns) = (environment.codec(Charset::UTF8), BTreeMap::new());
-        let values = RowCodec::cached(relation)?.decode(row)?;
-        for (column, value) in
-            relation.columns.iter().zip(values.iter()).filter(|(column, _)| !column.dropped)
-        {
-            let mut field = BytesMut::new();
-            codec.write(&mut field, column.type_oid, Format::Text, value)?;
-            let text = String::from_utf8_lossy(&field[size_of::<i32>()..]).into_owned();
-            columns.insert(column.name.clone(), (!value.is_null()).then_some(text));
+    fn describe_row(
+        &mut self,
+        key: &[u8],
+        change: RowChange<'_>,
+        tau: Timestamp,
+        out: &mut Output<'_, '_>,
+    ) -> SqlResult<()> {
+        let Some(table) = row_table(key) else { return Ok(()) };
+        let found = self.history.table(table);
+        if !self.history.is_exact() {
+            let catalog = match &found {
+                Some((catalog, _)) => catalog.clone(),
+                None => self.history.catalogs[&BOOTSTRAP_DATABASE].clone(),
+            };
+            out.replay.stop(&*self.printer(&catalog)?, UNKNOWN_CATALOG)?;
         }
-        Ok(columns)
+        let described = match found {
+            Some((catalog, relation)) => {
+                let (printer, write) = (self.printer(&catalog)?, (key, change, tau));
+                rows::describe((&printer, &relation), write, &mut self.old_rows, &mut out.replay)?
+            }
+            // Garbage collection, a load that never committed, or a table that this commit drops or truncates.
+            None if self.history.is_exact() => None,
+            None => match change {
+                RowChange::Write(row) => row.map(hex),
+                RowChange::Add(deltas) => Some(format!("{deltas:?}")),
+            }
+            .map(|value| Change::Raw { table_id: table.0, key: hex(key), value }),
+        };
+        let bytes = if let RowChange::Write(Some(row)) = change { row.len() } else { 0 };
+        described.map_or(Ok(()), |change| out.push(change, key.len() + bytes))
+    }
+
+    /// Sequences move only forward, unless they were restarted: the new primary may have given out later values.
+    fn describe_counters(
+        &mut self,
+        commit: &DecidedTransaction,
+        changes: &[Redefinition],
+        out: &mut Output<'_, '_>,
+    ) -> SqlResult<()> {
+        let mut counters = BTreeMap::new();
+        for oid in changes.iter().filter_map(|change| change.after.as_ref().map(Descriptor::oid)) {
+            counters.extend(self.early_counters.remove_entry(&oid));
+        }
+        for DecidedWrite { key, value } in &commit.writes {
+            if let Some((oid, value)) = sequence_of(key).zip(value.as_deref()) {
+                counters.insert(oid, counter::decode(value)?);
+            }
+        }
+        for (oid, counter) in counters {
+            let Some((catalog, relation)) = self.history.relation(oid) else {
+                self.early_counters.insert(oid, counter);
+                continue;
+            };
+            let Some(sequence) = &relation.sequence else { continue };
+            let printer = self.printer(&catalog)?;
+            let (name, (value, is_called)) = (printer.relation(&relation), counter.shown(sequence));
+            let mut text =
+                format!("SELECT pg_catalog.setval({}, {value}, {is_called})", literal(&name));
+            if !changes.iter().any(|change| ddl::restarts(change, oid)) {
+                let behind = if sequence.increment > 0 { '<' } else { '>' };
+                let _ = write!(
+                    text,
+                    " FROM {name} WHERE last_value {behind} {value} OR last_value = {value} AND NOT is_called"
+                );
+            }
+            out.replay.statements(&printer, &(text + ";\n"))?;
+        }
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Writes the transactions that a fenced primary committed after the fork to a file, before its rows are overwritten.
+//! Writes the transactions that a fenced primary committed after the fork to files, before its rows are overwritten.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -15,9 +15,26 @@ use crate::batch::{BATCH_BYTES, changes_of};
 use crate::error::{Error, Result};
 use crate::state::Export;
 
-/// Writes the lines of a commit, and returns whether it counts as a transaction. Internal work does not.
+/// Describes the commits after a fork. It is shown all of them twice, in order.
+pub trait LostCommits {
+    /// The first pass.
+    fn survey(&mut self, commit: &DecidedTransaction) -> std::result::Result<(), String>;
+
+    /// What the script starts with.
+    fn script_header(&self) -> &str;
+
+    /// Writes the lines and the statements of a commit, and returns whether it counts as a transaction. Internal work does not.
+    fn describe(
+        &mut self,
+        commit: &DecidedTransaction,
+        json: &mut dyn Write,
+        sql: &mut dyn Write,
+    ) -> std::result::Result<bool, String>;
+}
+
+/// Starts an export from the time of the fork, with a folder for temporary files.
 pub type Describer = Arc<
-    dyn Fn(&DecidedTransaction, &mut dyn Write) -> std::result::Result<bool, String> + Send + Sync,
+    dyn Fn(Timestamp, &Path) -> std::result::Result<Box<dyn LostCommits>, String> + Send + Sync,
 >;
 
 #[derive(Default)]
@@ -38,7 +55,7 @@ impl Replication {
         let (source, from, path) = (self.store.source.clone(), since.clone(), file.clone());
         let written = match self.check_continues(&since).await {
             Ok(()) => {
-                blocking(move || write_file(&source, from, watermark, &describer, &path)).await
+                blocking(move || write_files(&source, from, watermark, &describer, &path)).await
             }
             Err(Error::Diverged) => {
                 Err(Error::refused("this cluster's data directory was rolled back"))
@@ -59,7 +76,25 @@ impl Replication {
     }
 }
 
-fn write_file(
+fn for_each_lost(
+    source: &Source,
+    since: &StreamPosition,
+    watermark: Timestamp,
+    mut visit: impl FnMut(&DecidedTransaction) -> std::result::Result<(), String>,
+) -> Result<()> {
+    let mut stream = CommitStream::new(since.clone());
+    while stream.position().watermark < watermark {
+        for commit in stream.pull(&*source.journals, watermark, BATCH_BYTES)? {
+            if commit.tau_commit > since.watermark && changes_of(&commit).next().is_some() {
+                visit(&commit).map_err(Error::Unavailable)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes the JSON lines to `path`, and the script beside it.
+fn write_files(
     source: &Source,
     since: StreamPosition,
     watermark: Timestamp,
@@ -67,23 +102,24 @@ fn write_file(
     path: &Path,
 ) -> Result<Written> {
     let failed = |error: std::io::Error| Error::Unavailable(format!("{}: {error}", path.display()));
-    let (folder, draft) = (path.parent().expect("joined"), path.with_extension("tmp"));
+    let folder = path.parent().expect("joined");
     std::fs::create_dir_all(folder).map_err(failed)?;
-    let mut output = BufWriter::new(File::create(&draft).map_err(failed)?);
-    let (fork, mut stream, mut written) =
-        (since.watermark, CommitStream::new(since), Written::default());
-    while stream.position().watermark < watermark {
-        for commit in stream.pull(&*source.journals, watermark, BATCH_BYTES)? {
-            if commit.tau_commit <= fork || changes_of(&commit).next().is_none() {
-                continue;
-            }
-            written.has_writes = true;
-            written.transactions +=
-                u64::from(describer(&commit, &mut output).map_err(Error::Unavailable)?);
-        }
+    let mut lost = describer(since.watermark, folder).map_err(Error::Unavailable)?;
+    for_each_lost(source, &since, watermark, |commit| lost.survey(commit))?;
+
+    let draft = |extension: &str| path.with_extension(format!("{extension}.tmp"));
+    let create = |extension| File::create(draft(extension)).map(BufWriter::new).map_err(failed);
+    let (mut json, mut sql, mut written) = (create("jsonl")?, create("sql")?, Written::default());
+    sql.write_all(lost.script_header().as_bytes()).map_err(failed)?;
+    for_each_lost(source, &since, watermark, |commit| {
+        written.has_writes = true;
+        written.transactions += u64::from(lost.describe(commit, &mut json, &mut sql)?);
+        Ok(())
+    })?;
+    for (mut output, extension) in [(sql, "sql"), (json, "jsonl")] {
+        output.flush().and_then(|()| output.get_ref().sync_all()).map_err(failed)?;
+        std::fs::rename(draft(extension), path.with_extension(extension)).map_err(failed)?;
     }
-    output.flush().and_then(|()| output.get_ref().sync_all()).map_err(failed)?;
-    std::fs::rename(&draft, path).map_err(failed)?;
     for folder in folder.ancestors().take(2) {
         File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)?;
     }

@@ -4,6 +4,7 @@ pub(crate) mod acknowledgement;
 pub(crate) mod gaps;
 pub(crate) mod history;
 pub(crate) mod lock_log;
+pub(crate) mod previous_definitions;
 pub(crate) mod revalidation;
 pub(crate) mod submit;
 

@@ -14,9 +14,9 @@ use runtime::Clock;
 use smallvec::SmallVec;
 
 use crate::services::claim::{Claim, data_conflict};
-use crate::services::commit::lock_log;
 use crate::services::commit::revalidation::{Invalid, catch_up};
 use crate::services::commit::submit::{new_commit_id, request_at};
+use crate::services::commit::{lock_log, previous_definitions};
 use crate::services::node::NodeView;
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, decided_by, fence_of, is_block};
@@ -66,6 +66,9 @@ impl StagedGuard {
     fn submit(&self, session: Option<i32>, mut request: CommitRequest) -> BoxFuture<Outcome> {
         if self.node.cluster_version() >= ClusterVersion::V2 {
             lock_log::append(&mut request);
+        }
+        if self.node.cluster_version() >= ClusterVersion::V3 {
+            previous_definitions::append(&mut request, &*self.storage);
         }
         // Resolving changes no result, so it conflicts with nobody.
         if request.writes.last().is_some_and(|write| is_block(&write.key)) {

@@ -78,6 +78,7 @@ async fn the_new_primary_has_a_prefix_and_the_export_exactly_the_rest() {
     let (mut deleted, mut added) = (table("delete"), table("increment"));
     (deleted["key"], added["key"], added["by"]) =
         (json!("(id)=(2)"), json!("(id)=(1)"), json!({ "hits": 5 }));
+    (deleted["key_columns"], added["key_columns"]) = (json!({ "id": "2" }), json!({ "id": "1" }));
     assert_eq!((&rest[0]["xid"], &rest[0]["changes"]), (&json!(xid), &json!([deleted, added])));
     assert!(rest[1]["changes"].to_string().contains("relation late"), "{}", rest[1]);
 

@@ -4,6 +4,7 @@ mod copies;
 mod failover;
 mod removal;
 mod sessions;
+mod replay;
 mod streaming;
 mod switchover;
 

@@ -1,0 +1,452 @@
+//! Derives DDL from the descriptors before and after a commit. The journals do not hold the statements.
+//!
+//! A descriptor is compared as a whole with what the derived statements produce. Any other difference stops the script.
+
+mod columns;
+mod relations;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::privileges::{relation_grants, routine_grants, schema_grants};
+use catalog::{
+    Catalog, Descriptor, Grant, Relation, RelationKind, Routine, Schema, UserType, UserTypeKind,
+    quote_identifier,
+};
+use protocol::TableId;
+use types::{Datum, Oid, SqlResult};
+
+use super::history::Redefinition;
+use super::printer::{Printer, list, literal, nullable};
+use super::script::trigger_switches;
+use super::{Change, hex};
+
+/// The order of a transaction's statements. Those before `RenameSchema` use the old names.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    DropForeignKey,
+    Empty,
+    DropPart,
+    DropView,
+    DropTable,
+    DropColumn,
+    DropSequence,
+    DropRoutine,
+    DropType,
+    DropSchema,
+    RenameSchema,
+    CreateSchema,
+    Rename,
+    CreateType,
+    CreateSequence,
+    CreateRoutine,
+    CreateTable,
+    AlterColumn,
+    /// The first after the rows.
+    Constrain,
+    ForeignKey,
+    CreateView,
+    Finish,
+}
+
+pub struct Plan {
+    /// Why the commit cannot be replayed.
+    pub stops: Vec<String>,
+    pub before_rows: String,
+    pub after_rows: String,
+}
+
+struct Planner<'a> {
+    old: &'a Printer,
+    new: &'a Printer,
+    steps: BTreeMap<Step, String>,
+    /// Objects that may depend on each other, and so go in one statement.
+    dropped: BTreeMap<(Step, &'static str), Vec<String>>,
+    truncated: Vec<&'a Relation>,
+    /// Whether the statements so far produce the present object exactly.
+    is_exact: bool,
+}
+
+/// Other kinds of objects are given by their OID.
+fn name_of(object: &Descriptor) -> Option<String> {
+    Some(match object {
+        Descriptor::Database(database) => format!("database {}", database.name),
+        Descriptor::Schema(schema) => format!("schema {}", schema.name),
+        Descriptor::Relation(relation) => format!("relation {}", relation.name),
+        Descriptor::Role(role) => format!("role {}", role.name),
+        Descriptor::Type(user_type) => format!("type {}", user_type.name),
+        Descriptor::Routine(routine) => format!("routine {}", routine.name),
+        _ => return None,
+    })
+}
+
+fn relation_of(object: &Option<Descriptor>) -> Option<&Relation> {
+    if let Some(Descriptor::Relation(relation)) = object { Some(relation) } else { None }
+}
+
+/// The storage that a change gives to a table: by creating, truncating or rewriting it.
+pub fn new_table(change: &Redefinition) -> Option<TableId> {
+    let has_rows = |relation: &&Relation| {
+        matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView)
+    };
+    let table = relation_of(&change.after).filter(has_rows)?.table_id;
+    relation_of(&change.before).is_none_or(|before| before.table_id != table).then_some(table)
+}
+
+pub fn restarts(change: &Redefinition, sequence: Oid) -> bool {
+    let generation = |object| {
+        let relation = relation_of(object).filter(|relation| relation.oid == sequence)?;
+        Some(relation.sequence.as_ref()?.generation)
+    };
+    generation(&change.before).zip(generation(&change.after)).is_some_and(|(old, new)| old != new)
+}
+
+/// Whether new storage holds the same rows in another form. Otherwise the table was truncated.
+fn is_rewrite(before: &Relation, after: &Relation) -> bool {
+    let form = |table: &Relation| {
+        let columns = table.columns.iter().map(|one| (one.type_oid, one.modifier, one.generated));
+        let stored =
+            table.columns.iter().filter(|one| one.is_generated()).map(|one| one.default.clone());
+        let key = table.primary_key().map(|key| key.columns.clone());
+        (Vec::from_iter(columns), Vec::from_iter(stored), key, table.options.clone())
+    };
+    before.table_id != after.table_id && form(before) != form(after)
+}
+
+/// Removes an object's privileges from its descriptor, and returns them.
+fn take_grants(object: &mut Descriptor) -> Vec<Grant> {
+    let (effective, stored) = match object {
+        Descriptor::Relation(relation) => {
+            let mut all = relation_grants(relation);
+            all.extend(relation.columns.iter_mut().filter_map(|one| one.grants.take()).flatten());
+            (all, &mut relation.grants)
+        }
+        Descriptor::Schema(schema) => (schema_grants(schema), &mut schema.grants),
+        Descriptor::Routine(routine) => (routine_grants(routine), &mut routine.grants),
+        Descriptor::Type(one) => (catalog::privileges::type_grants(one), &mut one.grants),
+        Descriptor::Database(one) => (catalog::privileges::database_grants(one), &mut one.grants),
+        Descriptor::Role(_)
+        | Descriptor::Extension(_)
+        | Descriptor::Statistics(_)
+        | Descriptor::RowSecurity(_)
+        | Descriptor::Operator(_)
+        | Descriptor::Cast(_)
+        | Descriptor::TextSearch(_)
+        | Descriptor::Collation(_) => return Vec::new(),
+    };
+    *stored = None;
+    effective
+}
+
+/// Grantee, grantor, privilege, and whether this is its grant option.
+fn privileges(grants: &[Grant]) -> Vec<(Oid, Oid, char, bool)> {
+    let mut all = Vec::new();
+    for Grant { grantee, grantor, privileges, grantable } in grants {
+        all.extend(privileges.chars().map(|one| (*grantee, *grantor, one, false)));
+        all.extend(grantable.chars().map(|one| (*grantee, *grantor, one, true)));
+    }
+    all
+}
+
+fn actions(change: &Redefinition, after: &Descriptor) -> Vec<&'static str> {
+    let before = match &change.before {
+        _ if !change.is_known => return vec!["unknown"],
+        None => return vec!["create"],
+        Some(before) => before,
+    };
+    let (mut before, mut after, mut actions) = (before.clone(), after.clone(), Vec::new());
+    let (old, new) = (privileges(&take_grants(&mut before)), privileges(&take_grants(&mut after)));
+    if let (Descriptor::Relation(before), Descriptor::Relation(after)) = (&mut before, &after)
+        && before.table_id != after.table_id
+    {
+        actions.push(match after.kind {
+            RelationKind::MaterializedView => "refresh",
+            _ if is_rewrite(before, after) => "rewrite",
+            _ => "truncate",
+        });
+        before.table_id = after.table_id;
+    }
+    actions.extend(new.iter().any(|one| !old.contains(one)).then_some("grant"));
+    actions.extend(old.iter().any(|one| !new.contains(one)).then_some("revoke"));
+    actions.extend((before != after).then_some("alter"));
+    actions
+}
+
+/// `None` for an object that the same transaction created and dropped.
+pub fn describe(change: &Redefinition, catalog: Option<&Arc<Catalog>>) -> Option<Change> {
+    let object = change.after.as_ref().or(change.before.as_ref());
+    let catalog = catalog.filter(|_| !object.is_some_and(Descriptor::is_shared));
+    let database = catalog.and_then(|catalog| catalog.own_database()).map(|own| own.name.clone());
+    let (oid, name) = (object.map(Descriptor::oid), object.and_then(name_of));
+    match &change.after {
+        Some(after) => Some(Change::Define {
+            oid: after.oid(),
+            name,
+            database,
+            actions: actions(change, after),
+        }),
+        None if change.is_known && change.before.is_none() => None,
+        None => Some(Change::Drop { catalog_key: hex(&change.key), oid, name, database }),
+    }
+}
+
+pub fn plan<'a>(
+    old: &'a Printer,
+    new: &'a Printer,
+    changes: &'a [Redefinition],
+) -> SqlResult<Plan> {
+    let (steps, dropped, truncated) = Default::default();
+    let mut planner = Planner { old, new, steps, dropped, truncated, is_exact: true };
+    let mut stops = Vec::new();
+    let has_database = changes.iter().any(|one| {
+        one.before != one.after
+            && matches!(one.after.as_ref().or(one.before.as_ref()), Some(Descriptor::Database(_)))
+    });
+    for change in changes.iter().filter(|change| change.is_known && change.before != change.after) {
+        let Some(object) = change.after.as_ref().or(change.before.as_ref()) else { continue };
+        planner.is_exact = change.database == new.catalog.database || object.is_shared();
+        if planner.is_exact {
+            planner.object(change.before.as_ref(), change.after.as_ref())?;
+        } else if has_database {
+            // The error about its database covers it.
+            continue;
+        }
+        if !planner.is_exact {
+            let name = name_of(object).unwrap_or_else(|| format!("object {}", object.oid()));
+            let verb = match (&change.before, &change.after) {
+                (None, _) => "created",
+                (_, None) => "dropped",
+                _ => "altered",
+            };
+            stops.push(format!("{name} was {verb} by DDL that the export cannot reproduce"));
+        }
+    }
+    Ok(planner.finish(stops))
+}
+
+impl<'a> Planner<'a> {
+    fn add(&mut self, step: Step, statement: String) {
+        self.add_lines(step, &(statement + ";\n"));
+    }
+
+    fn add_lines(&mut self, step: Step, lines: &str) {
+        self.steps.entry(step).or_default().push_str(lines);
+    }
+
+    fn require(&mut self, condition: bool) {
+        self.is_exact &= condition;
+    }
+
+    fn finish(mut self, stops: Vec<String>) -> Plan {
+        for ((step, kind), names) in std::mem::take(&mut self.dropped) {
+            // A sequence may have gone with its column.
+            let optional = if step == Step::DropSequence { "IF EXISTS " } else { "" };
+            self.add(step, format!("DROP {kind} {optional}{}", list(names)));
+        }
+        if !self.truncated.is_empty() {
+            let (mut off, mut on, mut names) = (String::new(), String::new(), Vec::new());
+            for table in &self.truncated {
+                let name = self.old.relation(table);
+                let switches = trigger_switches(&name, table);
+                (off, on) = (off + &switches.0, on + &switches.1);
+                names.push(format!("ONLY {name}"));
+            }
+            self.add_lines(Step::Empty, &format!("{off}TRUNCATE {};\n{on}", list(names)));
+        }
+        let after_rows = self.steps.split_off(&Step::Constrain).into_values().collect();
+        Plan { stops, before_rows: self.steps.into_values().collect(), after_rows }
+    }
+
+    fn object(
+        &mut self,
+        before: Option<&'a Descriptor>,
+        after: Option<&'a Descriptor>,
+    ) -> SqlResult<()> {
+        use Descriptor::{Relation, Routine, Schema, Type};
+        match (before, after) {
+            (Some(before), None) => self.drop_object(before)?,
+            (None, Some(Relation(after))) => self.create_relation(after)?,
+            (Some(Relation(before)), Some(Relation(after))) => {
+                self.alter_relation(before, after)?
+            }
+            (None, Some(Schema(after))) => self.schema(None, after),
+            (Some(Schema(before)), Some(Schema(after))) => self.schema(Some(before), after),
+            (None, Some(Type(after))) => self.enum_type(None, after),
+            (Some(Type(before)), Some(Type(after))) => self.enum_type(Some(before), after),
+            (None, Some(Routine(after))) => self.routine(None, after)?,
+            (Some(Routine(before)), Some(Routine(after))) => self.routine(Some(before), after)?,
+            _ => self.require(false),
+        }
+        Ok(())
+    }
+
+    fn drop_object(&mut self, object: &Descriptor) -> SqlResult<()> {
+        let old = self.old;
+        let (step, kind, name) = match object {
+            Descriptor::Relation(relation) => {
+                let step = match relation.kind {
+                    RelationKind::Table => Step::DropTable,
+                    RelationKind::Sequence => Step::DropSequence,
+                    _ => Step::DropView,
+                };
+                (step, relations::keyword(relation), old.relation(relation))
+            }
+            Descriptor::Schema(one) => (Step::DropSchema, "SCHEMA", quote_identifier(&one.name)),
+            Descriptor::Type(one) => (Step::DropType, "TYPE", old.name(one.schema, &one.name)),
+            Descriptor::Routine(one) => (Step::DropRoutine, "ROUTINE", signature(old, one)?),
+            // It goes with its table.
+            Descriptor::RowSecurity(one) if self.new.catalog.relation(one.table).is_none() => {
+                return Ok(());
+            }
+            _ => {
+                self.require(false);
+                return Ok(());
+            }
+        };
+        self.dropped.entry((step, kind)).or_default().push(name);
+        Ok(())
+    }
+
+    fn comment(&mut self, object: &str, before: Option<&String>, after: Option<&String>) {
+        if before != after {
+            let text = nullable(after.map(String::as_str));
+            self.add(Step::Finish, format!("COMMENT ON {object} IS {text}"));
+        }
+    }
+
+    /// `column` is empty, or a name in parentheses. `owners` are the old one and the new one, which inherits its entries.
+    fn grants(
+        &mut self,
+        (object, column): (&str, &str),
+        owners: (Oid, Oid),
+        before: &[Grant],
+        after: &[Grant],
+    ) {
+        let moved = |role| if role == owners.0 { owners.1 } else { role };
+        let before = privileges(before).into_iter();
+        let before =
+            Vec::from_iter(before.map(|(to, by, one, option)| (moved(to), moved(by), one, option)));
+        let after = privileges(after);
+        let revoked = before.iter().filter(|one| !after.contains(one)).map(|one| (one, false));
+        let granted = after.iter().filter(|one| !before.contains(one)).map(|one| (one, true));
+        for (&(grantee, grantor, letter, is_option), is_granted) in revoked.chain(granted) {
+            let word = PRIVILEGES.iter().find(|(known, _)| *known == letter);
+            // A superuser grants as the owner.
+            self.require(grantor == owners.1 && word.is_some());
+            let (word, role) = (word.map_or("", |(_, word)| word), self.new.role(grantee));
+            let what = format!("{word}{column} ON {object}");
+            let statement = match (is_granted, is_option) {
+                (true, false) => format!("GRANT {what} TO {role}"),
+                (true, true) => format!("GRANT {what} TO {role} WITH GRANT OPTION"),
+                (false, false) => format!("REVOKE {what} FROM {role}"),
+                (false, true) => format!("REVOKE GRANT OPTION FOR {what} FROM {role}"),
+            };
+            self.add(Step::Finish, statement);
+        }
+    }
+
+    fn owner(&mut self, step: Step, object: &str, before: Option<Oid>, after: Oid) {
+        if before != Some(after) {
+            self.add(step, format!("ALTER {object} OWNER TO {}", self.new.role(after)));
+        }
+    }
+
+    fn schema(&mut self, before: Option<&Schema>, after: &Schema) {
+        let (name, plain) = (
+            quote_identifier(&after.name),
+            Schema { grants: None, comment: None, ..after.clone() },
+        );
+        let object = format!("SCHEMA {name}");
+        match before.map(|before| quote_identifier(&before.name)) {
+            None => self.add(Step::CreateSchema, format!("CREATE {object}")),
+            Some(old) if old == name => {}
+            Some(old) => {
+                self.add(Step::RenameSchema, format!("ALTER SCHEMA {old} RENAME TO {name}"))
+            }
+        }
+        self.owner(Step::CreateSchema, &object, before.map(|one| one.owner), after.owner);
+        let before = before.unwrap_or(&plain);
+        let owners = (before.owner, after.owner);
+        self.grants((&object, ""), owners, &schema_grants(before), &schema_grants(after));
+        self.comment(&object, before.comment.as_ref(), after.comment.as_ref());
+    }
+
+    fn enum_type(&mut self, before: Option<&UserType>, after: &UserType) {
+        let labels = |user_type: &UserType| {
+            let UserTypeKind::Enum(labels) = &user_type.kind else { return None };
+            let mut labels = labels.clone();
+            labels.sort_by(|left, right| left.1.total_cmp(&right.1));
+            Some(labels)
+        };
+        let object = format!("TYPE {}", self.new.name(after.schema, &after.name));
+        let Some(new) = labels(after) else { return self.require(false) };
+        self.owner(Step::Finish, &object, before.map(|one| one.owner), after.owner);
+        self.comment(&object, before.and_then(|one| one.comment.as_ref()), after.comment.as_ref());
+        let Some(before) = before else {
+            self.require(after.grants.is_none());
+            let labels = list(new.iter().map(|(label, _)| literal(label)));
+            return self.add(Step::CreateType, format!("CREATE {object} AS ENUM ({labels})"));
+        };
+        let old = labels(before).unwrap_or_default();
+        self.require(old.iter().all(|(_, place)| new.iter().any(|one| one.1 == *place)));
+        self.require(
+            (&before.name, before.schema, &before.grants)
+                == (&after.name, after.schema, &after.grants),
+        );
+        // From the last to the first, so that the next label exists.
+        for (position, (label, place)) in new.iter().enumerate().rev() {
+            let change = match (old.iter().find(|one| one.1 == *place), new.get(position + 1)) {
+                (Some((known, _)), _) if known == label => continue,
+                (Some((known, _)), _) => {
+                    format!("RENAME VALUE {} TO {}", literal(known), literal(label))
+                }
+                (None, Some((next, _))) => {
+                    format!("ADD VALUE {} BEFORE {}", literal(label), literal(next))
+                }
+                (None, None) => format!("ADD VALUE {}", literal(label)),
+            };
+            self.add(Step::CreateType, format!("ALTER {object} {change}"));
+        }
+    }
+
+    fn routine(&mut self, before: Option<&Routine>, after: &Routine) -> SqlResult<()> {
+        let is_renamed =
+            before.is_some_and(|one| (&one.name, one.schema) != (&after.name, after.schema));
+        if is_renamed || after.aggregate.is_some() {
+            self.require(false);
+            return Ok(());
+        }
+        let definition = self.new.call("pg_get_functiondef", &[Datum::Oid(after.oid)])?;
+        // As a constant, the body is safe from psql's own parser.
+        let execute = format!("BEGIN EXECUTE {}; END", literal(&definition));
+        self.add(Step::CreateRoutine, format!("DO {}", literal(&execute)));
+        let object = format!("ROUTINE {}", signature(self.new, after)?);
+        self.owner(Step::CreateRoutine, &object, before.map(|one| one.owner), after.owner);
+        let plain = Routine { grants: None, comment: None, ..after.clone() };
+        let before = before.unwrap_or(&plain);
+        let owners = (before.owner, after.owner);
+        self.grants((&object, ""), owners, &routine_grants(before), &routine_grants(after));
+        self.comment(&object, before.comment.as_ref(), after.comment.as_ref());
+        Ok(())
+    }
+}
+
+const PRIVILEGES: [(char, &str); 11] = [
+    ('a', "INSERT"),
+    ('r', "SELECT"),
+    ('w', "UPDATE"),
+    ('d', "DELETE"),
+    ('D', "TRUNCATE"),
+    ('x', "REFERENCES"),
+    ('t', "TRIGGER"),
+    ('m', "MAINTAIN"),
+    ('X', "EXECUTE"),
+    ('U', "USAGE"),
+    ('C', "CREATE"),
+];
+
+fn signature(printer: &Printer, routine: &Routine) -> SqlResult<String> {
+    let types = routine.inputs().map(|argument| printer.type_name(argument.type_oid, -1));
+    let types = list(types.collect::<SqlResult<Vec<String>>>()?);
+    Ok(format!("{}({types})", printer.name(routine.schema, &routine.name)))
+}

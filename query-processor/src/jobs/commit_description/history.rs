@@ -1,0 +1,160 @@
+//! The catalogs of all databases, from the fork forward through the lost commits.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::databases::cluster_descriptors;
+use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor, Relation};
+use protocol::key::{DESCRIPTOR_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix, table_of};
+use protocol::storage::StoredRow;
+use protocol::transaction::{DecidedTransaction, DecidedWrite};
+use protocol::{TableId, Timestamp};
+use types::{Oid, SqlResult};
+
+use crate::services::Services;
+use crate::services::commit::previous_definitions;
+
+pub type Catalogs = BTreeMap<Oid, Arc<Catalog>>;
+
+/// One descriptor that a commit wrote.
+pub struct Redefinition {
+    pub key: Bytes,
+    pub database: Oid,
+    pub before: Option<Descriptor>,
+    pub after: Option<Descriptor>,
+    /// Otherwise `before` means nothing.
+    pub is_known: bool,
+}
+
+#[derive(Default)]
+pub struct History {
+    rows: BTreeMap<Bytes, Bytes>,
+    pub catalogs: Catalogs,
+    /// The descriptors that the lost commits write, as they were at the fork.
+    at_fork: BTreeMap<Bytes, Option<Bytes>>,
+    /// Those whose present value is unknown. Their next value stands in for it.
+    unknown: HashSet<Bytes>,
+    /// The tables that the lost commits define.
+    defined_tables: HashSet<TableId>,
+}
+
+fn descriptor_writes(commit: &DecidedTransaction) -> impl Iterator<Item = &DecidedWrite> {
+    commit.writes.iter().filter(|write| table_of(&write.key) == Some(DESCRIPTOR_TABLE))
+}
+
+fn database_of(key: &[u8]) -> Oid {
+    let own = key.get(PREFIX_BYTES + 1..).filter(|_| !key.starts_with(&cluster_descriptors()));
+    own.and_then(<[u8]>::first_chunk).map_or(BOOTSTRAP_DATABASE, |oid| Oid::from_be_bytes(*oid))
+}
+
+impl History {
+    pub fn survey(&mut self, commit: &DecidedTransaction) {
+        for (key, value) in previous_definitions::read(commit) {
+            self.at_fork.entry(key).or_insert(value);
+        }
+        for DecidedWrite { key, value } in descriptor_writes(commit) {
+            if !self.at_fork.contains_key(key) {
+                // A copy does not keep the journal's whole buffer alive.
+                let key = Bytes::copy_from_slice(key);
+                self.at_fork.insert(key.clone(), value.as_deref().map(Bytes::copy_from_slice));
+                self.unknown.insert(key);
+            }
+            if let Some(Descriptor::Relation(table)) = value.as_deref().and_then(Descriptor::decode)
+            {
+                self.defined_tables.insert(table.table_id);
+            }
+        }
+    }
+
+    /// Loads the catalogs of the fork: from storage if that `is_kept`, and otherwise by undoing the surveyed commits.
+    pub fn rewind(&mut self, services: &Services, fork: Timestamp, is_kept: bool) -> SqlResult<()> {
+        let tau = if is_kept { fork } else { services.storage.watermark() };
+        let _pin = services.storage.hold(tau);
+        let rows = services.rows_below(prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec(), tau)?;
+        self.rows = rows.into_iter().map(|row| (row.key, row.value)).collect();
+        let at_fork = std::mem::take(&mut self.at_fork);
+        match is_kept {
+            true => self.unknown.clear(),
+            false => at_fork.into_iter().for_each(|(key, value)| drop(self.set(key, value))),
+        }
+        self.load(fork)
+    }
+
+    fn set(&mut self, key: Bytes, value: Option<Bytes>) -> Option<Bytes> {
+        match value {
+            Some(value) => self.rows.insert(key, value),
+            None => self.rows.remove(&key),
+        }
+    }
+
+    fn load(&mut self, version: Timestamp) -> SqlResult<()> {
+        let scan = |start: Vec<u8>| {
+            let rows = self.rows.range(Bytes::from(start.clone())..);
+            Ok(rows
+                .take_while(|(key, _)| key.starts_with(&start))
+                .map(|(key, value)| StoredRow { key: key.clone(), value: value.clone() })
+                .collect())
+        };
+        let (mut catalogs, mut wanted) = (Catalogs::new(), vec![BOOTSTRAP_DATABASE]);
+        while let Some(database) = wanted.pop() {
+            let Some(catalog) = Catalog::load(version, database, scan)? else { continue };
+            if database == BOOTSTRAP_DATABASE {
+                wanted
+                    .extend(catalog.databases().map(|one| one.oid).filter(|oid| *oid != database));
+            }
+            catalogs.insert(database, Arc::new(catalog));
+        }
+        self.catalogs = catalogs;
+        Ok(())
+    }
+
+    pub fn apply(&mut self, commit: &DecidedTransaction) -> SqlResult<Vec<Redefinition>> {
+        let mut writes: Vec<&DecidedWrite> = descriptor_writes(commit).collect();
+        writes.sort_by(|left, right| left.key.cmp(&right.key));
+        let (mut changes, mut removed, mut added) = (Vec::new(), Vec::new(), Vec::new());
+        for DecidedWrite { key, value } in writes {
+            let key = Bytes::copy_from_slice(key);
+            let before = self.set(key.clone(), value.as_deref().map(Bytes::copy_from_slice));
+            let decode = |row: &Option<Bytes>| row.as_deref().map(Descriptor::decode);
+            let (old, new) = (decode(&before), decode(value));
+            let is_readable = !matches!(old, Some(None)) && !matches!(new, Some(None));
+            let is_known = !self.unknown.remove(&key) && is_readable;
+            removed.extend(before.map(|value| StoredRow { key: key.clone(), value }));
+            added.extend(value.clone().map(|value| StoredRow { key: key.clone(), value }));
+            let (database, before, after) = (database_of(&key), old.flatten(), new.flatten());
+            changes.push(Redefinition { key, database, before, after, is_known });
+        }
+        let Some(database) = changes.first().map(|change| change.database) else {
+            return Ok(changes);
+        };
+        let is_local = |change: &Redefinition| {
+            change.database == database
+                && !change.before.iter().chain(&change.after).any(Descriptor::is_shared)
+        };
+        let catalog = self.catalogs.get(&database).filter(|_| changes.iter().all(is_local));
+        match catalog.and_then(|one| one.refresh(commit.tau_commit, &removed, &added)) {
+            Some(catalog) => drop(self.catalogs.insert(database, Arc::new(catalog))),
+            None => self.load(commit.tau_commit)?,
+        }
+        Ok(changes)
+    }
+
+    /// Whether these are certainly the catalogs of their time.
+    pub fn is_exact(&self) -> bool {
+        self.unknown.is_empty()
+    }
+
+    pub fn is_defined_by_lost_commit(&self, table: TableId) -> bool {
+        self.defined_tables.contains(&table)
+    }
+
+    pub fn table(&self, table: TableId) -> Option<(Arc<Catalog>, Arc<Relation>)> {
+        let mut catalogs = self.catalogs.values();
+        catalogs.find_map(|one| Some((one.clone(), one.relation_of_table(table)?.clone())))
+    }
+
+    pub fn relation(&self, oid: Oid) -> Option<(Arc<Catalog>, Arc<Relation>)> {
+        self.catalogs.values().find_map(|one| Some((one.clone(), one.relation(oid)?.clone())))
+    }
+}

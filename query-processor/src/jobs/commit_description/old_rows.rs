@@ -1,0 +1,90 @@
+//! Finds the row that a lost write replaced. The journals hold only the new one.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use encoding::deltas::add_to_columns;
+use protocol::Timestamp;
+use protocol::key::PREFIX_BYTES;
+use protocol::storage::HoldGuard;
+use protocol::transaction::Delta;
+use types::SqlResult;
+
+use super::spool::{Extent, Spool};
+use crate::services::Services;
+
+/// Rows without a primary key whose last lost version is remembered.
+const MAXIMUM_REMEMBERED: usize = 900_000;
+/// A row id starts with its node's time, which is less than this ahead of the commit's.
+const CLOCK_MARGIN_NANOS: u64 = 5_000_000_000;
+
+pub enum OldRow {
+    Absent,
+    Known(Bytes),
+    /// If there was one, the new primary has it under the same key.
+    UnderSameKey,
+    Unknown,
+}
+
+pub struct OldRows {
+    services: Arc<Services>,
+    fork: Timestamp,
+    /// Set if storage still has all versions since the fork.
+    pin: Option<HoldGuard>,
+    /// Otherwise, the rows without a primary key that lost commits wrote. A replay gives them other keys.
+    remembered: HashMap<Box<[u8]>, Extent>,
+    has_overflowed: bool,
+    spool: Spool,
+}
+
+impl OldRows {
+    pub fn new(services: Arc<Services>, fork: Timestamp, folder: &Path) -> SqlResult<OldRows> {
+        let pin = Some(services.storage.hold_past(fork));
+        let pin = pin.filter(|_| services.still_kept(fork).is_ok());
+        let (remembered, spool) = (HashMap::new(), Spool::new(folder)?);
+        Ok(OldRows { services, fork, pin, remembered, has_overflowed: false, spool })
+    }
+
+    pub fn storage_has_fork(&self) -> bool {
+        self.pin.is_some()
+    }
+
+    /// The row before the commit at `tau`.
+    pub fn get(&self, key: &[u8], has_primary_key: bool, tau: Timestamp) -> SqlResult<OldRow> {
+        if self.storage_has_fork() {
+            let row = self.services.read_row(key, tau.minus_nanos(1))?;
+            return Ok(row.map_or(OldRow::Absent, OldRow::Known));
+        }
+        if has_primary_key {
+            return Ok(OldRow::UnderSameKey);
+        }
+        let time = key.get(PREFIX_BYTES..).and_then(<[u8]>::first_chunk);
+        let time = Timestamp(time.map_or(0, |time| u64::from_be_bytes(*time)));
+        Ok(match self.remembered.get(key) {
+            Some(extent) => OldRow::Known(self.spool.get(*extent)?),
+            None if self.has_overflowed => OldRow::Unknown,
+            None if time.minus_nanos(CLOCK_MARGIN_NANOS) > self.fork => OldRow::Absent,
+            None => OldRow::UnderSameKey,
+        })
+    }
+
+    /// Notes a write to a table without a primary key.
+    pub fn written(&mut self, key: &[u8], row: Option<&[u8]>) -> SqlResult<()> {
+        self.remembered.remove(key);
+        let Some(row) = row.filter(|_| !self.storage_has_fork()) else { return Ok(()) };
+        if self.remembered.len() >= MAXIMUM_REMEMBERED {
+            self.has_overflowed = true;
+        } else {
+            self.remembered.insert(key.into(), self.spool.put(row)?);
+        }
+        Ok(())
+    }
+
+    /// Notes an increment of the row `old` of a table without a primary key.
+    pub fn incremented(&mut self, key: &[u8], old: &[u8], deltas: &[Delta]) -> SqlResult<()> {
+        let row = add_to_columns(old, deltas.iter().map(|delta| (delta.column, delta.amount)))?;
+        self.written(key, Some(&row[..]))
+    }
+}

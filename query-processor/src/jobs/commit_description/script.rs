@@ -1,0 +1,331 @@
+//! Writes the psql script that replays the lost commits.
+//!
+//! Each transaction first deletes the old versions of all its rows and then inserts the new ones, so unique values may move
+//! between rows in any order. Foreign keys and triggers are off, because the commit already holds their effects.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::Path;
+
+use catalog::{Relation, quote_identifier, quote_literal};
+use types::{SqlError, SqlResult, sqlstate};
+
+use super::printer::{Fields, Printer, list, literal, nullable};
+use super::spool::{Extent, Spool};
+
+pub const HEADER: &str = "-- Transactions lost in a failover. Review them, then run psql -X -f on the new primary as a superuser.\n\
+                          \\set ON_ERROR_STOP on\n";
+/// Values are printed, and so must be read and compared, under these.
+const SETTINGS: &str = "SET LOCAL session_replication_role = replica; SET LOCAL standard_conforming_strings = on; \
+    SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = 'UTC'; \
+    SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = hex; SET LOCAL check_function_bodies = off;";
+/// A statement ends at this many rows, or after this size.
+const STATEMENT_ROWS: usize = 500;
+const STATEMENT_BYTES: usize = 1 << 20;
+
+/// How a statement finds one row.
+pub enum Target<'a> {
+    Key(&'a Fields<'a>),
+    /// Any row with these values.
+    Values(&'a Fields<'a>),
+    Ctid(&'a str),
+}
+
+pub fn io_error(error: std::io::Error) -> SqlError {
+    SqlError::new(sqlstate::IO_ERROR, error.to_string())
+}
+
+fn block(body: &str) -> String {
+    format!("DO {};\n", literal(body))
+}
+
+/// A statement that fails with `message` if `condition` holds.
+pub fn fail_if(condition: &str, message: &str) -> String {
+    let raise = format!("RAISE EXCEPTION '%', {}", literal(&format!("cannot replay: {message}")));
+    block(&format!("BEGIN IF {condition} THEN {raise}; END IF; END"))
+}
+
+/// The statements that turn off, and on again, the triggers that `session_replication_role` leaves on.
+pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
+    let (mut off, mut on) = (String::new(), String::new());
+    for trigger in relation.triggers.iter().filter(|one| matches!(one.enabled, 'A' | 'R')) {
+        let name = quote_identifier(&trigger.name);
+        let mode = if trigger.enabled == 'A' { "ALWAYS" } else { "REPLICA" };
+        off += &format!("ALTER TABLE ONLY {table} DISABLE TRIGGER {name};\n");
+        on += &format!("ALTER TABLE ONLY {table} ENABLE {mode} TRIGGER {name};\n");
+    }
+    (off, on)
+}
+
+/// An expression for a row as one string, and its value for these fields. Not every type has an equality operator, and equal
+/// values may differ, as 1.0 and 1.00 do.
+fn image(row: &Fields<'_>) -> (String, String) {
+    let format = |(column, _): &(&catalog::Column, _)| {
+        format!("pg_catalog.format('%L', t.{}) COLLATE \"C\"", quote_identifier(&column.name))
+    };
+    let expression =
+        format!("pg_catalog.array_to_string(ARRAY[{}]::text[], ',')", list(row.iter().map(format)));
+    let values = row.iter().map(|(_, value)| value.as_deref().map_or("NULL".into(), quote_literal));
+    (expression, literal(&Vec::from_iter(values).join(",")))
+}
+
+fn key_condition(key: &Fields<'_>) -> String {
+    let parts = key.iter().map(|(column, value)| {
+        format!("{} = {}", quote_identifier(&column.name), nullable(value.as_deref()))
+    });
+    Vec::from_iter(parts).join(" AND ")
+}
+
+/// What the rows of one statement have in common.
+#[derive(PartialEq)]
+enum Form {
+    /// The items go between `head` and `tail`.
+    Joined { head: String, separator: &'static str, tail: &'static str },
+    /// The items are values of this expression.
+    DeleteByImage { table: String, image: String },
+}
+
+struct Batch {
+    form: Form,
+    switches: (String, String),
+    items: Vec<String>,
+    bytes: usize,
+}
+
+impl Batch {
+    fn statement(self) -> String {
+        let statement = match &self.form {
+            Form::Joined { head, separator, tail } => {
+                format!("{head}{}{tail};\n", self.items.join(separator))
+            }
+            Form::DeleteByImage { table, image } => {
+                let mut counts = BTreeMap::<&String, usize>::new();
+                self.items.iter().for_each(|item| *counts.entry(item).or_default() += 1);
+                let wanted = list(counts.iter().map(|(item, count)| format!("({item}, {count})")));
+                let missing = literal(&format!("cannot replay: an old row of {table} is missing"));
+                // The newest of equal rows goes first, because a later statement may name an older one by its ctid.
+                block(&format!(
+                    "#variable_conflict use_column DECLARE deleted bigint; BEGIN \
+                     DELETE FROM ONLY {table} WHERE ctid IN (SELECT m.id FROM (\
+                     SELECT t.ctid AS id, w.n, row_number() OVER (PARTITION BY w.image ORDER BY t.ctid DESC) AS place \
+                     FROM ONLY {table} t JOIN (VALUES {wanted}) w (image, n) ON {image} = w.image) m WHERE m.place <= m.n); \
+                     GET DIAGNOSTICS deleted = ROW_COUNT; \
+                     IF deleted <> {} THEN RAISE EXCEPTION '%', {missing}; END IF; END",
+                    self.items.len()
+                ))
+            }
+        };
+        format!("{}{statement}{}", self.switches.0, self.switches.1)
+    }
+}
+
+/// Adds a row to the open batch, and returns the statement of the previous rows if it does not fit.
+fn add(
+    open: &mut Option<Batch>,
+    (table, relation): (&str, &Relation),
+    form: Form,
+    item: String,
+) -> Option<String> {
+    let full = open.take_if(|batch| {
+        batch.form != form || batch.items.len() >= STATEMENT_ROWS || batch.bytes >= STATEMENT_BYTES
+    });
+    let batch = open.get_or_insert_with(|| Batch {
+        form,
+        switches: trigger_switches(table, relation),
+        items: Vec::new(),
+        bytes: 0,
+    });
+    batch.bytes += item.len();
+    batch.items.push(item);
+    full.map(Batch::statement)
+}
+
+/// What lasts from one transaction to the next.
+pub struct Script {
+    database: Option<String>,
+    inserts: Spool,
+}
+
+impl Script {
+    pub fn new(folder: &Path) -> SqlResult<Script> {
+        Ok(Script { database: None, inserts: Spool::new(folder)? })
+    }
+
+    /// Nothing is written for a transaction without statements.
+    pub fn transaction<'a>(&'a mut self, title: &'a str, output: &'a mut dyn Write) -> Replay<'a> {
+        let (deletes, inserts, spooled, stops) = Default::default();
+        Replay { script: self, output, title, is_open: false, deletes, inserts, spooled, stops }
+    }
+}
+
+/// One transaction of the script.
+pub struct Replay<'a> {
+    script: &'a mut Script,
+    output: &'a mut dyn Write,
+    title: &'a str,
+    is_open: bool,
+    deletes: Option<Batch>,
+    inserts: Option<Batch>,
+    /// Full batches of inserts, which wait for the last delete.
+    spooled: Vec<Extent>,
+    stops: Vec<String>,
+}
+
+impl Replay<'_> {
+    fn write(&mut self, text: &str) -> SqlResult<()> {
+        self.output.write_all(text.as_bytes()).map_err(io_error)
+    }
+
+    fn enter(&mut self, printer: &Printer) -> SqlResult<()> {
+        let database = &printer.database;
+        if self.script.database.as_ref() != Some(database) {
+            self.commit()?;
+            self.script.database = Some(database.clone());
+            // The name is quoted for libpq, and that again for psql.
+            let quoted = database.replace('\\', "\\\\").replace('\'', "\\'");
+            let quoted = format!("dbname='{quoted}'").replace('\\', "\\\\").replace('\'', "''");
+            let quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
+            // psql then also reads it as an identifier.
+            let quoted = quoted.replace('"', r#""""""#);
+            self.write(&format!("\n\\connect -reuse-previous=on '{quoted}'\n"))?;
+            self.write("SET client_encoding = 'UTF8';\n")?;
+        }
+        if !std::mem::replace(&mut self.is_open, true) {
+            let (title, path) = (self.title, printer.search_path());
+            self.write(&format!(
+                "\n-- {title}\nBEGIN;\n{SETTINGS} SET LOCAL search_path = {path};\n"
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// Writes complete statements, after those of the rows so far.
+    pub fn statements(&mut self, printer: &Printer, text: &str) -> SqlResult<()> {
+        self.enter(printer)?;
+        self.flush_rows()?;
+        self.write(text)
+    }
+
+    /// Makes the script fail in this transaction.
+    pub fn stop(&mut self, printer: &Printer, reason: &str) -> SqlResult<()> {
+        if self.stops.iter().any(|known| known == reason) {
+            return Ok(());
+        }
+        self.stops.push(reason.to_owned());
+        self.enter(printer)?;
+        self.write(&fail_if("true", &format!("{reason} ({})", self.title)))
+    }
+
+    pub fn delete(
+        &mut self,
+        printer: &Printer,
+        relation: &Relation,
+        row: Target<'_>,
+    ) -> SqlResult<()> {
+        self.enter(printer)?;
+        let table = printer.relation(relation);
+        let joined = |condition: &str, separator, tail| Form::Joined {
+            head: format!("DELETE FROM ONLY {table} WHERE {condition}"),
+            separator,
+            tail,
+        };
+        let (form, item) = match row {
+            Target::Key(key) => match &key[..] {
+                [(column, value)] => {
+                    let head = format!("{} IN (", quote_identifier(&column.name));
+                    (joined(&head, ", ", ")"), nullable(value.as_deref()))
+                }
+                // One statement for each row is certain to use the whole key.
+                _ => {
+                    let (off, on) = trigger_switches(&table, relation);
+                    let condition = key_condition(key);
+                    return self
+                        .write(&format!("{off}DELETE FROM ONLY {table} WHERE {condition};\n{on}"));
+                }
+            },
+            Target::Ctid(ctid) => (joined("ctid::text IN (", ", ", ")"), literal(ctid)),
+            Target::Values(row) => {
+                let (image, item) = image(row);
+                (Form::DeleteByImage { table: table.clone(), image }, item)
+            }
+        };
+        let full = add(&mut self.deletes, (&table, relation), form, item);
+        full.map_or(Ok(()), |statement| self.write(&statement))
+    }
+
+    pub fn insert(
+        &mut self,
+        printer: &Printer,
+        relation: &Relation,
+        row: &Fields<'_>,
+    ) -> SqlResult<()> {
+        self.enter(printer)?;
+        let table = printer.relation(relation);
+        let given = || row.iter().filter(|(column, _)| !column.is_generated());
+        let names = list(given().map(|(column, _)| quote_identifier(&column.name)));
+        let (head, separator, item) = match names.is_empty() {
+            true => (format!("INSERT INTO {table} "), " UNION ALL ", "SELECT".to_owned()),
+            false => (
+                format!("INSERT INTO {table} ({names}) OVERRIDING SYSTEM VALUE VALUES\n"),
+                ",\n",
+                format!("  ({})", list(given().map(|(_, value)| nullable(value.as_deref())))),
+            ),
+        };
+        let form = Form::Joined { head, separator, tail: "" };
+        if let Some(statement) = add(&mut self.inserts, (&table, relation), form, item) {
+            self.spooled.push(self.script.inserts.put(statement.as_bytes())?);
+        }
+        Ok(())
+    }
+
+    pub fn increment(
+        &mut self,
+        printer: &Printer,
+        relation: &Relation,
+        row: Target<'_>,
+        by: &BTreeMap<String, i64>,
+    ) -> SqlResult<()> {
+        self.enter(printer)?;
+        let table = printer.relation(relation);
+        let condition = match row {
+            Target::Key(key) => key_condition(key),
+            Target::Ctid(ctid) => format!("ctid::text = {}", literal(ctid)),
+            Target::Values(row) => {
+                let (image, value) = image(row);
+                format!(
+                    "ctid = (SELECT t.ctid FROM ONLY {table} t WHERE {image} = {value} ORDER BY t.ctid DESC LIMIT 1)"
+                )
+            }
+        };
+        let sums = list(by.iter().map(|(name, amount)| {
+            format!("{name} = {name} + ({amount})", name = quote_identifier(name))
+        }));
+        let missing = literal(&format!("cannot replay: an old row of {table} is missing"));
+        let (off, on) = trigger_switches(&table, relation);
+        let update = block(&format!(
+            "#variable_conflict use_column BEGIN UPDATE ONLY {table} SET {sums} WHERE {condition}; \
+             IF NOT FOUND THEN RAISE EXCEPTION '%', {missing}; END IF; END"
+        ));
+        self.statements(printer, &format!("{off}{update}{on}"))
+    }
+
+    /// Ends a set of writes in which no key occurs twice.
+    pub fn flush_rows(&mut self) -> SqlResult<()> {
+        if let Some(batch) = self.deletes.take() {
+            self.write(&batch.statement())?;
+        }
+        for extent in std::mem::take(&mut self.spooled) {
+            self.output.write_all(&self.script.inserts.get(extent)?).map_err(io_error)?;
+        }
+        self.script.inserts.clear();
+        self.inserts.take().map_or(Ok(()), |batch| self.write(&batch.statement()))
+    }
+
+    pub fn commit(&mut self) -> SqlResult<()> {
+        self.flush_rows()?;
+        match std::mem::take(&mut self.is_open) {
+            true => self.write("COMMIT;\n"),
+            false => Ok(()),
+        }
+    }
+}

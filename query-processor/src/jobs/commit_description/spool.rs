@@ -1,0 +1,60 @@
+//! A temporary file for rows that the export needs later than it reads them.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use bytes::Bytes;
+use protocol::transaction::DecidedWrite;
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::errors::temporary_file;
+
+/// A place in a [`Spool`].
+#[derive(Clone, Copy)]
+pub struct Extent {
+    offset: u64,
+    length: usize,
+}
+
+pub struct Spool {
+    file: File,
+    end: u64,
+}
+
+impl Spool {
+    pub fn new(folder: &Path) -> SqlResult<Spool> {
+        let file =
+            tempfile::tempfile_in(folder).map_err(|error| temporary_file("create", &error))?;
+        Ok(Spool { file, end: 0 })
+    }
+
+    pub fn put(&mut self, bytes: &[u8]) -> SqlResult<Extent> {
+        let extent = Extent { offset: self.end, length: bytes.len() };
+        self.file.write_all_at(bytes, self.end).map_err(|error| temporary_file("write", &error))?;
+        self.end += bytes.len() as u64;
+        Ok(extent)
+    }
+
+    pub fn get(&self, extent: Extent) -> SqlResult<Bytes> {
+        let mut bytes = vec![0; extent.length];
+        (self.file.read_exact_at(&mut bytes, extent.offset))
+            .map_err(|error| temporary_file("read", &error))?;
+        Ok(bytes.into())
+    }
+
+    pub fn put_writes(&mut self, writes: &[&DecidedWrite]) -> SqlResult<Extent> {
+        self.put(&postcard::to_stdvec(writes).expect("plain data"))
+    }
+
+    pub fn get_writes(&self, extent: Extent) -> SqlResult<Vec<DecidedWrite>> {
+        postcard::from_bytes(&self.get(extent)?).map_err(|error| {
+            SqlError::new(sqlstate::DATA_CORRUPTED, format!("invalid temporary file: {error}"))
+        })
+    }
+
+    /// Reuses the space of all extents.
+    pub fn clear(&mut self) {
+        self.end = 0;
+    }
+}

@@ -1,0 +1,50 @@
+//! Journals the definitions that a commit replaces, so that the export of lost commits can rebuild the catalog of the fork
+//! after storage has collected its versions.
+//!
+//! Only the journal's copy is read. The one row is overwritten by each such commit, and is neither replicated nor archived.
+
+use bytes::Bytes;
+use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, REPLICATION_TABLE, prefix, table_of};
+use protocol::storage::ReadStorage;
+use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
+
+const INDEX: u16 = 0x20;
+/// Definitions beyond this size are left out, and the export treats them as unknown.
+const MAXIMUM_BYTES: usize = 1 << 20;
+
+/// Descriptor keys with their values before the commit; `None` for a new object.
+pub type Definitions = Vec<(Bytes, Option<Bytes>)>;
+
+/// Adds the row to a request that writes descriptors, in a cluster that has had a standby. Since cluster version 3.
+///
+/// Descriptor writes are checked for conflicts, so if the request commits, the present values are those that it replaces.
+pub fn append(request: &mut CommitRequest, storage: &dyn ReadStorage) {
+    let is_descriptor = |write: &&Write| table_of(&write.key) == Some(DESCRIPTOR_TABLE);
+    let mut written = request.writes.iter().filter(is_descriptor).peekable();
+    if written.peek().is_none() {
+        return;
+    }
+    let (key, tau) = (prefix(REPLICATION_TABLE, INDEX), storage.watermark());
+    let state = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
+    if !matches!(storage.get(&state, tau), Ok(Some(_)))
+        || request.writes.iter().any(|write| write.key[..] == key)
+    {
+        return;
+    }
+    let mut bytes = 0;
+    let definitions: Definitions = written
+        .filter_map(|write| Some((write.key.clone(), storage.get(&write.key, tau).ok()?)))
+        .take_while(|(key, value)| {
+            bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            bytes <= MAXIMUM_BYTES
+        })
+        .collect();
+    let value = Some(postcard::to_stdvec(&definitions).expect("plain data").into());
+    request.writes.push(Write { key: Bytes::copy_from_slice(&key), value, class: None });
+}
+
+pub fn read(commit: &DecidedTransaction) -> Definitions {
+    let key = prefix(REPLICATION_TABLE, INDEX);
+    let write = commit.writes.iter().find(|write| write.key[..] == key);
+    write.and_then(|write| postcard::from_bytes(write.value.as_deref()?).ok()).unwrap_or_default()
+}
