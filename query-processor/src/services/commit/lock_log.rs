@@ -22,11 +22,16 @@ pub enum Lock {
     Definition(TableId),
 }
 
+/// A committed read conflicts with no later commit.
+fn is_lock(class: ConflictClass) -> bool {
+    class != ConflictClass::Read
+}
+
 /// Adds the request's list to its writes, if it has anything to list.
 pub fn append(request: &mut CommitRequest) {
     let mut list = Vec::new();
     for check in &request.checks {
-        if check.class != ConflictClass::Read && !is_temporary(&check.key) {
+        if is_lock(check.class) && !is_temporary(&check.key) {
             claim::encode(&check.key, Some(check.class), None, &mut list);
         }
     }
@@ -35,7 +40,7 @@ pub fn append(request: &mut CommitRequest) {
         table.0 < FIRST_USER_TABLE && table != OUTCOME_TABLE && table != STAGED_TABLE
     };
     for write in &request.writes {
-        if write.class.is_some() && table_of(&write.key).is_some_and(is_listed) {
+        if write.class.is_some_and(is_lock) && table_of(&write.key).is_some_and(is_listed) {
             claim::encode(&write.key, write.class, None, &mut list);
         }
     }
@@ -74,7 +79,9 @@ pub fn visit<E: From<ReadError>>(
             let id = TransactionId(Uuid::from_slice(id).map_err(|_| corrupt())?);
             for claim in Claim::decode_all(row.value)? {
                 let lock = match claim.class {
-                    Some(_) => Lock::Key(claim),
+                    Some(class) if is_lock(class) => Lock::Key(claim),
+                    // Nodes of release 0.2.0 list the read of a sequence's fence.
+                    Some(_) => continue,
                     None => Lock::Definition(table_of(&claim.key).ok_or_else(corrupt)?),
                 };
                 visitor(Timestamp(u64::from_be_bytes(*tau)), id, lock)?;

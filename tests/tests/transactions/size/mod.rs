@@ -3,6 +3,7 @@
 mod ahead;
 mod bulk;
 mod crashes;
+mod forgotten;
 mod large;
 mod long;
 mod scale_out;
