@@ -40,6 +40,7 @@ impl Session {
         transaction: &Transaction,
         probe: CommitRequest,
     ) -> Result<(), Refusal> {
+        transaction.note_probe(probe.id);
         // A deletion can be found in storage only if all nodes log their locks.
         let probing = match transaction.may_spill() {
             true => self.services.commit_ahead(probe),
@@ -121,6 +122,7 @@ impl Session {
             private: transaction.private_prefixes(),
             tables: tables.into_iter().collect(),
             gap_floors: transaction.gap_floors(),
+            probes: transaction.probes(),
         }))
     }
 }

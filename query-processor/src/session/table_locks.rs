@@ -290,6 +290,7 @@ async fn validating_barrier(
 fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> CommitRequest {
     let transaction = &environment.transaction;
     let mut request = claim(transaction.tau_start(), ids);
+    transaction.note_probe(request.id);
     request.checks = transaction.checks_of_system_writes();
     // Secondary index entries are not adjudicated, so a range counts as a read of its whole table.
     let scanned = match transaction.recorded_reads() {

@@ -1,5 +1,6 @@
 //! Turns a transaction into what the adjudicators decide on.
 
+use protocol::TransactionId;
 use protocol::transaction::{Addition, Check, CommitRequest, ConflictClass, SchemaUse, Write};
 
 use crate::services::commit::submit::request_at;
@@ -9,6 +10,16 @@ impl Transaction {
     /// The relations that it has written or defined.
     pub fn schema_uses(&self) -> Vec<SchemaUse> {
         self.inner.lock().schema.clone()
+    }
+
+    /// Remembers a request that is submitted ahead of the commit to validate a part of the transaction. If it is refused as
+    /// too old, some shards hold its keys for a while, which the commit must not take for a conflict.
+    pub fn note_probe(&self, id: TransactionId) {
+        self.inner.lock().probes.push(id);
+    }
+
+    pub fn probes(&self) -> Vec<TransactionId> {
+        self.inner.lock().probes.clone()
     }
 
     /// Takes everything that is not staged. No statement is running.

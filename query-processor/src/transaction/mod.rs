@@ -86,6 +86,8 @@ struct Inner {
     failure: Option<SqlError>,
     /// Writes have been taken out to be staged.
     has_staged: bool,
+    /// See [`Transaction::note_probe`].
+    probes: Vec<TransactionId>,
     ranges: Vec<RangeCheck>,
     guards: Guards,
     read_keys: BTreeSet<Bytes>,
@@ -232,6 +234,7 @@ impl Transaction {
                 undo: Vec::new(),
                 failure: None,
                 has_staged: false,
+                probes: Vec::new(),
                 ranges: Vec::new(),
                 guards: Guards::default(),
                 read_keys: BTreeSet::new(),

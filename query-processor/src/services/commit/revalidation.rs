@@ -233,6 +233,8 @@ pub struct Scope {
     pub tables: Vec<TableId>,
     /// For those of its ranges that are gaps, the floor by the range's end.
     pub gap_floors: BTreeMap<Bytes, Bytes>,
+    /// The requests without writes that it has submitted at an old snapshot. Their votes may still be held.
+    pub probes: Vec<TransactionId>,
 }
 
 /// Moves the snapshot of a refused request forward.
@@ -258,15 +260,16 @@ impl Revalidation {
         }
     }
 
-    /// Returns the request with a later snapshot, or its real conflict.
+    /// Returns the request with a later snapshot, or its real conflict. Adds the probe that it submits to `probes`.
     pub async fn advance(
         &self,
         commit: &dyn Commit,
         mut request: CommitRequest,
         refusal: &Refusal,
+        probes: &mut Vec<TransactionId>,
     ) -> Result<CommitRequest, Refusal> {
         metrics::counter!("quorate_txn_revalidations_total").increment(1);
-        let probe = self.probe_rows(commit, &request).await?;
+        let probe = self.probe_rows(commit, &request, probes).await?;
         let floor =
             if let Refusal::TooOld { floor } = refusal { *floor } else { request.tau_start };
         let tau = probe.map_or_else(|| self.clock.now().latest.max(floor), |(_, tau)| tau);
@@ -287,6 +290,7 @@ impl Revalidation {
         &self,
         commit: &dyn Commit,
         request: &CommitRequest,
+        probes: &mut Vec<TransactionId>,
     ) -> Result<Option<(TransactionId, Timestamp)>, Refusal> {
         let id = new_commit_id(self.clock.now().latest);
         let mut probe = request_at(id, request.tau_start, Vec::new());
@@ -294,6 +298,7 @@ impl Revalidation {
         if probe.schema.is_empty() {
             return Ok(None);
         }
+        probes.push(id);
         match commit.commit(probe).await {
             Outcome::Committed { tau_commit } => Ok(Some((id, tau_commit))),
             Outcome::Refused(refusal @ Refusal::Schema { .. }) => Err(refusal),

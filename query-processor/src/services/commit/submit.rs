@@ -52,7 +52,7 @@ pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
     (0..=ATTEMPT_MASK).map(move |attempt| TransactionId(Uuid::from_u128(id.0.as_u128() ^ attempt)))
 }
 
-/// Whether attempt `id` conflicts with an earlier attempt of the same commit.
+/// Whether the refusal is due to an attempt of the commit `id`.
 ///
 /// A leader that refuses a snapshot as too old cannot know whether a predecessor has committed it, so it does not release the
 /// votes of the other shards. They hold the keys until they expire.
@@ -87,6 +87,7 @@ pub async fn decide(
     let (mut tries_made, begun) = (0, Instant::now());
     let max_tries = if tries > 1 { LEADER_TRIES } else { tries };
     let mut retry_ids = attempt_ids(request.id).take(max_tries).skip(1);
+    let mut probes = revalidation.map_or_else(Vec::new, |known| known.scope.probes.clone());
     loop {
         let id = request.id;
         let retry_id = retry_ids
@@ -107,7 +108,7 @@ pub async fn decide(
             }
             Outcome::Refused(refusal) => refusal,
         };
-        let is_own_vote = meets_own_vote(&refusal, id);
+        let is_own_vote = probes.iter().chain([&id]).any(|own| meets_own_vote(&refusal, *own));
         let revalidation = revalidation.filter(|known| is_own_vote || known.may_cure(&refusal));
         let has_waited = begun.elapsed() >= LEADER_TIMEOUT;
         let pause = match revalidation {
@@ -125,7 +126,7 @@ pub async fn decide(
             tokio::time::sleep(pause).await;
         }
         if let Some(revalidation) = revalidation {
-            again = Box::pin(revalidation.advance(commit, again, &refusal))
+            again = Box::pin(revalidation.advance(commit, again, &refusal, &mut probes))
                 .await
                 .map_err(CommitFailure::Refused)?;
         }

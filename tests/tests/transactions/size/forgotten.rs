@@ -1,6 +1,6 @@
 //! DDL commits after the adjudicators have forgotten its snapshot, unless it has a real conflict.
 
-use tests::connect::connect;
+use tests::connect::{connect, failure};
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
@@ -48,4 +48,30 @@ async fn values_drawn_from_a_sequence_do_not_abort_its_ddl() {
     run(&migration, "commit").await;
     wait_for_metric(&server, REVALIDATIONS, 1.0).await;
     assert_eq!(value(&other, "select nextval('restarted')").await, "1000");
+}
+
+/// The second DROP validates the first, and is refused as too old by only one shard.
+#[tokio::test]
+async fn a_refused_barrier_does_not_abort_its_transaction() {
+    let (server, migration, other) = forgetful_server().await;
+    for shard in 0..SHARDS {
+        run(&migration, "create table a (id int primary key); create table b (like a)").await;
+        run(&migration, "begin; drop table a").await;
+        overflow(&other, shard).await;
+        run(&migration, "drop table b; commit").await;
+    }
+    wait_for_metric(&server, REVALIDATIONS, 1.0).await;
+}
+
+#[tokio::test]
+async fn a_refused_barrier_hides_no_conflict() {
+    let (_server, migration, other) = forgetful_server().await;
+    run(&other, "create table a (id int primary key); create table b (n int)").await;
+    run(&migration, "begin; drop table a").await;
+    run(&other, "insert into b values (null)").await;
+    for shard in 0..SHARDS {
+        overflow(&other, shard).await;
+    }
+    assert_eq!(failure(&migration, "alter table b alter n set not null; commit").await, "40001");
+    assert_eq!(value(&other, "select (select count(*) from a), count(*) from b").await, "0|1");
 }
