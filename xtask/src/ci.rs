@@ -149,8 +149,10 @@ fn client_tests(server: &Path) -> Outcome {
     let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
     let interleavings = ["diff-postgres", "--interleavings=locking", "--seed=1", "--rounds=12"];
     let tiny = |generator| {
-        let rounds = ["--tiny-thresholds=2", "--seed=5", "--rounds=2", "--jobs=1"];
-        xtask(server, &[&["diff-postgres", generator], &rounds[..]].concat())
+        xtask(
+            server,
+            &["diff-postgres", generator, "--tiny-thresholds=2", "--seed=5", "--rounds=2"],
+        )
     };
     in_parallel(
         || {
