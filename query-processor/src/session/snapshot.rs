@@ -60,6 +60,7 @@ impl Session {
             if concurrency != Concurrency::Optimistic {
                 services.require_version(ClusterVersion::V2, "quorate.concurrency = locking")?;
             }
+            let cluster_version = services.node.cluster_version();
             let snapshot = std::pin::pin!(services.snapshot(block.age, last_commit));
             let tau_start =
                 interruptible::check_on_wake(snapshot, || self.governor.check()).await?;
@@ -75,6 +76,7 @@ impl Session {
                         ..services.config.limits
                     },
                 )
+                .with_cluster_version(cluster_version)
                 .with_concurrency(concurrency),
             );
             if matches!(block.age, Age::At(_)) {

@@ -41,7 +41,7 @@ use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX};
 use protocol::storage::{HoldGuard, ReadStorage, ScanCursor, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Addition, Check, ConflictClass, RangeCheck, SchemaUse, Write};
-use protocol::{TableId, Timestamp, TransactionId};
+use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -191,6 +191,8 @@ pub struct Transaction {
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
     pub serializable: bool,
+    /// Was active before its first snapshot, so no node of an older version commits after that.
+    pub(crate) first_cluster_version: ClusterVersion,
     pub(crate) lock_horizon: LockHorizon,
     pub(crate) tables: TableAccess,
     pub(crate) locks: HeldLocks,
@@ -219,6 +221,7 @@ impl Transaction {
             id: id.map(OnceLock::from).unwrap_or_default(),
             tau_start: AtomicU64::new(tau_start.0),
             serializable,
+            first_cluster_version: ClusterVersion::OLDEST,
             lock_horizon: LockHorizon::default(),
             tables: TableAccess::default(),
             locks: HeldLocks::default(),
@@ -257,6 +260,11 @@ impl Transaction {
             }),
             hold: Mutex::new(hold),
         }
+    }
+
+    pub(crate) fn with_cluster_version(mut self, version: ClusterVersion) -> Transaction {
+        self.first_cluster_version = version;
+        self
     }
 
     /// The id of its commit, made on first use from the cluster time `now`.

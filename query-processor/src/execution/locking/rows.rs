@@ -14,6 +14,7 @@ use executor::environment::Environment;
 use executor::locking::{Locked, Locks, OnDuplicate, outdated};
 use locks::{Mode, Wait};
 use planner::plan::LockWait;
+use protocol::ClusterVersion;
 use protocol::key::table_of;
 use protocol::storage::Changed;
 use protocol::transaction::ConflictClass;
@@ -213,8 +214,9 @@ impl Locks for StatementEnvironment {
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
         self.attempt.is_candidate(key, |since, mut keys| {
             let (storage, now) = (&self.services.storage, self.snapshot());
-            // A node of release 0.2.0 moves rows without a marker, and no cluster version rules such nodes out.
-            if self.services.node.others_commit() && since < now {
+            // A node of release 0.2.0 moves rows without a marker. The upgrade may have been finalized during the wait.
+            let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
+            if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();
                 let changed = storage.changed_keys(&self.shared_keys(&keys), since, now);
                 if changed.map_err(errors::from_read)?.iter().any(|one| one.is_deleted) {

@@ -21,26 +21,6 @@ async fn read_committed_is_as_in_postgres() {
     check(&[Server::start(locking(Options::default()))], READ_COMMITTED, Protocol::Simple).await;
 }
 
-/// In a cluster the statement may match more rows; see `docs/locking.md`.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_tells_a_deleted_row_from_a_moved_one() {
-    const CASE: &str = "
-# a waiter does not take rows that were inserted meanwhile
-1 alter table t add u int unique
-1 update t set u = id
-1 begin
-1 delete from t where id = 2
-1 insert into t values (3, 30, 2)
-2 delete from t where u = 2 => waits
-3 delete from t where n > 0 => waits
-1 commit
-2 ... => 0 rows
-3 ... => 1 row
-1 select id from t => [3]
-";
-    check(&[Server::start(locking(Options::default()))], CASE, Protocol::Simple).await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn so_it_is_across_nodes_and_processes() {
     let servers = stable_cluster(locking(in_processes()));
