@@ -21,6 +21,14 @@ pub fn make_tiny(seed: NonZeroU64) {
     SEED.store(seed.get(), Ordering::Relaxed);
 }
 
+/// As [`Threshold::after`], for a size that has passed through [`Threshold::cap`].
+pub fn grown(capped: usize, done: usize) -> usize {
+    match SEED.load(Ordering::Relaxed) {
+        0 => capped,
+        _ => capped.max(done / GROWTH_DIVISOR),
+    }
+}
+
 /// A count, a size in bytes, or a time in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Threshold {
@@ -106,6 +114,7 @@ mod tests {
     fn a_threshold_has_its_normal_value_without_a_seed() {
         assert_eq!((ROWS.get(), ROWS.after(1 << 30)), (1_000, 1_000));
         assert_eq!(Threshold::unlimited(1..=4).cap(77), 77);
+        assert_eq!(grown(77, 1 << 30), 77);
     }
 
     #[test]

@@ -39,7 +39,7 @@ use executor::environment::{DeferredCheck, ReadRequest};
 use parking_lot::Mutex;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX};
 use protocol::storage::{HoldGuard, ReadStorage, ScanCursor, ScanRequest};
-use protocol::threshold::Threshold;
+use protocol::threshold::{self, Threshold};
 use protocol::transaction::{Addition, Check, ConflictClass, RangeCheck, SchemaUse, Write};
 use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
@@ -597,7 +597,8 @@ impl Transaction {
         let inner = &mut *self.inner.lock();
         let bytes =
             inner.writes.user_size().memory_bytes() + inner.checks.user_size().memory_bytes();
-        if self.limits.may_spill && bytes > self.limits.memory_bytes {
+        let limit = threshold::grown(self.limits.memory_bytes, inner.bytes + inner.statement_bytes);
+        if self.limits.may_spill && bytes > limit {
             inner.writes.spill(directory)?;
             inner.checks.spill(directory)?;
         }

@@ -30,3 +30,16 @@ async fn a_few_rows_are_spilled_and_staged() {
         assert_eq!(tests::connect::failure(&client, sort).await, "53400", "{isolation}");
     }
 }
+
+#[tokio::test]
+async fn spills_grow_with_the_transaction() {
+    let options = ["--tiny-thresholds=1", "--qp-isolation=thread"];
+    let server = Server::start(Options::default().with(&options));
+    let client = connect(&server).await;
+    rows(&client, "create table t (id int primary key, pad text)").await;
+    rows(&client, "begin").await;
+    rows(&client, "insert into t select i, repeat('x', 1000) from generate_series(1, 3000) i")
+        .await;
+    let spills = poll(LIMIT, || metric(&server, "quorate_txn_spills_total").filter(|n| *n > 0.0));
+    assert!(spills.is_some_and(|spills| spills < 80.0), "{spills:?}");
+}
