@@ -36,6 +36,7 @@ mod compaction;
 mod envelope;
 mod error;
 mod expiry;
+pub mod history;
 mod image;
 mod layer;
 mod manifest;

@@ -13,6 +13,7 @@ use protocol::storage::{Direction, ReadStorage, ScanRequest};
 use storage::Storage;
 
 use crate::error::{Error, Result};
+use crate::history::{self, Verdict};
 use crate::stream::{JournalReader, StreamPosition};
 
 /// In the sequence table, the rows that assign ranges of temporary table ids to nodes.
@@ -59,27 +60,45 @@ impl Source {
         }
     }
 
-    /// Fails unless this node's journals continue the history that ends at `tip`.
-    pub(crate) fn check_continues(&self, tip: &StreamPosition) -> Result<()> {
-        let watermark = self.storage.watermark();
-        if watermark < tip.watermark {
-            return Err(Error::NotReady("this node is behind the archive".to_owned()));
+    /// Whether a position lies on this node's history; see [`history::judge`]. Blocks on the disk.
+    pub fn judge(&self, position: &StreamPosition, snapshot: Timestamp) -> Result<Verdict> {
+        let own = self.position();
+        let applied = own.watermark;
+        // After a restart, storage may be ahead of the journals until their leaders are heard.
+        for (journal, at) in own.positions {
+            match self.journals.read(journal, at) {
+                Ok(_) | Err(Error::Trimmed) => {}
+                Err(error) => return Err(error),
+            }
         }
-        if let Some((id, tau)) = tip.last_commit
+        // The outcome identifies the commit by its id, and outlasts trimming.
+        if let Some((id, tau)) = position.last_commit
+            && tau <= applied
+            && applied.nanos_since(tau) < self.storage.options().outcome_retention_nanos
             && self.storage.outcome(id)? != Some(tau)
         {
-            if watermark.nanos_since(tau) >= self.storage.options().outcome_retention_nanos {
-                return Err(Error::Trimmed);
-            }
-            return Err(Error::Incompatible(
-                "the archive has commits that this cluster lacks, so its data directory is a copy or was rolled back; \
+            return Ok(Verdict::Diverged);
+        }
+        match history::judge(position, snapshot, &*self.journals, applied) {
+            Err(Error::Trimmed) if applied < position.watermark => Ok(Verdict::Behind),
+            verdict => verdict,
+        }
+    }
+
+    /// Fails unless this node's journals continue the history that ends at `tip`.
+    pub(crate) fn check_continues(&self, tip: &StreamPosition) -> Result<()> {
+        match self.judge(tip, Timestamp::ZERO)? {
+            Verdict::Continues => Ok(()),
+            Verdict::Behind => Err(Error::NotReady(
+                "this node is behind the archive; if that lasts, its data directory is a copy or was rolled back"
+                    .to_owned(),
+            )),
+            Verdict::Diverged => Err(Error::Incompatible(
+                "the archive and this cluster have diverged, so its data directory is a copy or was rolled back; \
                  give it a new --archive"
                     .to_owned(),
-            ));
+            )),
         }
-        tip.positions
-            .iter()
-            .try_for_each(|(journal, at)| self.journals.read(*journal, *at).map(drop))
     }
 }
 

@@ -20,12 +20,16 @@ pub trait JournalReader: Send + Sync {
     fn journals(&self) -> Vec<JournalId>;
 
     /// A bounded number of the entries that follow `after`, without holes. Empty only if storage has been given no
-    /// later entry. Fails with [`Error::Trimmed`].
+    /// later entry, and never for a position beyond the journal's end. Fails with [`Error::Trimmed`].
     fn read(
         &self,
         journal: JournalId,
         after: Position,
     ) -> Result<Vec<(Position, Arc<JournalEntry>)>>;
+
+    /// A position that can be read from, at or before both `position` and the journal's end, and the timestamp of the last
+    /// commit up to there. Fails with [`Error::Trimmed`].
+    fn mark_before(&self, journal: JournalId, position: Position) -> Result<(Position, Timestamp)>;
 }
 
 impl JournalReader for journal::Node {
@@ -38,9 +42,19 @@ impl JournalReader for journal::Node {
         journal: JournalId,
         after: Position,
     ) -> Result<Vec<(Position, Arc<JournalEntry>)>> {
+        if self.end(journal).is_some_and(|end| end < after) {
+            return Err(Error::NotReady(format!(
+                "journal {journal} on this node ends before position {}",
+                after.0
+            )));
+        }
         let read = self.read_after(journal, after);
         read.map_err(|error| Error::NotReady(format!("could not read journal {journal}: {error}")))?
             .ok_or(Error::Trimmed)
+    }
+
+    fn mark_before(&self, journal: JournalId, position: Position) -> Result<(Position, Timestamp)> {
+        journal::Node::mark_before(self, journal, position).ok_or(Error::Trimmed)
     }
 }
 
@@ -90,7 +104,7 @@ pub struct StreamPosition {
     pub watermark: Timestamp,
     /// For each journal, an entry up to which no commit is after the watermark.
     pub positions: Positions,
-    /// Tells this history from that of a copied data directory.
+    /// The last commit that the consumer has seen, which names its history; see [`crate::history`].
     pub last_commit: Option<(TransactionId, Timestamp)>,
 }
 
@@ -106,6 +120,7 @@ fn broken(error: MergeError) -> Error {
 }
 
 impl CommitStream {
+    /// The position must lie on the history of the journals that are read; see [`crate::Source::judge`].
     pub fn new(position: StreamPosition) -> CommitStream {
         let merge = Merge::new(&position.positions, position.watermark);
         CommitStream { merge, read_up_to: position.positions.clone(), position }

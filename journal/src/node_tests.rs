@@ -116,6 +116,9 @@ async fn entries_are_read_by_position_across_terms_and_kept_for_the_reader() {
     node.retain_after(None);
     until("trimmed as requested", || read(11).is_none()).await;
     assert_eq!(read(12), rest(12));
+    let mark = |at| node.mark_before(FIRST, Position(at)).map(|(mark, _)| mark.0);
+    assert_eq!([mark(11), mark(12), mark(99)], [None, Some(12), Some(15)]);
+    assert_eq!(node.end(FIRST), Some(Position(15)));
     node.shutdown().await;
 }
 

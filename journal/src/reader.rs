@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use openraft::EntryPayload;
-use protocol::JournalId;
 use protocol::journal::{JournalEntry, Position};
+use protocol::{JournalId, Timestamp};
 
 use crate::group::types::from_log_entry;
 use crate::node::Node;
@@ -35,6 +35,10 @@ impl PositionIndex {
         while self.offsets.get(1).is_some_and(|next| next.0 <= position) {
             self.offsets.pop_front();
         }
+    }
+
+    pub fn end(&self) -> Position {
+        Position(self.offsets.back().map_or(0, |(_, offset)| self.last_index.wrapping_sub(*offset)))
     }
 
     /// The applied indexes that follow `position`; `None` if the position is forgotten.
@@ -67,6 +71,21 @@ impl Node {
             }
         }
         Ok(Some(entries))
+    }
+
+    /// The position of the last committed entry that this node has.
+    pub fn end(&self, journal: JournalId) -> Option<Position> {
+        Some(self.running.get(&journal)?.machine.end())
+    }
+
+    /// A position at or shortly before `position` that [`Node::read_after`] can start from, and the timestamp of the last
+    /// commit up to there, even if that commit was trimmed. `None` if `position` was trimmed.
+    pub fn mark_before(
+        &self,
+        journal: JournalId,
+        position: Position,
+    ) -> Option<(Position, Timestamp)> {
+        self.running.get(&journal)?.machine.mark_before(position)
     }
 
     pub fn journal_ids(&self) -> impl Iterator<Item = JournalId> + '_ {

@@ -19,7 +19,7 @@ pub enum Error {
     #[error("the journals no longer reach back to the checkpoint")]
     Trimmed,
     #[error(
-        "the timelines have diverged: this standby has commits that the primary lacks, so the primary's data directory was \
+        "the timelines have diverged: this standby is not on the primary's history, so the primary's data directory was \
          rolled back or copied; fail over to this standby, or discard its rows with quorate cluster rejoin --allow-data-loss"
     )]
     Diverged,

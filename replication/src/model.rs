@@ -12,6 +12,7 @@
 
 #![expect(clippy::print_stdout, reason = "the sizes of the runs are their result")]
 
+mod rollback;
 mod world;
 
 use std::cell::Cell;

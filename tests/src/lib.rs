@@ -40,6 +40,7 @@ pub mod golden;
 pub mod namespace;
 pub mod pgbench;
 mod ports;
+pub mod rollback;
 pub mod script;
 pub mod server;
 pub mod setup;

@@ -96,9 +96,13 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     service.reach_now().await?;
     let source = service.config.source.clone();
     let (shape, offset) = (service.config.cluster.shape(), service.config.clock.ahead_of_wall());
-    let archiver = Arc::new(
-        blocking(move || Archiver::claim(archive, source, Tuning::default(), on_gap)).await?,
-    );
+    let claimed =
+        blocking(move || Archiver::claim(archive, source, Tuning::default(), on_gap)).await;
+    if matches!(claimed, Err(Error::NotReady(_))) {
+        // Tells a copy from a node that lags, before the copy's journals grow past the tip.
+        service.commit_heartbeat().await;
+    }
+    let archiver = Arc::new(claimed?);
     let describing = archiver.clone();
     blocking(move || describing.describe(shape, offset)).await?;
     if let Some(write) = settings.mark_created() {

@@ -74,9 +74,15 @@ pub fn settle(archiver: &Archiver, retention: Duration) -> Result<()> {
     Ok(())
 }
 
-/// For each journal, how many entries are trimmed, and the rest.
+#[derive(Clone, Default)]
+struct Journal {
+    trimmed: u64,
+    last_trimmed_commit: Timestamp,
+    entries: VecDeque<Arc<JournalEntry>>,
+}
+
 #[derive(Default)]
-struct Journals(Mutex<[(u64, VecDeque<Arc<JournalEntry>>); JOURNALS]>);
+struct Journals(Mutex<[Journal; JOURNALS]>);
 
 impl JournalReader for Journals {
     fn journals(&self) -> Vec<JournalId> {
@@ -88,12 +94,18 @@ impl JournalReader for Journals {
         journal: JournalId,
         after: Position,
     ) -> Result<Vec<(Position, Arc<JournalEntry>)>> {
-        let (trimmed, entries) = &self.0.lock()[journal.0 as usize];
+        let Journal { trimmed, entries, .. } = &self.0.lock()[journal.0 as usize];
         let skip = after.0.checked_sub(*trimmed).ok_or(Error::Trimmed)?;
         Ok((after.0 + 1..)
             .map(Position)
             .zip(entries.iter().skip(skip as usize).take(2).cloned())
             .collect())
+    }
+
+    fn mark_before(&self, journal: JournalId, position: Position) -> Result<(Position, Timestamp)> {
+        let journal = &self.0.lock()[journal.0 as usize];
+        let mark = (Position(journal.trimmed), journal.last_trimmed_commit);
+        (mark.0 <= position).then_some(mark).ok_or(Error::Trimmed)
     }
 }
 
@@ -119,6 +131,25 @@ impl Database {
         let history = [(now, state)].into();
         let mut database =
             Database { id: Uuid::new_v4(), key: None, storage, now, history, journals, pending };
+        database.deliver();
+        database
+    }
+
+    /// What a copy of the data directory starts as.
+    pub fn copy(&self) -> Database {
+        let (engine, mut copy) = (Arc::new(MemoryEngine::new()), self.storage.copy_out());
+        while let Some(chunk) = copy.next_chunk(1 << 20).expect("reads") {
+            storage::copy::copy_in(&*engine, &chunk).expect("writes");
+        }
+        let mut database = Database {
+            id: self.id,
+            key: self.key.clone(),
+            storage: Storage::open(engine, StorageOptions::default()).expect("opens"),
+            now: self.now,
+            history: self.history.clone(),
+            journals: Arc::new(Journals(Mutex::new(self.journals.0.lock().clone()))),
+            pending: Default::default(),
+        };
         database.deliver();
         database
     }
@@ -198,7 +229,9 @@ impl Database {
     /// Appends the pending commits, one entry per journal, and applies everything up to `now`.
     pub fn deliver(&mut self) {
         let mut delivery = Delivery { watermark: self.now, ..Delivery::default() };
-        for (number, (trimmed, entries)) in self.journals.0.lock().iter_mut().enumerate() {
+        for (number, Journal { trimmed, entries, .. }) in
+            self.journals.0.lock().iter_mut().enumerate()
+        {
             let (journal, pending) =
                 (JournalId(number as u32), std::mem::take(&mut self.pending[number]));
             let entry = Arc::new(match pending.is_empty() {
@@ -243,8 +276,13 @@ impl Database {
 
     pub fn trim(&self, positions: &BTreeMap<JournalId, Position>) {
         for (journal, position) in positions {
-            let (trimmed, entries) = &mut self.journals.0.lock()[journal.0 as usize];
-            entries.drain(..position.0.saturating_sub(*trimmed) as usize);
+            let Journal { trimmed, last_trimmed_commit, entries } =
+                &mut self.journals.0.lock()[journal.0 as usize];
+            for entry in entries.drain(..position.0.saturating_sub(*trimmed) as usize) {
+                if let JournalEntry::Transactions(commits) = &*entry {
+                    *last_trimmed_commit = commits.last().expect("not empty").tau_commit;
+                }
+            }
             *trimmed = position.0.max(*trimmed);
         }
     }

@@ -128,6 +128,18 @@ impl MachineShared {
         self.marks.lock().positions.after(position)
     }
 
+    /// The position of the last applied entry.
+    pub fn end(&self) -> Position {
+        self.marks.lock().positions.end()
+    }
+
+    /// The newest mark at or before a position, and the last commit up to that mark.
+    pub fn mark_before(&self, position: Position) -> Option<(Position, Timestamp)> {
+        let marks = self.marks.lock();
+        let mark = marks.states.iter().rfind(|state| state.position <= position)?;
+        Some((mark.position, mark.last_commit))
+    }
+
     /// The newest position at or before a log index that the journal can be trimmed to.
     pub fn mark_at(&self, index: u64) -> Option<Position> {
         let marks = self.marks.lock();

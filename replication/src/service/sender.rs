@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use archive::history::Verdict;
 use archive::stream::{CommitStream, StreamPosition};
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 use transport::{Stream, StreamSender};
 
 use super::{Replication, blocking};
-use crate::batch::{BATCH_BYTES, Batcher};
+use crate::batch::{BATCH_BYTES, Batcher, Changes};
 use crate::error::{Error, Result};
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Subscription};
@@ -52,20 +53,43 @@ impl Replication {
         }
     }
 
-    /// Fails unless this cluster's journals continue the history that ends at the position.
+    /// Fails unless this cluster's journals continue the history that ends at a fork, or at the start of a timeline.
     pub(super) async fn check_continues(&self, position: &StreamPosition) -> Result<()> {
-        let watermark = self.store.present().await?.watermark;
-        let storage = &self.store.source.storage;
-        if let Some((id, tau)) = position.last_commit
-            && watermark.nanos_since(tau) < storage.options().outcome_retention_nanos
-        {
-            // Another node's watermark may have been ahead of the clock.
-            self.store.reach(tau).await?;
-            if storage.outcome(id)? != Some(tau) {
-                return Err(Error::Diverged);
-            }
+        let record = self.record();
+        let timelines = record.iter().flat_map(|record| record.state.history());
+        let mut forks = timelines.filter_map(|timeline| timeline.fork.as_ref());
+        let fork = forks.find(|fork| fork.position == *position);
+        let last_write = fork.map_or(position.watermark, |fork| fork.last_write);
+        self.check_on_history(position, last_write).await
+    }
+
+    /// `last_write` is that of the position's checkpoint, so it is not before the checkpoint's snapshot.
+    async fn check_on_history(
+        &self,
+        position: &StreamPosition,
+        last_write: Timestamp,
+    ) -> Result<()> {
+        let judge = || {
+            let (source, position) = (self.store.source.clone(), position.clone());
+            blocking(move || Ok(source.judge(&position, last_write)?))
+        };
+        self.store.present().await?;
+        let mut verdict = judge().await?;
+        if verdict == Verdict::Behind {
+            // On the position's own history, a new commit comes after it in time and in its journal.
+            let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
+            verdict = match touched.commit {
+                Some((_, tau)) if tau <= position.watermark => Verdict::Diverged,
+                _ => judge().await?,
+            };
         }
-        self.store.reach(position.watermark).await
+        match verdict {
+            Verdict::Continues => Ok(()),
+            Verdict::Behind => {
+                Err(Error::unavailable("the node's journals are behind the checkpoint"))
+            }
+            Verdict::Diverged => Err(Error::Diverged),
+        }
     }
 
     async fn send_commits(
@@ -78,7 +102,7 @@ impl Replication {
         if from.timeline.primary != self.cluster_id() {
             return Err(Error::unavailable("the checkpoint is of another cluster's timeline"));
         }
-        self.check_continues(&from.position).await?;
+        self.check_on_history(&from.position, from.last_write).await?;
         let mut cursor =
             (CommitStream::new(from.position.clone()), Batcher::new(from.clone(), until));
         let mut busy_until = Instant::now() + BUSY_FOR;

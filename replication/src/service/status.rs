@@ -91,11 +91,13 @@ impl Replication {
     /// `known` is the timeline that the receiver is known to have reached.
     pub(super) fn summary(&self, record: &Record, known: TimelineId) -> Summary {
         let complete = self.complete(&record.state);
+        let is_diverged = self.memory.lock().error == Some(crate::Error::Diverged);
         Summary {
             announcement: record.state.announce(known),
             nodes: self.own_nodes(),
             complete,
             lag_seconds: complete
+                .filter(|_| !is_diverged)
                 .map(|at| Duration::from_nanos(self.now().nanos_since(at)).as_secs_f64()),
             active_version: self.active_version(),
             supported_version: ClusterVersion::LATEST,
@@ -165,7 +167,14 @@ impl Replication {
             metrics::gauge!("quorate_replication_role", "role" => role.name())
                 .set(f64::from(role == status.role));
         }
-        metrics::gauge!("quorate_replication_lag_seconds").set(status.lag_seconds.unwrap_or(0.0));
+        // A standby that has diverged has no lag, and must not look current.
+        let no_lag = if status.role == ClusterRole::Standby && status.error.is_some() {
+            f64::INFINITY
+        } else {
+            0.0
+        };
+        metrics::gauge!("quorate_replication_lag_seconds")
+            .set(status.lag_seconds.unwrap_or(no_lag));
         metrics::gauge!("quorate_replication_commits_paused").set(f64::from(status.commits_paused));
         let mut shown = self.shown_standbys.lock();
         shown.extend(status.standbys.iter().map(|standby| standby.cluster_id.clone()));

@@ -6,6 +6,7 @@ mod commands;
 mod failures;
 mod large_transactions;
 mod restored_state;
+mod rollback;
 mod store;
 mod tables;
 

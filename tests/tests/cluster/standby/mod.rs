@@ -3,8 +3,9 @@
 mod copies;
 mod failover;
 mod removal;
-mod sessions;
 mod replay;
+mod rollback;
+mod sessions;
 mod streaming;
 mod switchover;
 

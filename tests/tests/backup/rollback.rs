@@ -1,0 +1,38 @@
+//! A data directory that is rolled back to a snapshot of its disk.
+
+use tests::Server;
+use tests::rollback::{raise_ceilings, roll_back, snapshot};
+
+use crate::store::{Store, options, quorate};
+use crate::{archived, sql, status_when, succeeded};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_rollback_that_lost_no_commit_a_backup_is_complete_or_refused() {
+    let store = Store::directory();
+    let mut source = Server::start(store.options());
+    sql(&source, "create table t (id int primary key)").await;
+    archived(&source).await;
+    let saved = snapshot(&source);
+    raise_ceilings(&source, 12).await;
+    archived(&source).await;
+    roll_back(&mut source, &saved);
+    source.restart();
+    for id in 0..20 {
+        sql(&source, &format!("insert into t values ({id})")).await;
+    }
+    let is_refused = |status: &serde_json::Value| {
+        status["state"] == "failing" && status["error"].to_string().contains("have diverged")
+    };
+    // A slow start may raise the ceiling so often that the archive's position is on the new history too.
+    if !is_refused(&status_when(&source, |status| is_refused(status) || status["state"] == "ok")) {
+        succeeded(quorate(&source, &["backup", "create", "after"]));
+        let restored = store.fork(&["restore", "--to", "after"], options());
+        assert_eq!(sql(&restored, "select count(*) from t").await, ["20"]);
+        return;
+    }
+    let restored = store.fork(&["restore"], options());
+    assert_eq!(sql(&restored, "select count(*) from t").await, ["0"]);
+    let new = Store::directory();
+    succeeded(quorate(&source, &["cluster", "set", "--archive", &new.url]));
+    status_when(&source, |status| status["state"] == "ok");
+}
