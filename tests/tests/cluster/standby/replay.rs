@@ -146,7 +146,12 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
     if is_late {
         let end = rows(&client, "select now()").await.remove(0);
         let past = format!("select from page as of system time '{end}'");
-        let is_collected = || async { client.batch_execute(&past).await.err() };
+        // A session that keeps reading one snapshot keeps it pinned.
+        drop((client, other));
+        let is_collected = || async {
+            run(&old, "update page set hits = hits + 1 where id = 99").await;
+            connect(&old).await.batch_execute(&past).await.err()
+        };
         let error = poll_async(global::LIMIT, is_collected).await.expect("versions are collected");
         assert_eq!(tests::connect::sqlstate(&error), "72000");
     }
