@@ -94,6 +94,8 @@ struct Memory {
     progress: Option<(Progress, Duration)>,
     /// Why the primary cannot be followed.
     error: Option<Error>,
+    /// The clusters that have said that this one was removed.
+    removal_informants: BTreeSet<Uuid>,
     /// This node has heard from another cluster since its last report.
     has_news: bool,
     /// A timestamp at which the last change of the record, apart from its checkpoint, is visible.

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Members {
     /// The highest that each cluster has reported.
     epochs: BTreeMap<String, u64>,
-    /// As the primary last listed them.
-    listed: BTreeSet<String>,
+    /// What each cluster last listed as the primary.
+    listed: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeSet<String>,
 }
 
@@ -41,8 +41,9 @@ impl Members {
             return;
         }
         if is_ready_primary {
-            self.removed.extend(self.listed.difference(listed).cloned());
-            self.listed.clone_from(listed);
+            let earlier = self.listed.entry(cluster.to_owned()).or_default();
+            self.removed.extend(earlier.difference(listed).cloned());
+            earlier.clone_from(listed);
         }
         if is_ready_primary || epoch > before {
             self.removed.retain(|one| !listed.contains(one));

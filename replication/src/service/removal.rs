@@ -2,10 +2,12 @@
 //!
 //! The primary tells it, and every cluster that knows refuses its requests. The standby then lists itself as removed in its
 //! own directory. From there on it talks to no other cluster, and a failover gives it a new global id. If it was promoted
-//! before it heard, it takes the new global id when it does.
+//! before it heard, it takes the new global id once every other cluster has refused it.
 
 #[cfg(test)]
 mod simulation;
+
+use std::collections::BTreeSet;
 
 use protocol::ClusterVersion;
 use uuid::Uuid;
@@ -19,18 +21,21 @@ use crate::store::Record;
 use crate::wire::{Header, Request};
 
 /// What a cluster stores when `informant` says that it was removed. The nil id stands for `--standby-of`.
-fn after_removal(record: &Record, informant: Uuid, new_global_id: Uuid) -> Option<Record> {
+/// `informants` are all that have said so.
+fn after_removal(
+    record: &Record,
+    informant: Uuid,
+    informants: &BTreeSet<Uuid>,
+    new_global_id: Uuid,
+) -> Option<Record> {
     let Record { state, directory } = record;
     let timeline = state.timeline();
     if state.next_step() == Step::Lead {
         let fork = state.history().last()?.fork.as_ref()?;
-        // With a follower this cluster is the real primary, and the informant is the one that was left behind.
-        let has_followers = directory
-            .members()
-            .iter()
-            .any(|(cluster, member)| member.has_streamed && *cluster != state.cluster());
-        let was_removed_first =
-            timeline.is_forced && fork.timeline.primary == informant && !has_followers;
+        // Any other cluster may follow this one already. It then fences the old primary, and this one has to stay.
+        let was_removed_first = timeline.is_forced
+            && informants.contains(&fork.timeline.primary)
+            && record.others().all(|cluster| informants.contains(&cluster));
         let own = Directory::new(new_global_id).for_new_primary(timeline);
         return was_removed_first.then(|| record.with_directory(own));
     }
@@ -48,7 +53,12 @@ impl Replication {
 
     pub(super) async fn store_removal(&self, informant: Uuid) -> Result<()> {
         let global_id = Uuid::new_v4();
-        let decide = |record: &Record| after_removal(record, informant, global_id);
+        let informants = {
+            let mut memory = self.memory.lock();
+            memory.removal_informants.insert(informant);
+            memory.removal_informants.clone()
+        };
+        let decide = |record: &Record| after_removal(record, informant, &informants, global_id);
         if self.record().is_some_and(|record| decide(&record).is_some()) {
             let record = self.update(Changes::NONE, |record, _| Ok(decide(record))).await?;
             if record.directory.global_id == global_id {
@@ -107,26 +117,30 @@ mod tests {
         record.with_state(record.state.fail_over(&Default::default()).expect("a standby"))
     }
 
+    fn told_by(record: &Record, informant: Uuid) -> Option<Record> {
+        after_removal(record, informant, &BTreeSet::from([informant]), NEW)
+    }
+
     #[test]
     fn a_standby_stores_its_removal_once_and_does_not_believe_a_replaced_primary() {
         let record = standby(Uuid::from_u128(2));
         for informant in [PRIMARY, OTHER] {
-            let removed = after_removal(&record, informant, NEW).expect("it is stored");
+            let removed = told_by(&record, informant).expect("it is stored");
             assert!(removed.is_removed() && removed.directory.global_id == GLOBAL);
-            assert_eq!(after_removal(&removed, informant, NEW), None);
+            assert_eq!(told_by(&removed, informant), None);
         }
         let news = promoted(&standby(OTHER)).state.announce(TimelineId::default());
         let record = record.with_state(record.state.receive(&news).expect("a later timeline"));
-        assert_eq!(after_removal(&record, PRIMARY, NEW), None);
-        assert_eq!(after_removal(&record, Uuid::nil(), NEW), None);
-        assert!(after_removal(&record, OTHER, NEW).is_some_and(|next| next.is_removed()));
+        assert_eq!(told_by(&record, PRIMARY), None);
+        assert_eq!(told_by(&record, Uuid::nil()), None);
+        assert!(told_by(&record, OTHER).is_some_and(|next| next.is_removed()));
     }
 
     #[test]
     fn a_standby_that_was_promoted_before_it_heard_takes_a_new_global_id() {
         let record = promoted(&standby(Uuid::from_u128(2)));
-        assert_eq!(after_removal(&record, OTHER, NEW), None);
-        let next = after_removal(&record, PRIMARY, NEW).expect("it leaves");
+        assert_eq!(told_by(&record, OTHER), None);
+        let next = told_by(&record, PRIMARY).expect("it leaves");
         assert_eq!((next.directory.global_id, next.others().count()), (NEW, 0));
         assert!(next.state.is_writable() && !next.is_removed());
     }

@@ -9,8 +9,8 @@ class Members:
     def __init__(self) -> None:
         # The highest that each cluster has reported.
         self._epochs: dict[str, int] = {}
-        # As the primary last listed them.
-        self._listed: frozenset[str] = frozenset()
+        # What each cluster last listed as the primary.
+        self._listed: dict[str, frozenset[str]] = {}
         self._removed: set[str] = set()
 
     @property
@@ -31,8 +31,8 @@ class Members:
         if epoch < before:
             return
         if is_ready_primary:
-            self._removed |= self._listed - listed
-            self._listed = listed
+            self._removed |= self._listed.get(cluster, frozenset()) - listed
+            self._listed[cluster] = listed
         if is_ready_primary or epoch > before:
             self._removed -= listed
 

@@ -2,6 +2,8 @@
 //!
 //! Once all clusters can reach each other, every global database has exactly one primary.
 
+use std::collections::BTreeSet;
+
 use protocol::ClusterVersion;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -22,6 +24,7 @@ const INDEPENDENT: Uuid = Uuid::from_u128(20);
 
 struct World {
     records: [Record; CLUSTERS],
+    informants: [BTreeSet<Uuid>; CLUSTERS],
     /// Off in the mutant.
     stores_removals: bool,
 }
@@ -54,7 +57,9 @@ impl World {
             return;
         }
         let Ok(next) = receive(&asked, &summary(&asker)) else {
-            let next = after_removal(&asker, asked.state.cluster(), INDEPENDENT);
+            let informant = asked.state.cluster();
+            self.informants[from].insert(informant);
+            let next = after_removal(&asker, informant, &self.informants[from], INDEPENDENT);
             let is_stored = self.stores_removals;
             return self.change(from, next.filter(|_| is_stored));
         };
@@ -94,8 +99,10 @@ impl World {
 fn ends_with_one_primary_each(seed: u64, stores_removals: bool) -> bool {
     let state = State::first_primary(PRIMARY, Default::default());
     let first = Record { state, directory: Directory::new(GLOBAL) };
+    let listed = first.directory.observe(&summary(&first), first.state.timeline());
+    let first = first.with_directory(listed.expect("there is room").expect("it is new"));
     let records = [first, standby(Uuid::from_u128(2)), standby(Uuid::from_u128(3))];
-    let mut world = World { records, stores_removals };
+    let mut world = World { records, informants: Default::default(), stores_removals };
     world.settle();
     let mut random = StdRng::seed_from_u64(seed);
     let (removal, failover) = (random.random_range(0..STEPS), random.random_range(0..STEPS));
