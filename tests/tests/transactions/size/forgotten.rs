@@ -49,10 +49,13 @@ async fn values_drawn_from_a_sequence_do_not_abort_its_ddl() {
 #[tokio::test]
 async fn a_refused_barrier_does_not_abort_its_transaction() {
     let (server, migration, other) = forgetful_server().await;
+    // Enough for their catalog rows to be on several shards.
+    let tables = ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7"];
     for filler in 0..FILLERS {
-        run(&migration, "create table a (id int primary key)").await;
-        run(&migration, "create table a2 (id int primary key); create table b (n int)").await;
-        run(&migration, "begin; drop table a, a2").await;
+        for table in tables.into_iter().chain(["b"]) {
+            run(&migration, &format!("create table {table} (id int primary key)")).await;
+        }
+        run(&migration, &format!("begin; drop table {}", tables.join(", "))).await;
         overflow(&other, filler).await;
         run(&migration, "drop table b; commit").await;
     }
