@@ -100,11 +100,6 @@ impl Archive {
         let manifest = self.manifest();
         if let Some(damage) = manifest.describe_damage() {
             tracing::warn!("{damage}");
-        } else if *target == Target::Latest && self.has_files_beyond_end().unwrap_or(false) {
-            tracing::warn!(
-                "later commits may be missing: the archive has layer files beyond its last edit, because an upload is \
-                 running or was interrupted, or because edits were deleted"
-            );
         }
         let at = match target {
             Target::Time(time) => manifest.clock().timestamp(*time),
@@ -156,7 +151,8 @@ impl Archive {
     /// Keeps `at` restorable until [`Archive::unpin`]. Repeating the call is harmless.
     pub fn pin(&self, name: &str, kind: PinKind, at: Timestamp) -> Result<()> {
         self.commit(&Edit::Pin { name: name.to_owned(), kind, at })?;
-        let copied = pins::write(&self.objects, &self.manifest(), name)
+        let end = self.with_log(|log| log.end());
+        let copied = pins::write(&self.objects, &self.manifest(), name, end)
             .and_then(|is_lasting| if is_lasting { self.protect_end() } else { Ok(()) });
         if let Err(error) = copied {
             tracing::warn!(%error, name, "could not store a copy of the pin; the archiver will");

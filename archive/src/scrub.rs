@@ -20,6 +20,9 @@ const ROUND_BYTES: u64 = 4 << 20;
 const OBJECTS_PER_SECOND: u64 = 10;
 const BYTES_PER_SECOND: u64 = 1 << 20;
 const MIN_PAUSE: Duration = Duration::from_secs(5);
+/// A store may charge for requests and bytes. So the pause grows by its first length every so many rounds, up to a factor.
+const ROUNDS_PER_STEP: u32 = 12;
+const MAX_PAUSE_FACTOR: u32 = 60;
 /// Of S3.
 const NAMES_PER_LISTING: u64 = 1_000;
 
@@ -28,6 +31,7 @@ const NAMES_PER_LISTING: u64 = 1_000;
 pub struct Scrubber {
     /// The layer file that was verified last.
     position: Option<(LayerId, usize)>,
+    rounds: u32,
 }
 
 impl Scrubber {
@@ -48,7 +52,8 @@ impl Scrubber {
         if let Some(cause) = manifest.loss() {
             return Err(cause.clone());
         }
-        if let Some(damage) = pins::reconcile(objects, &manifest, &listed)? {
+        let end = archive.with_log(|log| log.end());
+        if let Some(damage) = pins::reconcile(objects, &manifest, &listed, end)? {
             archive.note_repair(&damage);
         }
         for (layer, damage) in incomplete_layers(archive, &manifest)? {
@@ -58,7 +63,9 @@ impl Scrubber {
         let listings = manifest.layers().len() as u64 / NAMES_PER_LISTING;
         let requests = edits + listed.len() as u64 + listings + files;
         let seconds = (requests / OBJECTS_PER_SECOND).max(bytes / BYTES_PER_SECOND);
-        Ok(Duration::from_secs(seconds).max(MIN_PAUSE))
+        let factor = (1 + self.rounds / ROUNDS_PER_STEP).min(MAX_PAUSE_FACTOR);
+        self.rounds = self.rounds.saturating_add(1);
+        Ok(Duration::from_secs(seconds).max(MIN_PAUSE) * factor)
     }
 
     /// Returns how many files and bytes it has read.

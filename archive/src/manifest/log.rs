@@ -38,7 +38,7 @@ fn empty_edit() -> Edit {
 #[derive(Clone, Copy, Default)]
 pub struct LogEnd {
     /// The last edit in the manifest.
-    number: u64,
+    pub(super) number: u64,
     /// The newest checkpoint.
     checkpoint: Option<u64>,
 }

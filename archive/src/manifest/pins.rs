@@ -1,10 +1,12 @@
 //! Gives each named snapshot and clone an object of its own, so that it needs no edit and no checkpoint.
 //!
-//! The object is a manifest with that pin alone. It is written after the pin's edit, and read only if an edit is lost.
+//! The object is a manifest with that pin alone, and the number of the last edit when it was written, which is after the
+//! pin's edit. It is read only if an edit is lost or the manifest lacks the pin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::replay::{read_manifest, separate_damage};
+use super::log::LogEnd;
+use super::replay::{decode, read_manifest, separate_damage};
 use super::{Manifest, Pin, PinKind};
 use crate::envelope::Objects;
 use crate::error::{Error, Result};
@@ -31,7 +33,7 @@ pub fn list(objects: &Objects) -> Result<Vec<String>> {
 }
 
 /// Returns whether the pin is one that gets an object.
-pub fn write(objects: &Objects, manifest: &Manifest, name: &str) -> Result<bool> {
+pub fn write(objects: &Objects, manifest: &Manifest, name: &str, end: LogEnd) -> Result<bool> {
     let Some((_, pin)) = lasting(manifest).find(|(other, _)| *other == name) else {
         return Ok(false);
     };
@@ -42,7 +44,7 @@ pub fn write(objects: &Objects, manifest: &Manifest, name: &str) -> Result<bool>
         layers: pin.layers.iter().map(|id| (*id, manifest.layers[id].clone())).collect(),
         ..Manifest::default()
     };
-    objects.create(&object_name(name, pin), &single).map(|_| true)
+    objects.create(&object_name(name, pin), &(single, end.number)).map(|_| true)
 }
 
 /// `manifest` still has the pin.
@@ -62,6 +64,20 @@ pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     Ok(all)
 }
 
+/// The highest number of an edit that has existed according to the objects of pins that `manifest` lacks, or 0.
+pub(super) fn last_edit_of_unknown(objects: &Objects, manifest: &Manifest) -> Result<u64> {
+    let known: BTreeSet<String> =
+        lasting(manifest).map(|(name, pin)| object_name(name, pin)).collect();
+    let mut last = 0;
+    for name in list(objects)?.iter().filter(|name| !known.contains(*name)) {
+        if let Ok(plain) = separate_damage(objects.read(name))? {
+            let ((_, number), _) = decode::<(Manifest, u64)>(name, &plain)?;
+            last = number.max(last);
+        }
+    }
+    Ok(last)
+}
+
 /// The damaged ones among the `listed` objects.
 pub fn find_damage(objects: &Objects, listed: &[String]) -> Result<Vec<(String, Error)>> {
     let mut found = Vec::new();
@@ -78,6 +94,7 @@ pub fn reconcile(
     objects: &Objects,
     manifest: &Manifest,
     listed: &[String],
+    end: LogEnd,
 ) -> Result<Option<Error>> {
     let wanted: BTreeMap<String, &String> =
         lasting(manifest).map(|(name, pin)| (object_name(name, pin), name)).collect();
@@ -89,7 +106,7 @@ pub fn reconcile(
         objects.store().delete(unwanted)?;
     }
     for (_, name) in wanted.iter().filter(|(object, _)| !kept.contains(object)) {
-        write(objects, manifest, name)?;
+        write(objects, manifest, name, end)?;
     }
     Ok(damaged.into_iter().next().map(|(_, error)| error))
 }

@@ -44,7 +44,7 @@ pub(crate) fn separate_damage<T>(read: Result<T>) -> Result<Result<T>> {
 }
 
 /// Contents with a valid checksum are not damaged, and must not be replaced by a repair.
-fn decode<'a, T: Deserialize<'a>>(name: &str, plain: &'a [u8]) -> Result<(T, &'a [u8])> {
+pub(super) fn decode<'a, T: Deserialize<'a>>(name: &str, plain: &'a [u8]) -> Result<(T, &'a [u8])> {
     postcard::take_from_bytes(plain).map_err(|error| {
         Error::Incompatible(format!("cannot decode {name} ({error}); use a newer Quorate"))
     })
@@ -137,7 +137,14 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
     // The edit of the newest checkpoint is never deleted, and no layer precedes the first edit.
     let has_lost_its_end =
         listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
-    if next > number && !has_lost_its_end {
+    // A pin's object follows its edit, which may have been made since the first listing.
+    let has_lost_a_pin = next > number
+        && manifest.keeps_copies()
+        && pins::last_edit_of_unknown(objects, &manifest)? > number
+        && numbers(store, EDITS)?.pop() <= Some(number);
+    if has_lost_a_pin {
+        errors.insert(next, Error::Missing(name(EDITS, next)));
+    } else if next > number && !has_lost_its_end {
         let cause = bad_checkpoint.or(errors.into_values().next());
         manifest.damage = cause.map(|cause| Damage { cause, loss: None });
         return Ok(Replayed { manifest, number, last_edit: edits.remove(&number) });

@@ -177,6 +177,18 @@ fn named_snapshots_restore_without_any_edit_or_checkpoint() {
 }
 
 #[test]
+fn a_named_snapshot_outlives_the_deletion_of_its_edit_and_all_later_ones() {
+    let sample = Sample::new(ClusterVersion::V3);
+    let (name, at) = (Target::Name("last".to_owned()), sample.database.now);
+    open(&sample.store).create_snapshot("last", at).expect("created");
+    (0..2).for_each(|_| harm(&sample.store, &sample.last_edit(), Harm::Delete));
+    assert_eq!(sample.restore(&open(&sample.store), &name), Ok(at));
+    let archiver = sample.database.claim(sample.store.clone(), OnGap::Refuse).expect("claims");
+    Scrubber::default().run(archiver.archive()).expect("checks");
+    assert_eq!(sample.restore(&open(&sample.store), &name), Ok(at));
+}
+
+#[test]
 fn deleted_last_edits_leave_layer_files_that_show_the_loss() {
     let sample = Sample::new(ClusterVersion::V3);
     assert_eq!(open(&sample.store).has_files_beyond_end(), Ok(false));

@@ -124,7 +124,34 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
         tokio::time::sleep(POLL_INTERVAL).await;
         archive.refresh()?;
     }
+    if target == Target::Latest && may_have_lost_edits(archive).await? {
+        tracing::warn!(
+            "later commits may be missing: the archive has layer files beyond its last edit, because an upload was \
+             interrupted or edits were deleted"
+        );
+    }
     Ok(archive.resolve(&target)?)
+}
+
+/// A running archiver also has layer files that no edit names yet, but it goes on to extend the window.
+async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
+    let Some(latest) = Summary::of(archive).latest_restorable else { return Ok(false) };
+    // A known loss has its own message.
+    if archive.manifest().loss().is_some() || !archive.has_files_beyond_end().unwrap_or(false) {
+        return Ok(false);
+    }
+    let begun = Instant::now();
+    loop {
+        archive.refresh()?;
+        if Summary::of(archive).latest_restorable != Some(latest) {
+            return Ok(false);
+        }
+        let silence = WallTime::now().seconds_since(latest).max(begun.elapsed().as_secs_f64());
+        if silence >= ARCHIVER_ALIVE_SECONDS {
+            return Ok(true);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Blocks its thread: nothing else runs in this process.
