@@ -255,8 +255,9 @@ impl Router {
     fn serves_reads(&self, report: &Report) -> bool {
         match report.role {
             ClusterRole::Primary | ClusterRole::Switching => true,
-            ClusterRole::Standby => self.preferences.max_lag.is_none_or(|limit| {
-                report.lag_seconds.is_some_and(|lag| lag <= limit.as_secs_f64())
+            // A standby without a lag has diverged from the primary's history.
+            ClusterRole::Standby => report.lag_seconds.is_some_and(|lag| {
+                self.preferences.max_lag.is_none_or(|limit| lag <= limit.as_secs_f64())
             }),
             ClusterRole::Seeding | ClusterRole::Fenced => false,
         }

@@ -97,6 +97,9 @@ pub struct State {
     given_up: BTreeMap<Uuid, u64>,
     seeded: Seeded,
     export: Option<Export>,
+    /// The watermark of a checkpoint that the primary has found not to be on its history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    diverged_at: Option<Timestamp>,
     /// Stored in a row of its own, because it changes with every batch.
     #[serde(skip)]
     checkpoint: Option<Checkpoint>,
@@ -131,6 +134,7 @@ impl State {
             given_up: BTreeMap::new(),
             seeded: Seeded::default(),
             export: None,
+            diverged_at: None,
             checkpoint: None,
         }
     }
@@ -157,6 +161,17 @@ impl State {
 
     pub fn with_checkpoint(self, checkpoint: Option<Checkpoint>) -> State {
         State { checkpoint, ..self }
+    }
+
+    /// Records that the checkpoint is not on the primary's history. That holds until the checkpoint changes.
+    pub fn diverged(&self) -> State {
+        let diverged_at = self.checkpoint.as_ref().map(|at| at.position.watermark);
+        State { diverged_at, ..self.clone() }
+    }
+
+    pub fn has_diverged(&self) -> bool {
+        let checkpoint = self.checkpoint.as_ref().filter(|_| self.role == Role::Standby);
+        checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
     }
 
     pub fn cluster(&self) -> Uuid {

@@ -46,6 +46,12 @@ def primary_and_standby(**options: Any) -> Routing:
     return routing
 
 
+def test_a_standby_that_has_diverged_gets_no_reads() -> None:
+    routing = primary_and_standby()
+    hear(routing, "b1", "standby", lag_seconds=None)
+    assert chosen(routing) == ("a1 a2", "a1 a2")
+
+
 def test_writes_follow_the_highest_epoch_and_never_return() -> None:
     routing = primary_and_standby()
     assert chosen(routing) == ("a1 a2", "b1")

@@ -194,9 +194,10 @@ impl Routing {
     fn serves_reads(&self, report: &Report) -> bool {
         match report.role {
             Role::Primary | Role::Switching => true,
-            Role::Standby => self.max_lag.is_none_or(|limit| {
-                report.lag_seconds.is_some_and(|lag| lag <= limit.as_secs_f64())
-            }),
+            // A standby without a lag has diverged from the primary's history.
+            Role::Standby => report
+                .lag_seconds
+                .is_some_and(|lag| self.max_lag.is_none_or(|limit| lag <= limit.as_secs_f64())),
             Role::Unusable => false,
         }
     }

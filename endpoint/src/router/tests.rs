@@ -91,6 +91,15 @@ fn a_switchover_has_no_writer_until_the_new_primary_answers() {
 }
 
 #[test]
+fn a_standby_that_has_diverged_gets_no_reads() {
+    let mut fixture = primary_and_standby();
+    let mut diverged = topology("b", Standby, 1, &[node("b", 1)]);
+    diverged.clusters[0].lag_seconds = None;
+    fixture.answer("b1:3", &diverged).unwrap();
+    assert_eq!(fixture.addresses(Service::Reader), "a1:1 a2:1");
+}
+
+#[test]
 fn an_abandoned_switchover_returns_to_the_same_primary() {
     let mut fixture = primary_and_standby();
     fixture.hear("a", 1, Switching, 1);

@@ -62,7 +62,7 @@ fn topology(number: u8, state: &State, http_addr: SocketAddr, sql_addr: SocketAd
     json!({
         "global_id": state.global_id, "epoch": state.epoch, "cluster_id": cluster, "node_id": 1,
         "clusters": [{
-            "id": cluster, "role": state.role, "lag_seconds": null, "connected": true,
+            "id": cluster, "role": state.role, "lag_seconds": 0.0, "connected": true,
             "nodes": [{
                 "id": 1, "region": "", "zone": "", "ready": state.is_ready,
                 "sql_addr": sql_addr, "reader_addr": null, "http_addr": http_addr, "node_addr": "",

@@ -76,6 +76,20 @@ impl Replication {
         let Err(error) = self.apply_stream(from, until, turn, failures).await else {
             return Ok(());
         };
+        // Trimming takes away the primary's evidence, and a new seed would discard the commits that only this standby has.
+        let error = match error {
+            Error::Trimmed | Error::Unavailable(_) if record.state.has_diverged() => {
+                Error::Diverged
+            }
+            error => error,
+        };
+        if error == Error::Diverged && !record.state.has_diverged() {
+            self.update(Changes::NONE, |now, _| {
+                let is_current = now.state.checkpoint() == record.state.checkpoint();
+                Ok(is_current.then(|| now.with_state(now.state.diverged())))
+            })
+            .await?;
+        }
         failures.trimmed = if error == Error::Trimmed { failures.trimmed + 1 } else { 0 };
         let failing_for = failures.since.get_or_insert_with(Instant::now).elapsed();
         if failures.trimmed >= nodes.max(1) || until.is_some() && failing_for >= FORMER_PRIMARY_WAIT

@@ -415,9 +415,8 @@ fn failover_notes(
     let note = |(cluster, reply): &(Uuid, Result<Summary>)| {
         let peer = &reply.as_ref().ok()?.announcement;
         if peer.role == ClusterRole::Primary {
-            return Some(
-                "; the old primary was reachable, so a switchover loses nothing".to_owned(),
-            );
+            let note = "; the old primary was reachable, so a switchover loses nothing";
+            return (!record.state.has_diverged()).then(|| note.to_owned());
         }
         let (theirs, own) = peer.checkpoint.as_ref().zip(record.state.checkpoint())?;
         let is_ahead = theirs.timeline > own.timeline

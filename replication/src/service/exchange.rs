@@ -87,7 +87,8 @@ impl Replication {
                 "node {node} serves no SQL; use the address of one that does"
             )));
         }
-        if self.has_inherited_record() {
+        // A record stored under a copy's cluster id would be foreign to it once its move is confirmed.
+        if self.config.is_copy || self.has_inherited_record() {
             return Err(Error::refused(super::COPY_ADVICE));
         }
         if self.is_ready.get().is_none() || self.config.member.quorum().is_lost() {

@@ -60,6 +60,7 @@ impl Replication {
             Err(Error::Diverged) => {
                 Err(Error::refused("this cluster's data directory was rolled back"))
             }
+            Err(Error::Trimmed) => Err(Error::Trimmed),
             Err(error) => return Err(error),
         };
         let Written { transactions, has_writes } = written.map_err(|error| {

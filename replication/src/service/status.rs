@@ -91,13 +91,12 @@ impl Replication {
     /// `known` is the timeline that the receiver is known to have reached.
     pub(super) fn summary(&self, record: &Record, known: TimelineId) -> Summary {
         let complete = self.complete(&record.state);
-        let is_diverged = self.memory.lock().error == Some(crate::Error::Diverged);
         Summary {
             announcement: record.state.announce(known),
             nodes: self.own_nodes(),
             complete,
             lag_seconds: complete
-                .filter(|_| !is_diverged)
+                .filter(|_| !record.state.has_diverged())
                 .map(|at| Duration::from_nanos(self.now().nanos_since(at)).as_secs_f64()),
             active_version: self.active_version(),
             supported_version: ClusterVersion::LATEST,

@@ -169,9 +169,11 @@ class Routing:
     def _serves(self, report: Report) -> bool:
         if self._members.is_removed(report.cluster_id):
             return False
-        if report.role == "standby" and self._max_lag is not None:
-            return report.lag_seconds is not None and report.lag_seconds <= self._max_lag
-        return report.role in ("primary", "switching", "standby")
+        if report.role == "standby":
+            # A standby without a lag has diverged from the primary's history.
+            lag = report.lag_seconds
+            return lag is not None and (self._max_lag is None or lag <= self._max_lag)
+        return report.role in ("primary", "switching")
 
     def describe(self) -> str:
         """Return the state of every address, for error messages."""

@@ -88,6 +88,14 @@ fn the_region_and_the_lag_limit_exclude_a_standby() {
 }
 
 #[test]
+fn a_standby_that_has_diverged_gets_no_reads() {
+    let mut routing = primary_and_standby(|_| {});
+    let diverged = Report { lag_seconds: None, ..report("b1", Role::Standby, 1) };
+    routing.answered(&address("b1"), diverged);
+    assert_eq!(chosen(&routing, Access::Read), "a1 a2");
+}
+
+#[test]
 fn a_seed_is_used_only_while_the_advertised_address_is_down() {
     let mut routing = primary_and_standby(|_| {});
     routing.answered(&address("alias"), report("a2", Role::Primary, 1));

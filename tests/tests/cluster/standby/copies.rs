@@ -102,6 +102,19 @@ async fn a_primary_whose_move_is_confirmed_keeps_its_standby() {
 }
 
 #[test]
+fn a_copy_stores_nothing_that_outlasts_the_confirmation_of_its_move() {
+    let mut original = Server::start(single());
+    original.stop();
+    let mut moved = copy_of(&original, single());
+    moved.restart();
+    assert_ne!(exit_code(&moved, &["cluster", "set", "--rpo-limit", "60s"]), Some(0));
+    moved.kill();
+    assert_eq!(exit_code(&moved, &["node", "confirm-move"]), Some(0));
+    moved.restart();
+    assert_eq!(global::status(&moved)["is_copy"], false);
+}
+
+#[test]
 fn a_copy_of_a_member_is_not_taken_for_it() {
     let first = Server::start(single());
     let mut member = forming::join(&first, vec![Options::default()]).remove(0);

@@ -33,7 +33,13 @@ async fn after_a_rollback_that_lost_no_commit_a_standby_skips_nothing() {
         (try_rows(&standby, COUNT).await? == ["61"]).then_some(false)
     });
     if has_diverged.await.unwrap_or_else(|| panic!("{:#}", global::status(&standby))) {
+        // The standby remembers it without the primary.
+        primary.kill();
+        standby.kill();
+        standby.restart();
+        assert!(global::status(&standby)["lag_seconds"].is_null());
         assert_eq!(try_rows(&standby, COUNT).await.expect("it serves reads"), ["1"]);
+        primary.restart();
         assert_eq!(global::run(&standby, &["rejoin", "--allow-data-loss"]).0, 0);
     }
     assert_eq!(converge(&primary, &standby, COUNT).await, ["61"]);

@@ -172,7 +172,7 @@ pub static OTHERS: [Group; 20] = [
     group(&[exact("tsvector", &["", "a", "b", "ab", "a b", "a:1"])]),
 ];
 
-/// Hash partitioning refuses the other types with 0A000.
+/// The types that are drawn as keys of hash partitions.
 pub fn can_partition_by_hash((group, ty): (&Group, &Type)) -> bool {
     let is_mixed = MIXED.iter().any(|mixed| std::ptr::eq(*mixed, group));
     is_mixed && ty.name != CITEXT.name
