@@ -5,7 +5,7 @@
 mod columns;
 mod relations;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::privileges::{relation_grants, routine_grants, schema_grants};
@@ -226,6 +226,15 @@ pub fn plan<'a>(
 
 impl<'a> Planner<'a> {
     fn add(&mut self, step: Step, statement: String) {
+        // psql would read the bound of a slice such as `a[1:"PORT"]` as one of its variables, but leaves constants alone.
+        let has_bound = statement.contains(":\"") || statement.contains(":'");
+        let statement = match has_bound && statement.contains('[') && !statement.starts_with("DO ")
+        {
+            true => {
+                format!("DO {}", literal(&format!("BEGIN EXECUTE {}; END", literal(&statement))))
+            }
+            false => statement,
+        };
         self.add_lines(step, &(statement + ";\n"));
     }
 
@@ -345,6 +354,21 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// The role that runs the script creates the object, so its default privileges apply. Which role that is, is unknown.
+    /// `kind` is that of `pg_default_acl`. Must precede the object's [`Planner::grants`].
+    fn revoke_defaults(&mut self, kind: char, object: &str, owner: Oid) {
+        let new = self.new;
+        let defaults = new.catalog.roles().flat_map(|role| &role.default_privileges);
+        let grants = defaults.filter(|one| one.kind == kind).flat_map(|one| &one.grants);
+        let mut grantees: BTreeSet<Oid> = grants.map(|grant| grant.grantee).collect();
+        // These have their privileges without any default.
+        grantees.retain(|&role| role != owner && (kind, role) != ('f', 0));
+        if !grantees.is_empty() {
+            let roles = list(grantees.into_iter().map(|role| new.role(role)));
+            self.add(Step::Finish, format!("REVOKE ALL ON {object} FROM {roles}"));
+        }
+    }
+
     fn owner(&mut self, step: Step, object: &str, before: Option<Oid>, after: Oid) {
         if before != Some(after) {
             self.add(step, format!("ALTER {object} OWNER TO {}", self.new.role(after)));
@@ -358,7 +382,10 @@ impl<'a> Planner<'a> {
         );
         let object = format!("SCHEMA {name}");
         match before.map(|before| quote_identifier(&before.name)) {
-            None => self.add(Step::CreateSchema, format!("CREATE {object}")),
+            None => {
+                self.add(Step::CreateSchema, format!("CREATE {object}"));
+                self.revoke_defaults('n', &object, after.owner);
+            }
             Some(old) if old == name => {}
             Some(old) => {
                 self.add(Step::RenameSchema, format!("ALTER SCHEMA {old} RENAME TO {name}"))
@@ -422,6 +449,9 @@ impl<'a> Planner<'a> {
         self.add(Step::CreateRoutine, format!("DO {}", literal(&execute)));
         let object = format!("ROUTINE {}", signature(self.new, after)?);
         self.owner(Step::CreateRoutine, &object, before.map(|one| one.owner), after.owner);
+        if before.is_none() {
+            self.revoke_defaults('f', &object, after.owner);
+        }
         let plain = Routine { grants: None, comment: None, ..after.clone() };
         let before = before.unwrap_or(&plain);
         let owners = (before.owner, after.owner);

@@ -37,7 +37,8 @@ const SCHEMA: &str = r#"
     insert into page values (1); insert into tally values ('kept'); insert into event values (1, 'moves');
     insert into base values (1); insert into derived values (1, 'stays');
     insert into big select g, g, repeat('v', 400) from generate_series(1, 300) g;
-    insert into emptied select from generate_series(1, 3); insert into widened values (1, 10), (2, 20)"#;
+    insert into emptied select from generate_series(1, 3); insert into widened values (1, 10), (2, 20);
+    alter default privileges grant select on tables to reader"#;
 
 /// One transaction each.
 const LOST: &[&str] = &[
@@ -75,6 +76,7 @@ const LOST: &[&str] = &[
          v varchar(500) not null check (v <> ''), page int references page);
      insert into s.loaded (v) select repeat('l', 400) from generate_series(1, 300); delete from s.loaded where id = 7",
     "create view s.few as select id from s.loaded where id < 3; comment on view s.few is 'it''s few'",
+    "create table hidden (v int); revoke select on hidden from reader",
     "create function s.one() returns int language sql as 'select 1'",
 ];
 

@@ -74,6 +74,9 @@ fn plain(relation: &Relation) -> Relation {
 impl<'a> Planner<'a> {
     pub(super) fn create_relation(&mut self, after: &Relation) -> SqlResult<()> {
         let (name, mut made) = (self.new.relation(after), plain(after));
+        let (kind, word) =
+            if after.sequence.is_some() { ('S', "SEQUENCE") } else { ('r', "TABLE") };
+        self.revoke_defaults(kind, &format!("{word} {name}"), after.owner);
         let step = match (after.kind, &mut made.sequence) {
             (RelationKind::Table, _) => {
                 self.create_table(after, &mut made)?;
