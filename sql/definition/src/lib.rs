@@ -146,7 +146,9 @@ pub fn check_type_changes(
     new: &catalog::Relation,
     context: &dyn DefinitionContext,
 ) -> SqlResult<()> {
-    let run = run::Run::new(context);
+    let mut run = run::Run::new(context);
+    // The same statement may have dropped a generated column, a policy or a trigger that used the column.
+    run.put_relation(new.clone());
     let pairs = old.columns.iter().zip(&new.columns);
     let mut changed = pairs.filter(|(old, new)| {
         (old.type_oid, old.modifier, old.dropped) != (new.type_oid, new.modifier, new.dropped)
