@@ -12,7 +12,7 @@ pub const ROLE: &str = "diff_interleavings_user";
 const FOLDER: &str = "tests/differential/interleavings";
 /// Consecutive seeds take these in turn.
 const TOPICS: [&str; 6] =
-    ["foreign-keys", "unique-keys", "counters", "foreign-keys", "exclusion", "batches"];
+    ["foreign-keys", "unique-keys", "counters", "pending-checks", "exclusion", "batches"];
 const EPISODES_PER_ROUND: usize = 10;
 /// More would mostly make the episode's transaction fail early.
 const MOST_INTERFERENCES: usize = 4;
