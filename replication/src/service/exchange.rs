@@ -193,6 +193,12 @@ impl Replication {
         }
         self.check_header(header)?;
         self.become_global().await?;
+        // The first standby must store the primary's addresses at once, or it would not know them after a restart.
+        let is_unlisted =
+            |record: &Arc<Record>| !record.directory.members().contains_key(&self.cluster_id());
+        if let Some(record) = self.record().filter(is_unlisted) {
+            self.maintain(&record).await?;
+        }
         let known = peer.announcement.timeline;
         let record = self.hear(peer).await?;
         let is_newer = record.directory.revision() > revision;

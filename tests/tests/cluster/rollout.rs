@@ -251,7 +251,7 @@ fn a_wrong_policy_cluster_or_binary_is_refused_before_anything_changes() {
         (folder.path().join("missing"), "could not read"),
         (policy.0.clone(), "is not a usable quorate binary"),
         (script(folder.path().join("stranger"), "echo psql 16"), "--version printed \"psql 16\""),
-        (script(folder.path().join("older"), first_release), "but the cluster is at 2"),
+        (script(folder.path().join("older"), first_release), "but the cluster is at 3"),
     ] {
         assert_eq!(policy.assert_fails(&binary, 1, cause)["outcome"], "refused");
     }
