@@ -296,10 +296,16 @@ impl Run<'_> {
         Ok(target.map(|target| target.min(MAXIMUM_TARGET)))
     }
 
-    /// Fails if something was made for the column's type as it is.
-    pub fn require_retypable(&self, table: &Relation, column: &Column) -> SqlResult<()> {
+    /// Fails if an object that `counts` depends on the column's present type.
+    pub fn require_retypable(
+        &self,
+        table: &Relation,
+        column: &Column,
+        counts: impl Fn(Object) -> bool,
+    ) -> SqlResult<()> {
         let name = &column.name;
-        for (user, _) in self.definitions_using(Object::Column(table.oid, column.number)) {
+        let users = self.definitions_using(Object::Column(table.oid, column.number));
+        for (user, _) in users.into_iter().filter(|(user, _)| counts(*user)) {
             let depends = format!("{} depends on column \"{name}\"", self.described(user));
             let (usage, detail) = match user {
                 Object::Column(_, number) => {
@@ -338,7 +344,7 @@ impl Run<'_> {
         let column = old.columns[place].clone();
         let new = self.column_type(&mut type_name.clone(), &column.name)?;
         let before = SqlType::with_modifier(column.type_oid, column.modifier);
-        self.require_retypable(&table, &column)?;
+        self.require_retypable(&table, &column, |_| true)?;
         self.require_not_member_of_itself(&table, new.oid)?;
         self.require_row_type_unstored(&table)?;
         let types = &self.catalog;

@@ -140,20 +140,21 @@ pub fn execute(statement: &Statement, context: &dyn DefinitionContext) -> SqlRes
     dispatch::execute(statement, context)
 }
 
-/// Fails if an object in the context's catalog forbids the column type changes that lead from `old` to `new`.
+/// Fails if another object in the context's catalog forbids the column type changes that lead from `old` to `new`.
 pub fn check_type_changes(
     old: &catalog::Relation,
     new: &catalog::Relation,
     context: &dyn DefinitionContext,
 ) -> SqlResult<()> {
-    let mut run = run::Run::new(context);
-    // The same statement may have dropped a generated column, a policy or a trigger that used the column.
-    run.put_relation(new.clone());
+    let run = run::Run::new(context);
     let pairs = old.columns.iter().zip(&new.columns);
     let mut changed = pairs.filter(|(old, new)| {
         (old.type_oid, old.modifier, old.dropped) != (new.type_oid, new.modifier, new.dropped)
     });
-    changed.try_for_each(|(column, _)| run.require_retypable(new, column))
+    // The statement has checked the table's own generated columns, policies and triggers, and may have dropped some.
+    changed.try_for_each(|(column, _)| {
+        run.require_retypable(new, column, |user| user.table() != Some(new.oid))
+    })
 }
 
 mod aggregate;
