@@ -59,7 +59,7 @@ pub fn start(services: &Arc<Services>) {
             let Some(services) = weak.upgrade() else { return };
             worker.name.node = services.node.number();
             if let Err(error) = worker.round(&services).await {
-                tracing::warn!(%error, "job failed and will be retried");
+                tracing::warn!(%error, "cannot read the jobs");
             }
             let jobs = Arc::clone(&services.jobs);
             drop(services);
@@ -93,8 +93,12 @@ impl Worker {
         open.retain(|job| job.state == State::Running);
         self.watched.retain(|object, _| open.iter().any(|job| job.object == *object));
         for job in open {
-            if !self.is_others(&job) {
-                schema_change::run(services, self.name, job).await?;
+            let object = job.object;
+            // A job that keeps failing must not hold up the later ones.
+            if !self.is_others(&job)
+                && let Err(error) = schema_change::run(services, self.name, job).await
+            {
+                tracing::warn!(job = object, %error, "job failed and will be retried");
             }
         }
         Ok(())
