@@ -297,7 +297,7 @@ impl<'a> Run<'a> {
             return Ok(None);
         };
         let env = self.context.env();
-        if env.written_by_statement(&key) {
+        if env.written_by_statement(&key) || env.written_by_nested_statement(&key) {
             return Err(SqlError::new(
                 sqlstate::CARDINALITY_VIOLATION,
                 "ON CONFLICT DO UPDATE command cannot affect row a second time",
