@@ -204,6 +204,11 @@ impl Settings {
         &self.values
     }
 
+    /// Whether a setting that the application has made up has a value.
+    pub fn has_custom(&self) -> bool {
+        self.values.keys().chain(self.reset.keys()).any(|name| find(name).is_none())
+    }
+
     pub fn formats(&self) -> &Arc<Formats> {
         &self.formats
     }

@@ -9,4 +9,5 @@ mod index_ids;
 pub(crate) mod job_record;
 pub(crate) mod rewrite_plan;
 pub(crate) mod row_work;
+pub(crate) mod session_dependence;
 pub(crate) mod truncate;

@@ -1,19 +1,16 @@
 //! Decides whether a table rewrite can run online, and describes it for the job.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::{Column, Descriptor, DescriptorChange, Relation, RelationKind};
 use definition::{Definition, Work};
-use functions::{FunctionBody, FunctionDef, Volatility};
-use planner::expression::Expr;
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conversion::Conversion;
+use crate::execution::ddl::session_dependence::{has_other_formats, needs_statement};
 use crate::execution::environment::StatementEnvironment;
-use crate::settings::Settings;
 
 /// What becomes of a table's rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -100,49 +97,6 @@ impl RewritePlan {
     }
 }
 
-/// Whether an expression may read or change something of the statement's session or transaction, such as its time, role or
-/// custom settings. A job has a session of its own and many transactions, and may convert a row more than once.
-fn needs_statement(expression: &Expr) -> bool {
-    /// These are not immutable, but read only the settings that [`depends_on_session`] compares.
-    const SELF_CONTAINED: [&str; 14] = [
-        "anytextcat",
-        "array_to_string",
-        "concat",
-        "concat_ws",
-        "date_part",
-        "date_trunc",
-        "extract",
-        "format",
-        "gen_random_uuid",
-        "textanycat",
-        "to_char",
-        "to_date",
-        "to_jsonb",
-        "to_timestamp",
-    ];
-    // Even an immutable routine looks up names in the session's `search_path`.
-    let is_bound = |function: &FunctionDef| {
-        matches!(function.body, FunctionBody::Routine { .. })
-            || function.volatility != Volatility::Immutable
-                && !SELF_CONTAINED.contains(&&*function.name)
-    };
-    planner::walk::any(expression, &|part| {
-        if let Expr::Call(call) = part {
-            is_bound(&call.function)
-        } else if let Expr::Cast(cast) = part {
-            cast.path.made_function().is_some()
-        } else if let Expr::Distinct { equal: function, .. }
-        | Expr::NullIf { equal: function, .. }
-        | Expr::InList { equal: function, .. }
-        | Expr::AnyAll { function, .. } = part
-        {
-            is_bound(function)
-        } else {
-            false
-        }
-    })
-}
-
 /// Whether converted values may depend on settings that the session has changed. A job runs with the defaults.
 fn depends_on_session(
     environment: &StatementEnvironment,
@@ -152,7 +106,6 @@ fn depends_on_session(
 ) -> bool {
     use types::oid::{BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, UUID, VARCHAR};
     const UNAFFECTED: [Oid; 9] = [BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, UUID, VARCHAR];
-    const SETTINGS: [&str; 4] = ["TimeZone", "DateStyle", "IntervalStyle", "bytea_output"];
     let is_plain_cast = |((old, new), sql): ((&Column, &Column), &Option<String>)| {
         sql.as_ref().is_none_or(|sql| {
             *sql == catalog::quote_identifier(&old.name)
@@ -160,12 +113,6 @@ fn depends_on_session(
                 && UNAFFECTED.contains(&new.type_oid)
         })
     };
-    if old.columns.iter().zip(&new.columns).zip(columns).all(is_plain_cast) {
-        return false;
-    }
-    let defaults = Settings::new(BTreeMap::new(), BTreeMap::new());
-    let differs = |own: &Settings| {
-        SETTINGS.iter().any(|name| own.show(name).ok() != defaults.show(name).ok())
-    };
-    environment.formats.extra_float_digits < 1 || environment.session.with_settings(differs)
+    !old.columns.iter().zip(&new.columns).zip(columns).all(is_plain_cast)
+        && has_other_formats(environment)
 }
