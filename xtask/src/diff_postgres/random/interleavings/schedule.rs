@@ -16,6 +16,8 @@ const TOPICS: [&str; 6] =
 const EPISODES_PER_ROUND: usize = 10;
 /// More would mostly make the episode's transaction fail early.
 const MOST_INTERFERENCES: usize = 4;
+/// Marks a step of an interference that a third session runs.
+const THIRD_SESSION: &str = "/* third session */";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
@@ -106,11 +108,17 @@ fn episode(grammar: &Grammar<'_>, clients: usize, random: &mut StdRng) -> Result
     let script = |template: &str, random: &mut StdRng| -> Result<Vec<String>, String> {
         Ok(grammar.expand(template, random)?.split(" ;; ").map(str::to_owned).collect())
     };
-    let step = |session: usize, sql: String| {
-        let is_administrative = sql.starts_with("grant ") || sql.starts_with("revoke ");
-        Step { session: if is_administrative { clients } else { session }, sql }
-    };
     let main = random.random_range(0..clients);
+    let step = |own: usize, sql: String| {
+        let session = if sql.starts_with("grant ") || sql.starts_with("revoke ") {
+            clients
+        } else if sql.contains(THIRD_SESSION) {
+            (0..clients).find(|third| ![main, own].contains(third)).unwrap_or(clients)
+        } else {
+            own
+        };
+        Step { session, sql }
+    };
     let transaction = script("{transaction}", random)?;
     let mut scripts: Vec<Vec<String>> = vec![Vec::new(); clients];
     for _ in 0..random.random_range(1..=MOST_INTERFERENCES) {
@@ -122,8 +130,14 @@ fn episode(grammar: &Grammar<'_>, clients: usize, random: &mut StdRng) -> Result
     let mut timed: Vec<(usize, Step)> = Vec::new();
     timed.extend((0..).step_by(100).zip(transaction.into_iter().map(|sql| step(main, sql))));
     for (session, statements) in scripts.into_iter().enumerate() {
+        // Many faults need a whole interference around one statement, which uniform times rarely give.
+        let step_time = random.random_range(1..=end / 100) * 100;
+        let span = match random.random_bool(0.5) {
+            true => (step_time - 100).max(100)..(step_time + 100).min(end),
+            false => 100..end,
+        };
         let mut times: Vec<usize> =
-            statements.iter().map(|_| random.random_range(100..end)).collect();
+            statements.iter().map(|_| random.random_range(span.clone())).collect();
         times.sort_unstable();
         timed.extend(times.into_iter().zip(statements.into_iter().map(|sql| step(session, sql))));
     }
