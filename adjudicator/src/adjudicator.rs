@@ -23,6 +23,7 @@ use crate::classes::Relation;
 use crate::config::{Config, Mutation};
 use crate::elsewhere::NOT_LEADING;
 use crate::fences::{Blocker, Fences, Phase};
+use crate::handover::{Handover, Transfer};
 use crate::memory::ConflictMemory;
 use crate::outcomes::{Outcomes, Record};
 use crate::schema::SchemaMemory;
@@ -40,6 +41,12 @@ pub enum Input {
     Gained(Leadership),
     /// It does not any more.
     Lost,
+    /// A planned transfer begins: finish what is under way, then step down with an [`Output::Handover`].
+    Drain,
+    /// That transfer is over, whoever leads now.
+    TransferEnded,
+    /// The leader is about to transfer its leadership to this node.
+    Offered(Arc<Handover>),
     /// Somebody wants a promise.
     Bump { token: u64, at_least: Timestamp },
     /// Others read: a promise is wanted as far ahead as it can be made, and commits from now on lie so far in the future.
@@ -67,6 +74,8 @@ pub enum Output {
     Status { id: TransactionId, status: ShardStatus },
     /// Leadership is lost or doubtful: find out when this node leads (again).
     Relead,
+    /// For the successor in a planned transfer.
+    Handover(Arc<Handover>),
 }
 
 /// A decided transaction on its way.
@@ -165,6 +174,7 @@ pub struct Adjudicator {
     pub(crate) lead_nanos: u64,
     pub(crate) seen_after: Timestamp,
     pub(crate) seen_up_to: Timestamp,
+    pub(crate) transfer: Transfer,
 }
 
 impl Adjudicator {
@@ -197,6 +207,7 @@ impl Adjudicator {
             bumps: Vec::new(),
             seen_after: Timestamp::ZERO,
             seen_up_to: Timestamp::ZERO,
+            transfer: Transfer::default(),
         }
     }
 
@@ -242,8 +253,14 @@ impl Adjudicator {
             Input::Message(ShardMessage::Status(question)) => self.status(now, question, outputs),
             Input::Flush => self.flush(outputs),
             Input::Appended { number, result } => self.appended(now, number, result, outputs),
-            Input::Gained(leadership) => self.gained(leadership),
+            Input::Gained(leadership) => {
+                self.gained(leadership);
+                self.revoke_handover(now, outputs);
+            }
             Input::Lost => self.lost("leadership has moved", outputs),
+            Input::Drain => self.drain(),
+            Input::TransferEnded => self.transfer_ended(outputs),
+            Input::Offered(handover) => self.offered(handover, outputs),
             Input::Bump { token, at_least } => self.bump(now, token, at_least, outputs),
             Input::Ahead { token, lead_nanos } => self.ahead(now, token, lead_nanos, outputs),
             Input::Seen { after, up_to, committed } => {
@@ -251,6 +268,7 @@ impl Adjudicator {
             }
             Input::Tick => self.expire(now, outputs),
         }
+        self.hand_over_if_drained(outputs);
     }
 
     // ----- one shard -----
@@ -287,7 +305,7 @@ impl Adjudicator {
 
     /// Whether anything new can be taken on. What is refused here leaves no trace.
     pub(crate) fn admit(&self, now: ClockReading, tau_start: Timestamp) -> Result<(), Refusal> {
-        if !self.leading {
+        if !self.leading || self.is_draining() {
             return Err(unavailable(NOT_LEADING));
         }
         if self.batch.len() >= self.config.max_batch_transactions
@@ -578,6 +596,8 @@ impl Adjudicator {
                 _ => ShardStatus::Unknown,
             },
         };
+        self.transfer.has_denied_knowledge |=
+            !self.leading && question.tau_start.is_some() && status == ShardStatus::Unknown;
         outputs.push(Output::Status { id, status });
     }
 
@@ -590,7 +610,7 @@ impl Adjudicator {
         self.outcomes.fingerprint(hasher);
         (&self.fences, &self.early_votes, &self.waiting).hash(hasher);
         (&self.batch, &self.in_flight, &self.orphans).hash(hasher);
-        (self.seen_after, self.seen_up_to, self.lead_nanos).hash(hasher);
+        (self.seen_after, self.seen_up_to, self.lead_nanos, &self.transfer).hash(hasher);
     }
 }
 

@@ -18,6 +18,7 @@ use crate::adjudicator::{
 };
 use crate::config::{ENTRY_NANOS, IN_FLIGHT_MAX, Mutation};
 use crate::elsewhere::LEADERSHIP_LOST;
+use crate::handover::Stage;
 use crate::outcomes::Record;
 
 /// Appends of an earlier leadership whose results are still of interest.
@@ -182,11 +183,13 @@ impl Adjudicator {
         // In the same term an append without a result may still land: whatever this node has issued, promised or voted
         // for stays below the floor, and no promise is made before the journal has taken a new ceiling behind it.
         let known = leadership.ceiling.max(leadership.last_commit);
-        self.floor = self.floor.max(known);
-        if same_term {
-            self.floor = self.floor.max(self.bar).max(self.ceiling);
+        if !self.adopt(leadership) {
+            self.floor = self.floor.max(known);
+            if same_term {
+                self.floor = self.floor.max(self.bar).max(self.ceiling);
+            }
+            self.bar = self.floor;
         }
-        self.bar = self.floor;
         self.ceiling = if same_term { Timestamp::ZERO } else { leadership.ceiling };
         if self.config.broken(Mutation::ForgetFloor) {
             self.floor = Timestamp::ZERO;
@@ -200,10 +203,15 @@ impl Adjudicator {
     /// Everything that was not durable is undecided for good or unknown; nothing that was said needs to be remembered,
     /// because it is all below the floor of whoever leads next.
     pub(crate) fn lost(&mut self, reason: &str, outputs: &mut Vec<Output>) {
-        if !self.leading {
-            return;
+        if self.leading {
+            self.step_down(reason, outputs);
+            outputs.push(Output::Relead);
         }
+    }
+
+    pub(crate) fn step_down(&mut self, reason: &str, outputs: &mut Vec<Output>) {
         self.leading = false;
+        self.transfer.stage = Stage::Inactive;
         self.raising = false;
         let batch = Cargo::Transactions(std::mem::take(&mut self.batch_travelling));
         self.batch.clear();
@@ -228,7 +236,6 @@ impl Adjudicator {
         self.early_votes.clear();
         self.memory.clear();
         self.schema.clear();
-        outputs.push(Output::Relead);
     }
 
     fn fail_waiting(

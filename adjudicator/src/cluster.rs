@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::adjudicator::Adjudicator;
 use crate::config::Config;
 use crate::elsewhere::{Answer, Elsewhere, NoAnswer, Owner, Question, elsewhere, is_elsewhere};
+use crate::handover::Handover;
 use crate::lead::Followers;
 pub use crate::service::Standing;
 use crate::service::{INBOX, Request, Service, Visible, until_past};
@@ -34,6 +35,8 @@ use crate::service::{INBOX, Request, Service, Visible, until_past};
 const OWNER_PATIENCE: Duration = Duration::from_secs(10);
 /// How often it looks.
 const OWNER_POLL: Duration = Duration::from_millis(10);
+/// A prepare waits so many polls for a participant to have a leader. The election of a planned transfer takes fewer.
+const ELECTION_POLLS: u32 = 50;
 /// How often somebody who waits for an answer looks whether the shard has another owner.
 const REPLACED_POLL: Duration = Duration::from_millis(50);
 
@@ -96,6 +99,11 @@ struct Shared {
     delivered: Mutex<Timestamp>,
     /// The highest floor that was heard of.
     floor: AtomicU64,
+}
+
+/// Keeps a shard from taking on work during a planned transfer.
+pub struct Pause {
+    _ended: oneshot::Sender<()>,
 }
 
 /// All adjudicators of this process. Cheap to clone; the shards' tasks end with the last clone.
@@ -301,6 +309,25 @@ impl Cluster {
                 None => Answer::NotOwner,
             },
         }
+    }
+
+    /// Begins a planned transfer of a shard that this node leads. The future gives the handover once the shard has finished its
+    /// commits, or `None` if it does not lead or is overloaded.
+    pub fn drain(&self, shard: ShardId) -> (Pause, BoxFuture<Option<Arc<Handover>>>) {
+        let ((reply, handover), (pause, ended)) = (oneshot::channel(), oneshot::channel());
+        if let Some(shard) = self.shared.shards.get(shard.0 as usize) {
+            let _ = shard.inbox.try_send(Request::Drain { reply, ended });
+        }
+        (Pause { _ended: pause }, Box::pin(async move { handover.await.ok() }))
+    }
+
+    /// Gives a shard the handover of the leader that it is about to succeed.
+    pub async fn offer(&self, shard: ShardId, handover: Handover) {
+        let Some(shard) = self.shared.shards.get(shard.0 as usize) else { return };
+        let (taken, done) = oneshot::channel();
+        // Both fail only if the shard's task has ended.
+        let _ = shard.inbox.send(Request::Offer { handover: Arc::new(handover), taken }).await;
+        let _ = done.await;
     }
 
     /// Takes a message from a shard of another node. One that finds the inbox full is lost.
@@ -510,8 +537,15 @@ impl Shared {
     }
 
     /// Has a transaction decided by whoever leads the shard. While nobody does, or the one that was asked does not any
-    /// more and has done nothing, it looks again.
-    async fn decide(&self, shard: ShardId, message: ShardMessage, id: TransactionId) -> Outcome {
+    /// more and has done nothing, it looks again. The votes went to the same wrong place, so the other participants then get
+    /// their `prepares` again.
+    async fn decide(
+        &self,
+        shard: ShardId,
+        message: ShardMessage,
+        id: TransactionId,
+        prepares: Vec<(ShardId, ShardMessage)>,
+    ) -> Outcome {
         let mut patience = std::pin::pin!(tokio::time::sleep(OWNER_PATIENCE));
         loop {
             let outcome = match self.owner(shard) {
@@ -533,6 +567,37 @@ impl Shared {
                 biased;
                 () = &mut patience => return outcome,
                 () = tokio::time::sleep(OWNER_POLL) => {}
+            }
+            if self.owner(shard) != Owner::Nobody {
+                for (to, prepare) in &prepares {
+                    self.try_tell(*to, prepare.clone()).await;
+                }
+            }
+        }
+    }
+
+    /// Sends a prepare to a participant, or returns it if the shard has no leader.
+    async fn try_tell(&self, to: ShardId, message: ShardMessage) -> Option<ShardMessage> {
+        match (self.owner(to), &self.elsewhere) {
+            (Owner::Node(node), Some(elsewhere)) => elsewhere.tell(node, to, message),
+            (Owner::Nobody, _) => return Some(message),
+            _ => {
+                // A participant that has ended cannot vote; the leader runs out of time.
+                if let Some(shard) = self.shards.get(to.0 as usize) {
+                    let _ = shard.inbox.send(Request::Message(message)).await;
+                }
+            }
+        }
+        None
+    }
+
+    /// Sends a prepare when the participant's election is over. The transaction would otherwise hold its keys until its votes expire.
+    async fn tell_after_election(self: Arc<Self>, to: ShardId, mut message: ShardMessage) {
+        for _ in 0..ELECTION_POLLS {
+            tokio::time::sleep(OWNER_POLL).await;
+            match self.try_tell(to, message).await {
+                Some(unsent) => message = unsent,
+                None => return,
             }
         }
     }
@@ -627,6 +692,7 @@ impl Commitment {
         let mut actions = Vec::new();
         self.coordinator.start(&mut actions);
         loop {
+            let mut prepares = self.prepares_in(&actions);
             for action in actions.drain(..) {
                 match action {
                     Action::Done(outcome) => {
@@ -636,7 +702,7 @@ impl Commitment {
                         return outcome;
                     }
                     Action::Wait { nanos } => self.wait = Duration::from_nanos(nanos),
-                    Action::Send { to, message } => self.send(to, message).await,
+                    Action::Send { to, message } => self.send(to, message, &mut prepares).await,
                 }
             }
             let event = tokio::select! {
@@ -648,7 +714,24 @@ impl Commitment {
         }
     }
 
-    async fn send(&mut self, to: ShardId, message: ShardMessage) {
+    /// The messages to other participants, if the deciding shard can move.
+    fn prepares_in(&self, actions: &[Action]) -> Vec<(ShardId, ShardMessage)> {
+        let can_move = self.shared.elsewhere.as_ref().is_some_and(|elsewhere| elsewhere.several());
+        let prepares = actions.iter().filter_map(|action| match action {
+            Action::Send { to, message } if can_move && self.coordinator.leader() != Some(*to) => {
+                Some((*to, message.clone()))
+            }
+            Action::Send { .. } | Action::Wait { .. } | Action::Done(_) => None,
+        });
+        prepares.collect()
+    }
+
+    async fn send(
+        &mut self,
+        to: ShardId,
+        message: ShardMessage,
+        prepares: &mut Vec<(ShardId, ShardMessage)>,
+    ) {
         let (id, shared) = (self.id, self.shared.clone());
         if let ShardMessage::Status(question) = message {
             let answer = async move {
@@ -660,18 +743,13 @@ impl Commitment {
             };
             self.answers.push(Box::pin(answer));
         } else if self.coordinator.leader() != Some(to) {
-            // A participant that has ended cannot vote; the leader runs out of time.
-            match (shared.owner(to), &shared.elsewhere) {
-                (Owner::Node(node), Some(elsewhere)) => elsewhere.tell(node, to, message),
-                (Owner::Nobody, _) => {}
-                _ => {
-                    if let Some(shard) = shared.shards.get(to.0 as usize) {
-                        let _ = shard.inbox.send(Request::Message(message)).await;
-                    }
-                }
+            if let Some(unsent) = shared.try_tell(to, message).await {
+                tokio::spawn(shared.tell_after_election(to, unsent));
             }
         } else if shared.elsewhere.as_ref().is_some_and(|elsewhere| elsewhere.several()) {
-            let answer = async move { Event::Reply(shared.decide(to, message, id).await) };
+            let prepares = std::mem::take(prepares);
+            let answer =
+                async move { Event::Reply(shared.decide(to, message, id, prepares).await) };
             self.answers.push(Box::pin(answer));
         } else {
             self.send_here(to, message).await;

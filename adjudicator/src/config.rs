@@ -52,6 +52,9 @@ pub struct Config {
     pub max_batch_bytes: usize,
     /// Requests for promises that wait.
     pub max_bumps: usize,
+    /// The size of the keys, and of the outcomes, in a handover. The oldest are left out.
+    pub max_handover_key_bytes: usize,
+    pub max_handover_outcome_bytes: usize,
     /// Makes the places of keys in the hash table unpredictable.
     pub hash_seed: u64,
     /// A rule to leave out. It takes effect only in builds with debug assertions.
@@ -77,6 +80,8 @@ impl Default for Config {
             max_batch_transactions: 1_024,
             max_batch_bytes: 8 << 20,
             max_bumps: 1_024,
+            max_handover_key_bytes: 2 << 20,
+            max_handover_outcome_bytes: 1 << 20,
             hash_seed: 0x51_7C_C1_B7_27_22_0A_95,
             mutation: None,
         }
@@ -117,4 +122,10 @@ pub enum Mutation {
     ForgetOutcomes,
     /// Tells participants that a transaction is off although a predecessor may have committed it.
     AbandonWithoutAuthority,
+    /// Hands over while the outcome of a vote is still open.
+    HandOverOpenVotes,
+    /// Adopts a handover although another node has led since.
+    AdoptFromAnyTerm,
+    /// Adopts a handover although its sender has appended since.
+    AdoptAtAnyPosition,
 }

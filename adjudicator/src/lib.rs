@@ -15,6 +15,7 @@
 //! Where to read: the rules of one shard in `adjudicator` and `appends`, of several in `shards`, of promises in `promises`, the
 //! conflict classes in `classes`. `service` runs a shard, `cluster` and `elsewhere` find and reach shards here and on other
 //! nodes, `wire` carries what is said between nodes. `lead` and `ahead` spare readers in other regions the way here.
+//! `handover` passes the state on in a planned leader transfer.
 //!
 //! Upholds: I1, I2, I3, D2, F1, F2, A1
 
@@ -26,6 +27,7 @@ pub mod cluster;
 pub mod config;
 pub mod elsewhere;
 mod fences;
+pub mod handover;
 mod lead;
 mod measure;
 pub mod memory;

@@ -12,9 +12,11 @@
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
+use bytes::Bytes;
 use protocol::key::table_of;
 use protocol::transaction::ConflictClass;
 use protocol::{Timestamp, TransactionId};
+use serde::{Deserialize, Serialize};
 
 use crate::classes::{REMEMBERED, conflicting, remembered};
 
@@ -50,6 +52,14 @@ impl Entry {
     fn latest(&self) -> Timestamp {
         self.taus.iter().copied().max().unwrap_or_default()
     }
+}
+
+/// An entry in a handover.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct KeyHistory {
+    key: Bytes,
+    taus: [Timestamp; REMEMBERED],
+    writer: TransactionId,
 }
 
 /// A commit that stands in the way.
@@ -105,6 +115,42 @@ impl ConflictMemory {
     /// Forgets everything; the owner's floor must cover it.
     pub fn clear(&mut self) {
         *self = ConflictMemory::new(self.maximum, self.seed);
+    }
+
+    /// The entries that were touched last and fit into `bytes`, oldest first, and the floor that the others demand.
+    pub(crate) fn newest(&self, bytes: usize) -> (Vec<KeyHistory>, Timestamp) {
+        let (mut kept, mut floor, mut used) = (Vec::new(), Timestamp::ZERO, 0);
+        let mut at = self.newest;
+        while at != NOBODY {
+            let entry = &self.entries[at as usize];
+            used += entry.key.len() + size_of_val(&entry.taus) + size_of::<TransactionId>();
+            if used <= bytes {
+                let key = Bytes::copy_from_slice(&entry.key);
+                kept.push(KeyHistory { key, taus: entry.taus, writer: entry.writer });
+            } else {
+                floor = floor.max(entry.latest());
+            }
+            at = entry.older;
+        }
+        kept.reverse();
+        (kept, floor)
+    }
+
+    /// Replaces the contents with what [`ConflictMemory::newest`] gave. Returns the floor that what did not fit demands.
+    pub(crate) fn restore(&mut self, history: Vec<KeyHistory>) -> Timestamp {
+        use ConflictClass::{Delta, Exclusive, KeyShare, NonKeyUpdate};
+        self.clear();
+        let mut floor = None;
+        for KeyHistory { key, taus, writer } in history {
+            let classes: [ConflictClass; REMEMBERED] = [Exclusive, NonKeyUpdate, Delta, KeyShare];
+            for class in classes {
+                let tau = remembered(class).map_or(Timestamp::ZERO, |place| taus[place]);
+                if tau > Timestamp::ZERO {
+                    floor = floor.max(self.record(&key, class, tau, writer, Timestamp::ZERO));
+                }
+            }
+        }
+        floor.unwrap_or_default()
     }
 
     /// The latest commit after `tau_start` that conflicts with `class` on `key`.

@@ -7,9 +7,10 @@ use std::hash::{Hash, Hasher};
 
 use protocol::transaction::Refusal;
 use protocol::{ShardId, Timestamp, TransactionId};
+use serde::{Deserialize, Serialize};
 
-/// What this shard knows about one transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// What this shard knows about one transaction. Handovers contain it, so it changes only by appended variants.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Record {
     /// Waits, or votes are being collected, or this shard has voted.
     Running,
@@ -30,6 +31,17 @@ pub enum Record {
         leader: ShardId,
     },
 }
+
+/// An outcome in a handover, with the floor that forgetting it demands.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Ended {
+    pub id: TransactionId,
+    pub record: Record,
+    pub floor: Timestamp,
+}
+
+/// The encoded size of an [`Ended`] without a key or a message.
+const ENDED_BYTES: usize = 40;
 
 /// The window.
 #[derive(Clone, Debug)]
@@ -93,6 +105,24 @@ impl Outcomes {
         let (forgotten, floor) = self.ended.pop_front()?;
         self.records.remove(&forgotten);
         Some(floor)
+    }
+
+    /// The last ends that fit into `bytes`, oldest first, and the floor that the others demand.
+    pub fn newest(&self, bytes: usize) -> (Vec<Ended>, Timestamp) {
+        let (mut kept, mut left_out, mut used) = (Vec::new(), Timestamp::ZERO, 0);
+        for &(id, floor) in self.ended.iter().rev() {
+            let record = if used <= bytes { self.records.get(&id) } else { None };
+            used += ENDED_BYTES;
+            if let Some(Record::Refused(refusal)) = record {
+                used += postcard::to_stdvec(refusal).map_or(0, |encoded| encoded.len());
+            }
+            match record.filter(|_| used <= bytes) {
+                Some(record) => kept.push(Ended { id, record: record.clone(), floor }),
+                None => left_out = left_out.max(floor),
+            }
+        }
+        kept.reverse();
+        (kept, left_out)
     }
 
     pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {

@@ -4,14 +4,19 @@ use std::collections::BTreeMap;
 
 use protocol::transaction::SchemaUse;
 use protocol::{TableId, Timestamp};
+use serde::{Deserialize, Serialize};
 
 use crate::classes::Relation;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Changes {
     definition: Timestamp,
     rows: Timestamp,
 }
+
+/// A table's entry in a handover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TableHistory(TableId, Changes);
 
 /// How `mine` relates to `other` on the same table, when the other was committed, or voted for, since my `tau_start`.
 ///
@@ -42,6 +47,21 @@ impl SchemaMemory {
 
     pub fn clear(&mut self) {
         self.tables.clear();
+    }
+
+    pub fn history(&self) -> Vec<TableHistory> {
+        self.tables.iter().map(|(table, changes)| TableHistory(*table, *changes)).collect()
+    }
+
+    /// Replaces the contents. Returns the floor that what did not fit demands.
+    pub fn restore(&mut self, history: Vec<TableHistory>) -> Timestamp {
+        self.clear();
+        let mut floor = None;
+        for TableHistory(table, changes) in history {
+            floor = floor.max(self.record(SchemaUse::Definition(table), changes.definition));
+            floor = floor.max(self.record(SchemaUse::Rows(table), changes.rows));
+        }
+        floor.unwrap_or_default()
     }
 
     /// Whether something committed after `tau_start` conflicts with `mine`.

@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::adjudicator::{Adjudicator, Input, Output};
 use crate::cluster::Peers;
+use crate::handover::Handover;
 use crate::lead::Quantile;
 use crate::measure::Measure;
 
@@ -70,6 +71,15 @@ pub(crate) enum Request {
         up_to: Timestamp,
         committed: Arc<Vec<(TransactionId, Timestamp)>>,
     },
+    /// Begins a planned transfer, which lasts until the sender of `ended` is dropped.
+    Drain {
+        reply: oneshot::Sender<Arc<Handover>>,
+        ended: oneshot::Receiver<()>,
+    },
+    Offer {
+        handover: Arc<Handover>,
+        taken: oneshot::Sender<()>,
+    },
     /// How things stand.
     Standing {
         reply: oneshot::Sender<Standing>,
@@ -115,6 +125,8 @@ pub(crate) struct Service {
     bumps: HashMap<u64, oneshot::Sender<Result<Promise, BumpError>>>,
     aheads: HashMap<u64, oneshot::Sender<Option<PromiseAhead>>>,
     next_token: u64,
+    handover: Option<oneshot::Sender<Arc<Handover>>>,
+    transfer_ended: Option<oneshot::Receiver<()>>,
     /// The last append was refused because another node leads.
     deposed: bool,
     append_time: Quantile,
@@ -148,6 +160,8 @@ impl Service {
             bumps: HashMap::new(),
             aheads: HashMap::new(),
             next_token: 0,
+            handover: None,
+            transfer_ended: None,
             deposed: false,
             append_time: Quantile::new(8),
             shared,
@@ -168,7 +182,11 @@ impl Service {
                     self.take_append(appended);
                     self.take_ready_appends();
                 }
-                leadership = lead(&mut self.leading), if self.leading.is_some() => {
+                _ = resolved(&mut self.transfer_ended), if self.transfer_ended.is_some() => {
+                    self.transfer_ended = None;
+                    self.step(Input::TransferEnded);
+                }
+                leadership = resolved(&mut self.leading), if self.leading.is_some() => {
                     self.take_leadership(leadership);
                 }
                 count = self.inbox.recv_many(&mut requests, BATCH) => {
@@ -225,7 +243,12 @@ impl Service {
         self.leading = None;
         match leadership {
             Ok(_) if fires(Site::LeadAgain) => self.lead_after(LEAD_RETRY),
-            Ok(leadership) => self.step(Input::Gained(leadership)),
+            Ok(leadership) => {
+                self.step(Input::Gained(leadership));
+                if self.machine.has_adopted() {
+                    metrics::counter!("quorate_adjudicator_handovers_total").increment(1);
+                }
+            }
             // A journal that has stopped for good ends the shard's work; requests get their answer.
             Err(JournalError::Closed { .. }) => {}
             Err(_) => self.lead_after(LEAD_RETRY),
@@ -273,9 +296,17 @@ impl Service {
                 let committed = committed.as_ref().clone();
                 self.step(Input::Seen { after, up_to, committed });
             }
+            Request::Drain { reply, ended } => {
+                (self.handover, self.transfer_ended) = (Some(reply), Some(ended));
+                self.step(Input::Drain);
+            }
+            Request::Offer { handover, taken } => {
+                self.step(Input::Offered(handover));
+                let _ = taken.send(());
+            }
             Request::Standing { reply } => {
                 let standing = Standing {
-                    leading: self.machine.is_leading(),
+                    leading: self.machine.is_established(),
                     floor: self.machine.floor(),
                     ceiling: self.machine.ceiling(),
                     keys: self.machine.sizes().keys,
@@ -298,6 +329,9 @@ impl Service {
             self.perform(output);
         }
         self.outputs = outputs;
+        if !self.machine.is_draining() {
+            self.handover = None;
+        }
     }
 
     fn perform(&mut self, output: Output) {
@@ -335,6 +369,11 @@ impl Service {
             Output::Status { id, status } => {
                 for reply in self.questions.remove(&id).unwrap_or_default() {
                     let _ = reply.send(status);
+                }
+            }
+            Output::Handover(handover) => {
+                if let Some(reply) = self.handover.take() {
+                    let _ = reply.send(handover);
                 }
             }
             Output::Relead if self.deposed => self.lead_after(RELEAD_PAUSE),
@@ -397,10 +436,8 @@ pub(crate) async fn until_past(clock: &dyn Clock, tau: Timestamp) {
     }
 }
 
-async fn lead(
-    leading: &mut Option<BoxFuture<Result<Leadership, JournalError>>>,
-) -> Result<Leadership, JournalError> {
-    match leading {
+async fn resolved<F: Future + Unpin>(future: &mut Option<F>) -> F::Output {
+    match future {
         Some(future) => future.await,
         None => std::future::pending().await,
     }

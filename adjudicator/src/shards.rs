@@ -48,7 +48,7 @@ use crate::adjudicator::{
     Adjudicator, Claims, Judgement, Obstacle, Output, Reach, Waiter, check_keys, reply, unavailable,
 };
 use crate::config::Mutation;
-use crate::elsewhere::ended_by_vote;
+use crate::elsewhere::{elsewhere, ended_by_vote};
 use crate::fences::{Hold, Leading, Phase, Prepared};
 use crate::outcomes::Record;
 
@@ -61,6 +61,10 @@ impl Adjudicator {
     ) {
         if self.prepared_again(&prepare, outputs) {
             return;
+        }
+        if self.is_draining() && prepare.lead.is_some() {
+            // Not an abort: the coordinator takes the same request to the successor.
+            return reply(outputs, prepare.id, elsewhere());
         }
         let room = self.fences.len() < self.config.max_prepared;
         let admitted = match self.admit(now, prepare.tau_start) {

@@ -29,6 +29,7 @@ pub mod node;
 mod node_tests;
 mod reader;
 pub mod timing;
+mod transfer;
 #[cfg(test)]
 mod wire_tests;
 
@@ -41,3 +42,4 @@ pub use group::wire::{JOURNAL_SERVICE, JournalService, WireTransport};
 pub use log::Pace;
 pub use membership::{GroupStatus, Member, MembershipError};
 pub use node::{JournalConfig, Node};
+pub use transfer::{LeaderState, TransferGuard};

@@ -108,7 +108,7 @@ fn refused(error: RaftError<JournalTypes, ClientWriteError<JournalTypes>>) -> Me
 }
 
 impl Node {
-    fn group(&self, journal: JournalId) -> Result<&Running, MembershipError> {
+    pub(crate) fn group(&self, journal: JournalId) -> Result<&Running, MembershipError> {
         self.running.get(&journal).ok_or(MembershipError::NoJournal { journal: journal.0 })
     }
 
@@ -167,21 +167,6 @@ impl Node {
         voters: BTreeSet<u64>,
     ) -> Result<(), MembershipError> {
         self.change(journal, ChangeMembers::ReplaceAllVoters(voters), true).await
-    }
-
-    /// Asks the leader, which must be this node, to hand over. Returns when it is under way; `leader` shows the result.
-    pub async fn transfer_leader(
-        &self,
-        journal: JournalId,
-        to: u64,
-    ) -> Result<(), MembershipError> {
-        let raft = &self.group(journal)?.raft;
-        let leader = self.leader(journal);
-        if leader != Some(*raft.node_id()) {
-            return Err(MembershipError::NotLeader { leader });
-        }
-        let handed = raft.trigger().transfer_leader(to).await;
-        handed.map_err(|error| MembershipError::Refused { reason: error.to_string() })
     }
 
     /// Lets the other voters elect and decide without these, if all of them agree. To be called on each of the others, and never

@@ -23,6 +23,7 @@ use crate::group::storage::GroupLog;
 use crate::group::succession::{self, Candidacy};
 use crate::group::types::JournalTypes;
 use crate::log::{Log, LogConfig, Pace};
+use crate::transfer::Transfers;
 
 pub(crate) type Group = Raft<JournalTypes, Machine>;
 
@@ -95,6 +96,7 @@ pub(crate) struct Running {
 pub struct Node {
     pub(crate) log: Log,
     pub(crate) running: HashMap<JournalId, Running>,
+    pub(crate) transfers: Transfers,
     receiver: Receiver,
     closing: watch::Sender<bool>,
 }
@@ -132,7 +134,13 @@ impl Node {
             early: Early::default(),
         };
         let closing = watch::Sender::new(false);
-        let mut node = Node { log, running: HashMap::new(), receiver, closing };
+        let mut node = Node {
+            log,
+            running: HashMap::new(),
+            transfers: Transfers::default(),
+            receiver,
+            closing,
+        };
         for (journal, persisted) in journals {
             let started =
                 node.start(&config, journal, persisted, sink.clone(), transport.clone()).await;

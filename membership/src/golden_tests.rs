@@ -37,6 +37,7 @@ fn messages_have_the_bytes_that_they_always_had() {
             "shard" => bytes::<ShardMessage>,
             "question" => bytes::<Question>,
             "answer" => bytes::<Answer>,
+            "handover" => bytes::<adjudicator::handover::Handover>,
             "promise-ahead" => bytes::<PromiseAhead>,
             "entry" => bytes::<JournalEntry>,
             "group-request" => bytes::<GroupRequest>,

@@ -37,6 +37,7 @@ mod error;
 pub mod fault_tolerance;
 #[cfg(test)]
 mod golden_tests;
+mod handover;
 pub mod heartbeat;
 pub mod hooks;
 pub mod identity;

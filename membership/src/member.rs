@@ -291,8 +291,8 @@ impl Member {
 
     async fn transfer_leaderships(&self) {
         let (journals, own) = (self.journals(), u64::from(self.membership().node_id()));
-        for journal in self.context.journal_ids() {
-            let Ok(status) = journals.status(journal) else { continue };
+        let transfer = |journal| async move {
+            let Ok(status) = journals.status(journal) else { return };
             let successor = status.members.iter().find(|member| {
                 let is_caught_up = member.lacks.is_some_and(|lag| lag < MAX_LAG_TO_LEAD);
                 member.node != own && member.votes && is_caught_up
@@ -300,11 +300,13 @@ impl Member {
             if let Some(successor) = successor
                 && journals.transfer_leader(journal, successor.node).await.is_ok()
             {
-                while journals.leader(journal) == Some(own) {
+                // Until the successor is known, other nodes still send their lock releases here.
+                while journals.leader(journal).is_none_or(|leader| leader == own) {
                     tokio::time::sleep(LEADER_POLL).await;
                 }
             }
-        }
+        };
+        futures::future::join_all(self.context.journal_ids().map(transfer)).await;
     }
 
     /// Transfers leaderships, stops the roles and flushes storage.

@@ -2,4 +2,5 @@
 
 mod cluster;
 mod entries;
+mod handover;
 mod snapshot_isolation;

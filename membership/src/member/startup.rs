@@ -32,6 +32,7 @@ use crate::changes::MembershipChanges;
 use crate::clocks::{CLOCK_SERVICE, ClockSync};
 use crate::cluster_version::{VERSION_SERVICE, VersionService, Versions};
 use crate::commit::CommitService;
+use crate::handover::{HANDOVER_SERVICE, HandoverService};
 use crate::heartbeat::{HEARTBEAT_SERVICE, Heartbeats};
 use crate::join::JoinService;
 use crate::placement::reconciler::Reconciler;
@@ -285,6 +286,10 @@ impl Startup {
             Arc::new(ShardService::new(adjudicators.clone(), ahead.clone())),
         );
         rpc.register(AHEAD_SERVICE, ahead.clone());
+        let handover =
+            Arc::new(HandoverService::new(self.membership.clone(), adjudicators.clone()));
+        context.journals.add_leader_state(Arc::<HandoverService>::downgrade(&handover));
+        rpc.register(HANDOVER_SERVICE, handover);
         rpc.register(TRIM_SERVICE, Arc::new(TrimService(trimmer.clone())));
         rpc.register(VERSION_SERVICE, Arc::new(VersionService(versions.clone())));
         rpc.register(transport::STRANGERS, Arc::new(join));

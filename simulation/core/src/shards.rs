@@ -87,6 +87,7 @@ impl World {
                 }
                 Output::Ahead { promise: None, .. } => {}
                 Output::Promised { answer: Err(_), .. } => self.mark("promise refused"),
+                Output::Handover(_) => unreachable!("this simulator begins no planned transfer"),
                 Output::Relead => {
                     self.mark("leadership doubted");
                     let after = self.random.between(MILLI, 20 * MILLI);

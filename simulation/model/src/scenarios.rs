@@ -74,6 +74,7 @@ const NO_FAULTS: Budget = Budget {
     timeouts: 0,
     seen: 0,
     aheads: 0,
+    transfers: 0,
 };
 
 /// Two transactions over two shards that conflict, and one that comes later.
@@ -167,6 +168,25 @@ pub fn all() -> Vec<Scenario> {
     ]
 }
 
+/// Planned transfers that succeed, fail, or are overtaken by a crash.
+pub fn transfers() -> Vec<Scenario> {
+    let scenario = |name, requests, budget| Scenario { name, requests, budget, clock_error: 0 };
+    let one = Budget { transfers: 1, ..NO_FAULTS };
+    let rivals = || vec![writes(1, -1, &[1], EXCLUSIVE), writes(2, 0, &[1], EXCLUSIVE)];
+    let late = vec![writes(1, -1, &[1], EXCLUSIVE), writes(2, 4, &[1], EXCLUSIVE)];
+    vec![
+        scenario("pair, transfer", pair(), one),
+        scenario("rivals, two transfers", rivals(), Budget { transfers: 2, ..one }),
+        scenario("rivals, transfer, retry", rivals(), Budget { timeouts: 1, ..one }),
+        scenario("late, transfer", late, Budget { time: 2, ..one }),
+        scenario(
+            "lone, transfer, crash",
+            vec![writes(1, -1, &[1], EXCLUSIVE)],
+            Budget { crashes: 1, bumps: 1, ..one },
+        ),
+    ]
+}
+
 /// Everything at once: too much to exhaust, right for random walks and long searches.
 pub fn large() -> Vec<Scenario> {
     let budget = Budget {
@@ -180,6 +200,7 @@ pub fn large() -> Vec<Scenario> {
         timeouts: 3,
         seen: 3,
         aheads: 3,
+        transfers: 3,
     };
     let all = [("ring", ring()), ("pair", pair()), ("shares", shares()), ("skew", skew())];
     let scenario = |(name, requests)| Scenario { name, requests, budget, clock_error: 1 };

@@ -3,6 +3,7 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use adjudicator::handover::Handover;
 use adjudicator::{Adjudicator, Config, Input, Mutation, Output};
 use coordinator::{Coordinator, Event};
 use protocol::adjudication::{Promise, PromiseAhead, ShardMessage};
@@ -32,6 +33,8 @@ pub struct Budget {
     pub seen: u8,
     /// Promises ahead of time.
     pub aheads: u8,
+    /// Planned transfers that begin.
+    pub transfers: u8,
 }
 
 /// Which adjudicator of a shard.
@@ -77,6 +80,18 @@ pub enum Action {
     Relead {
         shard: usize,
     },
+    /// A planned transfer begins.
+    Drain {
+        shard: usize,
+    },
+    /// It fails, and the leader goes on.
+    TransferFails {
+        shard: usize,
+    },
+    /// The node that has the handover is elected, however much has happened since.
+    Inherit {
+        shard: usize,
+    },
     Time,
     Tick {
         shard: usize,
@@ -111,6 +126,7 @@ pub struct Instance {
     term: u64,
     leadership: Leadership,
     wants_lead: bool,
+    is_transferring: bool,
     /// Appends that the journal has not taken; `true` once the result was given as unknown.
     pending: Vec<(u64, Arc<JournalEntry>, bool)>,
     results: Vec<(u64, Result<Position, JournalError>)>,
@@ -137,6 +153,8 @@ pub struct Shard {
     pub leader: Instance,
     pub ghost: Option<Instance>,
     pub journal: Vec<Durable>,
+    /// What a node that may lead next was offered.
+    handover: Option<Arc<Handover>>,
     clock_offset: i64,
 }
 
@@ -213,12 +231,13 @@ impl World {
         config: Arc<Config>,
     ) -> World {
         let shards = map.shards().map(|shard| Shard {
-            leader: Instance::new(shard, 1, initial_leadership(), config.clone()),
+            leader: Instance::new(shard, 1, initial_leadership(), None, config.clone()),
             ghost: None,
             journal: vec![Durable::new(
                 1,
                 Arc::new(JournalEntry::Ceiling(initial_leadership().ceiling)),
             )],
+            handover: None,
             clock_offset: 0,
         });
         let transactions = requests.iter().map(|request| Transaction {
@@ -293,6 +312,14 @@ impl World {
         if state.leader.wants_lead {
             actions.push(Action::Relead { shard });
         }
+        if state.leader.is_transferring {
+            actions.push(Action::TransferFails { shard });
+        } else if self.budget.transfers > 0 && state.leader.machine.is_leading() {
+            actions.push(Action::Drain { shard });
+        }
+        if state.handover.is_some() {
+            actions.push(Action::Inherit { shard });
+        }
         for surviving in 0..=state.leader.pending.len() {
             if self.budget.crashes > 0 {
                 actions.push(Action::Crash { shard, surviving });
@@ -339,17 +366,30 @@ impl World {
             Action::Result { shard, who } => self.result(shard, who),
             Action::Crash { shard, surviving } => {
                 self.budget.crashes -= 1;
-                self.succeed(shard, surviving);
+                self.succeed(shard, surviving, None);
             }
             Action::Supplant { shard, surviving } => {
                 self.budget.ghosts -= 1;
-                let ghost = self.succeed(shard, surviving);
+                let ghost = self.succeed(shard, surviving, None);
                 self.shards[shard].ghost = Some(ghost);
             }
             Action::Relead { shard } => {
                 self.shards[shard].leader.wants_lead = false;
                 let leadership = self.shards[shard].leader.leadership;
                 self.step(shard, Who::Leader, Input::Gained(leadership));
+            }
+            Action::Drain { shard } => {
+                self.budget.transfers -= 1;
+                self.shards[shard].leader.is_transferring = true;
+                self.step(shard, Who::Leader, Input::Drain);
+            }
+            Action::TransferFails { shard } => {
+                self.shards[shard].leader.is_transferring = false;
+                self.step(shard, Who::Leader, Input::TransferEnded);
+            }
+            Action::Inherit { shard } => {
+                let handover = self.shards[shard].handover.take();
+                self.succeed(shard, 0, handover);
             }
             Action::Time => {
                 self.budget.time -= 1;
@@ -476,6 +516,7 @@ impl World {
                     self.coordinate(transaction, Event::Status(status));
                 }
             }
+            Output::Handover(handover) => self.shards[shard].handover = Some(handover),
             Output::Relead => self.instance_mut(shard, who).wants_lead = who == Who::Leader,
         }
     }
@@ -563,7 +604,12 @@ impl World {
 
     /// A successor takes over; `surviving` of the appends under way are in the journal before it does. Returns the
     /// predecessor.
-    fn succeed(&mut self, shard: usize, surviving: usize) -> Instance {
+    fn succeed(
+        &mut self,
+        shard: usize,
+        surviving: usize,
+        handover: Option<Arc<Handover>>,
+    ) -> Instance {
         for _ in 0..surviving {
             self.accept(shard);
         }
@@ -586,8 +632,13 @@ impl World {
                 }
             }
         }
-        let successor =
-            Instance::new(ShardId(shard as u32), leadership.term, leadership, self.config.clone());
+        let successor = Instance::new(
+            ShardId(shard as u32),
+            leadership.term,
+            leadership,
+            handover,
+            self.config.clone(),
+        );
         let mut old = std::mem::replace(&mut state.leader, successor);
         for (number, _, doubted) in std::mem::take(&mut old.pending) {
             if !doubted {
@@ -663,7 +714,7 @@ impl World {
             if let Some(ghost) = &shard.ghost {
                 ghost.hash_into(&mut hasher);
             }
-            shard.clock_offset.hash(&mut hasher);
+            (shard.clock_offset, &shard.handover).hash(&mut hasher);
             for durable in &shard.journal {
                 durable.digest.hash(&mut hasher);
             }
@@ -689,9 +740,18 @@ fn initial_leadership() -> Leadership {
 }
 
 impl Instance {
-    fn new(shard: ShardId, term: u64, leadership: Leadership, config: Arc<Config>) -> Instance {
+    fn new(
+        shard: ShardId,
+        term: u64,
+        leadership: Leadership,
+        handover: Option<Arc<Handover>>,
+        config: Arc<Config>,
+    ) -> Instance {
         let mut machine = Adjudicator::new(shard, config);
         let now = ClockReading::exact(Timestamp(START));
+        if let Some(handover) = handover {
+            machine.step(now, Input::Offered(handover), &mut Vec::new());
+        }
         machine.step(now, Input::Gained(leadership), &mut Vec::new());
         let mut instance = Instance {
             machine: Arc::new(machine),
@@ -699,6 +759,7 @@ impl Instance {
             term,
             leadership,
             wants_lead: false,
+            is_transferring: false,
             pending: Vec::new(),
             results: Vec::new(),
         };
@@ -714,5 +775,6 @@ impl Instance {
 
     fn hash_into(&self, hasher: &mut impl Hasher) {
         (self.fingerprint, self.term, self.wants_lead, &self.pending, &self.results).hash(hasher);
+        self.is_transferring.hash(hasher);
     }
 }

@@ -7,3 +7,4 @@ mod mutations;
 mod random;
 mod read_committed;
 mod staged;
+mod transfers;

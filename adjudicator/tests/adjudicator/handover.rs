@@ -1,0 +1,161 @@
+//! What a successor knows after a planned transfer, and when it must not use it.
+
+use std::sync::Arc;
+
+use adjudicator::handover::Handover;
+use adjudicator::{Adjudicator, Config, Input, Output};
+use bytes::Bytes;
+use protocol::adjudication::{ShardMessage, StatusQuestion};
+use protocol::journal::{Leadership, Position};
+use protocol::transaction::{CommitRequest, ConflictClass, Outcome, Refusal, SchemaUse, Write};
+use protocol::{ClockReading, ShardId, TableId, Timestamp, TransactionId};
+
+const START: u64 = 900;
+const NOW: u64 = 1_000;
+const CEILING: Timestamp = Timestamp(1_000_000);
+
+/// An adjudicator whose appends are durable at once.
+struct Leader {
+    machine: Adjudicator,
+    position: Position,
+}
+
+impl Leader {
+    fn new(config: &Config) -> Leader {
+        let machine = Adjudicator::new(ShardId(0), Arc::new(config.clone()));
+        Leader { machine, position: Position(0) }
+    }
+
+    fn first(config: &Config) -> Leader {
+        let mut leader = Leader::new(config);
+        leader.gain(1, Position(0), Timestamp(START));
+        leader
+    }
+
+    fn step(&mut self, input: Input) -> Vec<Output> {
+        let (now, mut outputs) = (ClockReading::exact(Timestamp(NOW)), Vec::new());
+        self.machine.step(now, input, &mut outputs);
+        self.machine.step(now, Input::Flush, &mut outputs);
+        for output in outputs.clone() {
+            if let Output::Append { number, .. } = output {
+                self.position.0 += 1;
+                outputs.extend(self.step(Input::Appended { number, result: Ok(self.position) }));
+            }
+        }
+        outputs
+    }
+
+    fn gain(&mut self, term: u64, position: Position, ceiling: Timestamp) {
+        self.position = position;
+        self.step(Input::Gained(Leadership { term, ceiling, last_commit: ceiling, position }));
+    }
+
+    fn commit(&mut self, request: CommitRequest) -> Outcome {
+        match self.step(Input::Message(ShardMessage::Commit(request))).pop() {
+            Some(Output::Reply { outcome, .. }) => outcome,
+            other => panic!("no reply: {other:?}"),
+        }
+    }
+
+    /// Passes through the wire format.
+    fn hand_over(&mut self) -> Arc<Handover> {
+        let [Output::Handover(handover)] = &self.step(Input::Drain)[..] else { panic!("not idle") };
+        let bytes = postcard::to_stdvec(&**handover).expect("encodes");
+        Arc::new(postcard::from_bytes(&bytes).expect("decodes"))
+    }
+
+    fn successor(&mut self, config: &Config, term: u64) -> Leader {
+        let mut next = Leader::new(config);
+        next.step(Input::Offered(self.hand_over()));
+        next.gain(term, self.position, CEILING);
+        next
+    }
+}
+
+fn id(number: u32) -> TransactionId {
+    TransactionId(uuid::Uuid::from_u128(number.into()))
+}
+
+fn write(number: u32, key: u32, tau_start: u64) -> CommitRequest {
+    let key = Bytes::from([[0, 0, 7, 208], key.to_be_bytes()].concat());
+    CommitRequest {
+        id: id(number),
+        tau_start: Timestamp(tau_start),
+        writes: vec![Write { key, value: None, class: Some(ConflictClass::Exclusive) }],
+        additions: Vec::new(),
+        checks: Vec::new(),
+        ranges: Vec::new(),
+        schema: Vec::new(),
+    }
+}
+
+#[test]
+fn successors_judge_old_snapshots_and_repeat_outcomes_as_the_first_leader_would() {
+    let (config, table) = (Config::default(), TableId(7));
+    let mut leader = Leader::first(&config);
+    let altering =
+        CommitRequest { schema: vec![SchemaUse::Definition(table)], ..write(1, 1, START) };
+    let committed = leader.commit(altering.clone());
+    assert_eq!(committed, Outcome::Committed { tau_commit: Timestamp(NOW) });
+    for term in 2..5 {
+        leader = leader.successor(&config, term);
+    }
+    assert_eq!(leader.commit(altering), committed);
+    assert!(matches!(leader.commit(write(2, 1, START)), Outcome::Refused(Refusal::Data { .. })));
+    let using = CommitRequest { schema: vec![SchemaUse::Rows(table)], ..write(3, 3, START) };
+    assert_eq!(leader.commit(using), Outcome::Refused(Refusal::Schema { table }));
+    let next = Outcome::Committed { tau_commit: Timestamp(NOW + 1) };
+    assert_eq!(leader.commit(write(4, 4, START)), next, "it does not wait for the ceiling");
+}
+
+#[test]
+fn a_large_history_is_cut_to_size_and_the_floor_covers_the_rest() {
+    let few_keys = Config { max_handover_key_bytes: 1_000, ..Config::default() };
+    let few_outcomes = Config { max_handover_outcome_bytes: 1_000, ..Config::default() };
+    for config in [few_keys, few_outcomes] {
+        let mut leader = Leader::first(&config);
+        for number in 0..200 {
+            leader.commit(write(number, number, START));
+        }
+        let mut next = leader.successor(&config, 2);
+        let floor = next.machine.floor().0;
+        assert!((NOW + 150..NOW + 199).contains(&floor), "{floor}");
+        for number in 0..200 {
+            let just_before = NOW + u64::from(number) - 1;
+            match next.commit(write(1_000 + number, number, just_before)) {
+                Outcome::Refused(Refusal::TooOld { .. }) => assert!(just_before < floor),
+                other => assert!(matches!(other, Outcome::Refused(Refusal::Data { .. }))),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_leader_whose_transfer_failed_revokes_the_handover_before_it_counts_as_leading() {
+    let config = Config::default();
+    let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
+    next.step(Input::Offered(leader.hand_over()));
+    assert_eq!(leader.step(Input::TransferEnded), [Output::Relead]);
+    let (start, mut outputs) = (Timestamp(START), Vec::new());
+    let same = Leadership { term: 1, ceiling: start, last_commit: start, position: Position(0) };
+    leader.machine.step(ClockReading::exact(Timestamp(NOW)), Input::Gained(same), &mut outputs);
+    let [Output::Append { number, .. }] = outputs[..] else { panic!("{outputs:?}") };
+    assert!(!leader.machine.is_established());
+    leader.step(Input::Appended { number, result: Ok(Position(1)) });
+    assert!(leader.machine.is_established());
+    next.gain(2, Position(1), CEILING);
+    assert_eq!((next.machine.has_adopted(), next.machine.floor()), (false, CEILING));
+}
+
+/// Checks: A1
+#[test]
+fn a_successor_that_denied_knowing_a_commit_starts_with_a_floor_that_covers_it() {
+    let config = Config::default();
+    let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
+    leader.commit(write(1, 1, START));
+    let question = StatusQuestion { id: id(1), tau_start: Some(Timestamp(START)) };
+    next.step(Input::Message(ShardMessage::Status(question)));
+    next.step(Input::Offered(leader.hand_over()));
+    next.gain(2, leader.position, CEILING);
+    assert_eq!(next.machine.floor(), Timestamp(NOW));
+}

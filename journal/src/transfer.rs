@@ -1,0 +1,112 @@
+//! Planned leader transfers. Roles that keep state at the leader pass it on before the successor's election starts.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
+use protocol::JournalId;
+use protocol::journal::BoxFuture;
+
+use crate::membership::MembershipError;
+use crate::node::{Group, Node};
+
+/// A transfer that has produced no other leader after this long counts as failed.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Dropped when another node leads or the transfer has failed.
+pub type TransferGuard = Box<dyn Send>;
+
+/// A role whose state follows a journal's leadership.
+pub trait LeaderState: Send + Sync {
+    /// Stops changing the state and sends it to `to`. Resolves within a bounded time; the transfer goes on even if sending failed.
+    fn hand_over(self: Arc<Self>, journal: JournalId, to: u64) -> BoxFuture<TransferGuard>;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    HandingOver,
+    Electing,
+}
+
+#[derive(Default)]
+pub(crate) struct Transfers {
+    /// Weak, because the roles refer to the journals.
+    roles: Mutex<Vec<Weak<dyn LeaderState>>>,
+    active: Arc<Mutex<HashMap<JournalId, Stage>>>,
+}
+
+/// One journal's entry in [`Transfers::active`].
+struct Active(JournalId, Arc<Mutex<HashMap<JournalId, Stage>>>);
+
+impl Drop for Active {
+    fn drop(&mut self) {
+        self.1.lock().remove(&self.0);
+    }
+}
+
+impl Node {
+    /// Includes a role in all later transfers, for as long as it lives.
+    pub fn add_leader_state(&self, role: Weak<dyn LeaderState>) {
+        self.transfers.roles.lock().push(role);
+    }
+
+    /// Asks the leader, which must be this node, to hand over. Returns when it is under way; `leader` shows the result.
+    pub async fn transfer_leader(
+        &self,
+        journal: JournalId,
+        to: u64,
+    ) -> Result<(), MembershipError> {
+        let raft = &self.group(journal)?.raft;
+        let leader = self.leader(journal);
+        if leader != Some(*raft.node_id()) {
+            return Err(MembershipError::NotLeader { leader });
+        }
+        if leader == Some(to) {
+            return Ok(());
+        }
+        let earlier = {
+            let mut active = self.transfers.active.lock();
+            let earlier = active.get(&journal).copied();
+            active.entry(journal).or_insert(Stage::HandingOver);
+            earlier
+        };
+        match earlier {
+            Some(Stage::HandingOver) => return Ok(()),
+            // The first request to the successor may be lost.
+            Some(Stage::Electing) => return start_election(raft, to).await,
+            None => {}
+        }
+        let active = Active(journal, self.transfers.active.clone());
+        let roles: Vec<_> = self.transfers.roles.lock().iter().filter_map(Weak::upgrade).collect();
+        let handing: Vec<_> = roles.into_iter().map(|role| role.hand_over(journal, to)).collect();
+        let guards = join_all(handing).await;
+        start_election(raft, to).await?;
+        self.transfers.active.lock().insert(journal, Stage::Electing);
+        let elected = another_leads(raft.clone());
+        runtime::spawn(async move {
+            // On timeout the roles resume if this node still leads.
+            let _ = tokio::time::timeout(ELECTION_TIMEOUT, elected).await;
+            drop((guards, active));
+        });
+        Ok(())
+    }
+}
+
+async fn start_election(raft: &Group, to: u64) -> Result<(), MembershipError> {
+    let handed = raft.trigger().transfer_leader(to).await;
+    handed.map_err(|error| MembershipError::Refused { reason: error.to_string() })
+}
+
+/// Also resolves when the group stops.
+async fn another_leads(raft: Group) {
+    let mut metrics = raft.server_metrics();
+    loop {
+        let leader = metrics.borrow_watched().current_leader;
+        if leader.is_some_and(|node| node != *raft.node_id()) || metrics.changed().await.is_err() {
+            return;
+        }
+    }
+}
