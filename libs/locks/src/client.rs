@@ -73,7 +73,7 @@ impl Client {
         let request = Request::List { with_tables };
         match Arc::clone(&self.router).call(Target::Cluster, request).await.response {
             Response::Entries(entries) => entries,
-            Response::Grant(_) | Response::Done => Vec::new(),
+            Response::Grant(_) | Response::Done | Response::Moved => Vec::new(),
         }
     }
 }
@@ -116,10 +116,13 @@ impl Handle {
 
     fn note_target(&self, target: Target, sequence: u64) {
         let mut targets = self.targets.lock();
-        match targets.iter_mut().find(|(known, _)| *known == target) {
-            Some((_, last)) => *last = sequence.max(*last),
-            None => targets.push((target, sequence)),
+        for (known, last) in targets.iter_mut() {
+            if known.absorb(target) {
+                *last = sequence.max(*last);
+                return;
+            }
         }
+        targets.push((target, sequence));
     }
 
     /// One round of a request. It may be granted only the first of its keys.
@@ -129,10 +132,10 @@ impl Handle {
         let routed =
             Arc::clone(&self.client.router).call(Target::Cluster, Request::Acquire(request)).await;
         in_flight.0 = None;
-        routed.nodes.iter().for_each(|node| self.note_target(Target::Node(*node), sequence));
+        routed.targets.iter().for_each(|target| self.note_target(*target, sequence));
         match routed.response {
             Response::Grant(grant) => grant,
-            Response::Done | Response::Entries(_) => Grant::UNAVAILABLE,
+            Response::Done | Response::Entries(_) | Response::Moved => Grant::UNAVAILABLE,
         }
     }
 

@@ -10,10 +10,13 @@
 //! Locks are in memory and leased. They decide who waits, never who commits: every transaction is still validated at
 //! COMMIT, so a lost lock costs at most a serialization failure. See `docs/locking.md`.
 //!
+//! In a planned leader transfer, the shard's row locks and their queues move to the successor.
+//!
 //! [`LockTable`] and [`deadlock`] do no I/O and read no clock.
 
 mod client;
 pub mod deadlock;
+mod departures;
 mod message;
 mod mode;
 mod router;
@@ -23,6 +26,6 @@ mod table;
 pub use client::{Client, Handle};
 pub use message::{Acquire, Entry, Grant, Owner, Request, Response, Status, Wait, Waiting};
 pub use mode::{Mode, ModeSet};
-pub use router::{Network, NodeRouter, Routed, Router, Target};
+pub use router::{Departing, Network, NodeRouter, Routed, Router, Target};
 pub use server::{POLL, Server, TICK};
-pub use table::{LEASE_TICKS, LockTable};
+pub use table::{LEASE_TICKS, LockTable, RowLocks};

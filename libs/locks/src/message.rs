@@ -3,10 +3,11 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use protocol::Timestamp;
+use protocol::{ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::mode::Mode;
+use crate::table::RowLocks;
 
 /// A session. It runs one transaction at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -85,6 +86,18 @@ pub enum Request {
     List {
         with_tables: bool,
     },
+    /// Replaces the row locks of a shard that the receiver is about to lead. Needs cluster version 3.
+    Import {
+        shard: ShardId,
+        rows: RowLocks,
+    },
+    /// A release that reached the previous leader. Sent only after an `Import`.
+    Forwarded {
+        owner: Owner,
+        sequences: Range<u64>,
+        horizon: Timestamp,
+        hops: u8,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -92,6 +105,8 @@ pub enum Response {
     Grant(Grant),
     Done,
     Entries(Vec<Entry>),
+    /// Nothing was done, because the locks of a key were handed to the next leader. Sent only after an `Import`.
+    Moved,
 }
 
 /// A lock that is held or waited for.

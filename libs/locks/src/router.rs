@@ -3,30 +3,44 @@
 //! Every statement takes weak table locks, so those stay on its own node. Strong ones visit all nodes in the order of
 //! their ids, and leave out the nodes that do not answer.
 
+mod handover;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use protocol::Timestamp;
+use parking_lot::Mutex;
 use protocol::journal::BoxFuture;
+use protocol::key::ShardMap;
+use protocol::{ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
+use tokio::sync::watch;
 
+pub use self::handover::Departing;
 use crate::message::{Acquire, Grant, Request, Response, Status, Wait};
 use crate::server::Server;
+
+/// A request for the locks of a shard that is between leaders is repeated at this interval, so many times.
+const LEADER_POLL: Duration = Duration::from_millis(10);
+const LEADER_POLLS: u32 = 100;
 
 /// The cluster as a node sees it. While it cannot reach other lock tables, it names only itself.
 pub trait Network: Send + Sync {
     fn own_node(&self) -> u32;
 
-    /// The node that leads the key's shard.
-    fn leader(&self, key: &[u8]) -> Option<u32>;
+    fn shards(&self) -> ShardMap;
+
+    fn leader(&self, shard: ShardId) -> Option<u32>;
 
     /// All nodes that may answer, in ascending order. `sql_only` leaves out those without sessions.
     fn nodes(&self, sql_only: bool) -> Vec<u32>;
 
-    /// Has [`Server::serve`] run on another node. Resolves within a bounded time.
+    /// Has [`NodeRouter::serve`] run on another node. Resolves within a bounded time.
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>>;
 }
 
@@ -35,12 +49,36 @@ pub enum Target {
     /// Wherever the request applies: by key for [`Request::Acquire`], otherwise all nodes.
     Cluster,
     Node(u32),
+    /// A node that was asked for row locks, and the present leaders of their shards. Shard `n` is bit `n % 64`.
+    Leader {
+        node: u32,
+        shards: u64,
+    },
+}
+
+fn bit(shard: ShardId) -> u64 {
+    1 << (shard.0 % u64::BITS)
+}
+
+impl Target {
+    /// Extends it to cover `other`, if both are for the same node.
+    pub(crate) fn absorb(&mut self, other: Target) -> bool {
+        match (self, other) {
+            (Target::Leader { node, shards }, Target::Leader { node: same, shards: more })
+                if *node == same =>
+            {
+                *shards |= more;
+                true
+            }
+            (this, other) => *this == other,
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Routed {
-    /// The nodes that the request was sent to.
-    pub nodes: Vec<u32>,
+    /// Where the request was sent to.
+    pub targets: Vec<Target>,
     pub response: Response,
 }
 
@@ -52,36 +90,76 @@ pub trait Router: Send + Sync {
 pub struct NodeRouter {
     server: Arc<Server>,
     network: Box<dyn Network>,
+    /// For each shard that was handed over, a channel that closes when its locks have been sent.
+    copies: Mutex<BTreeMap<ShardId, watch::Receiver<()>>>,
 }
 
 impl Router for NodeRouter {
     fn call(self: Arc<Self>, target: Target, request: Request) -> BoxFuture<Routed> {
         Box::pin(async move {
-            let mut nodes = Vec::new();
+            let mut targets = Vec::new();
             let response = match (target, request) {
                 (Target::Node(node), request) => {
                     self.send(node, request).await.unwrap_or(Response::Done)
                 }
+                (Target::Leader { node, shards }, request) => {
+                    self.send_to_leaders(node, shards, request).await;
+                    Response::Done
+                }
                 (Target::Cluster, Request::Acquire(request)) => {
-                    Response::Grant(self.acquire(request, &mut nodes).await)
+                    Response::Grant(self.acquire(request, &mut targets).await)
                 }
                 (Target::Cluster, request) => self.broadcast(request).await,
             };
-            Routed { nodes, response }
+            Routed { targets, response }
         })
     }
 }
 
 impl NodeRouter {
     pub fn new(server: Arc<Server>, network: Box<dyn Network>) -> NodeRouter {
-        NodeRouter { server, network }
+        NodeRouter { server, network, copies: Mutex::default() }
     }
 
     async fn send(&self, node: u32, request: Request) -> Option<Response> {
         match node == self.network.own_node() {
-            true => Some(self.server.serve(request).await),
+            true => Some(self.serve(request).await),
             false => self.network.send(node, request).await,
         }
+    }
+
+    /// Locks follow the leader of their shard, and the node that granted them may have stopped since.
+    async fn send_to_leaders(&self, node: u32, shards: u64, request: Request) {
+        let mut nodes = self.leaders(shards);
+        if !nodes.contains(&node) {
+            nodes.push(node);
+        }
+        if nodes.len() > 1 {
+            return Box::pin(self.send_to_all(&nodes, &request)).await;
+        }
+        if self.send(node, request.clone()).await.is_none() {
+            let mut successors = self.leaders(shards);
+            successors.retain(|other| *other != node);
+            Box::pin(self.send_to_all(&successors, &request)).await;
+        }
+    }
+
+    /// All nodes if one of the shards is between leaders.
+    fn leaders(&self, shards: u64) -> SmallVec<[u32; 4]> {
+        let mut nodes = SmallVec::new();
+        for shard in self.network.shards().shards().filter(|shard| shards & bit(*shard) != 0) {
+            match self.network.leader(shard) {
+                Some(node) if nodes.contains(&node) => {}
+                Some(node) => nodes.push(node),
+                None => return self.network.nodes(false).into(),
+            }
+        }
+        nodes
+    }
+
+    async fn send_to_all(&self, nodes: &[u32], request: &Request) {
+        let calls: Vec<_> = nodes.iter().map(|node| self.send(*node, request.clone())).collect();
+        join_all(calls).await;
     }
 
     async fn broadcast(&self, request: Request) -> Response {
@@ -98,68 +176,89 @@ impl NodeRouter {
         Response::Entries(entries)
     }
 
-    async fn ask(&self, node: u32, request: Acquire) -> Grant {
+    /// `None` if the locks have moved.
+    async fn ask(&self, node: u32, request: Acquire) -> Option<Grant> {
         match self.send(node, Request::Acquire(request)).await {
-            Some(Response::Grant(grant)) => grant,
-            Some(Response::Done | Response::Entries(_)) | None => Grant::UNAVAILABLE,
+            Some(Response::Grant(grant)) => Some(grant),
+            Some(Response::Moved) => None,
+            Some(Response::Done | Response::Entries(_)) | None => Some(Grant::UNAVAILABLE),
         }
     }
 
-    async fn acquire(&self, mut request: Acquire, nodes: &mut Vec<u32>) -> Grant {
-        if request.mode.is_for_table() && !request.mode.is_weak() {
-            return self.acquire_everywhere(request, nodes).await;
-        }
-        let leaders: Option<SmallVec<[u32; 4]>> = match request.mode.is_for_table() {
-            true => Some(smallvec![self.network.own_node(); request.keys.len()]),
-            false => request.keys.iter().map(|key| self.network.leader(key)).collect(),
-        };
-        let Some((leaders, first)) = leaders.as_ref().and_then(|all| Some((all, *all.first()?)))
-        else {
+    async fn acquire(&self, request: Acquire, targets: &mut Vec<Target>) -> Grant {
+        if request.keys.is_empty() {
             return Grant::UNAVAILABLE;
-        };
-        let run = leaders.iter().take_while(|leader| **leader == first).count();
-        if run < leaders.len() && matches!(request.wait, Wait::No | Wait::Skip) {
-            return self.acquire_in_parallel(request, leaders, nodes).await;
         }
-        // A request that may wait keeps the order of its keys. The requester asks again for the rest.
-        request.keys.truncate(run);
-        nodes.push(first);
-        self.ask(first, request).await
+        if request.mode.is_for_table() && !request.mode.is_weak() {
+            return self.acquire_everywhere(request, targets).await;
+        }
+        if request.mode.is_for_table() {
+            let node = self.network.own_node();
+            targets.push(Target::Node(node));
+            return self.ask(node, request).await.unwrap_or(Grant::UNAVAILABLE);
+        }
+        // Some requests are never repeated by their senders, so a transfer must not fail them.
+        for _ in 0..LEADER_POLLS {
+            match self.acquire_rows(&request, targets).await {
+                Some(grant) => return grant,
+                None => tokio::time::sleep(LEADER_POLL).await,
+            }
+        }
+        Grant::UNAVAILABLE
+    }
+
+    /// `None` while a shard is between leaders.
+    async fn acquire_rows(&self, request: &Acquire, targets: &mut Vec<Target>) -> Option<Grant> {
+        let map = self.network.shards();
+        let mut parts: BTreeMap<u32, (u64, Vec<Bytes>)> = BTreeMap::new();
+        let keeps_order = !matches!(request.wait, Wait::No | Wait::Skip);
+        for key in &request.keys {
+            let shard = map.shard_of(key);
+            let leader = self.network.leader(shard)?;
+            // A request that may wait keeps the order of its keys. The requester asks again for the rest.
+            if keeps_order && !parts.is_empty() && !parts.contains_key(&leader) {
+                break;
+            }
+            let (shards, keys) = parts.entry(leader).or_default();
+            *shards |= bit(shard);
+            keys.push(key.clone());
+        }
+        let mut calls: SmallVec<[(u32, Acquire); 1]> = SmallVec::new();
+        for (node, (shards, keys)) in parts {
+            let target = Target::Leader { node, shards };
+            if !targets.contains(&target) {
+                targets.push(target);
+            }
+            calls.push((node, Acquire { keys, ..*request }));
+        }
+        if calls.len() > 1 {
+            return Box::pin(self.acquire_in_parallel(calls.into_vec(), request.keys.len())).await;
+        }
+        let (node, request) = calls.pop()?;
+        self.ask(node, request).await
     }
 
     /// Reports either all keys or none as granted.
-    async fn acquire_in_parallel(
-        &self,
-        mut request: Acquire,
-        leaders: &[u32],
-        nodes: &mut Vec<u32>,
-    ) -> Grant {
-        let mut parts: BTreeMap<u32, Vec<Bytes>> = BTreeMap::new();
-        for (key, leader) in request.keys.drain(..).zip(leaders) {
-            parts.entry(*leader).or_default().push(key);
-        }
-        nodes.extend(parts.keys());
-        let calls = parts
-            .into_iter()
-            .map(|(node, keys)| self.ask(node, Acquire { keys, ..request.clone() }));
-        let grants = join_all(calls).await;
-        match grants.iter().find(|grant| grant.status != Status::Granted) {
+    async fn acquire_in_parallel(&self, parts: Vec<(u32, Acquire)>, keys: usize) -> Option<Grant> {
+        let calls: Vec<_> = parts.into_iter().map(|(node, part)| self.ask(node, part)).collect();
+        let grants: Vec<Grant> = join_all(calls).await.into_iter().collect::<Option<_>>()?;
+        Some(match grants.iter().find(|grant| grant.status != Status::Granted) {
             Some(refused) => Grant { granted: 0, ..*refused },
             None => Grant {
-                granted: leaders.len(),
+                granted: keys,
                 horizon: grants.iter().map(|grant| grant.horizon).max().unwrap_or_default(),
                 status: Status::Granted,
             },
-        }
+        })
     }
 
     /// Works on the first key only.
-    async fn acquire_everywhere(&self, mut request: Acquire, nodes: &mut Vec<u32>) -> Grant {
+    async fn acquire_everywhere(&self, mut request: Acquire, targets: &mut Vec<Target>) -> Grant {
         request.keys.truncate(1);
         let mut horizon = Timestamp::ZERO;
         for node in self.network.nodes(true) {
-            nodes.push(node);
-            let grant = self.ask(node, request.clone()).await;
+            targets.push(Target::Node(node));
+            let grant = self.ask(node, request.clone()).await.unwrap_or(Grant::UNAVAILABLE);
             if !matches!(grant.status, Status::Granted | Status::Unavailable) {
                 return grant;
             }

@@ -1,32 +1,47 @@
 //! Serves one node's lock table: holds requests while they wait, and expires leases.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::Timestamp;
+use protocol::key::ShardMap;
+use protocol::{ShardId, Timestamp};
 use runtime::Clock;
 use tokio::sync::oneshot;
 
-use crate::message::{Acquire, Grant, Owner, Request, Response, Status};
-use crate::table::LockTable;
+use crate::departures::Departures;
+use crate::message::{Acquire, Entry, Grant, Owner, Status};
+use crate::table::{LockTable, RowLocks};
 
 /// How often leases are renewed and checked.
 pub const TICK: Duration = Duration::from_secs(1);
 /// A queued request is answered after this long, and must be repeated.
 pub const POLL: Duration = Duration::from_millis(250);
 const MAXIMUM_BYTES: usize = 256 << 20;
+/// Of one shard, counted as [`MAXIMUM_BYTES`] is. It has room for the most locks that a transaction can hold.
+const MAXIMUM_HANDOVER_BYTES: usize = 32 << 20;
 
 pub struct Server(Mutex<State>);
 
 struct State {
     table: LockTable,
+    departures: Departures,
     /// The requests that wait, with their sequence numbers. Dropping a sender ends the request.
     wakers: HashMap<Owner, (u64, oneshot::Sender<()>)>,
 }
 
 impl State {
+    fn acquire(&mut self, request: &Acquire) -> Option<Grant> {
+        if !request.mode.is_for_table() && self.departures.include_any(&request.keys) {
+            return None;
+        }
+        let grant = self.table.acquire(request);
+        self.wake();
+        Some(grant)
+    }
+
     fn wake(&mut self) {
         for owner in self.table.take_woken() {
             if let Some((_, waker)) = self.wakers.remove(&owner) {
@@ -45,7 +60,7 @@ impl Server {
     pub fn start(clock: Arc<dyn Clock>, lease: Duration) -> Arc<Server> {
         let ticks = u64::try_from(lease.as_nanos().div_ceil(TICK.as_nanos())).unwrap_or(u64::MAX);
         let table = LockTable::new(MAXIMUM_BYTES).with_lease_ticks(ticks);
-        let state = State { table, wakers: HashMap::new() };
+        let state = State { table, departures: Departures::default(), wakers: HashMap::new() };
         let server = Arc::new(Server(Mutex::new(state)));
         let weak = Arc::downgrade(&server);
         tokio::spawn(async move {
@@ -67,36 +82,39 @@ impl Server {
         metrics::gauge!("quorate_lock_table_bytes").set(state.table.held_bytes() as f64);
     }
 
-    pub async fn serve(&self, request: Request) -> Response {
-        match request {
-            Request::Acquire(request) => return Response::Grant(self.acquire(&request).await),
-            Request::List { with_tables } => {
-                return Response::Entries(self.0.lock().table.list(with_tables));
-            }
-            Request::Release { owner, sequences, horizon } => {
-                let mut state = self.0.lock();
-                if state.wakers.get(&owner).is_some_and(|(waits, _)| sequences.contains(waits)) {
-                    state.wakers.remove(&owner);
-                }
-                state.table.release(owner, sequences, horizon);
-                state.wake();
-            }
-            Request::Renew(owners) => {
-                let mut state = self.0.lock();
-                owners.into_iter().for_each(|owner| state.table.renew(owner));
-            }
-        }
-        Response::Done
+    pub(crate) fn list(&self, with_tables: bool) -> Vec<Entry> {
+        self.0.lock().table.list(with_tables)
     }
 
-    /// Waits at most once, so that the requester sees its progress.
-    async fn acquire(&self, request: &Acquire) -> Grant {
+    pub(crate) fn renew(&self, owners: Vec<Owner>) {
+        let mut state = self.0.lock();
+        owners.into_iter().for_each(|owner| state.table.renew(owner));
+    }
+
+    /// Returns the departed shards in which the owner may have such locks too, with their successors.
+    pub(crate) fn release(
+        &self,
+        owner: Owner,
+        sequences: Range<u64>,
+        horizon: Timestamp,
+    ) -> Vec<(ShardId, u32)> {
+        let mut state = self.0.lock();
+        if state.wakers.get(&owner).is_some_and(|(waits, _)| sequences.contains(waits)) {
+            state.wakers.remove(&owner);
+        }
+        let successors = state.departures.forward(owner, &sequences);
+        state.table.release(owner, sequences, horizon);
+        state.wake();
+        successors
+    }
+
+    /// Waits at most once, so that the requester sees its progress. `None` if a key's shard has departed.
+    pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
         let (first, woken) = {
             let mut state = self.0.lock();
-            let grant = state.table.acquire(request);
-            state.wake();
+            let grant = state.acquire(request)?;
             if !matches!(grant.status, Status::Queued(..)) {
-                return grant;
+                return Some(grant);
             }
             let (waker, woken) = oneshot::channel();
             state.wakers.insert(request.owner, (request.sequence, waker));
@@ -104,11 +122,36 @@ impl Server {
         };
         // Progress is reported at once, because `lock_timeout` counts for each key.
         if first.granted > 0 || !matches!(tokio::time::timeout(POLL, woken).await, Ok(Ok(()))) {
-            return first;
+            return Some(first);
         }
+        self.0.lock().acquire(request)
+    }
+
+    pub(crate) fn begin_departure(&self, map: ShardMap, shard: ShardId, to: u32) -> RowLocks {
         let mut state = self.0.lock();
-        let grant = state.table.acquire(request);
+        let rows = state.table.export(|key| map.shard_of(key) == shard, MAXIMUM_HANDOVER_BYTES);
+        state.departures.begin(map, shard, to, rows.owners());
+        rows
+    }
+
+    pub(crate) fn end_departure(&self, map: ShardMap, shard: ShardId, stays: bool) {
+        let mut state = self.0.lock();
+        if stays {
+            state.departures.cancel(shard);
+        } else if state.departures.complete(shard) {
+            state.table.remove_rows(|key| map.shard_of(key) == shard);
+            state.wake();
+        }
+    }
+
+    pub(crate) fn reopen(&self, leads: impl Fn(ShardId) -> bool) {
+        self.0.lock().departures.reopen(leads);
+    }
+
+    pub(crate) fn import(&self, map: ShardMap, shard: ShardId, rows: RowLocks) {
+        let mut state = self.0.lock();
+        state.departures.cancel(shard);
+        state.table.import(|key| map.shard_of(key) == shard, rows);
         state.wake();
-        grant
     }
 }

@@ -1,4 +1,4 @@
-//! Starts this node's lock table, and carries lock requests between nodes.
+//! Starts this node's lock table, carries lock requests between nodes, and has row locks follow a planned leader transfer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use journal::{LeaderState, TransferGuard};
 use locks::{Network, NodeRouter, Request, Response, Router, Server};
 use membership::heartbeat::Heartbeats;
 use membership::record::NodeState;
@@ -13,7 +14,7 @@ use membership::view::Membership;
 use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
-use protocol::{ClusterVersion, JournalId};
+use protocol::{ClusterVersion, JournalId, ShardId};
 use transport::{Caller, Class, Route, Service};
 
 const LOCK_SERVICE: u16 = 31;
@@ -22,7 +23,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Every node has a lock table, because any voter may lead a journal.
 pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc<dyn Router> {
     let server = Server::start(member.clock().clone(), lease);
-    rpc.register(LOCK_SERVICE, Arc::new(LockService(server.clone())));
     let cluster = Cluster {
         membership: member.membership().clone(),
         heartbeats: member.heartbeats().clone(),
@@ -30,7 +30,12 @@ pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc
         shards: member.shards(),
         failed: Arc::default(),
     };
-    Arc::new(NodeRouter::new(server, Box::new(cluster)))
+    let router = Arc::new(NodeRouter::new(server, Box::new(cluster)));
+    let membership = member.membership().clone();
+    let service = Arc::new(LockService { router: router.clone(), membership });
+    member.journals().add_leader_state(Arc::<LockService>::downgrade(&service));
+    rpc.register(LOCK_SERVICE, service);
+    router
 }
 
 struct Cluster {
@@ -59,11 +64,15 @@ impl Network for Cluster {
         self.membership.node_id()
     }
 
-    fn leader(&self, key: &[u8]) -> Option<u32> {
+    fn shards(&self) -> ShardMap {
+        self.shards
+    }
+
+    fn leader(&self, shard: ShardId) -> Option<u32> {
         if !self.has_other_tables() {
             return Some(self.own_node());
         }
-        self.journals.leader(JournalId(self.shards.shard_of(key).0))?.try_into().ok()
+        self.journals.leader(JournalId(shard.0))?.try_into().ok()
     }
 
     fn nodes(&self, sql_only: bool) -> Vec<u32> {
@@ -95,11 +104,31 @@ impl Network for Cluster {
     }
 }
 
-struct LockService(Arc<Server>);
+struct LockService {
+    router: Arc<NodeRouter>,
+    membership: Arc<Membership>,
+}
+
+impl LeaderState for LockService {
+    fn hand_over(
+        self: Arc<Self>,
+        journal: JournalId,
+        to: u64,
+    ) -> BoxFuture<'static, TransferGuard> {
+        Box::pin(async move {
+            let is_allowed = self.membership.version().allows(ClusterVersion::V3);
+            let departing = match u32::try_from(to).ok().filter(|_| is_allowed) {
+                Some(to) => Some(self.router.clone().hand_over(ShardId(journal.0), to).await),
+                None => None,
+            };
+            Box::new(departing) as TransferGuard
+        })
+    }
+}
 
 impl Service for LockService {
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let server = self.0.clone();
-        Box::pin(async move { Ok(wire::encode(&server.serve(wire::decode(&body)?).await)) })
+        let router = self.router.clone();
+        Box::pin(async move { Ok(wire::encode(&router.serve(wire::decode(&body)?).await)) })
     }
 }

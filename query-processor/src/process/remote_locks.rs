@@ -29,7 +29,7 @@ impl locks::Router for RemoteRouter {
     ) -> BoxFuture<locks::Routed> {
         Box::pin(async move {
             let routed = self.0.call_async(&AsyncRequest::Locks { target, request }).await;
-            routed.unwrap_or(locks::Routed { nodes: Vec::new(), response: locks::Response::Done })
+            routed.unwrap_or(locks::Routed { targets: Vec::new(), response: locks::Response::Done })
         })
     }
 }

@@ -34,6 +34,17 @@ impl Horizons {
         if mode.is_weak() { bucket.strong } else { bucket.any }
     }
 
+    /// Covers the earlier holders of all keys.
+    pub fn latest(&self) -> Timestamp {
+        self.0.iter().map(|bucket| bucket.any).max().unwrap_or_default()
+    }
+
+    pub fn raise_all(&mut self, horizon: Timestamp) {
+        for bucket in &mut self.0 {
+            *bucket = Bucket { strong: bucket.strong.max(horizon), any: bucket.any.max(horizon) };
+        }
+    }
+
     pub fn raise(&mut self, key: &[u8], mode: Mode, horizon: Timestamp) {
         let position = self.position(key);
         let bucket = &mut self.0[position];

@@ -6,6 +6,7 @@
 mod horizons;
 #[cfg(test)]
 mod tests;
+mod transfer;
 
 use std::collections::hash_map::Entry as Slot;
 use std::collections::{BTreeSet, HashMap};
@@ -13,23 +14,25 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use self::horizons::Horizons;
+pub use self::transfer::RowLocks;
 use crate::message::{Acquire, Entry, Grant, Owner, Status, Wait, Waiting};
 use crate::mode::Mode;
 
 /// By default, an owner that is not renewed for this many ticks loses its locks.
 pub const LEASE_TICKS: u64 = 5;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Claim {
     owner: Owner,
     sequence: u64,
     mode: Mode,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Waiter {
     claim: Claim,
     wait: Wait,

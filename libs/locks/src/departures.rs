@@ -1,0 +1,65 @@
+//! The shards whose row locks this node has handed to another, and what that means for later requests.
+//!
+//! From the moment that a shard's locks are copied, requests for its keys are turned away. Releases still apply here, because the
+//! transfer may fail, and are forwarded to the successor, because their sender may not know of it yet.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use protocol::ShardId;
+use protocol::key::ShardMap;
+
+use crate::message::Owner;
+
+struct Departure {
+    map: ShardMap,
+    to: u32,
+    /// The owners in the copy that may still have locks there, with their highest sequence numbers.
+    owners: BTreeMap<Owner, u64>,
+    /// This node has stopped leading the shard.
+    is_complete: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Departures(BTreeMap<ShardId, Departure>);
+
+impl Departures {
+    pub fn begin(&mut self, map: ShardMap, shard: ShardId, to: u32, owners: BTreeMap<Owner, u64>) {
+        self.0.insert(shard, Departure { map, to, owners, is_complete: false });
+    }
+
+    /// Returns `false` if the shard has come back meanwhile.
+    pub fn complete(&mut self, shard: ShardId) -> bool {
+        self.0.get_mut(&shard).map(|departure| departure.is_complete = true).is_some()
+    }
+
+    /// The transfer has failed, or the shard's locks have come back.
+    pub fn cancel(&mut self, shard: ShardId) {
+        self.0.remove(&shard);
+    }
+
+    /// Serves the shards again that this node has won back in an election.
+    pub fn reopen(&mut self, leads: impl Fn(ShardId) -> bool) {
+        self.0.retain(|shard, departure| !(departure.is_complete && leads(*shard)));
+    }
+
+    pub fn include_any(&self, keys: &[Bytes]) -> bool {
+        self.0.iter().any(|(shard, one)| keys.iter().any(|key| one.map.shard_of(key) == *shard))
+    }
+
+    /// The shards and successors to which a release must be forwarded.
+    pub fn forward(&mut self, owner: Owner, sequences: &Range<u64>) -> Vec<(ShardId, u32)> {
+        let mut successors = Vec::new();
+        for (shard, departure) in &mut self.0 {
+            let Some(last) = departure.owners.get(&owner).copied() else { continue };
+            if sequences.start <= last {
+                successors.push((*shard, departure.to));
+            }
+            if sequences.start == 0 && sequences.end > last {
+                departure.owners.remove(&owner);
+            }
+        }
+        successors
+    }
+}

@@ -1,0 +1,111 @@
+//! Moves a shard's row locks to the successor in a planned leader transfer.
+//!
+//! A lost message loses locks or leaves them to their lease, as a crash does. It cannot make a commit wrong.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use protocol::{ShardId, Timestamp};
+
+use super::NodeRouter;
+use crate::message::{Owner, Request, Response};
+use crate::table::RowLocks;
+
+/// A release follows at most so many transfers. Shards can move in opposite directions, so it could otherwise circle.
+const MAXIMUM_HOPS: u8 = 4;
+
+/// A transfer under way. Drop it when another node leads the shard or the transfer has failed.
+pub struct Departing {
+    router: Arc<NodeRouter>,
+    shard: ShardId,
+    to: u32,
+}
+
+impl Drop for Departing {
+    fn drop(&mut self) {
+        let NodeRouter { server, network, .. } = &*self.router;
+        let (shard, leader) = (self.shard, network.leader(self.shard));
+        let stays = leader == Some(network.own_node());
+        server.end_departure(network.shards(), shard, stays);
+        // An unused copy would show waits that have ended, and so deadlocks that do not exist.
+        if leader.is_some_and(|leader| leader != self.to)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let rows = RowLocks::default();
+            runtime.spawn(network.send(self.to, Request::Import { shard, rows }));
+        }
+    }
+}
+
+impl NodeRouter {
+    /// Copies the shard's row locks to `to`, and turns requests for them away from now on. Needs cluster version 3.
+    pub async fn hand_over(self: Arc<Self>, shard: ShardId, to: u32) -> Departing {
+        let (_sending, sent) = tokio::sync::watch::channel(());
+        self.copies.lock().insert(shard, sent);
+        let rows = self.server.begin_departure(self.network.shards(), shard, to);
+        let departing = Departing { router: Arc::clone(&self), shard, to };
+        if self.network.send(to, Request::Import { shard, rows }).await.is_none() {
+            metrics::counter!("quorate_lock_handovers_failed_total").increment(1);
+        }
+        departing
+    }
+
+    /// Answers a request to this node's lock table.
+    pub async fn serve(&self, request: Request) -> Response {
+        match request {
+            Request::Acquire(request) => match self.server.acquire(&request).await {
+                Some(grant) => return Response::Grant(grant),
+                None => {
+                    self.server.reopen(|shard| self.leads(shard));
+                    return Response::Moved;
+                }
+            },
+            Request::List { with_tables } => {
+                return Response::Entries(self.server.list(with_tables));
+            }
+            Request::Renew(owners) => self.server.renew(owners),
+            Request::Release { owner, sequences, horizon } => {
+                self.release(owner, sequences, horizon, 0).await;
+            }
+            Request::Forwarded { owner, sequences, horizon, hops } => {
+                self.release(owner, sequences, horizon, hops).await;
+            }
+            // A late copy must not replace the locks that were granted since the election.
+            Request::Import { shard, .. } if self.leads(shard) => {}
+            Request::Import { shard, rows } => {
+                self.server.import(self.network.shards(), shard, rows);
+            }
+        }
+        Response::Done
+    }
+
+    fn leads(&self, shard: ShardId) -> bool {
+        self.network.leader(shard) == Some(self.network.own_node())
+    }
+
+    async fn release(&self, owner: Owner, sequences: Range<u64>, horizon: Timestamp, hops: u8) {
+        let successors = self.server.release(owner, sequences.clone(), horizon);
+        if !successors.is_empty() && hops < MAXIMUM_HOPS {
+            let request = Request::Forwarded { owner, sequences, horizon, hops: hops + 1 };
+            Box::pin(self.forward(successors, request)).await;
+        }
+    }
+
+    async fn forward(&self, successors: Vec<(ShardId, u32)>, request: Request) {
+        let mut nodes = Vec::new();
+        for (shard, node) in successors {
+            // The release must not overtake the copy. The wait ends with an error, when the sender is dropped.
+            let copy = self.copies.lock().get(&shard).cloned();
+            if let Some(mut sent) = copy {
+                let _ = sent.changed().await;
+            }
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
+        let calls: Vec<_> =
+            nodes.into_iter().map(|node| self.network.send(node, request.clone())).collect();
+        join_all(calls).await;
+    }
+}

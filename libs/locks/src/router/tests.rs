@@ -1,0 +1,169 @@
+//! Row locks in planned leader transfers between three routers.
+
+use std::sync::{OnceLock, Weak};
+
+use futures::FutureExt;
+use protocol::ClockReading;
+
+use super::*;
+use crate::{Client, Handle, LockTable, Mode, Owner};
+
+const SHARD: ShardId = ShardId(0);
+
+#[derive(Default)]
+struct Wires {
+    routers: OnceLock<Vec<Weak<NodeRouter>>>,
+    leader: Mutex<u32>,
+    stopped: Mutex<Vec<u32>>,
+}
+
+struct View(u32, Arc<Wires>);
+
+impl Network for View {
+    fn own_node(&self) -> u32 {
+        self.0
+    }
+
+    fn shards(&self) -> ShardMap {
+        ShardMap::new(1)
+    }
+
+    fn leader(&self, _: ShardId) -> Option<u32> {
+        Some(*self.1.leader.lock())
+    }
+
+    fn nodes(&self, _: bool) -> Vec<u32> {
+        vec![0, 1, 2]
+    }
+
+    fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>> {
+        let router = self.1.routers.get().expect("started")[node as usize].upgrade();
+        let router = router.filter(|_| !self.1.stopped.lock().contains(&node));
+        Box::pin(async move { Some(router?.serve(request).await) })
+    }
+}
+
+struct FixedClock;
+
+impl runtime::Clock for FixedClock {
+    fn now(&self) -> ClockReading {
+        ClockReading::exact(Timestamp(1))
+    }
+}
+
+/// Node 0 leads, and the sessions are on node 2.
+struct Cluster {
+    wires: Arc<Wires>,
+    routers: Vec<Arc<NodeRouter>>,
+    client: Arc<Client>,
+}
+
+impl Cluster {
+    fn start() -> Cluster {
+        let wires = Arc::new(Wires::default());
+        let router = |node| {
+            let server = Server::start(Arc::new(FixedClock), Duration::from_secs(3_600));
+            Arc::new(NodeRouter::new(server, Box::new(View(node, wires.clone()))))
+        };
+        let routers: Vec<_> = (0..3).map(router).collect();
+        wires.routers.get_or_init(|| routers.iter().map(Arc::downgrade).collect());
+        let client = Client::start(routers[2].clone());
+        Cluster { wires, routers, client }
+    }
+
+    fn session(&self, process_id: i32) -> Arc<Handle> {
+        self.client.handle(owner(process_id))
+    }
+
+    async fn begin_transfer(&self, to: u32) -> Departing {
+        let from = *self.wires.leader.lock();
+        self.routers[from as usize].clone().hand_over(SHARD, to).await
+    }
+
+    async fn transfer(&self, to: u32) {
+        let departing = self.begin_transfer(to).await;
+        *self.wires.leader.lock() = to;
+        drop(departing);
+    }
+}
+
+fn owner(process_id: i32) -> Owner {
+    Owner { process_id, nonce: 0, database: 5 }
+}
+
+fn request(owner: Owner, keys: &str, wait: Wait) -> Acquire {
+    let keys = keys.bytes().map(|key| Bytes::from(vec![key])).collect();
+    Acquire { owner, sequence: 0, mode: Mode::Update, keys, wait, since: 0, check_at: 0 }
+}
+
+async fn ask(session: &Handle, keys: &str, wait: Wait) -> Grant {
+    session.acquire(request(session.owner(), keys, wait)).await
+}
+
+async fn commit(session: &Arc<Handle>, horizon: u64) {
+    session.release(0..1, Timestamp(horizon));
+    session.settled().await;
+}
+
+#[tokio::test]
+async fn holders_queues_and_horizons_follow_the_leader_past_a_stopped_node() {
+    let cluster = Cluster::start();
+    let [earlier, holder, first, second] = [1, 2, 4, 3].map(|id| cluster.session(id));
+    ask(&earlier, "z", Wait::No).await;
+    commit(&earlier, 5).await;
+    assert_eq!(ask(&holder, "a", Wait::No).await.status, Status::Granted);
+    for waiter in [&first, &second] {
+        assert_eq!(ask(waiter, "a", Wait::Queue).await.status, Status::Queued(owner(2), 0));
+    }
+    for to in [1, 0, 2, 1] {
+        cluster.transfer(to).await;
+    }
+    assert_eq!(cluster.routers[0].server.list(false), [], "a former leader keeps no waits");
+    cluster.wires.stopped.lock().push(0);
+    assert_eq!(ask(&earlier, "a", Wait::No).await.status, Status::Busy);
+    assert_eq!(ask(&earlier, "z", Wait::No).await.horizon, Timestamp(5));
+    commit(&holder, 9).await;
+    assert_eq!(ask(&second, "a", Wait::No).await.status, Status::Busy);
+    let granted = Grant { granted: 1, horizon: Timestamp(9), status: Status::Granted };
+    assert_eq!(ask(&first, "a", Wait::Queue).await, granted);
+}
+
+#[tokio::test]
+async fn a_release_during_the_transfer_is_forwarded_and_a_request_waits_for_the_successor() {
+    let cluster = Cluster::start();
+    let [holder, next] = [1, 2].map(|id| cluster.session(id));
+    ask(&holder, "a", Wait::No).await;
+    let departing = cluster.begin_transfer(1).await;
+    commit(&holder, 9).await;
+    let mut asking = Box::pin(ask(&next, "a", Wait::No));
+    assert_eq!(asking.as_mut().now_or_never(), None, "the old leader grants nothing");
+    *cluster.wires.leader.lock() = 1;
+    drop(departing);
+    assert_eq!(asking.await, Grant { granted: 1, horizon: Timestamp(9), status: Status::Granted });
+}
+
+#[tokio::test]
+async fn a_failed_transfer_keeps_the_locks_and_an_election_reopens_a_departed_shard() {
+    let cluster = Cluster::start();
+    let [holder, other] = [1, 2].map(|id| cluster.session(id));
+    ask(&holder, "a", Wait::No).await;
+    drop(cluster.begin_transfer(1).await);
+    assert_eq!(ask(&other, "a", Wait::No).await.status, Status::Busy);
+    cluster.transfer(2).await;
+    *cluster.wires.leader.lock() = 0;
+    assert_eq!(ask(&other, "b", Wait::No).await.status, Status::Granted);
+}
+
+#[test]
+fn a_copy_that_is_too_large_leaves_out_the_largest_holders() {
+    let (mut old, mut new) = (LockTable::new(1 << 20), LockTable::new(1 << 20));
+    old.acquire(&request(owner(1), "abcdefgh", Wait::No));
+    old.acquire(&request(owner(2), "xy", Wait::No));
+    old.acquire(&request(owner(3), "a", Wait::Queue));
+    new.import(|_| true, old.export(|_| true, old.held_bytes() / 2));
+    let statuses = ["x", "a", "b"].map(|key| new.acquire(&request(owner(4), key, Wait::No)).status);
+    assert_eq!(statuses, [Status::Busy, Status::Busy, Status::Granted]);
+    (1..=4).for_each(|id| new.release(owner(id), 0..1, Timestamp::ZERO));
+    old.remove_rows(|_| true);
+    assert_eq!((old.held_bytes(), new.held_bytes()), (0, 0));
+}

@@ -1,0 +1,137 @@
+//! Copies a shard's row locks from one lock table to another.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{Claim, Lock, LockTable, Waiter, cost};
+use crate::message::Owner;
+
+/// The holders and queues of some keys. Sent between nodes from cluster version 3 on.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RowLocks {
+    /// In key order.
+    keys: Vec<(Bytes, Vec<Claim>, Vec<Waiter>)>,
+    /// At or after the commits of all earlier holders.
+    horizon: Timestamp,
+}
+
+impl RowLocks {
+    /// Each owner with its highest sequence number.
+    pub fn owners(&self) -> BTreeMap<Owner, u64> {
+        let mut owners = BTreeMap::new();
+        for (_, holders, queue) in &self.keys {
+            for claim in holders.iter().chain(queue.iter().map(|waiter| &waiter.claim)) {
+                let last = owners.entry(claim.owner).or_default();
+                *last = claim.sequence.max(*last);
+            }
+        }
+        owners
+    }
+}
+
+fn is_for_row(claim: &Claim) -> bool {
+    !claim.mode.is_for_table()
+}
+
+impl LockTable {
+    /// The row locks on the keys that `belongs` accepts. If they take more than `maximum_bytes`, the owners that hold the most
+    /// are left out.
+    pub fn export(&self, belongs: impl Fn(&[u8]) -> bool, maximum_bytes: usize) -> RowLocks {
+        let mut locks: Vec<(&Bytes, &Lock)> =
+            self.locks.iter().filter(|(key, _)| belongs(key)).collect();
+        let mut sizes: BTreeMap<Owner, usize> = BTreeMap::new();
+        for (key, lock) in &locks {
+            for held in lock.holders.iter().filter(|held| is_for_row(held)) {
+                *sizes.entry(held.owner).or_default() += cost(key);
+            }
+        }
+        let mut sizes: Vec<(usize, Owner)> =
+            sizes.into_iter().map(|(owner, size)| (size, owner)).collect();
+        sizes.sort_unstable();
+        let (mut included, mut used) = (BTreeSet::new(), 0);
+        for (size, owner) in sizes {
+            used += size;
+            if used <= maximum_bytes {
+                included.insert(owner);
+            }
+        }
+        let is_included = |held: &&Claim| is_for_row(held) && included.contains(&held.owner);
+        locks.retain(|(_, lock)| {
+            lock.holders.iter().any(|held| is_included(&held))
+                || lock.queue.iter().any(|waiter| is_for_row(&waiter.claim))
+        });
+        locks.sort_unstable_by_key(|(key, _)| *key);
+        let keys = locks.into_iter().map(|(key, lock)| {
+            let holders = lock.holders.iter().filter(is_included).copied();
+            let queue = lock.queue.iter().filter(|waiter| is_for_row(&waiter.claim)).cloned();
+            (key.clone(), holders.collect(), queue.collect())
+        });
+        RowLocks { keys: keys.collect(), horizon: self.horizons.latest() }
+    }
+
+    /// Drops the row locks on the keys that `belongs` accepts, and wakes their waiters.
+    pub fn remove_rows(&mut self, belongs: impl Fn(&[u8]) -> bool) {
+        let mut owners = BTreeSet::new();
+        self.locks.retain(|key, lock| {
+            if !belongs(key) {
+                return true;
+            }
+            for held in lock.holders.iter().filter(|held| is_for_row(held)) {
+                self.held_bytes -= cost(key);
+                owners.insert(held.owner);
+            }
+            for waiter in lock.queue.iter().filter(|waiter| is_for_row(&waiter.claim)) {
+                let owner = waiter.claim.owner;
+                self.leases.entry(owner).or_default().waiting = None;
+                self.woken.push(owner);
+                owners.insert(owner);
+            }
+            lock.holders.retain(|held| !is_for_row(held));
+            lock.queue.retain(|waiter| !is_for_row(&waiter.claim));
+            !lock.holders.is_empty() || !lock.queue.is_empty()
+        });
+        for owner in owners {
+            self.leases.entry(owner).or_default().held.retain(|(sequence, key)| {
+                let is_it = |held: &Claim| (held.owner, held.sequence) == (owner, *sequence);
+                self.locks.get(key).is_some_and(|lock| lock.holders.iter().any(is_it))
+            });
+            self.forget_if_empty(owner);
+        }
+    }
+
+    /// Replaces the row locks on the keys that `belongs` accepts. The owners' leases start anew.
+    pub fn import(&mut self, belongs: impl Fn(&[u8]) -> bool, rows: RowLocks) {
+        self.remove_rows(belongs);
+        self.horizons.raise_all(rows.horizon);
+        let (owners, mut waits) = (rows.owners(), Vec::new());
+        for (key, holders, queue) in rows.keys {
+            for claim in holders {
+                let lease = self.leases.entry(claim.owner).or_default();
+                lease.held.push((claim.sequence, key.clone()));
+                self.held_bytes += cost(&key);
+                self.locks.entry(key.clone()).or_default().holders.push(claim);
+            }
+            waits.extend(queue.into_iter().map(|waiter| (key.clone(), waiter)));
+        }
+        for owner in owners.keys() {
+            let lease = self.leases.entry(*owner).or_default();
+            lease.held.sort_by_key(|(sequence, _)| *sequence);
+            lease.renewed = self.ticks;
+        }
+        for (key, waiter) in waits {
+            let Claim { owner, sequence, .. } = waiter.claim;
+            let lease = self.leases.entry(owner).or_default();
+            // An owner has one wait. If it is not the one here, the owner repeats its request and queues again.
+            if lease.waiting.is_none() {
+                lease.waiting = Some((sequence, key.clone()));
+                self.locks.entry(key.clone()).or_default().queue.push(waiter);
+                // The holder may have been left out.
+                self.grant_waiters(key);
+            }
+        }
+        owners.into_keys().for_each(|owner| self.forget_if_empty(owner));
+    }
+}
