@@ -11,6 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::BytesMut;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use rand::TryRngCore;
 use runtime::clock::machine_time;
@@ -79,6 +80,7 @@ struct Shared {
     phase: watch::Sender<Phase>,
     threads: ConnectionThreads,
     started_at: i64,
+    last_accepted: Mutex<Instant>,
 }
 
 /// Where clients come in.
@@ -118,6 +120,7 @@ impl Gateway {
         let shared = Arc::new(Shared {
             threads,
             started_at: now_micros(),
+            last_accepted: Mutex::new(Instant::now()),
             access: ArcSwap::from_pointee(Access {
                 tls: config.tls.as_ref().map(offer),
                 rules: config.rules.clone(),
@@ -155,6 +158,18 @@ impl Gateway {
     /// Connections that are not authenticated yet.
     pub fn unauthenticated(&self) -> usize {
         self.shared.admission.unauthenticated()
+    }
+
+    /// Resolves when no client has connected or been logging in for `period`, counted from now at the earliest.
+    pub async fn until_no_arrivals(&self, period: Duration) {
+        loop {
+            let (since, is_logging_in) = (Instant::now(), self.unauthenticated() > 0);
+            tokio::time::sleep(period).await;
+            let last = *self.shared.last_accepted.lock();
+            if last <= since && !is_logging_in {
+                return;
+            }
+        }
     }
 
     /// Stops accepting, ends each session at its next transaction boundary, and after `limit` ends what is left.
@@ -203,6 +218,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
             continue;
         };
         metrics::counter!("quorate_connections_total", "outcome" => "accepted").increment(1);
+        *shared.last_accepted.lock() = Instant::now();
         socket_options::set_defaults(&stream);
         let serving = Arc::clone(&shared);
         let local_address = stream.local_addr().ok();

@@ -4,6 +4,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
@@ -11,6 +12,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use replication::{Command, Replication, Report};
 use serde::{Deserialize, Serialize};
 use topology::Topology;
@@ -18,6 +20,16 @@ use topology::Topology;
 use super::admin;
 
 pub const PATH: &str = "/api/v1/replication";
+
+/// Endpoints ask several times a second, and drivers every few seconds.
+const POLLING_PERIOD: Duration = Duration::from_secs(5);
+
+static LAST_POLL: Mutex<Option<Instant>> = Mutex::new(None);
+
+/// Whether something chooses nodes for clients by this node's topology document.
+pub fn is_polled() -> bool {
+    LAST_POLL.lock().is_some_and(|last| last.elapsed() < POLLING_PERIOD)
+}
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
@@ -36,6 +48,7 @@ pub fn router(replication: Arc<Replication>, token: String) -> Router {
 }
 
 async fn show(State((replication, _)): State<Shared>) -> axum::Json<Topology> {
+    *LAST_POLL.lock() = Some(Instant::now());
     axum::Json(replication.topology())
 }
 

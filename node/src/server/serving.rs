@@ -21,6 +21,10 @@ use crate::http::{NodeStatus, Phase};
 
 /// How long a drain waits for open transactions.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// An endpoint has stopped sending clients when none has come for this long. It polls four times a second.
+const REROUTED_AFTER: Duration = Duration::from_secs(1);
+/// Clients that connect directly may never stop coming.
+const REROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const LEAVE_POLL: Duration = Duration::from_millis(100);
 
 /// Signals that end the process.
@@ -150,7 +154,7 @@ pub async fn serve(
             tracing::warn!("{}", explain(member.membership().node_id(), state));
             if let Some(gateway) = gateway.take() {
                 tokio::select! {
-                    () = gateway.drain(DRAIN_TIMEOUT) => {}
+                    () = drain(&gateway) => {}
                     () = stops.wait() => return Ok(Ended::AtOnce),
                 }
             }
@@ -168,11 +172,20 @@ pub async fn serve(
     status.set_phase(Phase::Draining);
     if let Some(gateway) = gateway {
         tokio::select! {
-            () = gateway.drain(DRAIN_TIMEOUT) => {}
+            () = drain(&gateway) => {}
             () = stops.wait() => return Ok(Ended::AtOnce),
         }
     }
     Ok(Ended::Stopped)
+}
+
+/// Serves the clients that an endpoint sends before it notices that the node is not ready. Then ends all sessions.
+async fn drain(gateway: &Gateway) {
+    if crate::http::replication::is_polled() {
+        let rerouted = gateway.until_no_arrivals(REROUTED_AFTER);
+        let _ = tokio::time::timeout(REROUTE_TIMEOUT, rerouted).await;
+    }
+    gateway.drain(DRAIN_TIMEOUT).await;
 }
 
 fn explain(node: u32, state: NodeState) -> String {

@@ -5,6 +5,7 @@ mod availability;
 mod blue_green;
 mod counters;
 mod demo;
+mod handover;
 mod homes;
 mod membership;
 mod readers;
