@@ -77,6 +77,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     // Set by `create`, or replicated.
     ("admin-password-file", Class::Own),
     ("ca-dir", Class::Own),
+    ("cert-lifetime", Class::Own),
     ("certs-dir", Class::Own),
     ("finalize-after", Class::Own),
     ("hba-file", Class::Own),

@@ -18,6 +18,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, S
 use tokio::sync::watch;
 
 use crate::error::OpenError;
+use crate::revocation::Revocations;
 
 /// Certificates are looked through for nodes up to this number.
 const NODE_MAX: u64 = 4_096;
@@ -122,12 +123,14 @@ pub struct CertificateStore {
     files: CertificateFiles,
     configs: ArcSwap<Configs>,
     generation: watch::Sender<u64>,
+    revocations: Arc<Revocations>,
 }
 
 impl CertificateStore {
     pub fn open(files: CertificateFiles) -> Result<Arc<CertificateStore>, OpenError> {
         let configs = ArcSwap::from_pointee(read(&files)?);
-        Ok(Arc::new(CertificateStore { files, configs, generation: watch::Sender::new(0) }))
+        let (generation, revocations) = (watch::Sender::new(0), Arc::default());
+        Ok(Arc::new(CertificateStore { files, configs, generation, revocations }))
     }
 
     /// The node whose certificate it is; `None` if it is no node's.
@@ -144,9 +147,27 @@ impl CertificateStore {
 
     /// Reads the files again. After an error the old certificates stay in use.
     pub fn reload(&self) -> Result<(), OpenError> {
-        self.configs.store(Arc::new(read(&self.files)?));
+        self.reload_for_new_connections()?;
         self.generation.send_modify(|generation| *generation += 1);
         Ok(())
+    }
+
+    /// The same, but open connections are kept. They outlast the expiry of their certificates.
+    pub fn reload_for_new_connections(&self) -> Result<(), OpenError> {
+        self.configs.store(Arc::new(read(&self.files)?));
+        Ok(())
+    }
+
+    /// Refuses the peers with these certificates, and closes the connections that they have.
+    pub fn set_revoked(
+        &self,
+        is_revoked: impl Fn(&CertificateDer<'_>) -> bool + Send + Sync + 'static,
+    ) {
+        self.revocations.replace(Box::new(is_revoked));
+    }
+
+    pub(crate) fn revocations(&self) -> &Arc<Revocations> {
+        &self.revocations
     }
 
     pub(crate) fn configs(&self) -> Arc<Configs> {

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::certificates::{is_of_node, server_name};
 use crate::config::{Class, Security, TransportConfig};
 use crate::hello::{Answer, HELLO_BYTES_MAX, Hello, OTHER_CLUSTER, TurnedAway};
+use crate::revocation::{is_revoked, until_revoked};
 use crate::sockets::{Io, Sockets};
 
 /// A connection whose peer is known.
@@ -165,6 +166,10 @@ pub(crate) async fn introduce(
             Box::new(stream)
         }
     };
+    if is_revoked(&config.security, certificate.as_ref()) {
+        return Err(Failure::Broken("the peer's certificate has been revoked".to_owned()));
+    }
+    let io = until_revoked(&config.security, certificate.clone(), io);
     greet(config, io, certificate, node, class).await
 }
 
@@ -287,9 +292,13 @@ async fn hear(
     let hello = Hello::decode(&hello).ok_or("invalid handshake message")?;
     let mut answer = config.identity.judge(&hello);
     if matches!(config.security, Security::Tls(_))
-        && !certificate.is_some_and(|certificate| is_of_node(&certificate, hello.from))
+        && !certificate.as_ref().is_some_and(|certificate| is_of_node(certificate, hello.from))
     {
         let reason = format!("the certificate does not belong to node {}", hello.from);
+        answer = Answer::TurnedAway { code: TurnedAway::Certificate, reason };
+    }
+    if is_revoked(&config.security, certificate.as_ref()) {
+        let reason = format!("the certificate of node {} has been revoked", hello.from);
         answer = Answer::TurnedAway { code: TurnedAway::Certificate, reason };
     }
     if matches!(answer, Answer::Welcome { .. })
@@ -306,7 +315,7 @@ async fn hear(
             let (is_stranger, is_remote) = (hello.is_strangers(), hello.cluster == OTHER_CLUSTER);
             let Hello { from: node, class, .. } = hello;
             Ok(Introduced {
-                io,
+                io: until_revoked(&config.security, certificate, io),
                 node,
                 class,
                 version,

@@ -37,6 +37,7 @@ mod link;
 pub mod network;
 mod outbox;
 mod remote;
+mod revocation;
 pub mod service;
 pub mod sockets;
 pub mod stream;

@@ -348,6 +348,31 @@ async fn strangers_are_turned_away_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_certificate_ends_connections_in_both_directions_until_it_is_replaced() {
+    let signer = authority();
+    let ((store_one, _one_files), (store_two, two_files)) = (signer.store(1), signer.store(2));
+    let (one, _) = start(config(1, Security::Tls(store_one.clone()))).await;
+    let (two, _) = start(config(2, Security::Tls(store_two.clone()))).await;
+    introduce(&[(1, &one), (2, &two)]);
+    let directions = [(&one, 2), (&two, 1)];
+    for (from, node) in directions {
+        ask(from, to(node, Class::Control), b"x").await.expect("answered");
+    }
+    let file = two_files.path().join("node.crt");
+    let revoked = crate::certificates::read_chain(&file).expect("readable").remove(0);
+    store_one.set_revoked(move |certificate| certificate[..] == revoked[..]);
+    for (from, node) in directions {
+        ask(from, to(node, Class::Control), b"x").await.expect_err("the open connection ends");
+        ask(from, to(node, Class::Reads), b"x").await.expect_err("a new one is refused");
+    }
+    signer.write(two_files.path(), 2);
+    store_two.reload().expect("readable");
+    for (from, node) in directions {
+        ask(from, to(node, Class::Bulk), b"x").await.expect("the new certificate is accepted");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn certificates_change_without_a_lost_request() {
     let old = authority();
     let new = authority();

@@ -1,19 +1,21 @@
 //! `quorate cert`: creates, lists, revokes and rotates certificates.
 //!
 //! The CA directory holds `ca.crt`, `ca.key`, and a folder for each node (`node-3/`) and client (`client-app/`). Only the owner
-//! can read the files. A running node reloads its certificates on SIGHUP.
+//! can read the files. A running node reloads its certificates when their files change.
 //!
 //! Replacing the CA takes three steps, each distributed to all nodes, so that old and new files always trust each other:
 //! `rotate --authority` (trust both CAs), `rotate` (reissue certificates), `rotate --forget-old` (trust only the new CA).
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::start_options::time_between;
 use crate::exit::{Code, Exit};
-use crate::security::issue::{self, Authority, Kind, Request};
-use crate::security::{files, revocation};
+use crate::security::issue::{self, Authority, DAY, Kind, Request};
+use crate::security::{files, renewal, revocation};
 
 #[cfg(test)]
 mod tests;
@@ -53,6 +55,9 @@ enum CertCommand {
         /// Validity in days.
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
+        /// Validity as a time, such as 12h or 30s, instead of --days.
+        #[arg(long, conflicts_with = "days", value_parser = time_between("1s", "36500d"), value_name = "TIME")]
+        lifetime: Option<Duration>,
     },
     /// Create a client certificate.
     CreateClient {
@@ -67,6 +72,15 @@ enum CertCommand {
         /// The role whose current certificate is revoked.
         #[arg(required_unless_present = "file", conflicts_with = "file")]
         user: Option<String>,
+        /// Revoke the certificate in this file instead, such as one from before a rotation.
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// Revoke a node certificate.
+    RevokeNode {
+        /// The node whose current certificate is revoked.
+        #[arg(long, required_unless_present = "file", conflicts_with = "file")]
+        node_id: Option<u64>,
         /// Revoke the certificate in this file instead, such as one from before a rotation.
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
@@ -88,6 +102,9 @@ enum CertCommand {
         /// Validity in days.
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
+        /// Validity as a time, such as 12h or 30s, instead of --days.
+        #[arg(long, conflicts_with = "days", value_parser = time_between("1s", "36500d"), value_name = "TIME")]
+        lifetime: Option<Duration>,
     },
 }
 
@@ -100,8 +117,8 @@ pub fn run(options: CertOptions) -> Result<(), Exit> {
     let directory = options.certs_dir;
     match options.command {
         CertCommand::CreateCa { days } => create_ca(&directory, days),
-        CertCommand::CreateNode { node_id, hosts, days } => {
-            let request = node_request(node_id, hosts, days)?;
+        CertCommand::CreateNode { node_id, hosts, days, lifetime } => {
+            let request = node_request(node_id, hosts, lifetime.unwrap_or(DAY * days))?;
             create(&directory, &format!("node-{node_id}"), &request)
         }
         CertCommand::CreateClient { user, days } => {
@@ -113,23 +130,47 @@ pub fn run(options: CertOptions) -> Result<(), Exit> {
             }
             let folder = format!("client-{user}");
             let names = vec![format!("client-{user}.quorate.internal")];
-            create(&directory, &folder, &Request { kind: Kind::Client, subject: user, names, days })
+            create(
+                &directory,
+                &folder,
+                &Request { kind: Kind::Client, subject: user, names, lifetime: DAY * days },
+            )
         }
         CertCommand::RevokeClient { user, file } => {
             let folder = directory.join(format!("client-{}", user.unwrap_or_default()));
             let file = file.unwrap_or_else(|| folder.join(Kind::Client.certificate_file()));
-            revocation::revoke(&directory, &file)?;
-            say("certificate revoked; copy ca.crl to every node and send it SIGHUP");
-            Ok(())
+            revoke(&directory, &file, Kind::Client)
+        }
+        CertCommand::RevokeNode { node_id, file } => {
+            let folder = directory.join(format!("node-{}", node_id.unwrap_or_default()));
+            if file.is_none() && !folder.exists() {
+                let hint = "name the certificate with --file; with --ca-dir it is certs/node.crt in the node's data directory";
+                return Err(usage(format!("{} not found; {hint}", folder.display())));
+            }
+            let file = file.unwrap_or_else(|| folder.join(Kind::Node.certificate_file()));
+            revoke(&directory, &file, Kind::Node)
         }
         CertCommand::List { json } => list(&directory, json),
-        CertCommand::Rotate { authority, forget_old, days } => {
-            rotate(&directory, authority, forget_old, days)
+        CertCommand::Rotate { authority, forget_old, days, lifetime } => {
+            rotate(&directory, authority, forget_old, lifetime.unwrap_or(DAY * days))
         }
     }
 }
 
-fn node_request(node: u64, hosts: Vec<String>, days: u32) -> Result<Request, Exit> {
+fn revoke(directory: &Path, file: &Path, kind: Kind) -> Result<(), Exit> {
+    revocation::revoke(directory, file, kind)?;
+    say("certificate revoked; copy ca.crl to every node");
+    Ok(())
+}
+
+/// A certificate must not pass for another node's. The endpoint's names are in the same zone.
+fn names_a_node(host: &str) -> bool {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let id = host.strip_prefix("node-").and_then(|rest| rest.strip_suffix(".quorate.internal"));
+    id.is_some_and(|id| id.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+fn node_request(node: u64, hosts: Vec<String>, lifetime: Duration) -> Result<Request, Exit> {
     let mut names = vec![
         transport::node_name(node),
         "localhost".to_owned(),
@@ -141,16 +182,14 @@ fn node_request(node: u64, hosts: Vec<String>, days: u32) -> Result<Request, Exi
             let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
             !host.is_empty() && host.len() <= 253 && host.chars().all(is_plain)
         };
-        // A certificate must not pass for another node's.
-        let is_ours = host.to_ascii_lowercase().ends_with(".quorate.internal");
-        if is_ours || !(host.parse::<IpAddr>().is_ok() || is_name(&host)) {
+        if names_a_node(&host) || !(host.parse::<IpAddr>().is_ok() || is_name(&host)) {
             return Err(usage(format!("invalid host name or address \"{host}\"")));
         }
         if !names.contains(&host) {
             names.push(host);
         }
     }
-    Ok(Request { kind: Kind::Node, subject: format!("node {node}"), names, days })
+    Ok(Request { kind: Kind::Node, subject: format!("node {node}"), names, lifetime })
 }
 
 #[expect(clippy::print_stdout, reason = "a command's answer")]
@@ -201,7 +240,12 @@ fn list(directory: &Path, json: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-fn rotate(directory: &Path, authority: bool, forget_old: bool, days: u32) -> Result<(), Exit> {
+fn rotate(
+    directory: &Path,
+    authority: bool,
+    forget_old: bool,
+    lifetime: Duration,
+) -> Result<(), Exit> {
     // Everything is read before anything is written.
     let found = files::all(directory)?;
     let signer = Authority::read(directory)?;
@@ -225,7 +269,7 @@ fn rotate(directory: &Path, authority: bool, forget_old: bool, days: u32) -> Res
         } else {
             "only the new CA is trusted"
         };
-        say(&format!("{what}; copy ca.crt to every node and send it SIGHUP"));
+        say(&format!("{what}; copy ca.crt (with --ca-dir also ca.key) to every node"));
         return Ok(());
     }
     for certificate in issued {
@@ -233,11 +277,13 @@ fn rotate(directory: &Path, authority: bool, forget_old: bool, days: u32) -> Res
             kind: certificate.kind,
             subject: certificate.subject.clone(),
             names: certificate.names.clone(),
-            days,
+            lifetime,
         };
         let folder = certificate.file.parent().unwrap_or(directory);
         signer.issue(folder, &request)?;
         say(&format!("certificate for {} renewed in {}", request.subject, folder.display()));
     }
+    renewal::request_rotation(directory)?;
+    say("nodes with --ca-dir renew their own certificates when they get ca.rotated");
     Ok(())
 }

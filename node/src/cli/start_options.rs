@@ -115,7 +115,7 @@ pub struct StartOptions {
     /// Directory with ca.crt, node.crt and node.key [default: certs in the data directory, generated if missing].
     #[arg(long, env = "QUORATE_CERTS_DIR", value_name = "DIR", help_heading = "Security")]
     pub certs_dir: Option<PathBuf>,
-    /// Directory with ca.crt and ca.key. The node issues its own certificate at each start, and the cluster assigns its id.
+    /// Directory with ca.crt and ca.key. The node issues and renews its own certificate, and the cluster assigns its id.
     #[arg(
         long,
         env = "QUORATE_CA_DIR",
@@ -124,6 +124,9 @@ pub struct StartOptions {
         help_heading = "Security"
     )]
     pub ca_dir: Option<PathBuf>,
+    /// With --ca-dir: how long the node's certificates are valid; it renews them at half that time [default: 365d].
+    #[arg(long, env = "QUORATE_CERT_LIFETIME", requires = "ca_dir", value_parser = time_between("5s", "36500d"), value_name = "TIME", help_heading = "Security")]
+    pub cert_lifetime: Option<Duration>,
     /// More host names for a certificate that the node issues itself, such as a load balancer's.
     #[arg(long, env = "QUORATE_CERT_HOSTS", value_delimiter = ',', value_parser = address::host, value_name = "HOST,...", help_heading = "Security")]
     pub cert_hosts: Vec<String>,
@@ -248,7 +251,7 @@ fn parse_delay(text: &str) -> Result<Duration, units::ParseError> {
 }
 
 /// A parser of durations within inclusive bounds.
-fn time_between(
+pub(super) fn time_between(
     shortest: &'static str,
     longest: &'static str,
 ) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {

@@ -289,7 +289,7 @@ impl NodeStatus {
         if minimum_replicas(&running) == 0 && !running.is_empty() {
             messages.push("Some rows have no reachable replica.".to_owned());
         }
-        messages.extend(self.access.expiry().map(|expiry| expiry.to_string()));
+        messages.extend(self.access.certificate_warnings());
         messages
             .extend(running.iter().filter_map(|one| self.member.clock_status(one.node)?.warning));
         messages.extend(self.member.storage().corruption().map(|reason| {

@@ -10,47 +10,14 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 
 use crate::exit::{Code, Exit, from_io};
-use crate::security::files::{self, Found};
-use crate::security::issue::{Authority, Kind, Request};
-use crate::security::revocation;
+use crate::security::files;
+use crate::security::issue::{Authority, DAY, Kind, Request};
+use crate::security::revocation::Revoked;
 
 /// What a node makes for itself does not expire while it is used: nobody would renew it.
 const OWN_DAYS: u32 = 36_500;
 /// The common name of such a certificate.
-const OWN_SUBJECT: &str = "quorate node";
-
-/// So many days before a certificate expires the status says so.
-const WARNING_DAYS: i64 = 30;
-
-/// A node's certificate that has expired, or soon will.
-pub struct Expiry(Found);
-
-impl Expiry {
-    pub fn is_past(&self) -> bool {
-        self.0.days_left < 0
-    }
-}
-
-impl std::fmt::Display for Expiry {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (file, day) = (self.0.file.display(), &self.0.expires);
-        let tense = if self.is_past() { "expired" } else { "expires" };
-        write!(
-            formatter,
-            "{file} {tense} on {day}: renew it with quorate cert rotate, and send a running node SIGHUP"
-        )
-    }
-}
-
-/// `None` while the node's certificate in the folder has long to go.
-pub fn expiry(folder: &Path) -> Option<Expiry> {
-    own(folder).filter(|own| own.days_left < WARNING_DAYS).map(Expiry)
-}
-
-/// The node's certificate in the folder.
-pub fn own(folder: &Path) -> Option<Found> {
-    files::read(&folder.join(Kind::Node.certificate_file()), Kind::Node).ok()?.into_iter().next()
-}
+pub const OWN_SUBJECT: &str = "quorate node";
 
 /// Generates a CA and a node certificate for `host`, unless there is a certificate. One that was generated earlier is
 /// reissued if it lacks the host.
@@ -62,7 +29,12 @@ pub fn ensure(folder: &Path, host: &str, node: u64) -> Result<(), Exit> {
         if !address.is_some_and(|address| address.is_unspecified()) && !names.contains(&name) {
             names.push(name);
         }
-        Request { kind: Kind::Node, subject: OWN_SUBJECT.to_owned(), names, days: OWN_DAYS }
+        Request {
+            kind: Kind::Node,
+            subject: OWN_SUBJECT.to_owned(),
+            names,
+            lifetime: DAY * OWN_DAYS,
+        }
     };
     if Kind::Node.files(folder).iter().all(|file| file.exists()) {
         let chain = files::read(&folder.join(Kind::Node.certificate_file()), Kind::Node);
@@ -86,29 +58,21 @@ fn own_names(node: u64) -> Vec<String> {
     ["localhost", "127.0.0.1", "::1", &transport::node_name(node)].map(str::to_owned).to_vec()
 }
 
-/// Replaces the certificate in `folder` with one for `node` and `hosts` from the CA in `ca_directory`.
-pub fn issue_own(
-    ca_directory: &Path,
-    folder: &Path,
-    hosts: &[String],
-    node: u64,
-) -> Result<(), Exit> {
-    let (authority, mut names) = (Authority::read(ca_directory)?, own_names(node));
+/// The names in the certificate that `node` issues for itself.
+pub fn names(hosts: &[String], node: u64) -> Vec<String> {
+    let mut names = own_names(node);
     for host in hosts {
         let host = host.trim_matches(['[', ']']).to_owned();
         names.extend((!names.contains(&host)).then_some(host));
     }
-    files::make_directory(folder)?;
-    let subject = OWN_SUBJECT.to_owned();
-    authority.issue(folder, &Request { kind: Kind::Node, subject, names, days: OWN_DAYS })?;
-    revocation::copy_list(ca_directory, folder)
+    names
 }
 
-/// What the SQL listener presents: TLS 1.2 and 1.3, with ALPN `postgresql` for direct negotiation. With `authorities`
-/// clients are asked for a certificate that these have signed, and may have none.
+/// What the SQL listener presents: TLS 1.2 and 1.3, with ALPN `postgresql` for direct negotiation. With `clients`,
+/// a client may present a certificate that those authorities have signed and that is not revoked.
 pub fn identity(
     folder: &Path,
-    authorities: Option<Arc<RootCertStore>>,
+    clients: Option<(Arc<RootCertStore>, Revoked)>,
 ) -> Result<TlsIdentity, Exit> {
     let [certificate, key] = Kind::Node.files(folder);
     let unusable = |error: &dyn std::fmt::Display| {
@@ -122,14 +86,14 @@ pub fn identity(
         .map_err(|error| unusable(&error))?;
     let key = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(&error))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = match authorities {
+    let verifier = match clients {
         None => WebPkiClientVerifier::no_client_auth(),
-        Some(roots) => {
+        Some((roots, revoked)) => {
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
                 .allow_unauthenticated()
                 .build()
                 .map_err(|error| unusable(&error))?;
-            revocation::enforce(folder, verifier)?
+            revoked.enforce(verifier)
         }
     };
     let mut config = rustls::ServerConfig::builder_with_provider(provider)

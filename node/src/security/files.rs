@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use rustls::pki_types::CertificateDer;
 use transport::certificates::read_chain;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -22,9 +23,17 @@ pub struct Found {
     pub expires: String,
     /// Negative when it has expired.
     pub days_left: i64,
+    /// The last valid second since 1970.
+    pub not_after: i64,
+    pub der: CertificateDer<'static>,
 }
 
 impl Found {
+    /// Negative when it has expired.
+    pub fn seconds_left(&self) -> i64 {
+        self.not_after - now().as_secs().cast_signed()
+    }
+
     pub fn to_json(&self) -> serde_json::Value {
         serde_json::json!({
             "file": self.file,
@@ -88,12 +97,17 @@ pub fn read(file: &Path, kind: Kind) -> Result<Vec<Found>, Exit> {
     all.iter()
         .map(|der| {
             let (_, parsed) = X509Certificate::from_der(der).map_err(|error| unusable(&error))?;
-            Ok(describe(file, kind, &parsed))
+            Ok(describe(file, kind, der.clone(), &parsed))
         })
         .collect()
 }
 
-fn describe(file: &Path, kind: Kind, certificate: &X509Certificate<'_>) -> Found {
+fn describe(
+    file: &Path,
+    kind: Kind,
+    der: CertificateDer<'static>,
+    certificate: &X509Certificate<'_>,
+) -> Found {
     let subject = certificate.subject().iter_common_name().next();
     let subject = subject.and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned();
     let mut names = Vec::new();
@@ -110,7 +124,8 @@ fn describe(file: &Path, kind: Kind, certificate: &X509Certificate<'_>) -> Found
     let now = i64::try_from(now().as_secs()).unwrap_or(i64::MAX);
     let days_left = (not_after.timestamp() - now).div_euclid(86_400);
     let expires = not_after.to_datetime().date().to_string();
-    Found { file: file.to_owned(), kind, subject, names, expires, days_left }
+    let not_after = not_after.timestamp();
+    Found { file: file.to_owned(), kind, subject, names, expires, days_left, not_after, der }
 }
 
 fn address(bytes: &[u8]) -> Option<String> {

@@ -10,15 +10,16 @@ use rcgen::{
     RevokedCertParams, SanType, date_time_ymd,
 };
 use runtime::{Clock, SystemClock};
-use rustls::pki_types::PrivatePkcs1KeyDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivatePkcs1KeyDer};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::data_directory::write_private;
 use crate::exit::{Code, Exit, from_io};
 
 /// How long a new authority is good for.
 pub const AUTHORITY_DAYS: u32 = 3650;
-const DAY: Duration = Duration::from_secs(86_400);
+pub const DAY: Duration = Duration::from_secs(86_400);
 /// Certificates are good since a while ago: other machines' clocks may be behind.
 const BACKDATED: Duration = Duration::from_secs(3_600);
 
@@ -67,7 +68,7 @@ pub struct Request {
     pub subject: String,
     /// Host names and addresses.
     pub names: Vec<String>,
-    pub days: u32,
+    pub lifetime: Duration,
 }
 
 /// Who signs.
@@ -87,10 +88,10 @@ pub fn now() -> Duration {
     Duration::from_nanos(SystemClock::new(0).now().latest.0)
 }
 
-fn date(params: &mut CertificateParams, days: u32) {
+fn date(params: &mut CertificateParams, lifetime: Duration) {
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now().saturating_sub(BACKDATED);
-    params.not_after = epoch + now() + DAY * days;
+    params.not_after = epoch + now() + lifetime;
 }
 
 /// Reads a PKCS #8 key, or an RSA key in PKCS #1 format, which Helm and cert-manager write.
@@ -108,6 +109,13 @@ fn parse_key(pem: &str) -> Result<KeyPair, rcgen::Error> {
     KeyPair::try_from(tagged(0x30, &[RSA, &tagged(0x04, key.secret_pkcs1_der())?].concat())?)
 }
 
+fn is_key_of(key: &KeyPair, certificates: &str) -> bool {
+    let Ok(first) = CertificateDer::from_pem_slice(certificates.as_bytes()) else { return false };
+    X509Certificate::from_der(&first).is_ok_and(|(_, parsed)| {
+        parsed.public_key().subject_public_key.data[..] == *key.public_key_raw()
+    })
+}
+
 impl Authority {
     pub fn create(days: u32) -> Result<Authority, Exit> {
         let key = KeyPair::generate().map_err(failed)?;
@@ -115,7 +123,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, "Quorate cluster CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        date(&mut params, days);
+        date(&mut params, DAY * days);
         let certificates = params.self_signed(&key).map_err(failed)?.pem();
         let serialized = key.serialize_pem();
         Ok(Authority { issuer: Issuer::new(params, key), certificates, key: serialized })
@@ -141,6 +149,10 @@ impl Authority {
             Exit::new(Code::DataDirectory, format!("the CA in {shown} cannot be used: {error}"))
         };
         let pair = parse_key(&key).map_err(|error| unusable(&error))?;
+        // The two files are replaced one after the other.
+        if !is_key_of(&pair, &certificates) {
+            return Err(unusable(&"ca.key is not the key of the first certificate in ca.crt"));
+        }
         let issuer =
             Issuer::from_ca_cert_pem(&certificates, pair).map_err(|error| unusable(&error))?;
         Ok(Authority { issuer, certificates, key })
@@ -165,6 +177,15 @@ impl Authority {
     pub fn write_trusted(&self, directory: &Path, older: &str) -> Result<(), Exit> {
         let all = format!("{}{older}", self.newest_pem());
         write_private(&directory.join("ca.crt"), all.as_bytes())
+    }
+
+    /// Brings the folder's list of trusted authorities up to date.
+    pub fn copy_trusted(&self, folder: &Path) -> Result<(), Exit> {
+        let file = folder.join("ca.crt");
+        if std::fs::read(&file).is_ok_and(|known| known == self.certificates.as_bytes()) {
+            return Ok(());
+        }
+        write_private(&file, self.certificates.as_bytes())
     }
 
     /// A certificate revocation list in PEM format. Entries are never removed, so their count numbers the lists.
@@ -197,9 +218,9 @@ impl Authority {
             Kind::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
             _ => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         };
-        date(&mut params, request.days);
+        date(&mut params, request.lifetime);
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
-        write_private(&folder.join("ca.crt"), self.certificates.as_bytes())?;
+        self.copy_trusted(folder)?;
         write_private(&folder.join(request.kind.key_file()), key.serialize_pem().as_bytes())?;
         let file = folder.join(request.kind.certificate_file());
         write_private(&file, certificate.pem().as_bytes())

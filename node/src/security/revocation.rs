@@ -1,4 +1,4 @@
-//! Revoked client certificates: `ca.crl`, an X.509 certificate revocation list beside `ca.crt`.
+//! Revoked client and node certificates: `ca.crl`, an X.509 certificate revocation list beside `ca.crt`.
 //!
 //! A node trusts the file as it trusts `ca.crt`, and matches entries by issuer name and serial number. rustls's own CRL
 //! check does not fit: during a CA rotation two CAs have the same name, and it would reject every client of the one that
@@ -22,7 +22,7 @@ use super::issue::{Authority, Kind, now};
 use crate::data_directory::write_private;
 use crate::exit::{Code, Exit, from_io};
 
-const LIST_FILE: &str = "ca.crl";
+pub const LIST_FILE: &str = "ca.crl";
 
 /// The issuer's name and the serial number.
 type CertificateId = (Vec<u8>, Vec<u8>);
@@ -70,22 +70,24 @@ fn revoked_now((_, serial): &CertificateId) -> RevokedCertParams {
     }
 }
 
-fn client_id(file: &Path) -> Result<CertificateId, Exit> {
+fn id_in(file: &Path, kind: Kind) -> Result<CertificateId, Exit> {
     let chain = read_chain(file).map_err(|error| unusable(file, error))?;
     let (_, parsed) =
         X509Certificate::from_der(&chain[0]).map_err(|error| unusable(file, error))?;
     match parsed.extended_key_usage() {
-        Ok(Some(usage)) if usage.value.client_auth && !usage.value.server_auth => {
+        Ok(Some(usage))
+            if usage.value.client_auth && usage.value.server_auth == (kind == Kind::Node) =>
+        {
             Ok(id_of(&parsed))
         }
-        _ => Err(unusable(file, "it is not a client certificate")),
+        _ => Err(unusable(file, format!("it is not a {} certificate", kind.name()))),
     }
 }
 
-/// Adds a client certificate to the list of the CA in `directory`, and to the copy in each node's folder there.
-pub fn revoke(directory: &Path, certificate: &Path) -> Result<(), Exit> {
+/// Adds a certificate to the list of the CA in `directory`, and to the copy in each node's folder there.
+pub fn revoke(directory: &Path, certificate: &Path, wanted: Kind) -> Result<(), Exit> {
     let (authority, issued) = (Authority::read(directory)?, files::all(directory)?);
-    let id = client_id(certificate)?;
+    let id = id_in(certificate, wanted)?;
     let mut entries = read(directory)?;
     if entries.iter().all(|(known, _)| *known != id) {
         entries.push((id.clone(), revoked_now(&id)));
@@ -95,8 +97,9 @@ pub fn revoke(directory: &Path, certificate: &Path) -> Result<(), Exit> {
     for files::Found { file, kind, .. } in issued {
         if kind == Kind::Node {
             copy_list(directory, file.parent().unwrap_or(directory))?;
-        } else if kind == Kind::Client && client_id(&file).is_ok_and(|found| found == id) {
-            // `rotate` must not renew it, and `create-client` may replace it.
+        }
+        if kind == wanted && id_in(&file, kind).is_ok_and(|found| found == id) {
+            // `rotate` must not renew it, and `create-client` or `create-node` may replace it.
             std::fs::rename(&file, file.with_extension("revoked"))
                 .map_err(|error| from_io(&file, "rename", &error))?;
         }
@@ -114,19 +117,36 @@ pub fn copy_list(directory: &Path, folder: &Path) -> Result<(), Exit> {
     }
 }
 
-/// A verifier that also rejects the certificates on the folder's list.
-pub fn enforce(
-    folder: &Path,
-    inner: Arc<dyn ClientCertVerifier>,
-) -> Result<Arc<dyn ClientCertVerifier>, Exit> {
-    let revoked = read(folder)?.into_iter().map(|(id, _)| id).collect();
-    Ok(Arc::new(RevocationCheck { inner, revoked }))
+/// The entries of some lists.
+#[derive(Clone, Debug, Default)]
+pub struct Revoked(Arc<HashSet<CertificateId>>);
+
+impl Revoked {
+    pub fn read<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Result<Revoked, Exit> {
+        let mut ids = HashSet::new();
+        for folder in folders {
+            ids.extend(read(folder)?.into_iter().map(|(id, _)| id));
+        }
+        Ok(Revoked(Arc::new(ids)))
+    }
+
+    /// A certificate that cannot be parsed may be any of the entries.
+    pub fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
+        !self.0.is_empty()
+            && X509Certificate::from_der(certificate)
+                .map_or(true, |(_, parsed)| self.0.contains(&id_of(&parsed)))
+    }
+
+    /// A verifier that also rejects these certificates.
+    pub fn enforce(self, inner: Arc<dyn ClientCertVerifier>) -> Arc<dyn ClientCertVerifier> {
+        Arc::new(RevocationCheck { inner, revoked: self })
+    }
 }
 
 #[derive(Debug)]
 struct RevocationCheck {
     inner: Arc<dyn ClientCertVerifier>,
-    revoked: HashSet<CertificateId>,
+    revoked: Revoked,
 }
 
 impl ClientCertVerifier for RevocationCheck {
@@ -137,12 +157,8 @@ impl ClientCertVerifier for RevocationCheck {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let verified = self.inner.verify_client_cert(end_entity, intermediates, now)?;
-        for der in std::iter::once(end_entity).chain(intermediates) {
-            let (_, parsed) =
-                X509Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
-            if self.revoked.contains(&id_of(&parsed)) {
-                return Err(CertificateError::Revoked.into());
-            }
+        if std::iter::once(end_entity).chain(intermediates).any(|one| self.revoked.contains(one)) {
+            return Err(CertificateError::Revoked.into());
         }
         Ok(verified)
     }

@@ -14,6 +14,9 @@ use crate::cli::{StartOptions, validate_home_regions};
 use crate::data_directory::{self, CERTIFICATES, DataDirectory, DirectoryLock};
 use crate::exit::{Code, Exit};
 use crate::security::certificates;
+use crate::security::credentials::keep_current;
+use crate::security::expiry::{self, Chain};
+use crate::security::renewal::Renewal;
 use crate::sql::bootstrap;
 
 /// The role and storage shard: from the data directory, or from the options for a new node.
@@ -62,8 +65,8 @@ pub fn ensure_certificate(options: &StartOptions, node: u64) -> Result<(), Exit>
     hosts.extend(listening.filter_map(|address| address.name().map(str::to_owned)));
     hosts.extend(options.advertise_host.iter().chain(&options.cert_hosts).cloned());
     let folder = certificate_folder(options);
-    match &options.ca_dir {
-        Some(authority) => certificates::issue_own(authority, &folder, &hosts, node),
+    match Renewal::of(options) {
+        Some(renewal) => renewal.issue_at_start(&certificates::names(&hosts, node)),
         None => hosts.iter().try_for_each(|host| certificates::ensure(&folder, host, node)),
     }
 }
@@ -79,10 +82,11 @@ pub fn security(options: &StartOptions) -> Result<Security, Exit> {
             format!("{error}; a node that joins needs certificates: see quorate cert --help"),
         )
     })?;
-    match certificates::expiry(&certificate_folder(options)) {
-        Some(expiry) if expiry.is_past() => Err(Exit::new(Code::Usage, expiry.to_string())),
-        _ => Ok(Security::Tls(store)),
+    let own = Chain::read(&certificate_folder(options))?.own;
+    if own.seconds_left() < 0 && options.ca_dir.is_none() {
+        return Err(Exit::new(Code::Usage, expiry::renewal_advice(&own)));
     }
+    Ok(Security::Tls(store))
 }
 
 /// Locks the data directory and, if it is new, initializes a cluster or asks to join one.
@@ -106,7 +110,11 @@ pub async fn open_directory(
             if !options.insecure && options.ca_dir.is_some() {
                 ensure_certificate(options, 1)?;
             }
-            let identity = standby::new_identity(options, &config, security(options)?).await?;
+            let security = security(options)?;
+            let identity = tokio::select! {
+                never = keep_current(options, &security) => match never {},
+                identity = standby::new_identity(options, &config, security.clone()) => identity?,
+            };
             lock.open(&config, || identity)?
         }
         None => lock.open(&config, || Identity::new_cluster(&config))?,
@@ -146,6 +154,7 @@ async fn join_if_new(
     let admitted = join::request_admission(&options.join, &request, &security, None, || false);
     let admission = tokio::select! {
         never = answer_while_waiting(transport.clone(), listener) => match never {},
+        never = keep_current(options, &security) => match never {},
         confirmed = initializer.confirm(), if is_initialized => return confirmed.map(|()| None),
         created = initializer.wait_for_init(), if may_create => return created.map(|()| None),
         admission = admitted, if !is_initialized => admission?,

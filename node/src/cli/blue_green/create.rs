@@ -22,7 +22,7 @@ use crate::cli::config::carried;
 use crate::cli::rollout::{agent, progress};
 use crate::data_directory::{self, CERTIFICATES, Running};
 use crate::exit::{Code, Exit, from_io};
-use crate::security::issue::{Authority, Kind, Request};
+use crate::security::issue::{Authority, DAY, Kind, Request};
 use crate::sql::bootstrap::PASSWORD_FILE;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -334,8 +334,10 @@ impl GreenNode {
         }
         names.push(self.addresses[0].ip().to_string());
         let subject = format!("node {}", self.id);
-        authority
-            .issue(&folder, &Request { kind: Kind::Node, subject, names, days: CERTIFICATE_DAYS })
+        authority.issue(
+            &folder,
+            &Request { kind: Kind::Node, subject, names, lifetime: DAY * CERTIFICATE_DAYS },
+        )
     }
 
     /// For `quorate sql --data-dir`. A node would not start on a new directory that has the file already.

@@ -6,6 +6,8 @@ use std::path::Path;
 use transport::{CertificateFiles, CertificateStore};
 
 use super::*;
+use crate::security::expiry::Chain;
+use crate::security::renewal::Renewal;
 
 fn certs(directory: &Path, command: CertCommand) -> Result<(), Exit> {
     run(CertOptions { certs_dir: directory.to_owned(), command })
@@ -13,11 +15,11 @@ fn certs(directory: &Path, command: CertCommand) -> Result<(), Exit> {
 
 fn node(node_id: u64, hosts: &[&str]) -> CertCommand {
     let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-    CertCommand::CreateNode { node_id, hosts, days: 30 }
+    CertCommand::CreateNode { node_id, hosts, days: 30, lifetime: None }
 }
 
 fn rotate_with(authority: bool, forget_old: bool) -> CertCommand {
-    CertCommand::Rotate { authority, forget_old, days: 90 }
+    CertCommand::Rotate { authority, forget_old, days: 90, lifetime: None }
 }
 
 #[test]
@@ -28,14 +30,15 @@ fn certificates_are_made_listed_and_renewed() {
     assert!(none.message.contains("create-ca"), "{}", none.message);
     certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
     assert!(certs(directory, CertCommand::CreateCa { days: 100 }).is_err(), "never overwritten");
-    certs(directory, node(3, &["db.example.com", "10.0.0.7"])).expect("made");
+    certs(directory, node(3, &["db.example.com", "10.0.0.7", "writer.quorate.internal"]))
+        .expect("made");
     assert!(certs(directory, node(3, &[])).is_err(), "never overwritten");
     let client = |user: &str| CertCommand::CreateClient { user: user.to_owned(), days: 7 };
     certs(directory, client("app")).expect("made");
     for wrong in ["", "a/b", "a.b"] {
         assert!(certs(directory, client(wrong)).is_err(), "{wrong}");
     }
-    for wrong in ["node-4.quorate.internal", "a b", ""] {
+    for wrong in ["node-4.quorate.internal", "Node-4.Quorate.internal.", "a b", ""] {
         assert!(certs(directory, node(5, &[wrong])).is_err(), "{wrong}");
     }
     let files = [
@@ -107,4 +110,56 @@ fn what_is_damaged_is_named() {
     assert!(damaged.message.contains("node-1/node.crt"), "{}", damaged.message);
     let authorities = std::fs::read_to_string(directory.join("ca.crt")).expect("there");
     assert_eq!(authorities.matches("BEGIN").count(), 1, "nothing was written");
+}
+
+#[test]
+fn a_node_takes_the_new_authority_only_when_its_peers_trust_it() {
+    for skips_second_step in [false, true] {
+        let home = tempfile::tempdir().expect("a directory");
+        let (directory, folder) = (&home.path().join("ca"), home.path().join("own"));
+        certs(directory, CertCommand::CreateCa { days: 5 }).expect("made");
+        let renewal = Renewal { ca_directory: directory.clone(), folder, lifetime: DAY * 8 };
+        let names = [transport::node_name(1)];
+        let chain = || Chain::read(&renewal.folder).expect("readable");
+        let follow = || renewal.follow(&names).map(|()| chain()).expect("followed");
+        renewal.issue_at_start(&names).expect("issued");
+        let first = follow();
+        let warnings = first.warnings(Some(renewal.lifetime));
+        assert!(warnings.len() == 1 && warnings[0].starts_with("the CA"), "{warnings:?}");
+        assert_eq!(first.warnings(None).len(), 2);
+        assert!((4 * 86_400..=5 * 86_400).contains(&first.seconds_left()));
+
+        certs(directory, rotate_with(true, false)).expect("a new authority");
+        assert_eq!((follow().signer, chain().own.der), (Some(1), first.own.der.clone()));
+        renewal.issue_at_start(&names).expect("kept");
+        assert_eq!(chain().own.der, first.own.der, "nor does a restart come early");
+        assert_eq!(chain().warnings(Some(renewal.lifetime)), warnings);
+        if !skips_second_step {
+            certs(directory, rotate_with(false, false)).expect("requested");
+            let second = follow();
+            assert_eq!((second.signer, second.own.der), (Some(0), follow().own.der));
+        }
+        certs(directory, rotate_with(false, true)).expect("forgotten");
+        assert_eq!(follow().signer, Some(0));
+        assert_eq!(chain().warnings(Some(renewal.lifetime)), [""; 0]);
+    }
+}
+
+#[test]
+fn a_revoked_node_certificate_is_listed_everywhere_and_can_be_replaced() {
+    let home = tempfile::tempdir().expect("a directory");
+    let directory = home.path();
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
+    let revoke = |id| certs(directory, CertCommand::RevokeNode { node_id: Some(id), file: None });
+    let own =
+        |id: u64| Chain::read(&directory.join(format!("node-{id}"))).expect("readable").own.der;
+    for id in [1, 2] {
+        certs(directory, node(id, &[])).expect("made");
+    }
+    let old = own(2);
+    revoke(2).expect("revoked");
+    assert!(revoke(3).expect_err("unknown").message.contains("--file"));
+    certs(directory, node(2, &[])).expect("replaced");
+    let revoked = revocation::Revoked::read([directory.join("node-1").as_path()]).expect("copied");
+    assert_eq!([old, own(1), own(2)].map(|one| revoked.contains(&one)), [true, false, false]);
 }

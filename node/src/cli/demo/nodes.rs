@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::relay::{self, Link, LinkState};
 use crate::cli::status;
 use crate::exit::{Exit, from_io};
-use crate::security::issue::{Authority, Kind, Request};
+use crate::security::issue::{Authority, DAY, Kind, Request};
 
 /// Days that the demo's certificates hold; long enough that the status does not warn of their expiry.
 const DAYS: u32 = 365;
@@ -97,8 +97,10 @@ impl Nodes {
                 "localhost".to_owned(),
             ];
             let subject = format!("node {id}");
-            authority
-                .issue(&certificates, &Request { kind: Kind::Node, subject, names, days: DAYS })?;
+            authority.issue(
+                &certificates,
+                &Request { kind: Kind::Node, subject, names, lifetime: DAY * DAYS },
+            )?;
             all.push(Node {
                 number,
                 is_standby,

@@ -4,8 +4,6 @@ use metrics::{counter, gauge, histogram};
 
 use super::{NodeStatus, StatusDocument};
 
-const SECONDS_PER_DAY: f64 = 86_400.0;
-
 /// Makes rare events visible as zero. Prometheus cannot compute an increase for the first sample of a series.
 fn register_counters() {
     for name in [
@@ -40,7 +38,7 @@ pub fn update(status: &NodeStatus, document: &StatusDocument) {
         gauge!("quorate_disk_size_bytes").set(disk.size_bytes as f64);
         gauge!("quorate_disk_reserve_bytes").set(disk.reserve_bytes as f64);
     }
-    if let Some(days) = status.access.certificate_days_left() {
-        gauge!("quorate_certificate_remaining_seconds").set(days as f64 * SECONDS_PER_DAY);
+    if let Some(seconds) = status.access.certificate_seconds_left() {
+        gauge!("quorate_certificate_remaining_seconds").set(seconds as f64);
     }
 }

@@ -1,0 +1,186 @@
+//! Keeps a running node's certificate, CAs and revocations current, and knows which of them are in use.
+
+use std::convert::Infallible;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use transport::{CertificateStore, Security};
+
+use super::expiry::Chain;
+use super::renewal::{ROTATION_FILE, Renewal};
+use super::revocation::{LIST_FILE, Revoked};
+use crate::cli::StartOptions;
+use crate::exit::Exit;
+use crate::server::certificate_folder;
+
+/// Files are read when they have changed and then stayed the same for this long: they are replaced one by one.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Inode, size and time of the last change of each file that exists.
+type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
+
+#[derive(Default)]
+struct Watch {
+    loaded: Stamps,
+    seen: Stamps,
+    failed_at: Option<Instant>,
+}
+
+#[derive(Clone)]
+struct InUse {
+    chain: Chain,
+    revoked: Revoked,
+    /// Why the last reload did not succeed in full.
+    failure: Option<String>,
+}
+
+pub struct Credentials {
+    pub store: Arc<CertificateStore>,
+    pub folder: PathBuf,
+    renewal: Option<Renewal>,
+    /// Locked during I/O.
+    watch: Mutex<Watch>,
+    in_use: Mutex<InUse>,
+}
+
+impl Credentials {
+    /// `None` without TLS.
+    pub fn open(options: &StartOptions, security: &Security) -> Result<Option<Credentials>, Exit> {
+        let Security::Tls(store) = security else { return Ok(None) };
+        let folder = certificate_folder(options);
+        let chain = Chain::read(&folder)?;
+        let credentials = Credentials {
+            store: store.clone(),
+            folder,
+            renewal: Renewal::of(options),
+            watch: Mutex::default(),
+            in_use: Mutex::new(InUse { chain, revoked: Revoked::default(), failure: None }),
+        };
+        credentials.load(&mut credentials.watch.lock())?;
+        Ok(Some(credentials))
+    }
+
+    fn stamps(&self) -> Stamps {
+        let (folder, names) = match &self.renewal {
+            Some(renewal) => {
+                (&renewal.ca_directory, ["ca.crt", "ca.key", ROTATION_FILE, LIST_FILE])
+            }
+            None => (&self.folder, ["ca.crt", "node.crt", "node.key", LIST_FILE]),
+        };
+        let files = names.map(|name| folder.join(name)).into_iter();
+        let found = files.chain([self.folder.join(LIST_FILE)]).map(|file| file.metadata().ok());
+        found
+            .map(|one| one.map(|one| (one.ino(), one.len(), one.ctime(), one.ctime_nsec())))
+            .collect()
+    }
+
+    /// Whether [`Credentials::reload`] has something to do. To be asked every [`POLL_INTERVAL`].
+    pub fn is_outdated(&self) -> bool {
+        let (stamps, mut watch) = (self.stamps(), self.watch.lock());
+        let is_changed = stamps == watch.seen && stamps != watch.loaded;
+        watch.seen = stamps;
+        is_changed
+            || match watch.failed_at {
+                Some(failed_at) => failed_at.elapsed() >= RETRY_INTERVAL,
+                None => self.own_renewal().is_some_and(|renewal| renewal.is_due(&self.chain().own)),
+            }
+    }
+
+    /// A node that has been shut out stays out until it is restarted.
+    fn own_renewal(&self) -> Option<&Renewal> {
+        self.renewal.as_ref().filter(|_| !self.is_revoked())
+    }
+
+    fn is_revoked(&self) -> bool {
+        let in_use = self.in_use.lock();
+        in_use.revoked.contains(&in_use.chain.own.der)
+    }
+
+    /// Returns whether everything could be read. What could not stays as it was, and does not hold up the rest.
+    pub fn reload(&self) -> bool {
+        let mut watch = self.watch.lock();
+        let failure = self.load(&mut watch).err().map(|exit| exit.message);
+        watch.failed_at = failure.is_some().then(Instant::now);
+        let earlier = std::mem::replace(&mut self.in_use.lock().failure, failure.clone());
+        if let Some(error) = failure.as_ref().filter(|_| failure != earlier) {
+            tracing::error!(%error, "reload failed; keeping the previous certificates or revocations");
+        }
+        failure.is_none()
+    }
+
+    fn load(&self, watch: &mut Watch) -> Result<(), Exit> {
+        let stamps = self.stamps();
+        let is_changed = !watch.loaded.is_empty() && stamps != watch.loaded;
+        watch.loaded = stamps;
+        let revocations = self.load_revocations();
+        let names = self.chain().own.names;
+        let renewed = self.own_renewal().map_or(Ok(()), |renewal| renewal.follow(&names));
+        let certificates = self.load_certificates(is_changed);
+        revocations.and(renewed).and(certificates)
+    }
+
+    fn load_revocations(&self) -> Result<(), Exit> {
+        let shared = self.renewal.as_ref().map(|renewal| renewal.ca_directory.as_path());
+        let revoked = Revoked::read(shared.into_iter().chain([self.folder.as_path()]))?;
+        self.in_use.lock().revoked = revoked.clone();
+        self.store.set_revoked(move |certificate| revoked.contains(certificate));
+        Ok(())
+    }
+
+    /// After an operator's change, connections move to the new certificate, so that the old one can be revoked. A renewal
+    /// leaves them alone.
+    fn load_certificates(&self, is_changed: bool) -> Result<(), Exit> {
+        let chain = Chain::read(&self.folder)?;
+        let is_new = chain.own.der != self.chain().own.der;
+        let loaded = match is_new && is_changed {
+            true => self.store.reload(),
+            false => self.store.reload_for_new_connections(),
+        };
+        loaded.map_err(|error| Exit::failure(error.to_string()))?;
+        if is_new {
+            tracing::info!(expires = %chain.own.expires, "using a new certificate");
+        }
+        self.in_use.lock().chain = chain;
+        Ok(())
+    }
+
+    pub fn chain(&self) -> Chain {
+        self.in_use.lock().chain.clone()
+    }
+
+    pub fn revoked(&self) -> Revoked {
+        self.in_use.lock().revoked.clone()
+    }
+
+    /// For the status. Does not touch the disk.
+    pub fn warnings(&self) -> Vec<String> {
+        let InUse { chain, failure, .. } = self.in_use.lock().clone();
+        let mut warnings = chain.warnings(self.renewal.as_ref().map(|renewal| renewal.lifetime));
+        warnings.extend(failure.map(|error| format!("could not reload certificates: {error}")));
+        warnings.extend(
+            self.is_revoked().then(|| "this node's certificate has been revoked".to_owned()),
+        );
+        warnings
+    }
+}
+
+/// For a node that waits for its cluster or its primary, which may take longer than a certificate lasts.
+pub async fn keep_current(options: &StartOptions, security: &Security) -> Infallible {
+    let mut credentials: Option<Credentials> = None;
+    loop {
+        match &credentials {
+            // The start reports an error when the wait is over.
+            None => credentials = Credentials::open(options, security).ok().flatten(),
+            Some(open) => {
+                if open.is_outdated() {
+                    open.reload();
+                }
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,90 @@
+//! The chain from a node's certificate to its CA, and when it stops being valid.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ParsedCertificate;
+
+use super::files::{self, Found};
+use super::issue::{DAY, Kind, now};
+use crate::exit::Exit;
+
+/// So long before a certificate expires the status says so.
+const WARNING_PERIOD: Duration = DAY.saturating_mul(30);
+
+#[derive(Clone)]
+pub struct Chain {
+    pub own: Found,
+    intermediates: Vec<Found>,
+    /// The trusted CAs, the newest first.
+    authorities: Vec<Found>,
+    /// The index of the one that the chain leads to.
+    pub signer: Option<usize>,
+}
+
+impl Chain {
+    /// Of `node.crt` and `ca.crt` in the folder.
+    pub fn read(folder: &Path) -> Result<Chain, Exit> {
+        let read = |kind: Kind| files::read(&folder.join(kind.certificate_file()), kind);
+        let (mut intermediates, authorities) = (read(Kind::Node)?, read(Kind::Authority)?);
+        let own = intermediates.remove(0);
+        let signer = authorities.iter().position(|one| leads_to(&own, &intermediates, one));
+        Ok(Chain { own, intermediates, authorities, signer })
+    }
+
+    /// Without a known signer, any of the CAs may be the one that clients rely on.
+    fn issuers(&self) -> impl Iterator<Item = &Found> {
+        let signers = self.signer.map_or(0..self.authorities.len(), |index| index..index + 1);
+        self.intermediates.iter().chain(&self.authorities[signers])
+    }
+
+    /// Until the first of its certificates expires.
+    pub fn seconds_left(&self) -> i64 {
+        self.issuers().map(Found::seconds_left).fold(self.own.seconds_left(), i64::min)
+    }
+
+    /// `renewed_for` is the lifetime of a certificate that the node renews itself, which needs attention only if that
+    /// is overdue.
+    pub fn warnings(&self, renewed_for: Option<Duration>) -> Vec<String> {
+        let is_near =
+            |found: &Found, period: Duration| found.seconds_left() < period.as_secs().cast_signed();
+        let period = renewed_for.map_or(WARNING_PERIOD, |whole| WARNING_PERIOD.min(whole / 4));
+        let own = is_near(&self.own, period).then(|| match renewed_for {
+            Some(_) => format!("{}, and the node has not renewed it", describe(&self.own)),
+            None => renewal_advice(&self.own),
+        });
+        let issuers = self.issuers().filter(|found| is_near(found, WARNING_PERIOD)).map(|found| {
+            let advice = "replace the CA, beginning with quorate cert rotate --authority";
+            format!("the CA \"{}\" in {}: {advice}", found.subject, describe(found))
+        });
+        own.into_iter().chain(issuers).collect()
+    }
+}
+
+fn describe(found: &Found) -> String {
+    let tense = if found.seconds_left() < 0 { "expired" } else { "expires" };
+    format!("{} {tense} on {}", found.file.display(), found.expires)
+}
+
+pub fn renewal_advice(own: &Found) -> String {
+    format!("{}: renew it with quorate cert rotate", describe(own))
+}
+
+/// Compares signatures, because successive CAs have the same name. An expired certificate still has its signer.
+fn leads_to(own: &Found, intermediates: &[Found], authority: &Found) -> bool {
+    let mut roots = RootCertStore::empty();
+    let (Ok(()), Ok(parsed)) =
+        (roots.add(authority.der.clone()), ParsedCertificate::try_from(&own.der))
+    else {
+        return false;
+    };
+    let last_valid = Duration::from_secs(own.not_after.max(0).cast_unsigned());
+    let at = UnixTime::since_unix_epoch(now().min(last_valid));
+    let between: Vec<CertificateDer<'_>> =
+        intermediates.iter().map(|one| one.der.clone()).collect();
+    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &between, at, algorithms).is_ok()
+}

@@ -1,0 +1,88 @@
+//! With `--ca-dir`: a node issues its own certificate, and follows the CA's directory.
+//!
+//! While the CA is replaced, a node must not present the new CA's certificate before all its peers trust that CA. So a new
+//! `ca.crt` alone changes only whom the node trusts. It takes a new certificate when `quorate cert rotate` asks for that, when
+//! its signer is no longer trusted, or when half of the lifetime has passed.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use transport::{CertificateFiles, CertificateStore};
+
+use super::certificates::OWN_SUBJECT;
+use super::expiry::Chain;
+use super::files::{self, Found};
+use super::issue::{Authority, DAY, Kind, Request, now};
+use super::revocation::Revoked;
+use crate::cli::StartOptions;
+use crate::data_directory::write_private;
+use crate::exit::Exit;
+use crate::server::certificate_folder;
+
+const DEFAULT_LIFETIME: Duration = DAY.saturating_mul(365);
+/// In the CA's directory, the time of the last `quorate cert rotate`. A node keeps a copy of the one that it has followed.
+pub const ROTATION_FILE: &str = "ca.rotated";
+
+/// Asks the nodes that use this directory for new certificates.
+pub fn request_rotation(ca_directory: &Path) -> Result<(), Exit> {
+    write_private(&ca_directory.join(ROTATION_FILE), format!("{}\n", now().as_nanos()).as_bytes())
+}
+
+pub struct Renewal {
+    pub ca_directory: PathBuf,
+    pub folder: PathBuf,
+    pub lifetime: Duration,
+}
+
+impl Renewal {
+    pub fn of(options: &StartOptions) -> Option<Renewal> {
+        Some(Renewal {
+            ca_directory: options.ca_dir.clone()?,
+            folder: certificate_folder(options),
+            lifetime: options.cert_lifetime.unwrap_or(DEFAULT_LIFETIME),
+        })
+    }
+
+    pub fn is_due(&self, own: &Found) -> bool {
+        own.seconds_left() <= (self.lifetime / 2).as_secs().cast_signed()
+    }
+
+    /// At a start: replaces whatever the folder holds, except a good certificate of a CA that is being replaced.
+    pub fn issue_at_start(&self, names: &[String]) -> Result<(), Exit> {
+        let revoked = Revoked::read([self.ca_directory.as_path()])?;
+        let sorted = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();
+        self.issue_unless(names, |chain| {
+            chain.signer > Some(0)
+                && !revoked.contains(&chain.own.der)
+                && sorted(&chain.own.names) == sorted(names)
+                && CertificateStore::open(CertificateFiles::of_directory(&self.folder)).is_ok()
+        })
+    }
+
+    /// Copies the trusted CAs, and replaces the certificate if it is time.
+    pub fn follow(&self, names: &[String]) -> Result<(), Exit> {
+        self.issue_unless(names, |chain| chain.signer.is_some())
+    }
+
+    fn issue_unless(
+        &self,
+        names: &[String],
+        may_stay: impl Fn(&Chain) -> bool,
+    ) -> Result<(), Exit> {
+        let rotation = |folder: &Path| std::fs::read(folder.join(ROTATION_FILE)).ok();
+        let requested = rotation(&self.ca_directory)
+            .filter(|last| rotation(&self.folder).as_ref() != Some(last));
+        let authority = Authority::read(&self.ca_directory)?;
+        files::make_directory(&self.folder)?;
+        authority.copy_trusted(&self.folder)?;
+        let is_good = |chain: Chain| may_stay(&chain) && !self.is_due(&chain.own);
+        if requested.is_none() && Chain::read(&self.folder).is_ok_and(is_good) {
+            return Ok(());
+        }
+        let (subject, names) = (OWN_SUBJECT.to_owned(), names.to_vec());
+        let request = Request { kind: Kind::Node, subject, names, lifetime: self.lifetime };
+        authority.issue(&self.folder, &request)?;
+        requested.map_or(Ok(()), |last| write_private(&self.folder.join(ROTATION_FILE), &last))
+    }
+}
