@@ -44,6 +44,8 @@ pub struct Archiver {
     stream: Mutex<Option<CommitStream>>,
     /// The tip at the last sweep. Locked while a job runs.
     swept_at: Mutex<Option<Timestamp>>,
+    /// The last job failed.
+    has_failed: AtomicBool,
     is_stopped: AtomicBool,
 }
 
@@ -72,8 +74,9 @@ impl Archiver {
                 tracing::error!(%since, "the backup has a gap; taking a new snapshot");
             }
         }
-        let (stream, swept_at, is_stopped) = Default::default();
-        Ok(Archiver { archive, source, tuning, writer, stream, swept_at, is_stopped })
+        archive.objects().store().restrict_access();
+        let (stream, swept_at, has_failed, is_stopped) = Default::default();
+        Ok(Archiver { archive, source, tuning, writer, stream, swept_at, has_failed, is_stopped })
     }
 
     pub fn archive(&self) -> &Archive {

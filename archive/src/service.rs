@@ -28,6 +28,7 @@ use self::election::Election;
 use self::settings::{Destination, Settings};
 pub use self::settings::{SettingsChange, check_retention};
 pub use self::status::{Health, Status};
+use crate::store::Uploads;
 use crate::stream::{Holder, Retention, StreamPosition};
 use crate::verify::Digest;
 use crate::{
@@ -217,14 +218,23 @@ impl BackupService {
         else {
             return state.resign();
         };
+        let uploads = archiver.archive().objects().store().uploads();
+        // Another node's upload would take as long.
+        let is_stalled = state.election.is_stalled(monotonic()) && uploads != Uploads::Running;
+        let upload_error = match uploads {
+            Uploads::Failing(cause) => {
+                Some(format!("an upload has failed and is being repeated: {cause}"))
+            }
+            Uploads::Idle | Uploads::Running => None,
+        };
         let report = Report {
             settings: state.settings.clone(),
             node: self.config.node,
             epoch,
             tip,
             summary: Summary::of(archiver.archive()),
-            is_shipping: state.error.is_none() && !state.election.is_stalled(monotonic()),
-            error: state.error.clone().or(state.maintenance_error.clone()),
+            is_shipping: state.error.is_none() && !is_stalled,
+            error: state.error.clone().or(upload_error).or(state.maintenance_error.clone()),
         };
         self.config.cluster.broadcast(serde_json::to_vec(&report).expect("plain data").into());
         state.report = Some(report);

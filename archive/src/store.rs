@@ -3,6 +3,10 @@
 mod bucket;
 mod directory;
 mod location;
+mod profile;
+mod requests;
+#[cfg(test)]
+mod s3_tests;
 
 use std::ops::Range;
 
@@ -29,6 +33,29 @@ pub trait Store: std::fmt::Display + Send + Sync {
     fn concurrency(&self) -> usize {
         1
     }
+
+    /// Whether each request costs money.
+    fn is_metered(&self) -> bool {
+        false
+    }
+
+    /// What the uploads in flight are doing. Does not block.
+    fn uploads(&self) -> Uploads {
+        Uploads::Idle
+    }
+
+    /// Takes away the access of other users, where that is the archive's business.
+    fn restrict_access(&self) {}
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Uploads {
+    /// There are none, or nothing limits how long they take.
+    Idle,
+    /// Within their time limits.
+    Running,
+    /// One has failed for this reason, and is being repeated.
+    Failing(String),
 }
 
 /// Maps `items` in order, overlapping the store's round trips.

@@ -1,6 +1,7 @@
 //! Runs the jobs that [`crate::compaction`] chooses, and deletes the files that crashes have left.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use protocol::Timestamp;
 use protocol::storage::Direction;
@@ -29,7 +30,10 @@ impl Archiver {
             return Ok(true);
         }
         let done = match next_job(&manifest, &self.tuning, cutoff) {
-            None => return Ok(false),
+            None => {
+                self.has_failed.store(false, Ordering::Relaxed);
+                return Ok(false);
+            }
             Some(Job::Capture(at)) if self.source.rows.watermark() < at => return Ok(false),
             Some(Job::Capture(at)) => {
                 self.snapshot(at, |sink| source::scan(&*self.source.rows, at, sink))
@@ -40,8 +44,14 @@ impl Archiver {
             Some(Job::Merge(layers)) => self.merge_or_route_around(&layers),
             Some(Job::Expire(cutoff)) => self.update(Update::Expire { cutoff }),
         };
+        self.has_failed.store(done.is_err(), Ordering::Relaxed);
         // The sweep's edit also settles whether the failed job's edit took effect.
         done.map(|()| true).inspect_err(|_| *swept_at = None)
+    }
+
+    /// Whether a job has failed and none has succeeded since. The sweep after a failure does not count.
+    pub fn has_failed_job(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
     }
 
     /// Begins a new epoch while no layer is in flight. Unreferenced files of earlier epochs can then never be referenced.

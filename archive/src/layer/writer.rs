@@ -9,7 +9,7 @@ use super::bloom::{self, Bloom};
 use super::{Extent, FileIndex, Layer, LayerId, LayerKind, Record};
 use crate::compaction::Tuning;
 use crate::envelope::Objects;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// Dropping an unfinished writer deletes what it has uploaded.
 pub struct LayerWriter<'a> {
@@ -111,7 +111,13 @@ impl<'a> LayerWriter<'a> {
         let end = bytes.len() as u64;
         if !self.objects.store().create(&name, bytes.into())? {
             // The name is unique, so a retry has met its first attempt. That one must have succeeded.
-            self.objects.store().read(&name, Some(end - 1..end))?;
+            // If it has not, no data is lost: nothing refers to the file yet.
+            self.objects.store().read(&name, Some(end - 1..end)).map_err(|error| match error {
+                Error::Missing(_) => {
+                    Error::Unavailable(format!("the store refuses to create {name}"))
+                }
+                other => other,
+            })?;
         }
         self.layer.files.push(Extent { last_key: last.last_key, start: last.end, end, ..first });
         self.layer.raw_bytes += raw_bytes as u64;

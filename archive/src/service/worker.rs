@@ -111,14 +111,18 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
         // Gives the tip a last commit that a copy of this cluster lacks.
         service.commit_heartbeat().await;
     }
-    let has_more = ship(service, &archiver).await?;
-    let mut state = service.state.lock();
-    if state.settings.destination == settings.destination {
+    {
+        let mut state = service.state.lock();
+        if state.settings.destination != settings.destination {
+            return Ok(false);
+        }
+        // Reports begin now. On a slow link another node would otherwise take over during the first upload.
         tracing::info!(archive = %archiver.archive(), "this node archives");
         state.archiver = Some(archiver.clone());
-        runtime::spawn(maintain(service.clone(), archiver));
     }
-    Ok(has_more)
+    let shipped = ship(service, &archiver).await;
+    runtime::spawn(maintain(service.clone(), archiver));
+    shipped
 }
 
 async fn advance(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bool> {
@@ -166,7 +170,9 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
         }
         {
             let mut state = service.state.lock();
-            note(&mut state.maintenance_error, result.as_ref().err().or(scrub_error.as_ref()));
+            if result.is_err() || !archiver.has_failed_job() {
+                note(&mut state.maintenance_error, result.as_ref().err().or(scrub_error.as_ref()));
+            }
             if result != Ok(false) {
                 service.report(&mut state);
             }

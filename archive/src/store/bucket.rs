@@ -3,23 +3,25 @@
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
 use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
-use super::{Location, Store, directory};
+use super::requests::{Failure, Requests};
+use super::{Location, Store, Uploads, directory};
 use crate::envelope::{HEADER, HEADER_COPY};
 use crate::error::{Error, Result};
 
 const S3_CONCURRENCY: usize = 16;
+/// About what one request of a listing or a deletion transfers.
+const BATCH_BYTES: u64 = 512 << 10;
 
 /// Requests have their own runtime, so a caller may block a thread of any other.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
@@ -30,24 +32,32 @@ pub struct Bucket {
     client: Arc<dyn ObjectStore>,
     prefix: Path,
     location: Location,
+    /// `None` for a directory.
+    requests: Option<Arc<Requests>>,
 }
 
 impl Bucket {
     pub fn directory(path: &std::path::Path) -> object_store::Result<Bucket> {
         Ok(Bucket {
-            client: Arc::new(LocalFileSystem::new().with_fsync(true)),
+            client: Arc::new(LocalFileSystem::new()),
             prefix: Path::from_absolute_path(path)?,
             location: Location::Directory(path.to_owned()),
+            requests: None,
         })
     }
 
-    pub fn s3(builder: AmazonS3Builder, url: &Url) -> object_store::Result<Bucket> {
+    pub fn s3(
+        builder: AmazonS3Builder,
+        url: &Url,
+        requests: Requests,
+    ) -> object_store::Result<Bucket> {
         // Fails if it is installed already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         Ok(Bucket {
             client: Arc::new(builder.build()?),
             prefix: Path::from_url_path(url.path())?,
             location: Location::S3(url.clone()),
+            requests: Some(Arc::new(requests)),
         })
     }
 
@@ -66,12 +76,11 @@ impl Bucket {
     }
 
     fn failure(&self, error: &(dyn std::error::Error + 'static)) -> Error {
-        let mut text = error.to_string();
-        let cause = std::iter::successors(error.source(), |error| error.source()).last();
-        if let Some(cause) = cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
-            text = format!("{text}: {cause}");
-        }
-        Error::Unavailable(format!("{self}: {}", without_body(&text)))
+        Error::Unavailable(format!("{self}: {}", describe(error)))
+    }
+
+    fn s3_parts(&self, name: &str) -> (Arc<dyn ObjectStore>, Path, Arc<Requests>) {
+        (self.client.clone(), self.path(name), self.requests.clone().expect("the bucket is on S3"))
     }
 
     /// An unmounted or moved directory is an outage. It must not read as damage, nor be recreated by a write.
@@ -86,6 +95,59 @@ impl Bucket {
         let copy = |error: io::Error| root.join(HEADER_COPY).metadata().map_err(|_| error);
         root.join(HEADER).metadata().or_else(copy).map_err(|error| self.failure(&error))
     }
+}
+
+pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut text = error.to_string();
+    let cause = std::iter::successors(error.source(), |error| error.source()).last();
+    if let Some(cause) = cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
+        text = format!("{text}: {cause}");
+    }
+    without_body(&text)
+}
+
+type Attempt<T> = std::result::Result<T, Failure>;
+
+async fn put(client: &dyn ObjectStore, path: &Path, bytes: Bytes) -> Attempt<bool> {
+    match client.put_opts(path, bytes.into(), PutMode::Create.into()).await {
+        Ok(_) => Ok(true),
+        // A failed precondition comes wrapped. A 409 has the same variant, but does not say that the object exists.
+        Err(object_store::Error::AlreadyExists { source, .. }) => {
+            let exists = source.is::<object_store::Error>() || client.head(path).await.is_ok();
+            if exists { Ok(false) } else { Err(Failure::Conflict) }
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Without a time limit if there are no `requests`.
+async fn get(
+    client: &dyn ObjectStore,
+    path: &Path,
+    range: Option<Range<u64>>,
+    requests: Option<&Requests>,
+) -> Attempt<Bytes> {
+    let options = GetOptions { range: range.clone().map(Into::into), ..GetOptions::default() };
+    let begin = async {
+        let found = client.get_opts(path, options).await;
+        if let Some(range) = range.filter(|_| found.is_err())
+            && client.head(path).await?.size <= range.start
+        {
+            return Ok(None);
+        }
+        found.map(Some)
+    };
+    let found = match requests {
+        Some(requests) => requests.limit(0, begin).await??,
+        None => begin.await?,
+    };
+    Ok(match (found, requests) {
+        (None, _) => Bytes::new(),
+        (Some(found), Some(requests)) => {
+            requests.collect(0, found.into_stream()).await?.concat().into()
+        }
+        (Some(found), None) => found.bytes().await?,
+    })
 }
 
 /// S3 error documents echo the access key and the session token, so only their code is kept.
@@ -123,32 +185,29 @@ impl Store for Bucket {
     fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
         metrics::counter!("quorate_backup_uploaded_bytes_total").increment(bytes.len() as u64);
         if let Location::Directory(root) = &self.location {
-            if name != HEADER {
-                let created = directory::create(root, name, &bytes, &self.header_file(root)?);
-                return created.map_err(|error| self.failure(&error));
-            }
-            let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(root);
-            created.map_err(|error| self.failure(&error))?;
+            let created = match self.header_file(root) {
+                Err(_) if name == HEADER => directory::create_first(root, name, &bytes),
+                header => directory::create(root, name, &bytes, Some(&header?)),
+            };
+            return created.map_err(|error| self.failure(&error));
         }
-        let (client, path) = (self.client.clone(), self.path(name));
-        match self.run(async move {
-            client.put_opts(&path, bytes.into(), PutMode::Create.into()).await
-        })? {
-            Ok(_) => Ok(true),
-            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(self.failure(&error)),
-        }
+        let (client, path, requests) = self.s3_parts(name);
+        let created = self.run(async move {
+            let attempt = || put(&*client, &path, bytes.clone());
+            requests.upload(path.as_ref(), bytes.len() as u64, attempt).await
+        })?;
+        created.map_err(|error| self.failure(&error))
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        let (client, path) = (self.client.clone(), self.path(name));
+        let (client, path, requests) =
+            (self.client.clone(), self.path(name), self.requests.clone());
         let read = self.run(async move {
-            let Some(range) = range else { return client.get(&path).await?.bytes().await };
-            let read = client.get_range(&path, range.clone()).await;
-            if read.is_err() && client.head(&path).await?.size <= range.start {
-                return Ok(Bytes::new());
+            let attempt = || get(&*client, &path, range.clone(), requests.as_deref());
+            match &requests {
+                Some(requests) => requests.repeat(attempt).await,
+                None => attempt().await,
             }
-            read
         })?;
         match read {
             Ok(bytes) => {
@@ -156,7 +215,7 @@ impl Store for Bucket {
                     .increment(bytes.len() as u64);
                 Ok(bytes)
             }
-            Err(object_store::Error::NotFound { .. }) => {
+            Err(Failure::Store(object_store::Error::NotFound { .. })) => {
                 self.check_mounted(name).and(Err(Error::Missing(name.to_owned())))
             }
             Err(error) => Err(self.failure(&error)),
@@ -167,8 +226,10 @@ impl Store for Bucket {
         if let Location::Directory(root) = &self.location {
             return list_directory(root, folder).map_err(|error| self.failure(&error));
         }
-        let listed =
-            self.run(self.client.list(Some(&self.path(folder))).try_collect::<Vec<_>>())?;
+        let (client, path, requests) = self.s3_parts(folder);
+        let listed = self.run(async move {
+            requests.repeat(|| requests.collect(BATCH_BYTES, client.list(Some(&path)))).await
+        })?;
         let named =
             listed.map_err(|error| self.failure(&error))?.into_iter().filter_map(|object| {
                 let name = format!("{folder}/{}", object.location.filename()?);
@@ -182,9 +243,32 @@ impl Store for Bucket {
             let remove = |name| if_found(std::fs::remove_file(root.join(name))).map(drop);
             return names.iter().try_for_each(remove).map_err(|error| self.failure(&error));
         }
-        let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
-        let deleted = self.client.delete_stream(futures::stream::iter(paths).boxed());
-        self.run(deleted.try_collect::<Vec<_>>())?.map(drop).map_err(|error| self.failure(&error))
+        let paths: Vec<Path> = names.iter().map(|name| self.path(name)).collect();
+        let (client, _, requests) = self.s3_parts("");
+        let deleted = self.run(async move {
+            let attempt = || {
+                let paths = futures::stream::iter(paths.clone()).map(Ok).boxed();
+                requests.collect(BATCH_BYTES, client.delete_stream(paths))
+            };
+            requests.repeat(attempt).await
+        })?;
+        deleted.map(drop).map_err(|error| self.failure(&error))
+    }
+
+    fn is_metered(&self) -> bool {
+        self.requests.is_some()
+    }
+
+    fn uploads(&self) -> Uploads {
+        self.requests.as_ref().map_or(Uploads::Idle, |requests| requests.uploads())
+    }
+
+    fn restrict_access(&self) {
+        if let Location::Directory(root) = &self.location
+            && let Err(error) = directory::exclude_others(root)
+        {
+            tracing::warn!(%error, archive = %self, "other users may be able to read the archive");
+        }
     }
 
     fn concurrency(&self) -> usize {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Component, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
@@ -11,8 +12,9 @@ use object_store::{ClientConfigKey, RetryConfig};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use super::Store;
 use super::bucket::Bucket;
+use super::requests::{Requests, UPLOAD_RATE};
+use super::{Store, profile};
 use crate::error::{Error, Result};
 
 /// A directory, or `s3://BUCKET/PREFIX` with the optional parameters `endpoint`, `region` and `credentials=instance`.
@@ -118,26 +120,48 @@ impl Location {
         Ok(Arc::new(match self {
             Location::Directory(path) => Bucket::directory(path).map_err(invalid)?,
             Location::S3(url) => {
-                let builder = configure(AmazonS3Builder::from_env(), url)?;
-                Bucket::s3(builder, url).map_err(invalid)?
+                let mut builder = AmazonS3Builder::from_env();
+                if !has_credentials(&builder)
+                    && !url.query_pairs().any(|pair| pair.0 == "credentials")
+                {
+                    builder = profile::apply(builder, |name| std::env::var(name).ok())?;
+                }
+                connect_s3(builder, url, &UPLOAD_RATE)?
             }
         }))
     }
 }
 
-fn configure(mut builder: AmazonS3Builder, url: &Url) -> Result<AmazonS3Builder> {
-    let parameter = |name| url.query_pairs().find(|pair| pair.0 == name).map(|pair| pair.1);
+/// The client's limit for a whole request, `AWS_TIMEOUT`, becomes the limit for a request without progress.
+pub(super) fn connect_s3(
+    builder: AmazonS3Builder,
+    url: &Url,
+    rate: &'static AtomicU64,
+) -> Result<Bucket> {
+    let timeout = Setting::Client(ClientConfigKey::Timeout);
+    let silence =
+        humantime::parse_duration(&builder.get_config_value(&timeout).unwrap_or_default())
+            .map_err(|error| Error::Invalid(format!("invalid AWS_TIMEOUT: {error}")))?;
+    let builder = configure(builder, url)?.with_config(timeout, "1day");
+    Bucket::s3(builder, url, Requests::new(silence, rate)).map_err(invalid)
+}
+
+fn has_credentials(builder: &AmazonS3Builder) -> bool {
     let has = |setting| builder.get_config_value(&setting).is_some_and(|value| !value.is_empty());
-    // With none of these, object_store would call the instance metadata service.
-    let has_credentials = has(Setting::AccessKeyId) && has(Setting::SecretAccessKey)
+    has(Setting::AccessKeyId) && has(Setting::SecretAccessKey)
         || has(Setting::WebIdentityTokenFile) && has(Setting::RoleArn)
         || has(Setting::ContainerCredentialsRelativeUri)
         || has(Setting::ContainerCredentialsFullUri)
-            && has(Setting::ContainerAuthorizationTokenFile);
-    if !has_credentials && parameter("credentials").is_none() {
+            && has(Setting::ContainerAuthorizationTokenFile)
+}
+
+fn configure(mut builder: AmazonS3Builder, url: &Url) -> Result<AmazonS3Builder> {
+    let parameter = |name| url.query_pairs().find(|pair| pair.0 == name).map(|pair| pair.1);
+    // Without any, object_store would call the instance metadata service.
+    if !has_credentials(&builder) && parameter("credentials").is_none() {
         return Err(Error::Invalid(format!(
-            "no S3 credentials for {url}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or add the parameter \
-             credentials=instance to use the instance's role"
+            "no S3 credentials for {url}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, or add the \
+             parameter credentials=instance to use the instance's role"
         )));
     }
     for (name, setting) in [("endpoint", Setting::S3Endpoint), ("region", Setting::Region)] {

@@ -4,6 +4,7 @@ mod clock;
 mod damage;
 mod database;
 mod golden;
+mod requests;
 mod rollback;
 mod scenarios;
 mod simulation;

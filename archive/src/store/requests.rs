@@ -1,0 +1,190 @@
+//! Time limits and retries of S3 requests.
+//!
+//! A download fails when nothing arrives for a while. The progress of an upload cannot be seen, so its limit grows with its
+//! size, at a rate that follows the link. TCP's own timeouts end a connection to a host that is gone or no longer reads.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::stream::{BoxStream, StreamExt};
+use object_store::client::HttpError;
+use parking_lot::Mutex;
+
+use super::Uploads;
+
+/// Bytes a second that an upload is expected to reach, at first and at the least.
+const FIRST_RATE: u64 = 128 << 10;
+const MIN_RATE: u64 = 1 << 10;
+/// A smaller upload says nothing about the rate.
+const LARGE_BYTES: u64 = 64 << 10;
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+/// With their pauses and the client's own retries, about two minutes.
+const THROTTLED_ATTEMPTS: u32 = 14;
+const BROKEN_ATTEMPTS: u32 = 4;
+
+/// The link is the same for all archives of a process, and for an archive that is opened again.
+pub static UPLOAD_RATE: AtomicU64 = AtomicU64::new(FIRST_RATE);
+
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    #[error("the request timed out after {} s", .0.as_secs())]
+    Timeout(Duration),
+    /// S3's 409, which means "try again".
+    #[error("409 Conflict: the write met another operation on the same object")]
+    Conflict,
+    #[error(transparent)]
+    Store(#[from] object_store::Error),
+}
+
+impl Failure {
+    /// `object_store` keeps the type with the status private.
+    fn is_throttled(error: &object_store::Error) -> bool {
+        let text = error.to_string();
+        let status = text.split_once("status code: ").map_or("", |(_, status)| status);
+        ["5", "408", "429"].iter().any(|code| status.starts_with(code))
+            || status.contains("<Code>RequestTimeout<")
+    }
+
+    fn is_broken(error: &object_store::Error) -> bool {
+        let first: &(dyn std::error::Error + 'static) = error;
+        std::iter::successors(Some(first), |one| one.source()).any(|one| one.is::<HttpError>())
+    }
+}
+
+pub struct Requests {
+    /// How long a request may show no progress.
+    silence: Duration,
+    rate: &'static AtomicU64,
+    /// A store that has never answered is misconfigured rather than busy, which the operator should hear at once.
+    has_answered: AtomicBool,
+    /// The uploads in flight, each with its last failure.
+    uploads: Mutex<BTreeMap<String, Option<String>>>,
+}
+
+impl Requests {
+    pub fn new(silence: Duration, rate: &'static AtomicU64) -> Requests {
+        Requests { silence, rate, has_answered: AtomicBool::new(false), uploads: Mutex::default() }
+    }
+
+    pub fn uploads(&self) -> Uploads {
+        let uploads = self.uploads.lock();
+        match uploads.values().flatten().next() {
+            Some(failure) => Uploads::Failing(failure.clone()),
+            None if uploads.is_empty() => Uploads::Idle,
+            None => Uploads::Running,
+        }
+    }
+
+    /// Waits for a request that transfers so many bytes without showing progress.
+    pub async fn limit<T>(
+        &self,
+        bytes: u64,
+        request: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        let transfer = Duration::from_millis(bytes * 1_000 / self.rate.load(Ordering::Relaxed));
+        let limit = self.silence + transfer;
+        tokio::time::timeout(limit, request).await.map_err(|_| Failure::Timeout(limit))
+    }
+
+    /// All items of a stream, which may come in batches of so many bytes.
+    pub async fn collect<T>(
+        &self,
+        batch_bytes: u64,
+        mut stream: BoxStream<'static, object_store::Result<T>>,
+    ) -> Result<Vec<T>, Failure> {
+        let mut items = Vec::new();
+        while let Some(item) = self.limit(batch_bytes, stream.next()).await? {
+            items.push(item?);
+        }
+        Ok(items)
+    }
+
+    /// A request without a large body.
+    pub async fn repeat<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        self.repeat_noting(false, attempt, |_| ()).await
+    }
+
+    /// A snapshot has many files and starts over if one fails, so an upload also outlasts a broken connection.
+    pub async fn upload<T, F>(
+        &self,
+        name: &str,
+        bytes: u64,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let is_large = bytes >= LARGE_BYTES;
+        let note =
+            |failure: Option<String>| drop(self.uploads.lock().insert(name.to_owned(), failure));
+        let timed = || {
+            let request = attempt();
+            async move {
+                let begun = runtime::clock::counter_nanos();
+                let done = self.limit(bytes, request).await.and_then(|done| done);
+                let millis = runtime::clock::counter_nanos().abs_diff(begun) / 1_000_000;
+                let rate = match &done {
+                    // Half of what was reached leaves room for a second upload.
+                    Ok(_) => Some(bytes * 1_000 / millis.max(1) / 2),
+                    Err(Failure::Timeout(_)) => Some(self.rate.load(Ordering::Relaxed) / 4),
+                    Err(Failure::Conflict | Failure::Store(_)) => None,
+                };
+                if let Some(rate) = rate.filter(|_| is_large) {
+                    self.rate.store(rate.clamp(MIN_RATE, FIRST_RATE), Ordering::Relaxed);
+                }
+                done
+            }
+        };
+        note(None);
+        let done = self.repeat_noting(is_large, timed, |failure| note(Some(failure))).await;
+        self.uploads.lock().remove(name);
+        done
+    }
+
+    async fn repeat_noting<T, F>(
+        &self,
+        survives_breaks: bool,
+        attempt: impl Fn() -> F,
+        note: impl Fn(String),
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let (mut attempts, mut pause) = (0, FIRST_PAUSE);
+        loop {
+            let failure = match attempt().await {
+                Ok(done) => {
+                    self.has_answered.store(true, Ordering::Relaxed);
+                    return Ok(done);
+                }
+                Err(failure) => failure,
+            };
+            attempts += 1;
+            let allowed = match &failure {
+                Failure::Conflict => THROTTLED_ATTEMPTS,
+                Failure::Store(error) if Failure::is_throttled(error) => THROTTLED_ATTEMPTS,
+                _ if !self.has_answered.load(Ordering::Relaxed) => 1,
+                Failure::Timeout(_) => BROKEN_ATTEMPTS,
+                Failure::Store(error) if survives_breaks && Failure::is_broken(error) => {
+                    BROKEN_ATTEMPTS
+                }
+                Failure::Store(_) => 1,
+            };
+            if attempts >= allowed {
+                return Err(failure);
+            }
+            metrics::counter!("quorate_backup_retries_total").increment(1);
+            // One conflict is normal.
+            if attempts > 1 || !matches!(failure, Failure::Conflict) {
+                note(super::bucket::describe(&failure));
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+}

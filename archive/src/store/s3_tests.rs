@@ -1,0 +1,135 @@
+//! Requests to an S3 server that throttles, reports conflicts, is slow or falls silent.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use object_store::ClientConfigKey;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
+use parking_lot::Mutex;
+
+use super::bucket::Bucket;
+use super::location::connect_s3;
+use super::{Store, Uploads};
+
+const SILENCE: Duration = Duration::from_secs(2);
+const BODY: &[u8] = b"0123456789abcdefghij";
+
+#[derive(Clone, Copy)]
+enum Reply {
+    Status(u16),
+    /// The body takes twice the time limit.
+    Trickle,
+    Silence,
+}
+
+struct Server {
+    bucket: Bucket,
+    /// For the requests other than HEAD, in order. The rest succeed.
+    script: Vec<Reply>,
+    /// What the client said of its uploads during each of them.
+    seen: Mutex<Vec<Uploads>>,
+}
+
+impl Server {
+    fn start(script: &[Reply], rate: &'static AtomicU64) -> Arc<Server> {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
+        let builder = AmazonS3Builder::new()
+            .with_access_key_id("key")
+            .with_secret_access_key("secret")
+            // Overrides a proxy in the environment.
+            .with_proxy_url(&endpoint)
+            .with_config(
+                Setting::Client(ClientConfigKey::Timeout),
+                format!("{}s", SILENCE.as_secs()),
+            );
+        let url = format!("s3://b/p?endpoint={endpoint}").parse().expect("a URL");
+        let bucket = connect_s3(builder, &url, rate).expect("a client");
+        let server = Arc::new(Server { bucket, script: script.to_vec(), seen: Mutex::default() });
+        let serving = server.clone();
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let serving = serving.clone();
+                std::thread::spawn(move || serving.answer(&stream));
+            }
+        });
+        server
+    }
+
+    fn answer(&self, mut stream: &TcpStream) -> io::Result<()> {
+        let (mut reader, mut head) = (BufReader::new(stream), String::new());
+        while reader.read_line(&mut head)? > 2 {}
+        let length =
+            head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        io::copy(&mut reader.by_ref().take(length.unwrap_or(0)), &mut io::sink())?;
+        let reply = if head.starts_with("HEAD") {
+            Reply::Status(404)
+        } else {
+            let mut seen = self.seen.lock();
+            seen.push(self.bucket.uploads());
+            self.script.get(seen.len() - 1).copied().unwrap_or(Reply::Status(200))
+        };
+        let (status, pause) = match reply {
+            Reply::Status(status) => (status, Duration::ZERO),
+            Reply::Trickle => (200, SILENCE * 2 / BODY.len() as u32),
+            Reply::Silence => return reader.read_line(&mut head).map(drop),
+        };
+        let headers =
+            "Connection: close\r\nETag: \"1\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT";
+        write!(
+            stream,
+            "HTTP/1.1 {status} X\r\n{headers}\r\nContent-Length: {}\r\n\r\n",
+            BODY.len()
+        )?;
+        BODY.iter().try_for_each(|byte| {
+            std::thread::sleep(pause);
+            stream.write_all(&[*byte])
+        })
+    }
+}
+
+static RATE: AtomicU64 = AtomicU64::new(128 << 10);
+
+#[test]
+fn a_conflict_is_retried_and_only_a_failed_precondition_means_that_the_name_is_taken() {
+    let server = Server::start(&[200, 409, 200, 412, 403].map(Reply::Status), &RATE);
+    let create = || server.bucket.create("layers/1", BODY.into());
+    assert_eq!([create(), create(), create()], [Ok(true), Ok(true), Ok(false)]);
+    assert!(create().is_err());
+    assert_eq!(*server.seen.lock(), vec![Uploads::Running; 5]);
+}
+
+#[test]
+fn a_throttled_upload_shows_as_failing_until_it_succeeds() {
+    let mut script = vec![Reply::Status(200)];
+    script.extend([Reply::Status(503); 6]);
+    let server = Server::start(&script, &RATE);
+    for name in ["layers/1", "layers/2"] {
+        assert_eq!(server.bucket.create(name, BODY.into()), Ok(true));
+    }
+    let last = server.seen.lock().pop();
+    assert!(matches!(&last, Some(Uploads::Failing(cause)) if cause.contains("503")), "{last:?}");
+    assert_eq!(server.bucket.uploads(), Uploads::Idle);
+}
+
+#[test]
+fn a_download_may_be_slow_but_not_silent() {
+    let server =
+        Server::start(&[Reply::Silence, Reply::Status(200), Reply::Silence, Reply::Trickle], &RATE);
+    let read = || server.bucket.read("layers/1", None);
+    assert!(read().is_err_and(|error| error.to_string().contains("timed out")));
+    assert_eq!([read(), read()], [Ok(BODY.into()), Ok(BODY.into())]);
+}
+
+#[test]
+fn an_upload_that_times_out_gets_more_time() {
+    static OWN_RATE: AtomicU64 = AtomicU64::new(128 << 10);
+    let server = Server::start(&[Reply::Silence], &OWN_RATE);
+    let create = || server.bucket.create("layers/1", vec![0; 64 << 10].into());
+    assert!(create().is_err_and(|error| error.to_string().contains("timed out")));
+    assert_eq!(OWN_RATE.load(Ordering::Relaxed), 32 << 10);
+    assert_eq!(create(), Ok(true));
+}
