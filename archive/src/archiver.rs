@@ -34,6 +34,12 @@ pub enum OnGap {
     Skip,
 }
 
+struct Shipping {
+    stream: CommitStream,
+    /// The archive's tip. The stream is ahead of it by time without commits.
+    stored: Timestamp,
+}
+
 /// See the module.
 pub struct Archiver {
     archive: Archive,
@@ -41,7 +47,9 @@ pub struct Archiver {
     tuning: Tuning,
     writer: Uuid,
     /// Locked while a log layer is in flight.
-    stream: Mutex<Option<CommitStream>>,
+    stream: Mutex<Option<Shipping>>,
+    /// There are no unarchived commits up to here.
+    checked_until: Mutex<Timestamp>,
     /// The tip at the last sweep. Locked while a job runs.
     swept_at: Mutex<Option<Timestamp>>,
     /// The last job failed.
@@ -75,8 +83,18 @@ impl Archiver {
             }
         }
         archive.objects().store().restrict_access();
-        let (stream, swept_at, has_failed, is_stopped) = Default::default();
-        Ok(Archiver { archive, source, tuning, writer, stream, swept_at, has_failed, is_stopped })
+        let (stream, checked_until, swept_at, has_failed, is_stopped) = Default::default();
+        Ok(Archiver {
+            archive,
+            source,
+            tuning,
+            writer,
+            stream,
+            checked_until,
+            swept_at,
+            has_failed,
+            is_stopped,
+        })
     }
 
     pub fn archive(&self) -> &Archive {
@@ -117,31 +135,65 @@ impl Archiver {
         }
         let nanos = u64::try_from(ahead_of_wall.as_nanos()).unwrap_or(0);
         if manifest.clock().is_outdated_by(nanos) {
+            // The offset applies from the tip on.
+            self.store_idle_time()?;
             self.update(Update::SetClockOffset { nanos })?;
         }
         Ok(())
     }
 
+    fn store_idle_time(&self) -> Result<()> {
+        let mut slot = self.stream.lock();
+        let Some(Shipping { stream, stored: from }) = slot.take() else { return Ok(()) };
+        let tip = stream.position().clone();
+        let stored = tip.watermark;
+        if stored > from {
+            self.update(Update::Append { from, tip, layer: None })?;
+        }
+        *slot = Some(Shipping { stream, stored });
+        Ok(())
+    }
+
+    /// Nothing was committed between the archive's tip and this timestamp, if it is later. Does not block.
+    pub fn checked_until(&self) -> Timestamp {
+        *self.checked_until.lock()
+    }
+
     /// Archives the next batch of what local storage has applied. Returns whether more is waiting.
     pub fn ship(&self) -> Result<bool> {
+        self.ship_after(Duration::ZERO)
+    }
+
+    /// The same, but time without commits is archived only after the [`Archive::idle_interval`].
+    pub fn ship_if_due(&self) -> Result<bool> {
+        self.ship_after(self.archive.idle_interval().unwrap_or_default())
+    }
+
+    fn ship_after(&self, idle: Duration) -> Result<bool> {
         let mut slot = self.stream.lock();
-        let mut stream = match slot.take() {
-            Some(stream) => stream,
-            None => CommitStream::new(self.archive.refresh()?.tip().ok_or(Error::Fenced)?.clone()),
+        let Shipping { mut stream, mut stored } = match slot.take() {
+            Some(shipping) => shipping,
+            None => {
+                let tip = self.archive.refresh()?.tip().ok_or(Error::Fenced)?.clone();
+                Shipping { stored: tip.watermark, stream: CommitStream::new(tip) }
+            }
         };
-        let (from, watermark) = (stream.position().watermark, self.source.storage.watermark());
+        let (from, watermark) = (stored, self.source.storage.watermark());
         let commits = stream.pull(&*self.source.journals, watermark, self.tuning.batch_bytes)?;
         let tip = stream.position().clone();
-        let has_more = tip.watermark < watermark;
-        if tip.watermark > from {
-            let mut writer = self.new_layer(LayerKind::Log { level: 0 }, (from, tip.watermark))?;
+        let reached = tip.watermark;
+        let is_due = !commits.is_empty() || Duration::from_nanos(reached.nanos_since(from)) >= idle;
+        if reached > from && is_due {
+            let mut writer = self.new_layer(LayerKind::Log { level: 0 }, (from, reached))?;
             write_commits(&commits, &mut writer)?;
             drop(commits);
             let layer = Some(Arc::new(writer.finish()?)).filter(|layer| !layer.files.is_empty());
             self.update(Update::Append { from, tip, layer })?;
+            stored = reached;
         }
-        *slot = Some(stream);
-        Ok(has_more)
+        *self.checked_until.lock() = reached;
+        *slot = Some(Shipping { stream, stored });
+        Ok(reached < watermark)
     }
 }
 

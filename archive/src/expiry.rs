@@ -19,6 +19,8 @@ const MAX_SPEED: u64 = 4;
 /// A longer time between two readings counts as this much: the monotonic clock of a virtual machine can jump too.
 const MAX_STEP: Duration = Duration::from_secs(600);
 const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
+/// On a store that charges for requests, the time is stored and data expires in steps of this size.
+const METERED_STEP_NANOS: u64 = 3_600 * 1_000_000_000;
 
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
@@ -53,8 +55,10 @@ impl ExpiryClock {
         let shown = manifest.wall_time(end).nanos();
         let confirmed = shown.clamp(before.saturating_sub(step), before.saturating_add(step));
         self.confirmed = Some((confirmed, monotonic));
+        let is_metered = archive.objects().store().is_metered();
+        let store_step = if is_metered { METERED_STEP_NANOS } else { STORE_STEP_NANOS };
         if manifest.keeps_copies()
-            && self.stored.is_none_or(|stored| stored.abs_diff(confirmed) >= STORE_STEP_NANOS)
+            && self.stored.is_none_or(|stored| stored.abs_diff(confirmed) >= store_step)
         {
             self.stored = Some(confirmed);
             // A full store must not prevent the expiry that frees it.
@@ -62,7 +66,8 @@ impl ExpiryClock {
                 tracing::warn!(%error, "could not store the time by which the archive expires");
             }
         }
-        Ok(manifest.cutoff_at(WallTime::from_nanos(confirmed.min(shown)), retention))
+        let cutoff = manifest.cutoff_at(WallTime::from_nanos(confirmed.min(shown)), retention);
+        Ok(if is_metered { cutoff.minus_nanos(cutoff.0 % METERED_STEP_NANOS) } else { cutoff })
     }
 }
 

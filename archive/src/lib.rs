@@ -37,6 +37,7 @@ mod envelope;
 mod error;
 mod expiry;
 pub mod history;
+mod idle;
 mod image;
 mod layer;
 mod manifest;

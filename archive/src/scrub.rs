@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::archive::Archive;
 use crate::error::{Error, Result};
+use crate::idle::LONG_INTERVAL;
 use crate::layer::{Layer, LayerId, LayerReader};
 use crate::manifest::{Edit, Manifest, ManifestLog, pins, separate_damage};
 use crate::verify::incomplete_layers;
@@ -23,6 +24,10 @@ const MIN_PAUSE: Duration = Duration::from_secs(5);
 /// A store may charge for requests and bytes. So the pause grows by its first length every so many rounds, up to a factor.
 const ROUNDS_PER_STEP: u32 = 12;
 const MAX_PAUSE_FACTOR: u32 = 60;
+/// On a store that does, the layers are listed this often, and the pause between rounds doubles up to a limit.
+const METERED_LISTING: Duration = Duration::from_secs(60);
+const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
+const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);
 /// Of S3.
 const NAMES_PER_LISTING: u64 = 1_000;
 
@@ -32,11 +37,38 @@ pub struct Scrubber {
     /// The layer file that was verified last.
     position: Option<(LayerId, usize)>,
     rounds: u32,
+    /// The pauses since the last round, and the least that they must add up to.
+    waited: Duration,
+    pause: Duration,
 }
 
 impl Scrubber {
-    /// Checks everything but the layers' checksums, and the next part of those. Returns the pause before the next round.
+    /// Runs a round, or on a metered store mostly just lists the layers. Returns the pause before the next call.
     pub fn run(&mut self, archive: &Archive) -> Result<Duration> {
+        if !archive.objects().store().is_metered() {
+            return self.round(archive);
+        }
+        let (manifest, idle) = (archive.manifest(), archive.idle_interval());
+        let longest =
+            if idle == Some(LONG_INTERVAL) { METERED_IDLE_PAUSE } else { METERED_BUSY_PAUSE };
+        let doubled = METERED_LISTING.saturating_mul(2_u32.saturating_pow(self.rounds));
+        if self.rounds == 0 || self.waited >= self.pause.max(doubled.min(longest)) {
+            self.pause = self.round(archive)?;
+            self.waited = Duration::ZERO;
+        } else {
+            for (layer, damage) in incomplete_layers(archive, &manifest)? {
+                report(archive, &layer, &damage)?;
+            }
+        }
+        let files: usize = manifest.layers().values().map(|layer| layer.files.len()).sum();
+        let listings = 1 + files as u32 / NAMES_PER_LISTING as u32;
+        let pause = (idle.unwrap_or(METERED_LISTING) * listings).min(longest);
+        self.waited += pause;
+        Ok(pause)
+    }
+
+    /// Checks everything but the layers' checksums, and the next part of those. Returns the pause before the next round.
+    fn round(&mut self, archive: &Archive) -> Result<Duration> {
         let objects = archive.objects();
         if let Some(damage) = objects.repair_header(archive.manifest().keeps_copies())? {
             archive.note_repair(&damage);

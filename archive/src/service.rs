@@ -88,6 +88,9 @@ struct Report {
     epoch: u64,
     tip: StreamPosition,
     summary: Summary,
+    /// See [`Status::unchanged_until`].
+    #[serde(default)]
+    unchanged_until: Option<WallTime>,
     is_shipping: bool,
     error: Option<String>,
 }
@@ -107,6 +110,8 @@ struct State {
     is_over_budget: bool,
     /// Somebody waits for this timestamp to be archived.
     wanted: Timestamp,
+    /// Another node's archiver should extend the window, which a commit makes it do.
+    wants_edit: bool,
 }
 
 impl State {
@@ -227,7 +232,11 @@ impl BackupService {
             }
             Uploads::Idle | Uploads::Running => None,
         };
+        let checked = Some(archiver.checked_until()).filter(|checked| *checked > tip.watermark);
+        let unchanged_until =
+            checked.map(|checked| archiver.archive().manifest().wall_time(checked));
         let report = Report {
+            unchanged_until,
             settings: state.settings.clone(),
             node: self.config.node,
             epoch,
@@ -294,6 +303,19 @@ impl BackupService {
         let ahead = u64::try_from(clock.ahead_of_wall().as_nanos()).unwrap_or(0);
         let now = WallTime::from_nanos(clock.now().latest.minus_nanos(ahead).0);
         Status::of_node(&mut self.state.lock(), self.config.node, now)
+    }
+
+    /// Has the window of an idle database extended soon, for somebody who watches its end. Does not block.
+    pub fn extend_window(&self) {
+        let mut state = self.state.lock();
+        let idle = state.report.as_ref().filter(|report| report.unchanged_until.is_some());
+        let Some(after_tip) = idle.map(|report| report.tip.watermark.next()) else { return };
+        // Once for each tip.
+        if state.wanted < after_tip {
+            state.wanted = after_tip;
+            state.wants_edit = state.archiver.is_none();
+            self.wake_worker.notify_one();
+        }
     }
 
     /// A timestamp after every acknowledged commit, which local storage has reached.

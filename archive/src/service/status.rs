@@ -50,8 +50,10 @@ pub struct Status {
     pub retention_seconds: u64,
     /// The node that archives, or did last.
     pub archiver: Option<u32>,
-    /// The age of the latest restorable time.
+    /// The age of the latest time up to which every commit is archived.
     pub lag_seconds: Option<f64>,
+    /// Nothing was committed between the latest restorable time and this one.
+    pub unchanged_until: Option<WallTime>,
     pub error: Option<String>,
     pub warnings: Vec<String>,
     #[serde(flatten)]
@@ -67,8 +69,10 @@ impl Status {
         let report = state.report.as_ref();
         let mut summary = report.map(|report| report.summary.clone()).unwrap_or_default();
         summary.encrypted = destination.key_file.is_some();
-        let lag_seconds =
-            summary.latest_restorable.map(|latest| now.seconds_since(latest).max(0.0));
+        let unchanged_until = report.and_then(|report| report.unchanged_until);
+        let complete_until =
+            summary.latest_restorable.map(|latest| unchanged_until.unwrap_or(latest));
+        let lag_seconds = complete_until.map(|time| now.seconds_since(time).max(0.0));
         let is_current = lag_seconds.is_some_and(|lag| lag <= LAG_LIMIT_SECONDS);
         let (mut error, mut warnings) =
             (report.and_then(|report| report.error.clone()), Vec::new());
@@ -95,6 +99,7 @@ impl Status {
             retention_seconds,
             archiver: report.map(|report| report.node),
             lag_seconds,
+            unchanged_until,
             error,
             warnings,
             summary,

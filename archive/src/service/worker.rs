@@ -9,15 +9,16 @@ use tokio::time::timeout;
 
 use super::settings::Settings;
 use super::{BackupService, blocking, monotonic};
-use crate::{Archiver, Error, ExpiryClock, OnGap, Result, Scrubber, Tuning};
+use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
-/// Without commits, the window is extended when its end is this old.
+/// Without commits, the window is extended, or found to need no edit yet, when it was this long ago.
 const IDLE_NANOS: u64 = 2_500_000_000;
 /// Without commits, one is made this often. It lets the journals be trimmed, and keeps the tip's last commit recent.
 const HEARTBEAT_COMMIT_NANOS: u64 = 600 * 1_000_000_000;
 /// How often a candidate checks that it could take over, and how often after a failure.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);
+const S3_PROBE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 const PROBE_RETRY: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
@@ -36,12 +37,21 @@ pub(super) async fn run(service: Arc<BackupService>) {
     let node = service.config.node;
     let (mut probed, mut probed_at) = (None, Duration::ZERO);
     loop {
+        let wants_edit = std::mem::take(&mut service.state.lock().wants_edit);
+        if wants_edit {
+            service.commit_heartbeat().await;
+        }
         let (begun, candidates) = (monotonic(), service.config.cluster.candidates());
         let (settings, archiver, claim_with, probe_interval) = {
             let state = service.state.lock();
             let previous = state.report.as_ref().map(|report| report.node);
             let claim_with = state.election.should_claim(begun, node, &candidates, previous);
-            let probe_interval = if state.error.is_some() { PROBE_RETRY } else { PROBE_INTERVAL };
+            let probe_interval = match state.settings.destination.as_ref().map(|one| &one.location)
+            {
+                _ if state.error.is_some() => PROBE_RETRY,
+                Some(Location::S3(_)) => S3_PROBE_INTERVAL,
+                Some(Location::Directory(_)) | None => PROBE_INTERVAL,
+            };
             (state.settings.clone(), state.archiver.clone(), claim_with, probe_interval)
         };
         let result = match (archiver, claim_with) {
@@ -129,22 +139,36 @@ async fn advance(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bo
     let tip = archiver.archive().manifest().tip().ok_or(Error::Fenced)?.watermark;
     let (now, changed_at) =
         (service.config.clock.now().latest, service.config.source.storage.changed_at());
-    let wanted = service.state.lock().wanted;
-    if changed_at.max(wanted) <= tip && now.nanos_since(tip) < IDLE_NANOS {
+    let is_urgent = {
+        let state = service.state.lock();
+        // Only a request that succeeds may end a failure.
+        state.wanted > tip || state.error.is_some()
+    };
+    let checked = archiver.checked_until().max(tip);
+    if !is_urgent && changed_at <= checked && now.nanos_since(checked) < IDLE_NANOS {
         return Ok(false);
     }
     if now.nanos_since(changed_at) >= HEARTBEAT_COMMIT_NANOS {
         service.commit_heartbeat().await;
     }
     let reached = service.reach_now().await;
-    let has_more = ship(service, archiver).await?;
+    let step = if is_urgent { Archiver::ship } else { Archiver::ship_if_due };
+    let has_more = describe_and(step, service, archiver).await?;
     reached.map(|_| has_more)
 }
 
 pub(super) async fn ship(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bool> {
+    describe_and(Archiver::ship, service, archiver).await
+}
+
+async fn describe_and(
+    step: fn(&Archiver) -> Result<bool>,
+    service: &BackupService,
+    archiver: &Arc<Archiver>,
+) -> Result<bool> {
     let (shape, offset) = (service.config.cluster.shape(), service.config.clock.ahead_of_wall());
     let archiver = archiver.clone();
-    blocking(move || archiver.describe(shape, offset).and_then(|()| archiver.ship())).await
+    blocking(move || archiver.describe(shape, offset).and_then(|()| step(&archiver))).await
 }
 
 /// Runs until the archiver is replaced.

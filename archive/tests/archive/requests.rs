@@ -1,13 +1,14 @@
 //! When the archiver makes requests, and what it reports of those that fail.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use archive::OnGap;
-use protocol::Timestamp;
+use archive::{Archiver, ClusterShape, Error, ExpiryClock, OnGap, Scrubber, Summary};
+use protocol::{ClusterVersion, Timestamp};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::database::Database;
+use crate::database::{DAY, Database, settle};
 use crate::store::TestStore;
 
 #[test]
@@ -22,4 +23,88 @@ fn a_failed_job_counts_until_a_job_succeeds() {
     *store.is_read_only.lock() = false;
     assert_eq!(step(), (true, true), "the sweep after it");
     assert_eq!(step(), (true, false), "the snapshot");
+}
+
+fn idle(database: &mut Database, seconds: u64) {
+    database.now = database.now.plus_nanos(seconds * 1_000_000_000);
+    database.deliver();
+}
+
+fn tip(archiver: &Archiver) -> Timestamp {
+    archiver.archive().manifest().tip().expect("a tip").watermark
+}
+
+/// On a metered store, three seconds after the last commit.
+fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
+    let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
+    *store.is_metered.lock() = true;
+    database.work(&mut StdRng::seed_from_u64(1), 20, 1);
+    let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
+    let shape = ClusterShape { adjudicators: 1, version, ..ClusterShape::default() };
+    archiver.describe(shape, Duration::ZERO).expect("describes");
+    settle(&archiver, DAY).expect("settles");
+    idle(&mut database, 3);
+    archiver.ship_if_due().expect("ships");
+    assert_eq!(tip(&archiver), database.now);
+    (database, store, archiver)
+}
+
+#[test]
+fn an_idle_day_takes_few_requests_and_the_next_commit_is_archived_at_once() {
+    let (mut database, store, archiver) = settled(ClusterVersion::V3);
+    let (mut clock, mut scrubber) = (ExpiryClock::default(), Scrubber::default());
+    let (before, mut scrub_at) = (*store.requests.lock(), Duration::ZERO);
+    for now in (1..=2_880).map(|step| Duration::from_secs(30 * step)) {
+        idle(&mut database, 30);
+        archiver.ship_if_due().expect("ships");
+        assert_eq!(archiver.checked_until(), database.now);
+        assert!(database.now.nanos_since(tip(&archiver)) < 300 * 1_000_000_000);
+        let cutoff = clock.cutoff(archiver.archive(), DAY, now).expect("a cutoff");
+        while archiver.maintain(cutoff).expect("maintains") {}
+        if now >= scrub_at {
+            scrub_at = now + scrubber.run(archiver.archive()).expect("checks");
+        }
+    }
+    // This store counts each deleted object as a request.
+    let requests = *store.requests.lock() - before;
+    assert!(requests < 2_500, "{requests}");
+    idle(&mut database, 1);
+    archiver.ship_if_due().expect("ships");
+    let quiet = database.now;
+    database.work(&mut StdRng::seed_from_u64(2), 3, 1);
+    while archiver.ship_if_due().expect("ships") {}
+    assert_eq!(tip(&archiver), database.now);
+    for at in [quiet, database.now] {
+        database.assert_restores(archiver.archive(), at);
+    }
+}
+
+#[test]
+fn an_idle_archiver_notices_a_missing_file_and_a_successor() {
+    let (mut database, store, archiver) = settled(ClusterVersion::V3);
+    let mut scrubber = Scrubber::default();
+    assert_eq!(scrubber.run(archiver.archive()), Ok(Duration::from_secs(60)));
+    store.objects.lock().retain(|name, _| !name.starts_with("layers"));
+    scrubber.run(archiver.archive()).expect("checks");
+    assert!(Summary::of(archiver.archive()).is_end_damaged);
+    assert_eq!(archiver.archive().idle_interval(), None, "the new snapshot needs a recent tip");
+    settle(&archiver, DAY).expect("settles");
+    database.assert_restores(archiver.archive(), database.now);
+
+    let _successor = database.claim(store.clone(), OnGap::Refuse).expect("claims");
+    database.work(&mut StdRng::seed_from_u64(2), 3, 1);
+    assert_eq!(archiver.ship_if_due(), Err(Error::Fenced));
+}
+
+#[test]
+fn idle_time_is_archived_before_a_change_of_the_clock_and_for_older_nodes() {
+    for version in [ClusterVersion::V2, ClusterVersion::V3] {
+        let (mut database, _, archiver) = settled(version);
+        idle(&mut database, 30);
+        archiver.ship_if_due().expect("ships");
+        assert_eq!(tip(&archiver) == database.now, version == ClusterVersion::V2);
+        let shape = archiver.archive().manifest().shape().clone();
+        archiver.describe(shape, Duration::from_secs(20)).expect("describes");
+        assert_eq!(tip(&archiver), database.now);
+    }
 }

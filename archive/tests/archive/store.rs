@@ -25,6 +25,8 @@ type Interruption = Box<dyn FnOnce() + Send>;
 pub struct TestStore {
     pub objects: Mutex<BTreeMap<String, Bytes>>,
     pub is_read_only: Mutex<bool>,
+    pub is_metered: Mutex<bool>,
+    pub requests: Mutex<u64>,
     fault: Mutex<Option<(usize, Fault)>>,
     interruption: Mutex<Option<(usize, Interruption)>>,
     delayed: Mutex<Vec<(String, Bytes)>>,
@@ -67,6 +69,7 @@ impl TestStore {
     }
 
     fn begin_request(&self) -> Option<Fault> {
+        *self.requests.lock() += 1;
         let interruption = self.interruption.lock().take();
         match interruption {
             Some((0, work)) => work(),
@@ -92,6 +95,10 @@ impl fmt::Display for TestStore {
 }
 
 impl Store for TestStore {
+    fn is_metered(&self) -> bool {
+        *self.is_metered.lock()
+    }
+
     fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let fault = self.begin_request();
         let mut objects = self.objects.lock();

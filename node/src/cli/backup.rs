@@ -235,6 +235,11 @@ async fn show_status(access: &Access) -> Result<(), Exit> {
     let mut lines = vec![format!("backup      {status}")];
     lines.extend(status.archiver.map(|node| format!("archiver    node {node}")));
     lines.extend(status.lag_seconds.map(|lag| format!("lag         {lag:.1} s")));
+    lines.extend(
+        status
+            .unchanged_until
+            .map(|time| format!("unchanged   from the end of the window to {time}")),
+    );
     if status.enabled {
         lines.extend(describe(&status.summary, &status.warnings));
     }

@@ -23,9 +23,10 @@ use crate::data_directory::{self, DataDirectory, DirectoryLock};
 use crate::exit::{Exit, from_io};
 use crate::origin::{FirstStart, Method, Origin};
 
-/// A running archiver extends the window more often than this.
+/// A running archiver extends the window more often than this, beyond the archive's idle interval.
 const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two progress lines when standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -116,12 +117,21 @@ pub fn open_engine(folder: &Path) -> Result<DiskEngine, Exit> {
 /// Resolves `--to`. Waits for a time that has just passed and is about to be archived.
 pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
     let target = Target::parse(to, WallTime::now())?;
+    let mut has_explained = false;
     while let (Target::Time(time), Some(latest)) = (&target, Summary::of(archive).latest_restorable)
         && latest < *time
         && *time <= WallTime::now()
-        && WallTime::now().seconds_since(latest) < ARCHIVER_ALIVE_SECONDS
+        && let left = ARCHIVER_ALIVE_SECONDS - overdue_seconds(archive, latest)
+        && left > 0.0
     {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let is_idle = archive.idle_interval().is_some();
+        if is_idle && !std::mem::replace(&mut has_explained, true) {
+            tracing::warn!(
+                "the database was idle and its archive ends at {latest}; waiting up to {left:.0} s for the cluster to \
+                 extend it. Reading sys.backups there ends the wait, and --to latest needs none"
+            );
+        }
+        tokio::time::sleep(if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
         archive.refresh()?;
     }
     if target == Target::Latest && may_have_lost_edits(archive).await? {
@@ -131,6 +141,12 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
         );
     }
     Ok(archive.resolve(&target)?)
+}
+
+/// The age of the window's end, without the time for which an idle database's archiver leaves it alone.
+fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
+    WallTime::now().seconds_since(latest)
+        - archive.idle_interval().unwrap_or_default().as_secs_f64()
 }
 
 /// A running archiver also has layer files that no edit names yet, but it goes on to extend the window.
@@ -146,7 +162,7 @@ async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
         if Summary::of(archive).latest_restorable != Some(latest) {
             return Ok(false);
         }
-        let silence = WallTime::now().seconds_since(latest).max(begun.elapsed().as_secs_f64());
+        let silence = overdue_seconds(archive, latest).max(begun.elapsed().as_secs_f64());
         if silence >= ARCHIVER_ALIVE_SECONDS {
             return Ok(true);
         }

@@ -32,6 +32,8 @@ pub enum Request {
     Digest,
     /// Answered with the path of the archive's key file on this node, or null.
     KeyFile,
+    /// Answered when everything up to now can be restored.
+    Flush,
     /// Answered with a [`Summary`].
     Run(Operation),
 }
@@ -110,6 +112,7 @@ async fn answer(service: &BackupService, request: Request) -> archive::Result<Va
             Ok(json!(ClusterDigest { archive, key_file, at, digest }))
         }
         Request::KeyFile => Ok(json!(service.access()?.1)),
+        Request::Flush => Ok(json!(service.flush().await?)),
         Request::Run(operation) => {
             let now = match operation {
                 Operation::Create { .. } => Some(service.flush().await?),

@@ -43,6 +43,7 @@ pub struct View {
 impl View {
     /// The rows of `sys.backups`: the restorable windows, then the pinned instants.
     fn backups(&self) -> Vec<Vec<Datum>> {
+        self.backup.extend_window();
         let status = self.backup.status();
         let time = |time: WallTime| {
             Datum::TimestampTz(

@@ -114,6 +114,13 @@ impl Source {
         }
         let archive = Archive::connect(&location, key_file.as_deref())?;
         let is_own = archive.cluster_id().to_string() == status.cluster_id;
+        // Saves the wait for the next edit of an idle database.
+        if is_own
+            && archive.idle_interval().is_some()
+            && ask::<serde_json::Value>(&running, &Request::Flush).await.is_ok()
+        {
+            archive.refresh()?;
+        }
         Ok(Source { archive, location, key_file, is_own })
     }
 }

@@ -1,0 +1,35 @@
+//! How often the archive of an idle database is extended, on a store that charges for requests.
+//!
+//! Only an edit tells a reader that a time had no commits, rather than commits that were lost. The archiver and a restore that
+//! waits for it both take the interval from the manifest.
+
+use std::time::Duration;
+
+use protocol::Timestamp;
+
+use crate::archive::Archive;
+
+/// The edit that follows the last commits at the usual pace holds their copy.
+const SETTLING: Duration = Duration::from_secs(2);
+const SHORT_INTERVAL: Duration = Duration::from_secs(60);
+/// After this long without commits, the long interval applies.
+const LONG_IDLE: Duration = Duration::from_secs(600);
+pub(crate) const LONG_INTERVAL: Duration = Duration::from_secs(300);
+
+impl Archive {
+    /// The time until the next edit if nothing is committed. `None` if the window is extended every few seconds.
+    pub fn idle_interval(&self) -> Option<Duration> {
+        let manifest = self.manifest();
+        let ((start, end), snapshot) =
+            (manifest.last_span()?, manifest.snapshots().next_back()?.to);
+        // A new snapshot needs a recent tip. Nodes before version 3 would show an old one as lag.
+        let needs_snapshot = snapshot < start || manifest.is_end_damaged();
+        if !self.objects().store().is_metered() || needs_snapshot || !manifest.keeps_copies() {
+            return None;
+        }
+        let changed =
+            manifest.log_from(snapshot).map(|layer| layer.to).fold(snapshot, Timestamp::max);
+        let idle = Duration::from_nanos(end.nanos_since(changed));
+        (idle >= SETTLING).then_some(if idle < LONG_IDLE { SHORT_INTERVAL } else { LONG_INTERVAL })
+    }
+}
