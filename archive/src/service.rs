@@ -9,7 +9,7 @@ mod status;
 mod worker;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +28,7 @@ use self::election::Election;
 use self::settings::{Destination, Settings};
 pub use self::settings::{SettingsChange, check_retention};
 pub use self::status::{Health, Status};
-use crate::store::Uploads;
+use crate::store::{Activity, Store};
 use crate::stream::{Holder, Retention, StreamPosition};
 use crate::verify::Digest;
 use crate::{
@@ -105,6 +105,8 @@ struct State {
     report: Option<Report>,
     /// Why this node could not open, claim or append to the archive.
     error: Option<String>,
+    /// The store that was opened last. Its requests may be failing before there is an archiver to report that.
+    opened: Option<Weak<dyn Store>>,
     maintenance_error: Option<String>,
     /// Unarchived entries were given up to protect the disk.
     is_over_budget: bool,
@@ -223,15 +225,9 @@ impl BackupService {
         else {
             return state.resign();
         };
-        let uploads = archiver.archive().objects().store().uploads();
+        let activity = archiver.archive().objects().store().activity();
         // Another node's upload would take as long.
-        let is_stalled = state.election.is_stalled(monotonic()) && uploads != Uploads::Running;
-        let upload_error = match uploads {
-            Uploads::Failing(cause) => {
-                Some(format!("an upload has failed and is being repeated: {cause}"))
-            }
-            Uploads::Idle | Uploads::Running => None,
-        };
+        let is_stalled = state.election.is_stalled(monotonic()) && activity != Activity::Running;
         let checked = Some(archiver.checked_until()).filter(|checked| *checked > tip.watermark);
         let unchanged_until =
             checked.map(|checked| archiver.archive().manifest().wall_time(checked));
@@ -243,7 +239,7 @@ impl BackupService {
             tip,
             summary: Summary::of(archiver.archive()),
             is_shipping: state.error.is_none() && !is_stalled,
-            error: state.error.clone().or(upload_error).or(state.maintenance_error.clone()),
+            error: state.error.clone().or(activity.failure()).or(state.maintenance_error.clone()),
         };
         self.config.cluster.broadcast(serde_json::to_vec(&report).expect("plain data").into());
         state.report = Some(report);
@@ -359,9 +355,13 @@ impl BackupService {
         let destination = settings.destination.clone().ok_or_else(settings::backup_is_off)?;
         let (key_file, owner) = (self.key_file(&destination), self.config.cluster_id);
         let may_create = settings.may_create(self.config.node);
+        let is_current = self.state.lock().settings.destination == settings.destination;
+        let store = blocking(move || destination.location.connect()).await?;
+        if is_current {
+            self.state.lock().opened = Some(Arc::downgrade(&store));
+        }
         let opened = blocking(move || {
-            let (store, key) =
-                (destination.location.connect()?, key_file.as_deref().map(Key::read).transpose()?);
+            let key = key_file.as_deref().map(Key::read).transpose()?;
             match may_create {
                 true => Archive::open_or_create(store, key, owner),
                 false => Archive::open(store, key, Some(owner)),

@@ -39,9 +39,9 @@ pub trait Store: std::fmt::Display + Send + Sync {
         false
     }
 
-    /// What the uploads in flight are doing. Does not block.
-    fn uploads(&self) -> Uploads {
-        Uploads::Idle
+    /// What the requests in flight are doing. Does not block.
+    fn activity(&self) -> Activity {
+        Activity::Idle
     }
 
     /// Takes away the access of other users, where that is the archive's business.
@@ -49,13 +49,22 @@ pub trait Store: std::fmt::Display + Send + Sync {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Uploads {
+pub enum Activity {
     /// There are none, or nothing limits how long they take.
     Idle,
     /// Within their time limits.
     Running,
     /// One has failed for this reason, and is being repeated.
     Failing(String),
+}
+
+impl Activity {
+    pub fn failure(&self) -> Option<String> {
+        match self {
+            Activity::Failing(cause) => Some(format!("a request is being repeated: {cause}")),
+            Activity::Idle | Activity::Running => None,
+        }
+    }
 }
 
 /// Maps `items` in order, overlapping the store's round trips.

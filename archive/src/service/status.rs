@@ -1,6 +1,7 @@
 //! The state of backup as one node knows it, for status and metrics.
 
 use std::fmt;
+use std::sync::Weak;
 
 use metrics::gauge;
 use serde::{Deserialize, Serialize};
@@ -76,11 +77,12 @@ impl Status {
         let is_current = lag_seconds.is_some_and(|lag| lag <= LAG_LIMIT_SECONDS);
         let (mut error, mut warnings) =
             (report.and_then(|report| report.error.clone()), Vec::new());
-        match &state.error {
+        let opened = state.opened.as_ref().and_then(Weak::upgrade);
+        match state.error.clone().or_else(|| opened?.activity().failure()) {
             Some(own) if is_current && report.is_some_and(|report| report.node != node) => {
                 warnings.push(format!("node {node} cannot take over archiving: {own}"));
             }
-            own => error = own.clone().or(error),
+            own => error = own.or(error),
         }
         let error = error.or_else(|| summary.is_end_damaged.then(|| END_DAMAGED.to_owned()));
         let health = match lag_seconds {

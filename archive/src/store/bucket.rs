@@ -15,7 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
 use super::requests::{Failure, Requests};
-use super::{Location, Store, Uploads, directory};
+use super::{Activity, Location, Store, directory};
 use crate::envelope::{HEADER, HEADER_COPY};
 use crate::error::{Error, Result};
 
@@ -194,7 +194,7 @@ impl Store for Bucket {
         let (client, path, requests) = self.s3_parts(name);
         let created = self.run(async move {
             let attempt = || put(&*client, &path, bytes.clone());
-            requests.upload(path.as_ref(), bytes.len() as u64, attempt).await
+            requests.upload(bytes.len() as u64, attempt).await
         })?;
         created.map_err(|error| self.failure(&error))
     }
@@ -259,8 +259,8 @@ impl Store for Bucket {
         self.requests.is_some()
     }
 
-    fn uploads(&self) -> Uploads {
-        self.requests.as_ref().map_or(Uploads::Idle, |requests| requests.uploads())
+    fn activity(&self) -> Activity {
+        self.requests.as_ref().map_or(Activity::Idle, |requests| requests.activity())
     }
 
     fn restrict_access(&self) {

@@ -11,7 +11,7 @@ use futures::stream::{BoxStream, StreamExt};
 use object_store::client::HttpError;
 use parking_lot::Mutex;
 
-use super::Uploads;
+use super::Activity;
 
 /// Bytes a second that an upload is expected to reach, at first and at the least.
 const FIRST_RATE: u64 = 128 << 10;
@@ -43,7 +43,7 @@ impl Failure {
     fn is_throttled(error: &object_store::Error) -> bool {
         let text = error.to_string();
         let status = text.split_once("status code: ").map_or("", |(_, status)| status);
-        ["5", "408", "429"].iter().any(|code| status.starts_with(code))
+        ["408", "429", "500", "502", "503", "504"].iter().any(|code| status.starts_with(code))
             || status.contains("<Code>RequestTimeout<")
     }
 
@@ -59,21 +59,23 @@ pub struct Requests {
     rate: &'static AtomicU64,
     /// A store that has never answered is misconfigured rather than busy, which the operator should hear at once.
     has_answered: AtomicBool,
-    /// The uploads in flight, each with its last failure.
-    uploads: Mutex<BTreeMap<String, Option<String>>>,
+    begun: AtomicU64,
+    /// The requests in flight, each with its last failure.
+    running: Mutex<BTreeMap<u64, Option<String>>>,
 }
 
 impl Requests {
     pub fn new(silence: Duration, rate: &'static AtomicU64) -> Requests {
-        Requests { silence, rate, has_answered: AtomicBool::new(false), uploads: Mutex::default() }
+        let (has_answered, begun, running) = Default::default();
+        Requests { silence, rate, has_answered, begun, running }
     }
 
-    pub fn uploads(&self) -> Uploads {
-        let uploads = self.uploads.lock();
-        match uploads.values().flatten().next() {
-            Some(failure) => Uploads::Failing(failure.clone()),
-            None if uploads.is_empty() => Uploads::Idle,
-            None => Uploads::Running,
+    pub fn activity(&self) -> Activity {
+        let running = self.running.lock();
+        match running.values().flatten().next() {
+            Some(failure) => Activity::Failing(failure.clone()),
+            None if running.is_empty() => Activity::Idle,
+            None => Activity::Running,
         }
     }
 
@@ -106,22 +108,15 @@ impl Requests {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        self.repeat_noting(false, attempt, |_| ()).await
+        self.run(false, attempt).await
     }
 
     /// A snapshot has many files and starts over if one fails, so an upload also outlasts a broken connection.
-    pub async fn upload<T, F>(
-        &self,
-        name: &str,
-        bytes: u64,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, Failure>
+    pub async fn upload<T, F>(&self, bytes: u64, attempt: impl Fn() -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
     {
         let is_large = bytes >= LARGE_BYTES;
-        let note =
-            |failure: Option<String>| drop(self.uploads.lock().insert(name.to_owned(), failure));
         let timed = || {
             let request = attempt();
             async move {
@@ -140,27 +135,21 @@ impl Requests {
                 done
             }
         };
-        note(None);
-        let done = self.repeat_noting(is_large, timed, |failure| note(Some(failure))).await;
-        self.uploads.lock().remove(name);
-        done
+        self.run(is_large, timed).await
     }
 
-    async fn repeat_noting<T, F>(
-        &self,
-        survives_breaks: bool,
-        attempt: impl Fn() -> F,
-        note: impl Fn(String),
-    ) -> Result<T, Failure>
+    async fn run<T, F>(&self, survives_breaks: bool, attempt: impl Fn() -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
     {
         let (mut attempts, mut pause) = (0, FIRST_PAUSE);
-        loop {
+        let id = self.begun.fetch_add(1, Ordering::Relaxed);
+        self.running.lock().insert(id, None);
+        let done = loop {
             let failure = match attempt().await {
                 Ok(done) => {
                     self.has_answered.store(true, Ordering::Relaxed);
-                    return Ok(done);
+                    break Ok(done);
                 }
                 Err(failure) => failure,
             };
@@ -176,15 +165,17 @@ impl Requests {
                 Failure::Store(_) => 1,
             };
             if attempts >= allowed {
-                return Err(failure);
+                break Err(failure);
             }
             metrics::counter!("quorate_backup_retries_total").increment(1);
             // One conflict is normal.
             if attempts > 1 || !matches!(failure, Failure::Conflict) {
-                note(super::bucket::describe(&failure));
+                self.running.lock().insert(id, Some(super::bucket::describe(&failure)));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);
-        }
+        };
+        self.running.lock().remove(&id);
+        done
     }
 }

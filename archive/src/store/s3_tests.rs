@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 
 use super::bucket::Bucket;
 use super::location::connect_s3;
-use super::{Store, Uploads};
+use super::{Activity, Store};
 
-const SILENCE: Duration = Duration::from_secs(2);
+const SILENCE: Duration = Duration::from_secs(3);
+const NEVER_SILENT: Duration = Duration::from_secs(60);
 const BODY: &[u8] = b"0123456789abcdefghij";
 
 #[derive(Clone, Copy)]
@@ -30,13 +31,15 @@ struct Server {
     /// For the requests other than HEAD, in order. The rest succeed.
     script: Vec<Reply>,
     /// What the client said of its uploads during each of them.
-    seen: Mutex<Vec<Uploads>>,
+    seen: Mutex<Vec<Activity>>,
 }
 
 impl Server {
     fn start(script: &[Reply], rate: &'static AtomicU64) -> Arc<Server> {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
+        let falls_silent = script.iter().any(|reply| matches!(reply, Reply::Silence));
+        let silence = if falls_silent { SILENCE } else { NEVER_SILENT };
         let builder = AmazonS3Builder::new()
             .with_access_key_id("key")
             .with_secret_access_key("secret")
@@ -44,7 +47,7 @@ impl Server {
             .with_proxy_url(&endpoint)
             .with_config(
                 Setting::Client(ClientConfigKey::Timeout),
-                format!("{}s", SILENCE.as_secs()),
+                format!("{}s", silence.as_secs()),
             );
         let url = format!("s3://b/p?endpoint={endpoint}").parse().expect("a URL");
         let bucket = connect_s3(builder, &url, rate).expect("a client");
@@ -69,7 +72,7 @@ impl Server {
             Reply::Status(404)
         } else {
             let mut seen = self.seen.lock();
-            seen.push(self.bucket.uploads());
+            seen.push(self.bucket.activity());
             self.script.get(seen.len() - 1).copied().unwrap_or(Reply::Status(200))
         };
         let (status, pause) = match reply {
@@ -99,7 +102,7 @@ fn a_conflict_is_retried_and_only_a_failed_precondition_means_that_the_name_is_t
     let create = || server.bucket.create("layers/1", BODY.into());
     assert_eq!([create(), create(), create()], [Ok(true), Ok(true), Ok(false)]);
     assert!(create().is_err());
-    assert_eq!(*server.seen.lock(), vec![Uploads::Running; 5]);
+    assert_eq!(*server.seen.lock(), vec![Activity::Running; 5]);
 }
 
 #[test]
@@ -111,8 +114,8 @@ fn a_throttled_upload_shows_as_failing_until_it_succeeds() {
         assert_eq!(server.bucket.create(name, BODY.into()), Ok(true));
     }
     let last = server.seen.lock().pop();
-    assert!(matches!(&last, Some(Uploads::Failing(cause)) if cause.contains("503")), "{last:?}");
-    assert_eq!(server.bucket.uploads(), Uploads::Idle);
+    assert!(matches!(&last, Some(Activity::Failing(cause)) if cause.contains("503")), "{last:?}");
+    assert_eq!(server.bucket.activity(), Activity::Idle);
 }
 
 #[test]
