@@ -111,7 +111,14 @@ impl Cursor {
                 continue;
             }
             let Some(file) = take(&mut self.files_left) else { return Ok(false) };
-            let index = self.reader.index(file)?;
+            let index = if self.reader.reads_whole(file) {
+                let bytes = self.reader.fetch(file, 0..self.reader.layer().files[file].end)?;
+                let ahead = &mut self.read_ahead;
+                (ahead.file, ahead.offset, ahead.bytes) = (file, 0, bytes.clone());
+                self.reader.index_from(file, |frame| Ok(bytes.slice(frame.start as usize..)))?
+            } else {
+                self.reader.index(file)?
+            };
             self.blocks_left = self.range.select(&index.blocks);
             self.file = Some((file, index));
         }

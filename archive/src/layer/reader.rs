@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 
 /// Of each of a clone's two caches.
 const CACHE_BYTES: u64 = 48 << 20;
+const SMALL_FILE_BYTES: u64 = 64 << 10;
 
 #[derive(Clone)]
 struct BySize;
@@ -99,11 +100,25 @@ impl LayerReader {
         }
     }
 
+    /// Whether one request for the whole file is better than one for its index and one for its blocks.
+    pub(super) fn reads_whole(&self, file: usize) -> bool {
+        self.cache.is_none() && self.layer.files[file].end <= SMALL_FILE_BYTES
+    }
+
     pub(super) fn index(&self, file: usize) -> Result<Arc<FileIndex>> {
+        self.index_from(file, |range| self.fetch(file, range))
+    }
+
+    /// `fetch` gets the index's frame if it is needed.
+    pub(super) fn index_from(
+        &self,
+        file: usize,
+        fetch: impl FnOnce(Range<u64>) -> Result<Bytes>,
+    ) -> Result<Arc<FileIndex>> {
         let load = || {
             let (name, &Extent { start, end, .. }) =
                 (self.layer.id.file_name(file), &self.layer.files[file]);
-            let plain = self.objects.unseal(&name, start, &self.fetch(file, start..end)?)?;
+            let plain = self.objects.unseal(&name, start, &fetch(start..end)?)?;
             let index: FileIndex =
                 postcard::from_bytes(&plain).map_err(|error| Error::damaged(&name, error))?;
             if index.blocks.iter().any(|block| block.start >= block.end || block.end > start) {
@@ -194,8 +209,9 @@ impl LayerReader {
 
     /// Downloads a file and verifies all its checksums.
     pub fn check_file(&self, file: usize) -> Result<()> {
-        let (name, index) = (self.layer.id.file_name(file), self.index(file)?);
-        let bytes = self.fetch(file, 0..self.layer.files[file].start)?;
+        let name = self.layer.id.file_name(file);
+        let bytes = self.fetch(file, 0..self.layer.files[file].end)?;
+        let index = self.index_from(file, |frame| Ok(bytes.slice(frame.start as usize..)))?;
         index.blocks.iter().try_for_each(|&Extent { start, end, .. }| {
             self.objects.check(&name, start, &bytes[start as usize..end as usize]).map(drop)
         })
