@@ -28,6 +28,7 @@ pub mod node;
 #[cfg(test)]
 mod node_tests;
 mod reader;
+pub mod recovery;
 pub mod timing;
 mod transfer;
 #[cfg(test)]
@@ -40,6 +41,6 @@ pub use group::network::{
 pub use group::succession::Candidacy;
 pub use group::wire::{JOURNAL_SERVICE, JournalService, WireTransport};
 pub use log::Pace;
-pub use membership::{GroupStatus, Member, MembershipError};
+pub use membership::{GroupStatus, Member, MembershipError, Remainder};
 pub use node::{JournalConfig, Node};
 pub use transfer::{LeaderState, TransferGuard};

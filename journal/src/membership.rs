@@ -98,6 +98,16 @@ pub struct GroupStatus {
     pub is_joint: bool,
 }
 
+/// What is left of a journal's voters without some of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remainder {
+    Majority,
+    /// Together they have every committed entry.
+    Half,
+    /// Committed entries may be missing.
+    Minority,
+}
+
 fn refused(error: RaftError<JournalTypes, ClientWriteError<JournalTypes>>) -> MembershipError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(leader)) => {
@@ -192,6 +202,20 @@ impl Node {
         lost: &BTreeSet<u64>,
     ) -> Result<(), MembershipError> {
         self.lost_half(journal, lost).map(drop)
+    }
+
+    /// By the latest configuration that this node has.
+    pub fn remainder(&self, journal: JournalId, lost: &BTreeSet<u64>) -> Remainder {
+        match self.lost_half(journal, lost) {
+            Ok(None) => Remainder::Majority,
+            Ok(Some(_)) => Remainder::Half,
+            Err(_) => Remainder::Minority,
+        }
+    }
+
+    /// Whether [`Node::declare_lost`] has named the node since this one started.
+    pub fn is_declared_lost(&self, node: u64) -> bool {
+        self.running.values().any(|group| group.loss.includes(node))
     }
 
     /// The lost voters; `None` if the others are a majority.

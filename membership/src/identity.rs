@@ -1,5 +1,7 @@
 //! A node's durable identity: its cluster, id, role and data format. Stored as JSON in the data directory.
 
+use std::collections::BTreeSet;
+
 use protocol::ClusterVersion;
 use protocol::key::ShardMap;
 use protocol::share::Share;
@@ -47,6 +49,9 @@ pub struct Identity {
     /// On the first node of a cluster that was created as a standby: the id of its global database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_of: Option<Uuid>,
+    /// Nodes that a recovery has given up. They count as removed before that can be committed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lost_nodes: BTreeSet<u32>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -96,6 +101,7 @@ impl Identity {
             cluster_version: ClusterVersion::V1,
             hold_version: false,
             standby_of: None,
+            lost_nodes: BTreeSet::new(),
         };
         identity.activate(version);
         identity

@@ -17,7 +17,7 @@
 //! | choosing voters and leaders | `placement`, `witness` |
 //! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check` |
 //! | log compaction | [`trimming`], [`resync`] |
-//! | loss of quorum | `recovery` |
+//! | loss of quorum | [`recovery`] |
 //! | requests that cross nodes | [`commit`], [`remote_reads`] |
 //! | agreement on time and formats | [`clocks`], [`cluster_version`] |
 //!
@@ -47,7 +47,7 @@ mod placement;
 pub mod platform;
 pub mod quorum;
 pub mod record;
-mod recovery;
+pub mod recovery;
 pub mod remote_reads;
 pub mod resync;
 mod snapshot;

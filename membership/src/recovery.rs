@@ -3,6 +3,10 @@
 //! Nothing can commit without a quorum, so the command goes to all survivors directly, in two phases. Each checks that it
 //! cannot reach the lost nodes, then lets its Raft groups treat all survivors together as a quorum
 //! ([`Journals::declare_lost`]). The new leaders make the survivors the voters, and an ordinary decommission follows.
+//!
+//! If more than half are lost, the survivors must edit their logs instead; [`plan`] decides how.
+
+pub mod plan;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,7 +51,7 @@ fn run_phase(context: &Context, phase: Phase, lost: &BTreeSet<u64>) -> Result<()
 }
 
 /// Declares the nodes lost on every survivor. Nothing changes unless all survivors agree first.
-pub async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), ChangeError> {
+pub(crate) async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), ChangeError> {
     let lost: BTreeSet<u64> = lost.iter().copied().map(u64::from).collect();
     for phase in [Phase::Ask, Phase::Declare] {
         run_phase(context, phase, &lost).map_err(ChangeError::Refused)?;
@@ -68,7 +72,7 @@ pub async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), ChangeE
 }
 
 /// Runs a phase on behalf of the coordinating node.
-pub struct RecoveryService(pub Arc<Context>);
+pub(crate) struct RecoveryService(pub Arc<Context>);
 
 impl Service for RecoveryService {
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {

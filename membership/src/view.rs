@@ -6,7 +6,7 @@
 //! It also caches the node list in the data directory. Storage is flushed lazily, so after a crash it may lack the very rows
 //! that say where to fetch the missing journal entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -106,6 +106,8 @@ pub struct Membership {
     platform: Arc<dyn Platform>,
     network: Network,
     nodes: RwLock<BTreeMap<u32, NodeRecord>>,
+    /// Removed, whatever the table says.
+    lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
     is_multi_node: AtomicBool,
     version: ActiveVersion,
@@ -120,15 +122,18 @@ impl Membership {
         platform: Arc<dyn Platform>,
         known: MembershipSnapshot,
         version: ClusterVersion,
+        lost: BTreeSet<u32>,
     ) -> Arc<Membership> {
         let mut nodes = load_cache(&*platform);
         nodes.retain(|one| known.nodes.iter().all(|node| node.node != one.node));
         nodes.extend(known.nodes);
+        nodes.extend(lost.iter().copied().map(NodeRecord::gone));
         let membership = Membership {
             node_id,
             platform,
             network,
             nodes: RwLock::default(),
+            lost,
             settings: RwLock::default(),
             is_multi_node: AtomicBool::new(false),
             version: ActiveVersion::new(version),
@@ -151,7 +156,8 @@ impl Membership {
         }
     }
 
-    fn update(&self, settings: ClusterSettings, records: Vec<NodeRecord>) {
+    fn update(&self, settings: ClusterSettings, mut records: Vec<NodeRecord>) {
+        records.retain(|one| one.state == NodeState::Gone || !self.lost.contains(&one.node));
         *self.settings.write() = settings;
         let is_changed =
             records.iter().any(|record| self.get(record.node).as_ref() != Some(record));

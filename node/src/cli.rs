@@ -15,6 +15,7 @@ mod endpoint;
 mod http_client;
 mod local_node;
 mod manual;
+mod recover;
 pub mod replication;
 mod restore;
 mod rollout;

@@ -6,6 +6,7 @@ pub mod check;
 pub mod console;
 pub mod endpoints;
 pub mod options;
+pub mod recovery;
 pub mod replication;
 mod status;
 pub mod transactions;

@@ -11,6 +11,7 @@ mod lost_commits;
 mod memory;
 mod open_files;
 mod platform;
+pub mod recovery;
 pub mod restart;
 mod serving;
 mod sql;
@@ -36,6 +37,7 @@ pub use self::identity::certificate_folder;
 use self::listeners::{Listeners, address_of};
 use self::open_files::{FileBudget, LimitedListener};
 use self::platform::SystemPlatform;
+use self::recovery::Recovery;
 use self::serving::{Ended, SqlAddress, SqlListener, StopSignals, signals};
 use crate::cli::StartOptions;
 use crate::copies::Provenance;
@@ -58,6 +60,7 @@ struct Server {
     member: Arc<Member>,
     status: Arc<NodeStatus>,
     checks: Arc<CheckService>,
+    recovery: Arc<Recovery>,
     /// Set once the node serves SQL.
     sql_services: Arc<std::sync::OnceLock<Arc<query_processor::Services>>>,
 }
@@ -87,6 +90,7 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         error = server.member.failed() => Err(error.into()),
         error = join::detect_foreign_cluster(&server.transport, peers, own) => Err(error.into()),
         exit = standby::detect_wrong_primary(&server) => Err(exit),
+        order = server.recovery.ordered() => Err(recovery::stop(&server.directory, &server.member, order).await),
         ended = server.serve(sql, &mut stops) => ended,
     };
     server.finish(ended).await
@@ -121,6 +125,8 @@ impl Server {
             let Some(identity) = fetched else { return Ok(None) };
             directory.identity = identity?;
         }
+        let resumed = stops.interrupt(Recovery::resume(&mut directory, &network, &rpc)).await;
+        let Some(recovery) = resumed.transpose()? else { return Ok(None) };
         let config = MemberConfig {
             identity: directory.identity.clone(),
             platform,
@@ -148,6 +154,7 @@ impl Server {
                 };
             }
         };
+        recovery::preview::register(&member, &rpc);
         let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
         let retention = Retention::new(member.journals().clone());
         let replication = standby::start(
@@ -194,6 +201,7 @@ impl Server {
             member,
             status,
             checks,
+            recovery,
             sql_services: Arc::default(),
         };
         server.serve_http(http_listener, token)?;
@@ -209,6 +217,11 @@ impl Server {
             .merge(http::backup::router(self.status.clone(), command_token.clone()))
             .merge(http::replication::router(
                 self.status.replication.clone(),
+                command_token.clone(),
+            ))
+            .merge(http::recovery::router(
+                self.member.clone(),
+                self.recovery.clone(),
                 command_token.clone(),
             ))
             .merge(admin::router(self.member.clone(), command_token.clone()));
@@ -238,6 +251,8 @@ impl Server {
             ready = member.become_ready() => ready?,
             () = stops.wait() => return Ok(Ended::Stopped),
         }
+        let completed = stops.interrupt(self.recovery.complete(directory, member)).await;
+        let Some(()) = completed.transpose()? else { return Ok(Ended::Stopped) };
         let Some(seeding_run) = stops.interrupt(standby::prepare(self)).await.transpose()? else {
             return Ok(Ended::Stopped);
         };
@@ -327,6 +342,8 @@ fn configure_security(
         detours: options.reach.iter().cloned().collect(),
         ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
     };
+    // From the first connection on, so that a lost voter that returns hears it before it can lead.
+    directory.identity.lost_nodes.iter().for_each(|lost| transport.dismissals.add((*lost).into()));
     Ok((transport, access))
 }
 

@@ -50,7 +50,7 @@ impl MachineState {
         postcard::to_extend(self, vec![SNAPSHOT_VERSION]).map_err(io::Error::other)
     }
 
-    fn decode(bytes: &[u8]) -> Result<MachineState, io::Error> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<MachineState, io::Error> {
         let damaged = |problem: String| io::Error::new(io::ErrorKind::InvalidData, problem);
         match bytes.split_first() {
             Some((&SNAPSHOT_VERSION, rest)) => {

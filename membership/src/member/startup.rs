@@ -91,6 +91,7 @@ impl Startup {
             platform.clone(),
             stored,
             identity.cluster_version,
+            identity.lost_nodes.clone(),
         );
         let (clock, clock_sync) = match &config.clock {
             ClockSource::External(clock) => (clock.clone(), None),

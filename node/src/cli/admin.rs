@@ -12,6 +12,7 @@ use units::parse_duration;
 
 use super::backup::{self, BackupOptions};
 use super::copies::{ConfirmMoveOptions, DetachOptions};
+use super::recover::RecoverOptions;
 use super::replication::{ReplicationCommand, RpoLimit};
 use super::{http_client, status};
 use crate::data_directory::{self, Running};
@@ -78,7 +79,7 @@ impl NodeChange {
                 (Command::Decommission { nodes, force }, target)
             }
         };
-        run(&target.data_dir, &command, target.wait).await
+        run(&target.data_dir, &command, target.wait, &say).await
     }
 }
 
@@ -113,18 +114,12 @@ pub enum ClusterChange {
     Hold(Target),
     /// Activate this binary's cluster version. All nodes must run it, and none can roll back afterwards.
     Finalize(Target),
-    /// Restore quorum after the permanent loss of half of the voters, such as three of six. No acknowledged commit
-    /// is lost.
+    /// Restore quorum after the permanent loss of half of the voters or more. With exactly half, such as three of six,
+    /// no acknowledged commit is lost. Otherwise the command shows what may be lost, and asks before it acts.
     ///
-    /// All surviving nodes must be running. Never run this on both sides of a network partition: the cluster would
+    /// All surviving nodes must be running. Never run this while the lost nodes are only cut off: the cluster would
     /// split into two databases.
-    Recover {
-        /// Ids of all lost nodes.
-        #[arg(long, value_delimiter = ',', required = true, value_name = "NODE,...")]
-        lost: Vec<u32>,
-        #[command(flatten)]
-        target: Target,
-    },
+    Recover(RecoverOptions),
     /// Make the copy of a single node's data directory an independent database, without standbys or an archive.
     Detach(DetachOptions),
     #[command(flatten)]
@@ -142,7 +137,7 @@ impl ClusterChange {
             }
             ClusterChange::Detach(options) => return options.run(),
             ClusterChange::Replication(command) => return command.run().await,
-            ClusterChange::Recover { lost, target } => (Command::Recover { lost }, target),
+            ClusterChange::Recover(options) => return options.run().await,
             ClusterChange::Set {
                 journal_replicas,
                 leader_region,
@@ -171,11 +166,11 @@ impl ClusterChange {
                 (Command::Set { journal_replicas, leader_regions }, target)
             }
         };
-        run(&target.data_dir, &command, target.wait).await
+        run(&target.data_dir, &command, target.wait, &say).await
     }
 }
 
-fn running_node(data_dir: &Path) -> Result<Running, Exit> {
+pub(super) fn running_node(data_dir: &Path) -> Result<Running, Exit> {
     data_directory::running(data_dir).ok_or_else(|| {
         let message = format!(
             "no node is running on {}; pass the --data-dir of a running node",
@@ -230,12 +225,12 @@ fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
 }
 
 #[expect(clippy::print_stdout, reason = "what comes of the command is its output")]
-fn say(line: &str) {
+pub(super) fn say(line: &str) {
     println!("{line}");
 }
 
 async fn run_upgrade(target: &Target, command: UpgradeCommand) -> Result<(), Exit> {
-    submit(&target.data_dir, &command, target.wait).await.map(drop)
+    submit(&target.data_dir, &command, target.wait, &say).await.map(drop)
 }
 
 /// Gives a command to the node of a data directory and prints its answer.
@@ -243,6 +238,7 @@ async fn submit(
     data_dir: &Path,
     command: &impl Serialize,
     wait: Duration,
+    say: &(dyn Fn(&str) + Sync),
 ) -> Result<Running, Exit> {
     let running = running_node(data_dir)?;
     let begun = Instant::now();
@@ -268,9 +264,14 @@ async fn submit(
 }
 
 /// Submits a command and shows its progress until it is done, at most for `wait`.
-async fn run(data_dir: &Path, command: &Command, wait: Duration) -> Result<(), Exit> {
+pub(super) async fn run(
+    data_dir: &Path,
+    command: &Command,
+    wait: Duration,
+    say: &(dyn Fn(&str) + Sync),
+) -> Result<(), Exit> {
     let begun = Instant::now();
-    let running = submit(data_dir, command, wait).await?;
+    let running = submit(data_dir, command, wait, say).await?;
     let mut shown = BTreeSet::new();
     loop {
         let left = match status::fetch(&running.http_addr).await {

@@ -9,6 +9,7 @@ mod handover;
 mod homes;
 mod membership;
 mod readers;
+mod recovery;
 mod rollout;
 mod rust_driver;
 mod shared_state;

@@ -285,7 +285,7 @@ async fn three_of_six_voters_read_the_past_and_recover_without_a_loss() {
     let other =
         forming::voters(&servers[1]).into_iter().filter(|node| *node != number(&servers[1]));
     let five: Vec<String> = other.map(|node| node.to_string()).collect();
-    refusal(&["cluster", "recover", "--lost", &five.join(",")], "5 of the 6 voters");
+    refusal(&["cluster", "recover", "--lost", &five.join(",")], "--allow-data-loss");
     // Without a majority the two are not ready before the command is given.
     let [_, ahead, behind, _, also_behind, _] = &mut servers[..] else { unreachable!("six") };
     std::thread::scope(|scope| {

@@ -1,0 +1,274 @@
+//! Edits the log of a stopped node, so that its journals continue without a majority of their voters.
+//!
+//! Every survivor makes the same edit to the entries that it has. Transactions above the *cut* are removed; entries keep
+//! their ids and positions, so equal ids still mean equal entries among the survivors. Then each appends a configuration in
+//! which the survivor with the most advanced log is the only voter.
+//!
+//! ```text
+//!  node 2 (most advanced)   .. 7 8 9' 10' [voters: 2, term T+2]
+//!  node 3                   .. 7 8 [voters: 2, term T+1]          replaced by node 2's entries
+//! ```
+//!
+//! The terms of those configurations differ, so that no two logs have the same id after different entries. A node's own
+//! configuration only keeps it from voting under the old one.
+//!
+//! The edit truncates and appends, which is not atomic. The caller stores the [`Tail`] first, and repeats the edit from it
+//! after a crash.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, mpsc};
+
+use bytes::Bytes;
+use openraft::{EntryPayload, Membership};
+use protocol::journal::{JournalEntry, Position};
+use protocol::{JournalId, Timestamp};
+use runtime::files::Files;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{LogFailure, OpenError};
+use crate::group::machine::MachineState;
+use crate::group::types::{Entry, Proposal, from_log_entry, log_id, to_log_entry};
+use crate::log::{Completion, EntryId, Log, LogConfig, LogEntry, StoredVote};
+use crate::node::{JournalConfig, Node};
+
+/// What a node's log holds of one journal.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogSummary {
+    /// The term and index of the last entry, in Raft's order of logs.
+    pub last: Option<(u64, u64)>,
+    /// The highest term that the node has seen.
+    pub term: u64,
+    /// No commit of this journal up to here is missing from the log.
+    pub last_commit: Timestamp,
+    /// Entries up to here cannot be sent to other nodes.
+    pub trimmed: Position,
+    /// The number of commits above the timestamp that was asked about.
+    pub later_commits: u64,
+}
+
+/// The end of a journal as it was before the edit, from the first entry that changes.
+#[derive(Serialize, Deserialize)]
+pub struct Tail {
+    after: Option<(u64, u64)>,
+    /// Term, index and payload.
+    entries: Vec<(u64, u64, Bytes)>,
+}
+
+impl Tail {
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_extend(self, Vec::new()).expect("plain data")
+    }
+
+    pub fn decode(bytes: &[u8]) -> io::Result<Tail> {
+        postcard::from_bytes(bytes).map_err(io::Error::other)
+    }
+}
+
+/// The configuration with which a journal continues.
+pub struct Takeover {
+    pub voter: u64,
+    /// All survivors.
+    pub members: BTreeSet<u64>,
+    /// Of this node's configuration entry: above all earlier terms, different on each node, and highest on the voter.
+    pub term: u64,
+}
+
+fn read_entry(log: &Log, group: u32, index: u64) -> io::Result<Option<LogEntry>> {
+    Ok(log.read(group, index, index + 1, u64::MAX)?.pop())
+}
+
+/// Also returns the index of the first entry with a commit above `above`. Reads from the end back to there.
+fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary, Option<u64>)> {
+    let snapshot = log.snapshot(group).map(|bytes| MachineState::decode(&bytes));
+    let snapshot = snapshot.transpose()?.unwrap_or_default();
+    let last = log.bounds(group).1;
+    let vote_term = log.vote(group).map_or(0, |vote| vote.term);
+    let mut summary = LogSummary {
+        last: last.map(|id| (id.term, id.index)),
+        term: vote_term.max(last.map_or(0, |id| id.term)),
+        last_commit: snapshot.last_commit,
+        trimmed: snapshot.position,
+        later_commits: 0,
+    };
+    let mut first_later = None;
+    for index in (0..last.map_or(0, |id| id.index + 1)).rev() {
+        let Some(stored) = read_entry(log, group, index)? else { break };
+        let entry = from_log_entry(stored).map_err(io::Error::other)?;
+        let EntryPayload::Normal(proposal) = entry.payload else { continue };
+        let JournalEntry::Transactions(all) = &*proposal.entry else { continue };
+        let Some(newest) = all.last() else { continue };
+        summary.last_commit = summary.last_commit.max(newest.tau_commit);
+        if newest.tau_commit <= above {
+            break;
+        }
+        summary.later_commits += all.iter().filter(|one| one.tau_commit > above).count() as u64;
+        first_later = Some(index);
+    }
+    Ok((summary, first_later))
+}
+
+/// The entry without its commits above the cut. One that loses all of them becomes a ceiling, to keep its position.
+fn cut_entry(stored: LogEntry, cut: Timestamp) -> io::Result<LogEntry> {
+    let mut entry = from_log_entry(stored).map_err(io::Error::other)?;
+    if let EntryPayload::Normal(proposal) = &entry.payload
+        && let JournalEntry::Transactions(all) = &*proposal.entry
+        && let Some(newest) = all.last().map(|one| one.tau_commit).filter(|tau| *tau > cut)
+    {
+        let kept: Vec<_> = all.iter().filter(|one| one.tau_commit <= cut).cloned().collect();
+        let shorter = match kept.is_empty() {
+            true => JournalEntry::Ceiling(newest),
+            false => JournalEntry::Transactions(kept),
+        };
+        let proposal = Proposal::new(Arc::new(shorter)).map_err(io::Error::other)?;
+        entry.payload = EntryPayload::Normal(proposal);
+    }
+    to_log_entry(entry).map_err(io::Error::other)
+}
+
+fn durably(request: impl FnOnce(Completion)) -> io::Result<()> {
+    let (sender, receiver) = mpsc::channel();
+    request(Box::new(move |result| {
+        // The receiver waits below.
+        let _ = sender.send(result);
+    }));
+    Ok(receiver.recv().unwrap_or(Err(LogFailure::Closed))?)
+}
+
+impl Node {
+    /// Blocks on the disk.
+    pub fn summary(&self, journal: JournalId, above: Timestamp) -> io::Result<LogSummary> {
+        Ok(summarize(&self.log, journal.0, above)?.0)
+    }
+}
+
+/// A log on which no Raft group runs. All methods block.
+pub struct StoppedLog(Log);
+
+impl StoppedLog {
+    /// Verifies all checksums, like any start.
+    pub fn open(files: Arc<dyn Files>, config: &JournalConfig) -> Result<StoppedLog, OpenError> {
+        let config = LogConfig {
+            directory: config.directory.clone(),
+            identity: config.identity,
+            segment_bytes: config.segment_bytes,
+            cache_bytes: config.cache_bytes,
+        };
+        Log::open(files, config).map(StoppedLog)
+    }
+
+    pub fn summary(&self, journal: JournalId, above: Timestamp) -> io::Result<LogSummary> {
+        Ok(summarize(&self.0, journal.0, above)?.0)
+    }
+
+    pub fn tail(&self, journal: JournalId, cut: Timestamp) -> io::Result<Tail> {
+        let (log, group) = (&self.0, journal.0);
+        let (summary, first_later) = summarize(log, group, cut)?;
+        let Some(first) = first_later else {
+            return Ok(Tail { after: summary.last, entries: Vec::new() });
+        };
+        let previous = first.checked_sub(1).map(|index| read_entry(log, group, index));
+        let previous = previous.transpose()?.flatten().map(|entry| entry.id);
+        let entries = log.read(group, first, u64::MAX, u64::MAX)?.into_iter();
+        Ok(Tail {
+            after: previous.or(log.bounds(group).0).map(|id| (id.term, id.index)),
+            entries: entries.map(|entry| (entry.id.term, entry.id.index, entry.payload)).collect(),
+        })
+    }
+
+    /// Replaces the tail durably. May be repeated with the same arguments until a Raft group has run on the log.
+    pub fn rewrite(
+        &self,
+        journal: JournalId,
+        tail: Tail,
+        cut: Timestamp,
+        takeover: &Takeover,
+    ) -> io::Result<()> {
+        let (log, group) = (&self.0, journal.0);
+        let after = tail.after.map(|(term, index)| EntryId { term, index });
+        let mut entries = Vec::new();
+        for (term, index, payload) in tail.entries {
+            let id = EntryId { term, index };
+            entries.push(cut_entry(LogEntry { id, payload, decoded: None, room: None }, cut)?);
+        }
+        // A node without entries has no configuration under which it could vote.
+        let Some(last) = entries.last().map(|entry| entry.id).or(after) else { return Ok(()) };
+        let voters = vec![BTreeSet::from([takeover.voter])];
+        let membership = Membership::new_with_defaults(voters, takeover.members.iter().copied());
+        let configuration = Entry {
+            log_id: log_id(EntryId { term: takeover.term, index: last.index + 1 }),
+            payload: EntryPayload::Membership(membership),
+        };
+        entries.push(to_log_entry(configuration).map_err(io::Error::other)?);
+        let vote = StoredVote { term: takeover.term, node: takeover.voter, committed: false };
+        durably(|done| log.save_vote(group, vote, done))?;
+        log.truncate(group, after)?;
+        durably(|done| log.append(group, entries, done))
+    }
+}
+
+impl Drop for StoppedLog {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::TransactionId;
+    use protocol::transaction::DecidedTransaction;
+    use runtime::files::SystemFiles;
+
+    use super::*;
+
+    const JOURNAL: JournalId = JournalId(0);
+
+    fn commits(taus: &[u64]) -> JournalEntry {
+        let commit = |tau: &u64| DecidedTransaction {
+            id: TransactionId(Default::default()),
+            tau_start: Timestamp::ZERO,
+            tau_commit: Timestamp(*tau),
+            writes: Vec::new(),
+            additions: Vec::new(),
+        };
+        JournalEntry::Transactions(taus.iter().map(commit).collect())
+    }
+
+    fn stored(index: u64, entry: JournalEntry) -> LogEntry {
+        let proposal = Proposal::new(Arc::new(entry)).expect("encoded");
+        let id = EntryId { term: 1, index };
+        LogEntry { id, payload: proposal.encoded, decoded: None, room: None }
+    }
+
+    #[test]
+    fn a_repeated_rewrite_drops_the_commits_above_the_cut_and_keeps_ids_and_positions() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let config =
+            JournalConfig { segment_bytes: 1 << 20, ..JournalConfig::single(directory.path()) };
+        let open = || StoppedLog::open(Arc::new(SystemFiles), &config).expect("it opens");
+        let ceiling = |tau| JournalEntry::Ceiling(Timestamp(tau));
+        let numbered = |entries: [JournalEntry; 4]| -> Vec<LogEntry> {
+            (0..).zip(entries).map(|(index, entry)| stored(index, entry)).collect()
+        };
+        let before = numbered([commits(&[3]), commits(&[5, 8]), ceiling(20), commits(&[9])]);
+        let expected = numbered([commits(&[3]), commits(&[5]), ceiling(20), ceiling(9)]);
+        let (log, cut) = (open(), Timestamp(5));
+        durably(|done| log.0.append(0, before, done)).expect("appended");
+        let summary = log.summary(JOURNAL, cut).expect("read");
+        assert_eq!((summary.last_commit, summary.later_commits), (Timestamp(9), 2));
+        let tail = log.tail(JOURNAL, cut).expect("read").encode();
+        drop(log);
+        let takeover = Takeover { voter: 2, members: BTreeSet::from([2, 3]), term: 7 };
+        for _ in 0..2 {
+            let tail = Tail::decode(&tail).expect("decoded");
+            open().rewrite(JOURNAL, tail, cut, &takeover).expect("rewritten");
+        }
+        let log = open();
+        let contents = |entries: Vec<LogEntry>| -> Vec<_> {
+            entries.into_iter().map(|entry| (entry.id, entry.payload)).collect()
+        };
+        assert_eq!(contents(log.0.read(0, 0, 4, u64::MAX).expect("read")), contents(expected));
+        let summary = log.summary(JOURNAL, cut).expect("read");
+        assert_eq!((summary.last, summary.later_commits), (Some((7, 4)), 0));
+    }
+}

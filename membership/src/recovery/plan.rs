@@ -1,0 +1,153 @@
+//! Decides how the survivors continue after the loss of a majority: a pure function of what they hold.
+//!
+//! Each journal continues from its most advanced log, which has every entry that any survivor has applied. The logs end at
+//! different times, and a commit at the end of one may have read a commit that is missing from another. So all journals are
+//! cut at the latest timestamp up to which all of them are known to be complete:
+//!
+//! - a survivor's watermark, since it has applied everything up to there; or
+//! - the earliest of the journals' last commits, since a journal is ordered by commit timestamp.
+//!
+//! A commit over several shards is in one entry of one journal, so it is kept or dropped as a whole. No survivor's storage is
+//! past the cut, so none has to be rolled back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use journal::recovery::{LogSummary, Takeover};
+use protocol::Timestamp;
+use protocol::journal::Position;
+use protocol::share::{SLOTS, Share};
+use serde::{Deserialize, Serialize};
+
+use crate::Role;
+
+/// What one survivor holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    pub role: Role,
+    pub watermark: Timestamp,
+    /// By journal.
+    pub logs: Vec<LogSummary>,
+}
+
+/// The rows of one survivor.
+pub struct Replica {
+    pub rows: Share,
+    /// What its storage has applied, by journal.
+    pub positions: Vec<Position>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// Later commits are dropped.
+    pub cut: Timestamp,
+    /// By journal, the node whose log continues.
+    pub sources: Vec<u32>,
+    /// The highest term that a survivor has seen in any journal.
+    pub term: u64,
+    pub survivors: BTreeSet<u32>,
+}
+
+impl Plan {
+    /// `surveys` must not be empty, and all must have the same journals.
+    pub fn new(surveys: &BTreeMap<u32, Survey>) -> Plan {
+        let journals = surveys.values().next().map_or(0, |survey| survey.logs.len());
+        let source = |journal: usize| {
+            let rank = |(node, survey): &(&u32, &Survey)| {
+                let (role, last) = (survey.role, survey.logs[journal].last);
+                (last, role.votes(), role.keeps_rows(), std::cmp::Reverse(**node))
+            };
+            *surveys.iter().max_by_key(rank).expect("there is a survivor").0
+        };
+        let sources: Vec<u32> = (0..journals).map(source).collect();
+        let logs = sources.iter().enumerate().map(|(journal, node)| &surveys[node].logs[journal]);
+        let logged = logs.map(|log| log.last_commit).min();
+        let applied = surveys.values().map(|survey| survey.watermark).max();
+        let terms = surveys.values().flat_map(|survey| &survey.logs).map(|log| log.term);
+        Plan {
+            cut: logged.max(applied).unwrap_or_default(),
+            term: terms.max().unwrap_or(0),
+            survivors: surveys.keys().copied().collect(),
+            sources,
+        }
+    }
+
+    /// The configuration entry that node `own` appends to a journal.
+    pub fn takeover(&self, journal: usize, own: u32) -> Takeover {
+        let voter = self.sources[journal];
+        let rank = match own == voter {
+            true => self.survivors.len(),
+            false => self.survivors.range(..own).count(),
+        };
+        Takeover {
+            voter: voter.into(),
+            members: self.survivors.iter().copied().map(u64::from).collect(),
+            term: self.term + 1 + rank as u64,
+        }
+    }
+
+    /// The number of storage slots without a replica that the continuing logs can bring up to date.
+    pub fn missing_slots(&self, surveys: &BTreeMap<u32, Survey>, replicas: &[Replica]) -> usize {
+        let can_catch_up = |replica: &&Replica| {
+            let mut journals = self.sources.iter().zip(&replica.positions).enumerate();
+            journals.all(|(journal, (source, at))| *at >= surveys[source].logs[journal].trimmed)
+        };
+        let usable: Vec<&Replica> = replicas.iter().filter(can_catch_up).collect();
+        let is_missing = |start: &u16| {
+            let slot = Share { start: *start, end: start + 1 };
+            !usable.iter().any(|replica| replica.rows.includes(slot))
+        };
+        (0..SLOTS).filter(is_missing).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each log is the term and index of its last entry, and its last commit.
+    fn survey(role: Role, watermark: u64, logs: &[(u64, u64, u64)]) -> Survey {
+        let log = |&(term, index, commit): &(u64, u64, u64)| LogSummary {
+            last: Some((term, index)),
+            term,
+            last_commit: Timestamp(commit),
+            ..LogSummary::default()
+        };
+        Survey { role, watermark: Timestamp(watermark), logs: logs.iter().map(log).collect() }
+    }
+
+    #[test]
+    fn each_journal_continues_from_its_most_advanced_log_and_all_end_at_one_time() {
+        let mut surveys = BTreeMap::from([
+            (2, survey(Role::Gateway, 10, &[(1, 90, 70), (2, 5, 30), (1, 7, 50)])),
+            (4, survey(Role::Full, 20, &[(2, 80, 60), (2, 4, 25), (1, 7, 50)])),
+        ]);
+        let plan = Plan::new(&surveys);
+        assert_eq!((&plan.sources[..], plan.cut, plan.term), (&[4, 2, 4][..], Timestamp(30), 2));
+        // An idle journal was closed beyond its last commit.
+        surveys.get_mut(&2).expect("there").watermark = Timestamp(45);
+        assert_eq!(Plan::new(&surveys).cut, Timestamp(45));
+    }
+
+    #[test]
+    fn configuration_entries_have_distinct_new_terms_and_the_voters_is_highest() {
+        let surveys = [(1, 3), (2, 9), (5, 4)]
+            .map(|(node, index)| (node, survey(Role::Full, 0, &[(6, index, 0)])));
+        let plan = Plan::new(&BTreeMap::from(surveys));
+        assert_eq!([1, 2, 5].map(|own| plan.takeover(0, own).term), [7, 10, 9]);
+    }
+
+    #[test]
+    fn rows_count_only_on_replicas_that_the_logs_can_bring_up_to_date() {
+        let mut only = survey(Role::Storage, 0, &[(1, 50, 0)]);
+        only.logs[0].trimmed = Position(30);
+        let surveys = BTreeMap::from([(1, only)]);
+        let half = |start: u16, at| Replica {
+            rows: Share { start, end: start + SLOTS / 2 },
+            positions: vec![Position(at)],
+        };
+        let missing = |replicas: &[Replica]| Plan::new(&surveys).missing_slots(&surveys, replicas);
+        assert_eq!(missing(&[half(0, 40), half(SLOTS / 2, 30)]), 0);
+        assert_eq!(missing(&[half(0, 40), half(SLOTS / 2, 29)]), usize::from(SLOTS / 2));
+        assert_eq!(missing(&[]), usize::from(SLOTS));
+    }
+}

@@ -1,0 +1,74 @@
+//! The HTTP route of `quorate cluster recover`.
+//!
+//! ```text
+//! POST /api/v1/recovery     Authorization: Bearer TOKEN     {"lost":[1,2],"allow_data_loss":false}
+//! ```
+//!
+//! The response is the plan. With `allow_data_loss`, a plan that may lose data is also started.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::routing::post;
+use membership::Member;
+use serde::{Deserialize, Serialize};
+
+use super::admin::authorize;
+use crate::server::recovery::preview::{Preview, preview};
+use crate::server::recovery::{Order, Recovery};
+
+pub const PATH: &str = "/api/v1/recovery";
+
+#[derive(Serialize, Deserialize)]
+pub struct RecoveryRequest {
+    pub lost: BTreeSet<u32>,
+    #[serde(default)]
+    pub allow_data_loss: bool,
+    #[serde(default)]
+    pub keep_later_commits: bool,
+}
+
+struct RecoveryState {
+    member: Arc<Member>,
+    recovery: Arc<Recovery>,
+    token: String,
+}
+
+pub fn router(member: Arc<Member>, recovery: Arc<Recovery>, token: String) -> Router {
+    let state = Arc::new(RecoveryState { member, recovery, token });
+    Router::new().route(PATH, post(handle)).with_state(state)
+}
+
+async fn execute(state: &RecoveryState, request: RecoveryRequest) -> Result<Preview, String> {
+    let RecoveryRequest { lost, allow_data_loss, keep_later_commits } = request;
+    let plan = preview(&state.member, &lost).await?;
+    if allow_data_loss && plan.data_loss.is_some() {
+        let nodes = state.member.membership().nodes().into_iter();
+        let survivors = nodes.filter(|one| plan.survivors.contains(&one.node));
+        let survivors = survivors.map(|one| (one.node, one.node_addr)).collect();
+        tracing::warn!(?plan, "recovery accepted");
+        state.recovery.begin(Order { lost, survivors, keep_later_commits })?;
+    }
+    Ok(plan)
+}
+
+async fn handle(
+    State(state): State<Arc<RecoveryState>>,
+    headers: HeaderMap,
+    body: String,
+) -> (StatusCode, String) {
+    if let Err(refusal) = authorize(&headers, &state.token) {
+        return refusal;
+    }
+    let request = match serde_json::from_str(&body) {
+        Ok(request) => request,
+        Err(error) => return (StatusCode::BAD_REQUEST, format!("invalid request: {error}")),
+    };
+    match execute(&state, request).await {
+        Ok(plan) => (StatusCode::OK, serde_json::to_string(&plan).expect("plain data")),
+        Err(reason) => (StatusCode::CONFLICT, reason),
+    }
+}

@@ -1,0 +1,219 @@
+//! What `quorate cluster recover` would do and lose, from what the running survivors hold. Changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use archive::WallTime;
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use journal::Remainder;
+use membership::recovery::plan::{Plan, Replica, Survey};
+use membership::{Member, NodeState};
+use protocol::journal::Position;
+use protocol::share::{SLOTS, Share};
+use protocol::{JournalId, Timestamp};
+use serde::{Deserialize, Serialize};
+use transport::{Caller, Service};
+
+use super::{call, to_json};
+
+const PREVIEW_SERVICE: u16 = 52;
+
+/// The plan as the operator sees it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Preview {
+    pub lost: BTreeSet<u32>,
+    pub survivors: BTreeSet<u32>,
+    /// `None` if the survivors have every acknowledged commit.
+    pub data_loss: Option<DataLoss>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DataLoss {
+    /// Every commit up to this time is kept.
+    pub complete_until: WallTime,
+    /// The commits after that time that the survivors have.
+    pub later_commits: u64,
+    pub journals: Vec<JournalSource>,
+}
+
+/// The log from which a journal continues.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JournalSource {
+    pub journal: u32,
+    pub node: u32,
+    pub later_commits: u64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Question {
+    lost: BTreeSet<u32>,
+    /// Commits above this are counted.
+    above: Timestamp,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Holdings {
+    survey: Survey,
+    rows: Share,
+    /// These two are by journal.
+    positions: Vec<Position>,
+    has_majority: Vec<bool>,
+    nodes: BTreeSet<u32>,
+}
+
+fn remainders(member: &Member, lost: &BTreeSet<u32>) -> Vec<Remainder> {
+    let lost = lost.iter().copied().map(u64::from).collect();
+    let journals = (0..member.shards().shard_count()).map(JournalId);
+    journals.map(|journal| member.journals().remainder(journal, &lost)).collect()
+}
+
+fn check_unreachable(member: &Member, lost: &BTreeSet<u32>) -> Result<(), String> {
+    let (membership, own) = (member.membership(), member.membership().node_id());
+    let mut named = membership.nodes().into_iter().filter(|one| lost.contains(&one.node));
+    match named.find(|one| membership.is_reachable(one.node)) {
+        Some(alive) => Err(format!("node {} is not lost: node {own} can reach it", alive.node)),
+        None => Ok(()),
+    }
+}
+
+async fn holdings(member: Arc<Member>, question: Question) -> Result<Holdings, String> {
+    check_unreachable(&member, &question.lost)?;
+    let read = move || -> Result<Holdings, String> {
+        let (membership, applied) = (member.membership(), member.storage().applied());
+        let journals = || (0..member.shards().shard_count()).map(JournalId);
+        let logs = journals().map(|journal| member.journals().summary(journal, question.above));
+        let logs = logs.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+        let role = membership.get(membership.node_id()).unwrap_or_default().role;
+        let position = |journal| applied.positions.get(&journal).copied().unwrap_or_default();
+        let remainders = remainders(&member, &question.lost);
+        Ok(Holdings {
+            survey: Survey { role, watermark: applied.watermark, logs },
+            rows: member.storage().options().share,
+            positions: journals().map(position).collect(),
+            has_majority: remainders.iter().map(|left| *left == Remainder::Majority).collect(),
+            nodes: membership.nodes().iter().map(|one| one.node).collect(),
+        })
+    };
+    runtime::spawn_blocking(read).await.map_err(|error| error.to_string())?
+}
+
+struct PreviewService(Arc<Member>);
+
+impl Service for PreviewService {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let member = self.0.clone();
+        Box::pin(async move {
+            let question = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            Ok(to_json(&holdings(member, question).await?))
+        })
+    }
+}
+
+pub fn register(member: &Arc<Member>, rpc: &transport::Services) {
+    rpc.register(PREVIEW_SERVICE, Arc::new(PreviewService(member.clone())));
+}
+
+async fn ask_all(
+    member: &Arc<Member>,
+    survivors: &BTreeSet<u32>,
+    question: Question,
+) -> Result<BTreeMap<u32, Holdings>, String> {
+    let own = member.membership().node_id();
+    let others: Vec<u32> = survivors.iter().copied().filter(|node| *node != own).collect();
+    let mut asked = Vec::new();
+    for node in &others {
+        asked.push(call::<Holdings>(member.network(), (*node, PREVIEW_SERVICE), &question));
+    }
+    let mut all = BTreeMap::new();
+    for (node, answer) in others.iter().zip(join_all(asked).await) {
+        let refused = |reason| format!("all surviving nodes must be running and agree; {reason}");
+        all.insert(*node, answer.map_err(refused)?);
+    }
+    all.insert(own, holdings(member.clone(), question).await?);
+    Ok(all)
+}
+
+fn has_quorum() -> String {
+    "the other nodes are a majority of every journal's voters, so there is nothing to recover; start those that \
+     are down, and remove the lost ones with quorate node decommission"
+        .to_owned()
+}
+
+/// Fails with the reason if the recovery is not needed or not possible.
+pub async fn preview(member: &Arc<Member>, lost: &BTreeSet<u32>) -> Result<Preview, String> {
+    check_unreachable(member, lost)?;
+    let membership = member.membership();
+    let mut survivors: BTreeSet<u32> = membership.nodes().iter().map(|one| one.node).collect();
+    survivors.retain(|node| !lost.contains(node));
+    let remainders = remainders(member, lost);
+    // A repeated command finishes what an earlier one began.
+    let is_begun = |node: &u32| {
+        let state = membership.get(*node).map(|record| record.state);
+        matches!(state, Some(NodeState::Leaving | NodeState::Gone))
+            || member.journals().is_declared_lost(u64::from(*node))
+    };
+    let data_loss = if remainders.contains(&Remainder::Minority) {
+        Some(data_loss(member, lost, &survivors).await?)
+    } else if remainders.contains(&Remainder::Half) || lost.iter().any(is_begun) {
+        None
+    } else {
+        return Err(has_quorum());
+    };
+    Ok(Preview { lost: lost.clone(), survivors, data_loss })
+}
+
+async fn data_loss(
+    member: &Arc<Member>,
+    lost: &BTreeSet<u32>,
+    survivors: &BTreeSet<u32>,
+) -> Result<DataLoss, String> {
+    let question = |above| Question { lost: lost.clone(), above };
+    let all = ask_all(member, survivors, question(Timestamp::MAX)).await?;
+    let plan = check(&all, lost, |node| member.membership().get(node).is_some())?;
+    let counted = ask_all(member, survivors, question(plan.cut)).await?;
+    let mut journals = Vec::new();
+    for (journal, node) in (0..).zip(plan.sources) {
+        let later_commits = counted[&node].survey.logs[journal as usize].later_commits;
+        journals.push(JournalSource { journal, node, later_commits });
+    }
+    let ahead = u64::try_from(member.clock().ahead_of_wall().as_nanos()).unwrap_or(0);
+    Ok(DataLoss {
+        complete_until: WallTime::from_nanos(plan.cut.0.saturating_sub(ahead)),
+        later_commits: journals.iter().map(|source| source.later_commits).sum(),
+        journals,
+    })
+}
+
+/// The plan, unless the survivors do not need one or cannot carry it out.
+fn check(
+    all: &BTreeMap<u32, Holdings>,
+    lost: &BTreeSet<u32>,
+    is_known: impl Fn(u32) -> bool,
+) -> Result<Plan, String> {
+    let known: BTreeSet<u32> = all.values().flat_map(|one| one.nodes.iter().copied()).collect();
+    if let Some(node) = lost.iter().find(|node| !known.contains(*node) && !is_known(**node)) {
+        return Err(format!("there is no node {node}; see quorate node ls"));
+    }
+    if let Some(node) = known.iter().find(|node| !all.contains_key(*node) && !lost.contains(*node))
+    {
+        return Err(format!(
+            "another survivor knows node {node}; run the command there, or add the node to --lost"
+        ));
+    }
+    let surveys: BTreeMap<u32, Survey> =
+        all.iter().map(|(node, one)| (*node, one.survey.clone())).collect();
+    let plan = Plan::new(&surveys);
+    // The most advanced log has the latest configuration.
+    if plan.sources.iter().enumerate().all(|(journal, node)| all[node].has_majority[journal]) {
+        return Err(has_quorum());
+    }
+    let replica = |one: &Holdings| Replica { rows: one.rows, positions: one.positions.clone() };
+    let replicas: Vec<Replica> = all.values().map(replica).collect();
+    match plan.missing_slots(&surveys, &replicas) {
+        0 => Ok(plan),
+        missing => Err(format!(
+            "no survivor has the rows of {missing} of the {SLOTS} storage slots; restore a backup instead"
+        )),
+    }
+}

@@ -1,0 +1,87 @@
+//! `quorate cluster recover` after the loss of most or all voters.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tests::bank::{self, Load};
+use tests::command::{Finished, run};
+use tests::connect::rows;
+use tests::wait::{poll, poll_async};
+use tests::{Options, Server, forming};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn recover(server: &Server, lost: &str, more: &[&str]) -> Finished {
+    run(&server.data_directory(), &[&["cluster", "recover", "--lost", lost], more].concat())
+}
+
+/// Waits until the survivors have noticed the loss.
+fn plan(server: &Server, lost: &str) -> Value {
+    let planned = || recover(server, lost, &["--dry-run", "--json"]);
+    let plan = poll(LIMIT, || serde_json::from_str(&planned().stdout).ok());
+    plan.unwrap_or_else(|| panic!("{:?}\n{}", planned(), server.log()))
+}
+
+async fn create_table(server: &Server) {
+    let client = bank::connect_soon(server).await;
+    let create = "create table if not exists later as select 1 as n";
+    let created = poll_async(LIMIT, || async { client.batch_execute(create).await.ok() }).await;
+    assert!(created.is_some(), "{}", server.log());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn one_of_three_voters_continues_after_confirmation_and_the_others_cannot_return() {
+    let mut servers = forming::nodes(3, &Options::adjudicators(2));
+    create_table(&servers[2]).await;
+    assert_eq!(rows(&bank::connect_soon(&servers[2]).await, "table later").await, ["1"]);
+    servers[1].kill();
+    let early = || recover(&servers[2], "2", &["--allow-data-loss"]).stderr;
+    let refused = poll(LIMIT, || early().contains("nothing to recover").then_some(()));
+    assert!(refused.is_some(), "{}", early());
+    servers[0].kill();
+    let plan = plan(&servers[2], "1,2");
+    assert_eq!((&plan["outcome"], &plan["plan"]["survivors"]), (&json!("planned"), &json!([3])));
+    assert!(plan["plan"]["data_loss"]["complete_until"].is_string(), "{plan}");
+    let unconfirmed = recover(&servers[2], "1,2", &[]);
+    assert_eq!(unconfirmed.code, Some(1), "{unconfirmed:?}");
+    assert!(unconfirmed.stdout.contains("may be lost"), "{unconfirmed:?}");
+    assert_eq!(forming::voters(&servers[2]), [1, 2, 3]);
+
+    let done = recover(&servers[2], "1,2", &["--allow-data-loss", "--wait", "60s"]);
+    assert_eq!(done.code, Some(0), "{done:?}\n{}", servers[2].log());
+    assert_eq!(forming::voters(&servers[2]), [3]);
+    assert_eq!(rows(&bank::connect_soon(&servers[2]).await, "table later").await, ["1"]);
+    servers[2].kill();
+    servers[2].restart();
+    servers[..2].iter_mut().for_each(Server::spawn);
+    for lost in &mut servers[..2] {
+        assert_eq!(lost.wait_exit().code(), Some(6), "{}", lost.log());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn learners_continue_with_a_consistent_snapshot_after_the_voter_is_lost_under_load() {
+    let mut first = Server::start(Options::adjudicators(2));
+    let reader = Options::default().with(&["--role", "reader"]);
+    let survivors = forming::join(&first, vec![Options::default(), reader]);
+    bank::create(&survivors[0]).await.expect("the bank is made");
+    let next = Arc::new(AtomicU64::new(1));
+    let load = Load::start(&[&survivors[0]], &next).await;
+    load.progress("before the loss", &[&first]).await;
+    let seen = load.end_without_errors().await;
+    // A read on a survivor puts these commits below its watermark.
+    assert_eq!(bank::violations(&survivors[1], &seen).await, [""; 0]);
+    let load = Load::start(&[&first], &next).await;
+    load.progress("until the loss", &[&first]).await;
+    first.kill();
+    load.end(&mut Vec::new()).await;
+    plan(&survivors[1], "1");
+    let done = recover(&survivors[1], "1", &["--allow-data-loss", "--wait", "60s"]);
+    assert_eq!(done.code, Some(0), "{done:?}\n{}\n{}", survivors[0].log(), survivors[1].log());
+    for server in &survivors {
+        create_table(server).await;
+        assert_eq!(bank::violations(server, &seen).await, [""; 0], "{}", server.log());
+    }
+}
