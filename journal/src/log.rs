@@ -34,7 +34,7 @@ pub(crate) mod format;
 mod housekeeper;
 mod recovery;
 mod retention;
-mod segment;
+pub(crate) mod segment;
 pub mod space;
 mod state;
 mod task;

@@ -17,6 +17,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
@@ -29,6 +30,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::{LogFailure, OpenError};
 use crate::group::machine::MachineState;
 use crate::group::types::{Entry, Proposal, from_log_entry, log_id, to_log_entry};
+use crate::log::format::{DATA_START, HeaderProblem, SegmentHeader};
+use crate::log::segment::parse_segment_name;
 use crate::log::{Completion, EntryId, Log, LogConfig, LogEntry, StoredVote};
 use crate::node::{JournalConfig, Node};
 
@@ -140,6 +143,19 @@ impl Node {
     pub fn summary(&self, journal: JournalId, above: Timestamp) -> io::Result<LogSummary> {
         Ok(summarize(&self.log, journal.0, above)?.0)
     }
+}
+
+/// A file that is named like a segment and does not start like one. Opening the log reports it as a foreign file.
+pub fn overwritten_segment(files: &dyn Files, directory: &Path) -> Option<PathBuf> {
+    let names = files.list(directory).ok()?;
+    let segments = names.iter().filter(|name| parse_segment_name(name).is_some());
+    segments.map(|name| directory.join(name)).find(|path| {
+        let mut bytes = vec![0; DATA_START as usize];
+        let read = files.open(path).and_then(|file| file.read_at(&mut bytes, 0));
+        read.is_ok_and(|count| {
+            matches!(SegmentHeader::decode(&bytes[..count]), Err(HeaderProblem::NotASegment))
+        })
+    })
 }
 
 /// A log on which no Raft group runs. All methods block.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::member::Context;
 use crate::view::{self, MembershipSnapshot};
-use crate::{ChangeError, Command, NodeRecord, NodeState, commands, recovery};
+use crate::{ChangeError, Command, NodeRecord, NodeState, commands, recovery, replacement};
 
 /// How long a change is retried across conflicts and elections.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -121,7 +121,10 @@ impl MembershipChanges {
     }
 
     /// Updates this node's row. A joining node becomes a member; any other state is kept.
-    pub(crate) async fn register(&self, own: &NodeRecord) -> Result<(), ChangeError> {
+    ///
+    /// The end of a join also decommissions the nodes that this one replaces, and returns them.
+    pub(crate) async fn register(&self, own: &NodeRecord) -> Result<Vec<u32>, ChangeError> {
+        let answers = |node: u32| self.context.heartbeats.last_response(node).is_some();
         self.transact(|snapshot| {
             let known = snapshot.nodes.iter().find(|record| record.node == own.node);
             let state = match known.map(|record| record.state) {
@@ -130,7 +133,18 @@ impl MembershipChanges {
             };
             let wanted = NodeRecord { state, ..own.clone() };
             let is_current = state == NodeState::Gone || known == Some(&wanted);
-            Ok((if is_current { Vec::new() } else { vec![wanted.write()] }, ()))
+            let mut writes = if is_current { Vec::new() } else { vec![wanted.write()] };
+            let mut replaced = Vec::new();
+            if known.is_some_and(|record| record.state == NodeState::Joining) {
+                for old in replacement::predecessors(snapshot, &wanted, answers) {
+                    replaced.push(old.node);
+                    writes.push(NodeRecord { state: NodeState::Leaving, ..old }.write());
+                }
+            }
+            if !replaced.is_empty() {
+                writes.push(snapshot.settings.write());
+            }
+            Ok((writes, replaced))
         })
         .await
     }

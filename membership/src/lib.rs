@@ -14,6 +14,7 @@
 //! | starting and stopping a node's roles | [`member`], [`identity`], [`platform`] |
 //! | the membership table | [`record`], [`view`], [`changes`], [`commands`] |
 //! | adding a node | [`join`], `snapshot` |
+//! | replacing a node that has lost its data | [`replacement`] |
 //! | choosing voters and leaders | `placement`, `witness` |
 //! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check` |
 //! | log compaction | [`trimming`], [`resync`] |
@@ -49,6 +50,7 @@ pub mod quorum;
 pub mod record;
 pub mod recovery;
 pub mod remote_reads;
+pub mod replacement;
 pub mod resync;
 mod snapshot;
 mod stale_data_check;

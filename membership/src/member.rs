@@ -51,6 +51,9 @@ const LEADER_POLL: Duration = Duration::from_millis(2);
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 /// How long a leaving node waits for the commit of its own removal.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a new node waits for the votes of the node that it replaces.
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
+const REPLACE_POLL: Duration = Duration::from_millis(20);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a failed node waits for the crossbar, which may be stuck on the failed disk.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -241,12 +244,24 @@ impl Member {
         {
             own.locality = known.locality;
         }
-        while let Err(error) = self.changes.register(&own).await {
+        let replaced = loop {
+            let error = match self.changes.register(&own).await {
+                Ok(replaced) => break replaced,
+                Err(error) => error,
+            };
             if matches!(error, ChangeError::Refused(_)) || !self.membership().is_multi_node() {
                 return Err(NodeError::Failed(format!("could not register this node: {error}")));
             }
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
+        };
+        // Whoever replaces disks one by one takes readiness as the sign to go on, so the vote must have moved by then.
+        let begun = tokio::time::Instant::now();
+        for node in replaced {
+            tracing::warn!(node, "decommissioning the node that had this address before");
+            while !self.context.is_non_voter(node) && begun.elapsed() < REPLACE_TIMEOUT {
+                tokio::time::sleep(REPLACE_POLL).await;
+            }
         }
         runtime::spawn(self.quorum.clone().run());
         Ok(())

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::record::{ClusterSettings, NodeRecord, NodeState, Role};
+use crate::replacement::Claim;
 use crate::{Platform, wire};
 
 /// The maximum number of nodes in a cluster.
@@ -38,7 +39,7 @@ struct CachedNode {
 }
 
 /// A missing or damaged cache counts as empty: the table is authoritative.
-fn load_cache(platform: &dyn Platform) -> Vec<NodeRecord> {
+pub fn load_cache(platform: &dyn Platform) -> Vec<NodeRecord> {
     let Some(text) = platform.load_address_cache() else { return Vec::new() };
     match serde_json::from_slice::<Vec<CachedNode>>(&text) {
         Ok(all) => all
@@ -112,6 +113,7 @@ pub struct Membership {
     is_multi_node: AtomicBool,
     version: ActiveVersion,
     changed: watch::Sender<u64>,
+    pub(crate) claims: watch::Sender<Option<Claim>>,
 }
 
 impl Membership {
@@ -138,6 +140,7 @@ impl Membership {
             is_multi_node: AtomicBool::new(false),
             version: ActiveVersion::new(version),
             changed: watch::Sender::new(0),
+            claims: watch::Sender::new(None),
         };
         membership.update(known.settings, nodes);
         Arc::new(membership)
@@ -266,6 +269,11 @@ impl Membership {
         let nodes = self.nodes();
         let peers = nodes.iter().filter(|record| record.node != self.node_id);
         peers.map(|record| u64::from(record.node)).collect()
+    }
+
+    /// What other clusters say about this node's address.
+    pub fn claims(&self) -> watch::Receiver<Option<Claim>> {
+        self.claims.subscribe()
     }
 
     /// A counter that increases with every change.

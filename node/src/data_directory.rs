@@ -310,6 +310,11 @@ pub fn role(path: &Path) -> Option<(Role, Share)> {
     read_identity(&path.join(MARKER)).ok().map(|identity| (identity.role, identity.share))
 }
 
+/// Whose directory it is, even if that node has left its cluster.
+pub fn identity(path: &Path) -> Option<Identity> {
+    read_identity(&path.join(MARKER)).ok()
+}
+
 /// Whether the node of a directory has left its cluster.
 pub fn has_left(path: &Path) -> bool {
     read_identity(&path.join(MARKER)).is_ok_and(|identity| identity.gone)

@@ -12,6 +12,7 @@ mod memory;
 mod open_files;
 mod platform;
 pub mod recovery;
+mod rejoin;
 pub mod restart;
 mod serving;
 mod sql;
@@ -91,7 +92,12 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
         error = join::detect_foreign_cluster(&server.transport, peers, own) => Err(error.into()),
         exit = standby::detect_wrong_primary(&server) => Err(exit),
         order = server.recovery.ordered() => Err(recovery::stop(&server.directory, &server.member, order).await),
+        restart = rejoin::watch(&server) => Err(restart),
         ended = server.serve(sql, &mut stops) => ended,
+    };
+    let ended = match ended {
+        Err(exit) => Err(rejoin::after_failure(&server, exit, &mut stops).await),
+        Ok(ended) => Ok(ended),
     };
     server.finish(ended).await
 }
@@ -127,6 +133,8 @@ impl Server {
         }
         let resumed = stops.interrupt(Recovery::resume(&mut directory, &network, &rpc)).await;
         let Some(recovery) = resumed.transpose()? else { return Ok(None) };
+        let nodes = rejoin::cached_nodes(&platform);
+        let peers = network.clone();
         let config = MemberConfig {
             identity: directory.identity.clone(),
             platform,
@@ -143,7 +151,24 @@ impl Server {
         };
         let http_addr = address_of(&listeners.http)?.to_string();
         let http_listener = LimitedListener::new(listeners.http, files.http_connections);
-        let member = match Member::open(config).await? {
+        let opened = match rejoin::check_log_exists(&directory, &nodes) {
+            Ok(()) => Member::open(config).await,
+            Err(error) => Err(error),
+        };
+        let opened = match opened.map_err(|error| Exit::from(error).or_corruption(&directory.path))
+        {
+            Err(exit) if rejoin::is_damage(&directory, &exit) => {
+                let node = rejoin::Candidate {
+                    options: &options,
+                    directory: &directory,
+                    network: &peers,
+                    nodes,
+                };
+                return Err(node.replace(exit, stops).await);
+            }
+            opened => opened?,
+        };
+        let member = match opened {
             Opened::Running(member) => member,
             Opened::Behind(resync) => {
                 runtime::spawn(async { axum::serve(http_listener, http::resync_router()).await });
@@ -269,9 +294,6 @@ impl Server {
         tokio::select! {
             activated = backup::activate(self) => activated?,
             () = stops.wait() => return Ok(Ended::Stopped),
-        }
-        if options.ephemeral {
-            ephemeral::remove_predecessors(member, &self.description.node_addr).await;
         }
         let mut is_announced = false;
         let ready = || {

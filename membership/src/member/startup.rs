@@ -40,6 +40,7 @@ use crate::platform::{Folder, open_storage};
 use crate::quorum::QuorumMonitor;
 use crate::recovery::{RECOVERY_SERVICE, RecoveryService};
 use crate::remote_reads::{READ_SERVICE, ReadService};
+use crate::replacement::{RELEASE_SERVICE, ReleaseService};
 use crate::resync::{self, Resync};
 use crate::snapshot::{
     RESUMABLE_SNAPSHOT_SERVICE, ResumableSnapshotService, SNAPSHOT_SERVICE, SnapshotService,
@@ -299,6 +300,8 @@ impl Startup {
         rpc.register(RESUMABLE_SNAPSHOT_SERVICE, Arc::new(resumable));
         rpc.register(ADDRESS_SERVICE, Arc::new(AddressService(self.membership.clone())));
         rpc.register(RECOVERY_SERVICE, Arc::new(RecoveryService(context.clone())));
+        let release = ReleaseService { context: context.clone(), changes: changes.clone() };
+        rpc.register(RELEASE_SERVICE, Arc::new(release));
         rpc.register(READ_SERVICE, Arc::new(reads));
         rpc.register(STALE_DATA_SERVICE, Arc::new(stale_data));
     }

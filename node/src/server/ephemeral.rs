@@ -13,17 +13,6 @@ async fn decommission(member: &Member, nodes: Vec<u32>) -> Result<(), ChangeErro
     member.changes().execute(&Command::Decommission { nodes, force: true }).await.map(drop)
 }
 
-/// Removes earlier non-voters that advertised this node's address: they were killed before they could leave.
-pub async fn remove_predecessors(member: &Member, address: &str) {
-    let (own, mut nodes) = (member.membership().node_id(), member.membership().nodes());
-    nodes.retain(|one| one.node != own && one.node_addr == address && !one.role.votes());
-    if !nodes.is_empty()
-        && let Err(error) = decommission(member, nodes.iter().map(|one| one.node).collect()).await
-    {
-        tracing::warn!(%error, "could not decommission the earlier node at this address");
-    }
-}
-
 /// Returns whether the node has left.
 pub async fn leave(member: &Member) -> bool {
     let leaving = async {

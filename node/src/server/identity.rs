@@ -9,6 +9,7 @@ use transport::discovery::answer_while_waiting;
 use transport::{CertificateFiles, CertificateStore, Security};
 
 use super::initialization::Initializer;
+use super::rejoin::Rejoin;
 use super::standby;
 use crate::cli::{StartOptions, validate_home_regions};
 use crate::data_directory::{self, CERTIFICATES, DataDirectory, DirectoryLock};
@@ -133,25 +134,30 @@ async fn join_if_new(
     listener: &TcpListener,
     lock: &DirectoryLock,
 ) -> Result<Option<Admission>, Exit> {
-    let starts_over = options.ephemeral && data_directory::has_left(&options.data_dir);
+    let rejoin = Rejoin::resume(&options.data_dir)?;
+    let has_old_id = rejoin.as_ref().is_some_and(|(_, has_old_id)| *has_old_id);
+    let starts_over =
+        has_old_id || options.ephemeral && data_directory::has_left(&options.data_dir);
+    let mut addresses = options.join.clone();
+    addresses.extend(rejoin.iter().flat_map(|(rejoin, _)| rejoin.peers.iter().cloned()));
     let known = if starts_over { None } else { lock.identity()? };
     let is_unfinished =
         known.as_ref().is_some_and(|one| one.joined == Some(JoinProgress::Admitted));
     let path = options.data_dir.display();
-    if options.join.is_empty() && is_unfinished {
+    if addresses.is_empty() && is_unfinished {
         let message = format!("{path} has not finished joining; start it with --join");
         return Err(Exit::new(Code::Usage, message));
     }
     let is_initialized = known.is_some() && lock.is_init_pending();
-    if options.join.is_empty() || !(known.is_none() || is_unfinished || is_initialized) {
+    if addresses.is_empty() || !(known.is_none() || is_unfinished || is_initialized) {
         return Ok(None);
     }
     let (security, node) = credentials(options, known.as_ref())?;
     let request = JoinRequest { node, ..request.clone() };
     let transport = join::transport_config(&request, &security);
     let initializer = Initializer { options, lock, transport: &transport };
-    let may_create = known.is_none() && request.role == Role::Full;
-    let admitted = join::request_admission(&options.join, &request, &security, None, || false);
+    let may_create = known.is_none() && !has_old_id && request.role == Role::Full;
+    let admitted = join::request_admission(&addresses, &request, &security, None, || false);
     let admission = tokio::select! {
         never = answer_while_waiting(transport.clone(), listener) => match never {},
         never = keep_current(options, &security) => match never {},
@@ -159,8 +165,9 @@ async fn join_if_new(
         created = initializer.wait_for_init(), if may_create => return created.map(|()| None),
         admission = admitted, if !is_initialized => admission?,
     };
-    if let (Some(known), Some(admission)) = (known, &admission)
-        && let (own, other) = (known.cluster_id, admission.identity().cluster_id)
+    let own = known.map(|known| known.cluster_id).or(rejoin.map(|(rejoin, _)| rejoin.cluster_id));
+    if let (Some(own), Some(admission)) = (own, &admission)
+        && let other = admission.identity().cluster_id
         && own != other
     {
         let message =

@@ -10,6 +10,7 @@ mod homes;
 mod membership;
 mod readers;
 mod recovery;
+mod rejoin;
 mod rollout;
 mod rust_driver;
 mod shared_state;

@@ -1,0 +1,182 @@
+//! Replaces a node that has lost its data by a new node at the same address.
+//!
+//! | step | rule |
+//! | --- | --- |
+//! | a node with corrupt files asks whether it may give them up | the others have a quorum and its rows without it |
+//! | a node finishes joining at the address of an earlier one | the earlier one is silent, and is decommissioned |
+//! | a member's address answers for another cluster | its peers send a [`Claim`], since it may have created that by mistake |
+//!
+//! The first rule is checked in a transaction that drains the asking node, and drained nodes do not count as the others. So
+//! two nodes that ask at once cannot each rely on the other.
+//!
+//! Upholds: D1
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use protocol::transaction::Write;
+use serde::{Deserialize, Serialize};
+use transport::{Caller, Class, Network, Route, Service, Transport};
+use uuid::Uuid;
+
+use crate::changes::MembershipChanges;
+use crate::fault_tolerance::minimum_replicas;
+use crate::member::Context;
+use crate::view::MembershipSnapshot;
+use crate::{ChangeError, NodeRecord, NodeState, wire};
+
+pub const RELEASE_SERVICE: u16 = 50;
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The earlier nodes that `new` replaces. It has received the journals at their address, so they are not there.
+pub(crate) fn predecessors(
+    snapshot: &MembershipSnapshot,
+    new: &NodeRecord,
+    answers: impl Fn(u32) -> bool,
+) -> Vec<NodeRecord> {
+    let is_replaced = |old: &&NodeRecord| {
+        // A node that answers has moved, or has the same address on another network.
+        let is_displaced =
+            old.node != new.node && old.node_addr == new.node_addr && !answers(old.node);
+        is_displaced && (new.role.votes() || !old.role.votes())
+    };
+    let replaced: Vec<NodeRecord> = snapshot.present().filter(is_replaced).cloned().collect();
+    let stays = |one: &&NodeRecord| one.state.is_established() && !replaced.contains(one);
+    let staying: Vec<NodeRecord> = snapshot.present().filter(stays).chain([new]).cloned().collect();
+    // The last copy of some rows is given up only by an operator.
+    if minimum_replicas(&staying) == 0 { Vec::new() } else { replaced }
+}
+
+/// Drains `node` if the others can do without its log and rows. `voters` has a set for each journal.
+fn release(
+    snapshot: &MembershipSnapshot,
+    node: u32,
+    voters: &[BTreeSet<u64>],
+    answers: impl Fn(u32) -> bool,
+) -> Result<Vec<Write>, ChangeError> {
+    let refused = |reason: &str| Err(ChangeError::Refused(reason.to_owned()));
+    let is_asking = |one: &&NodeRecord| one.node == node && one.state != NodeState::Leaving;
+    let Some(own) = snapshot.present().find(is_asking) else {
+        return refused("this node is being decommissioned");
+    };
+    let is_well =
+        |one: &&NodeRecord| one.node != node && one.state == NodeState::Member && answers(one.node);
+    let others: Vec<&NodeRecord> = snapshot.present().filter(is_well).collect();
+    let has_quorum = |voters: &BTreeSet<u64>| {
+        others.iter().filter(|one| voters.contains(&u64::from(one.node))).count() * 2 > voters.len()
+    };
+    if !voters.iter().all(has_quorum) {
+        return refused("the other nodes that are running and not drained have no quorum");
+    }
+    if !others.iter().any(|one| one.can_seed(own.role, own.share)) {
+        return refused("no other node that is running and not drained has this node's rows");
+    }
+    // A joining node has no rows to count on, and must not become eligible to vote.
+    let state = if own.state == NodeState::Joining { own.state } else { NodeState::Drained };
+    Ok(vec![NodeRecord { state, ..own.clone() }.write(), snapshot.settings.write()])
+}
+
+#[derive(Clone)]
+pub(crate) struct ReleaseService {
+    pub context: Arc<Context>,
+    pub changes: Arc<MembershipChanges>,
+}
+
+impl ReleaseService {
+    fn voters(&self) -> Result<Vec<BTreeSet<u64>>, ChangeError> {
+        let mut all = Vec::new();
+        for journal in self.context.journal_ids() {
+            let status = self.context.journals.status(journal).ok();
+            let status = status.filter(|status| !status.is_changing && !status.is_joint);
+            let changing = || ChangeError::Unavailable("the voters are changing".to_owned());
+            let members = status.ok_or_else(changing)?.members;
+            all.push(members.iter().filter(|one| one.votes).map(|one| one.node).collect());
+        }
+        Ok(all)
+    }
+}
+
+impl Service for ReleaseService {
+    fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let service = self.clone();
+        Box::pin(async move {
+            let node = u32::try_from(caller.node).map_err(|error| error.to_string())?;
+            let answers = |peer: u32| service.context.heartbeats.last_response(peer).is_some();
+            let decide = |snapshot: &MembershipSnapshot| -> Result<_, ChangeError> {
+                Ok((release(snapshot, node, &service.voters()?, answers)?, ()))
+            };
+            service.changes.transact(decide).await.map_err(|error| error.to_string())?;
+            tracing::warn!(node, "a node has corrupt files and will join again under a new id");
+            Ok(wire::encode(&()))
+        })
+    }
+}
+
+/// Asks a peer whether this node may give up its log and rows.
+pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String> {
+    let route = Route { node: peer.into(), class: Class::Control, service: RELEASE_SERVICE };
+    let answer = network.request(route, wire::encode(&()), RELEASE_TIMEOUT).await;
+    answer.map(drop).map_err(|error| format!("node {peer}: {error}"))
+}
+
+/// Tells the node at `address` that a member of another cluster had that address. It is sent in place of a join request, as
+/// JSON, which older binaries refuse.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Claim {
+    pub address: String,
+    pub cluster_id: Uuid,
+    /// The addresses of that cluster's other nodes.
+    pub members: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Role;
+
+    fn record(node: u32, address: &str) -> NodeRecord {
+        NodeRecord { node, node_addr: address.to_owned(), ..NodeRecord::default() }
+    }
+
+    fn three() -> MembershipSnapshot {
+        let nodes = vec![record(1, "a"), record(2, "b"), record(3, "c")];
+        MembershipSnapshot { nodes, ..MembershipSnapshot::default() }
+    }
+
+    #[test]
+    fn a_new_node_replaces_only_a_silent_node_at_its_address_whose_duties_are_covered() {
+        let replaced = |snapshot: &MembershipSnapshot, new: NodeRecord, answers: bool| {
+            let found = predecessors(snapshot, &new, |_| answers);
+            found.iter().map(|one| one.node).collect::<Vec<_>>()
+        };
+        let with_role = |role| NodeRecord { role, ..record(4, "b") };
+        assert_eq!(replaced(&three(), record(4, "b"), false), [2]);
+        assert!(replaced(&three(), record(4, "b"), true).is_empty());
+        assert!(replaced(&three(), record(4, "d"), false).is_empty());
+        assert!(replaced(&three(), with_role(Role::Reader), false).is_empty());
+        let mut only_copy = three();
+        (only_copy.nodes[0].role, only_copy.nodes[2].role) = (Role::Witness, Role::Witness);
+        assert!(replaced(&only_copy, with_role(Role::Witness), false).is_empty());
+    }
+
+    #[test]
+    fn a_node_is_released_only_while_the_others_have_a_quorum_and_its_rows() {
+        let may = |snapshot: &MembershipSnapshot, voters: &[u64], silent: u32| {
+            let voters = [voters.iter().copied().collect()];
+            release(snapshot, 1, &voters, |node| node != silent).is_ok()
+        };
+        assert!(may(&three(), &[1, 2, 3], 0));
+        assert!(may(&three(), &[2], 3), "a learner");
+        assert!(!may(&three(), &[1, 2, 3], 3));
+        assert!(!may(&three(), &[1], 0));
+        let mut other_released = three();
+        other_released.nodes[1].state = NodeState::Drained;
+        assert!(!may(&other_released, &[1, 2, 3], 0));
+        let mut only_copy = three();
+        (only_copy.nodes[1].role, only_copy.nodes[2].role) = (Role::Witness, Role::Witness);
+        assert!(!may(&only_copy, &[1, 2, 3], 0));
+    }
+}

@@ -1,0 +1,376 @@
+//! Lets a node whose files are corrupt or missing join its cluster again, under a new id.
+//!
+//! 1. A peer confirms that the cluster can do without the node ([`membership::replacement`]). Otherwise nothing changes.
+//! 2. The node writes `rejoin.json`, marks its id as removed, so that it never votes under it again, and restarts.
+//! 3. The start moves the files to `damaged/`, and joins through the peers in `rejoin.json`. A crash repeats this step.
+//!
+//! A first node that was wiped and has no `--join` cannot know its cluster, and creates another. Its peers notice that and
+//! claim the address, and it takes steps 2 and 3 if it has only just started.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use journal::recovery::overwritten_segment;
+use membership::replacement::{Claim, ask_for_release};
+use membership::{Identity, NodeError, NodeRecord, NodeState, Platform};
+use runtime::files::SystemFiles;
+use serde::{Deserialize, Serialize};
+use transport::{Network, TransportConfig};
+use uuid::Uuid;
+
+use super::serving::StopSignals;
+use super::{Server, recovery};
+use crate::cli::StartOptions;
+use crate::copies::Provenance;
+use crate::data_directory::{self, ADDRESS_CACHE, DataDirectory, read_json, write_json};
+use crate::exit::{Code, Exit, from_io};
+
+const FILE: &str = "rejoin.json";
+const DAMAGED: &str = "damaged";
+/// What belongs to the old id. Certificates, passwords and access rules stay.
+const SET_ASIDE: [&str; 6] =
+    ["journal", "storage", "storage.partial", "storage.new", ADDRESS_CACHE, recovery::FILE];
+/// How long a node that cannot run asks its peers, which may be electing a leader or starting too.
+const ASK_TIMEOUT: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A disk that keeps damaging files needs an operator.
+const REJOINS_PER_HOUR_MAX: usize = 3;
+/// After this, a new cluster may have data that its users rely on.
+const CLAIM_WINDOW: Duration = Duration::from_secs(15);
+
+/// The contents of `rejoin.json`.
+#[derive(Serialize, Deserialize)]
+pub struct Rejoin {
+    /// The id that was given up.
+    node_id: u32,
+    pub cluster_id: Uuid,
+    pub peers: Vec<String>,
+    reason: String,
+    /// Of the recent rejoins, in Unix seconds.
+    times: Vec<u64>,
+}
+
+fn unix_seconds() -> u64 {
+    archive::WallTime::now().nanos() / 1_000_000_000
+}
+
+fn recent_rejoins(directory: &Path) -> Vec<u64> {
+    let last: Option<Rejoin> = read_json(&directory.join(FILE)).ok().flatten();
+    let mut times = last.map(|last| last.times).unwrap_or_default();
+    times.retain(|time| unix_seconds().abs_diff(*time) < 3600);
+    times
+}
+
+impl Rejoin {
+    /// The rejoin that a locked directory has begun and not finished, and whether it still has its old id. The old files are
+    /// set aside first.
+    pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
+        let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
+        let Some(identity) = data_directory::identity(directory) else { return Ok(None) };
+        if identity.gone && identity.node_id == rejoin.node_id {
+            set_aside(directory, rejoin.node_id)?;
+            if identity.cluster_id != rejoin.cluster_id {
+                // The password of the cluster that was created by mistake. An insecure node has none.
+                let _ = std::fs::remove_file(directory.join(crate::sql::bootstrap::PASSWORD_FILE));
+            }
+            return Ok(Some((rejoin, true)));
+        }
+        let is_joining = identity.joined == Some(membership::identity::JoinProgress::Admitted);
+        Ok(is_joining.then_some((rejoin, false)))
+    }
+}
+
+/// Keeps only the files of the latest damage, so that they cannot fill the disk.
+fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
+    let damaged = directory.join(DAMAGED);
+    let target = damaged.join(format!("node-{node}"));
+    let work = || -> std::io::Result<()> {
+        if damaged.exists() && !target.exists() {
+            std::fs::remove_dir_all(&damaged)?;
+        }
+        std::fs::create_dir_all(&target)?;
+        for name in SET_ASIDE.iter().filter(|name| directory.join(name).exists()) {
+            std::fs::rename(directory.join(name), target.join(name))?;
+        }
+        let folders = [target.as_path(), damaged.as_path(), directory];
+        folders.iter().try_for_each(|folder| std::fs::File::open(folder)?.sync_all())
+    };
+    work().map_err(|error| from_io(&target, "move the damaged files to", &error))
+}
+
+/// Gives up the node's id, and returns the restart that joins again.
+fn begin(directory: &DataDirectory, cluster_id: Uuid, peers: Vec<String>, reason: &str) -> Exit {
+    let (path, node_id) = (&directory.path, directory.identity.node_id);
+    let mut times = recent_rejoins(path);
+    times.push(unix_seconds());
+    let rejoin = Rejoin { node_id, cluster_id, peers, reason: reason.to_owned(), times };
+    let stored = write_json(&path.join(FILE), &rejoin)
+        .and_then(|()| data_directory::update(path, |identity| identity.gone = true));
+    let kept = path.join(DAMAGED);
+    let message = format!(
+        "{reason}; node {node_id} joins its cluster again under a new id, and keeps its files in {}",
+        kept.display()
+    );
+    stored.err().unwrap_or_else(|| Exit::new(Code::Restart, message))
+}
+
+/// Why this node could not join again even if its peers agreed.
+fn obstacle(options: &StartOptions, directory: &DataDirectory) -> Option<&'static str> {
+    if directory.provenance != Provenance::Original {
+        Some("the data directory is a copy")
+    } else if !options.insecure && options.ca_dir.is_none() {
+        Some("without --ca-dir it cannot get a certificate for a new id")
+    } else if recent_rejoins(&directory.path).len() >= REJOINS_PER_HOUR_MAX {
+        Some("it has done so too often in the last hour; check the disk")
+    } else {
+        None
+    }
+}
+
+/// A node that may have to be replaced.
+pub struct Candidate<'a> {
+    pub options: &'a StartOptions,
+    pub directory: &'a DataDirectory,
+    pub network: &'a Network,
+    /// As the node last knew them, including itself.
+    pub nodes: Vec<NodeRecord>,
+}
+
+impl Candidate<'_> {
+    fn peers(&self) -> impl Iterator<Item = &NodeRecord> {
+        let own = self.directory.identity.node_id;
+        self.nodes.iter().filter(move |one| one.node != own && one.state != NodeState::Gone)
+    }
+
+    /// Asks all peers at once. Returns the restart, or why none has agreed.
+    async fn ask(&self, reason: &str) -> Result<Exit, String> {
+        let mut asked = Vec::new();
+        for peer in self.peers() {
+            asked.push(Box::pin(ask_for_release(self.network, peer.node)));
+        }
+        if asked.is_empty() {
+            return Err("it has no peers".to_owned());
+        }
+        futures::future::select_ok(asked).await?;
+        let peers = self.peers().map(|one| one.node_addr.clone()).collect();
+        Ok(begin(self.directory, self.directory.identity.cluster_id, peers, reason))
+    }
+
+    /// What a node that cannot run does: it restarts to join again if it may, and otherwise exits with `exit`.
+    pub async fn replace(&self, exit: Exit, stops: &mut StopSignals) -> Exit {
+        if self.peers().next().is_none() {
+            return exit;
+        }
+        let mut refusal = "no peer answers".to_owned();
+        if let Some(obstacle) = obstacle(self.options, self.directory) {
+            obstacle.clone_into(&mut refusal);
+        } else {
+            tracing::warn!(reason = %exit, "asking the other nodes whether this one may join again");
+            for peer in self.peers() {
+                self.network.set_address(u64::from(peer.node), peer.node_addr.clone());
+            }
+            let asking = async {
+                while !*self.network.dismissed().borrow() {
+                    match self.ask(&exit.message).await {
+                        Ok(restart) => return Some(restart),
+                        Err(reason) => refusal = reason,
+                    }
+                    tokio::time::sleep(CHECK_INTERVAL).await;
+                }
+                None
+            };
+            let asked = stops.interrupt(tokio::time::timeout(ASK_TIMEOUT, asking)).await;
+            if let Some(Ok(Some(restart))) = asked {
+                return restart;
+            }
+        }
+        tracing::warn!(reason = refusal, "this node keeps its files and does not join again");
+        exit
+    }
+}
+
+/// The nodes in the address cache, which is readable even if storage is not.
+pub fn cached_nodes(platform: &Arc<dyn Platform>) -> Vec<NodeRecord> {
+    membership::view::load_cache(&**platform)
+}
+
+/// Fails if an established member of a cluster has no log: it has forgotten its votes.
+pub fn check_log_exists(directory: &DataDirectory, nodes: &[NodeRecord]) -> Result<(), NodeError> {
+    let (folder, own) = (directory.file("journal"), directory.identity.node_id);
+    let is_missing = match std::fs::read_dir(&folder) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
+    let has_run = nodes.iter().any(|one| one.node == own && one.state.is_established());
+    let has_peers = nodes.iter().any(|one| one.node != own && one.state != NodeState::Gone);
+    if is_missing && has_run && has_peers {
+        return Err(NodeError::Corrupt(format!("the log in {} is missing", folder.display())));
+    }
+    Ok(())
+}
+
+/// Whether corrupt files have kept the node's roles from opening.
+pub fn is_damage(directory: &DataDirectory, exit: &Exit) -> bool {
+    let is_overwritten = || overwritten_segment(&SystemFiles, &directory.file("journal")).is_some();
+    exit.code == Code::Corrupt || (exit.code == Code::DataDirectory && is_overwritten())
+}
+
+fn candidate(server: &Server) -> Candidate<'_> {
+    let (network, nodes) = (server.member.network(), server.member.membership().nodes());
+    Candidate { options: &server.options, directory: &server.directory, network, nodes }
+}
+
+fn recorded_corruption(directory: &DataDirectory) -> Option<String> {
+    storage::recorded_corruption(&directory.file("storage"))
+}
+
+/// A Raft group that meets a damaged record only reports that it has stopped, so the log is verified.
+async fn log_corruption(path: &Path, identity: &Identity) -> Option<String> {
+    let (path, identity) = (path.to_owned(), identity.clone());
+    let verify = move || match recovery::open_log(&path, &identity) {
+        Err(error @ journal::OpenError::Corrupt { .. }) => Some(error.to_string()),
+        Ok(_) | Err(_) => None,
+    };
+    runtime::spawn_blocking(verify).await.ok().flatten()
+}
+
+/// Turns the failure of a running member into a rejoin, if corrupt files have caused it.
+pub(super) async fn after_failure(server: &Server, exit: Exit, stops: &mut StopSignals) -> Exit {
+    let Server { member, directory, .. } = server;
+    let has_raft_stopped = matches!(
+        *member.journals().failure().borrow(),
+        Some(journal::LogFailure::Consensus { .. })
+    );
+    let mut damage = recorded_corruption(directory);
+    if !matches!(exit.code, Code::Failure | Code::Corrupt)
+        || !member.membership().is_multi_node()
+        || member.is_removed()
+        || (damage.is_none() && !has_raft_stopped)
+    {
+        return exit;
+    }
+    // The others must elect new leaders before they can answer.
+    let has_stopped =
+        tokio::time::timeout(STOP_TIMEOUT, member.journals().shutdown()).await.is_ok();
+    if damage.is_none() && has_stopped {
+        damage = log_corruption(&directory.path, &directory.identity).await;
+    }
+    let Some(damage) = damage else { return exit };
+    let restart = candidate(server).replace(Exit::new(Code::Corrupt, damage), stops).await;
+    if restart.code == Code::Restart { restart } else { exit }
+}
+
+/// Resolves with the restart when a running node is to join again. Sleeps while the node is alone.
+pub(super) async fn watch(server: &Server) -> Exit {
+    let membership = server.member.membership();
+    let mut changes = membership.subscribe();
+    tokio::select! {
+        restart = until_claimed(server) => return restart,
+        () = async { drop(changes.wait_for(|_| membership.is_multi_node()).await) } => {}
+    }
+    tokio::select! {
+        restart = until_released(server) => restart,
+        never = claim_addresses(server) => match never {},
+    }
+}
+
+/// The node keeps serving what it can read until its peers agree.
+async fn until_released(server: &Server) -> Exit {
+    let mut last_logged = String::new();
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(damage) = recorded_corruption(&server.directory) else { continue };
+        let refusal = match obstacle(&server.options, &server.directory) {
+            Some(obstacle) => obstacle.to_owned(),
+            None => match candidate(server).ask(&format!("storage is corrupt: {damage}")).await {
+                Ok(restart) => return restart,
+                Err(refusal) => refusal,
+            },
+        };
+        if refusal != last_logged {
+            tracing::warn!(reason = refusal, "storage is corrupt, but this node cannot join again");
+            last_logged = refusal;
+        }
+    }
+}
+
+async fn until_claimed(server: &Server) -> Exit {
+    let Server { options, directory, .. } = server;
+    let (mut claims, started) = (server.member.membership().claims(), Instant::now());
+    let mut is_logged = false;
+    while claims.changed().await.is_ok() {
+        let claim = claims.borrow_and_update().clone();
+        let Some(claim) = claim.filter(|claim| claim.address == server.description.node_addr)
+        else {
+            continue;
+        };
+        let reason = format!(
+            "this node created a cluster at the address of a member of cluster {}",
+            claim.cluster_id
+        );
+        let is_new = directory.is_new && started.elapsed() < CLAIM_WINDOW;
+        if is_new && obstacle(options, directory).is_none() {
+            return begin(directory, claim.cluster_id, claim.members, &reason);
+        }
+        if !std::mem::replace(&mut is_logged, true) {
+            let members = claim.members.join(",");
+            tracing::error!(
+                "{reason}; if it is to be that member, start it on an empty directory with --join {members}"
+            );
+        }
+    }
+    std::future::pending().await
+}
+
+/// Tells a node of another cluster that has a peer's address whose address it is.
+async fn claim_addresses(server: &Server) -> std::convert::Infallible {
+    let membership = server.member.membership();
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let nodes = membership.nodes();
+        let mut claims = Vec::new();
+        // A copy runs beside the original's nodes under another cluster id.
+        let is_original = server.directory.provenance == Provenance::Original;
+        for absent in nodes.iter().filter(|one| is_original && !membership.is_reachable(one.node)) {
+            let others = nodes.iter().filter(|one| one.node_addr != absent.node_addr);
+            let claim = Claim {
+                address: absent.node_addr.clone(),
+                cluster_id: server.directory.identity.cluster_id,
+                members: others.map(|one| one.node_addr.clone()).collect(),
+            };
+            claims.push(send_claim(&server.transport, claim));
+        }
+        join_all(claims).await;
+    }
+}
+
+async fn send_claim(config: &TransportConfig, claim: Claim) {
+    if transport::is_foreign(config, &claim.address).await != Some(true) {
+        return;
+    }
+    let stranger = TransportConfig::new([0; 16], config.identity.node, config.security.clone());
+    let body = serde_json::to_vec(&claim).expect("plain data").into();
+    // It is repeated in the next round.
+    let _ = transport::knock_over(&stranger, None, &claim.address, body, CHECK_INTERVAL).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_latest_damaged_files_are_kept_and_an_interrupted_move_is_finished() {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let path = |name: &str| home.path().join(name);
+        for (node, name) in [(1, "journal"), (4, "journal"), (4, "storage")] {
+            std::fs::create_dir(path(name)).expect("created");
+            set_aside(home.path(), node).expect("moved");
+            assert!(!path(name).exists());
+        }
+        assert!(!path("damaged/node-1").exists());
+        assert!(path("damaged/node-4/journal").exists() && path("damaged/node-4/storage").exists());
+    }
+}
