@@ -70,6 +70,8 @@ type SqlListeners = Vec<(SqlAddress, TcpListener)>;
 
 /// Runs a node until it is stopped, fails or leaves the cluster.
 pub async fn run(options: StartOptions) -> Result<(), Exit> {
+    // The handler stays for the life of the process. There is nothing to reload before the node has joined.
+    drop(signals(SignalKind::hangup())?);
     memory::budget(&options).install();
     logging::start(&options.log_level);
     if let Some(seed) = options.tiny_thresholds {

@@ -10,6 +10,12 @@ pub enum AddressError {
     Unresolved { host: String, reason: String },
 }
 
+/// The failed look-up that made an option invalid, if that was the cause. It may succeed later, unlike a usage error.
+pub fn failed_lookup(error: &clap::Error) -> Option<&AddressError> {
+    let cause = std::error::Error::source(error)?.downcast_ref::<AddressError>()?;
+    matches!(cause, AddressError::Unresolved { .. }).then_some(cause)
+}
+
 /// An address to listen on, and the host name that it was given as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAddress {

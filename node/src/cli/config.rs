@@ -88,7 +88,11 @@ pub fn parse() -> Result<Option<CommandLine>, Exit> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let settings = settings_from_file(&command, &arguments)
         .map_err(|error| Exit::new(Code::Usage, error.to_string()))?;
-    let matches = command.clone().get_matches_from(with_settings(arguments, &settings));
+    let parsed = command.clone().try_get_matches_from(with_settings(arguments, &settings));
+    let matches = parsed.map_err(|error| match super::address::failed_lookup(&error) {
+        Some(cause) => Exit::new(Code::NotReady, cause.to_string()),
+        None => error.exit(),
+    })?;
     if let Some(start) = matches.subcommand_matches(START)
         && start.get_flag(PRINT_CONFIG)
     {

@@ -253,6 +253,10 @@ fn validate(name: &str, option: &Arg, flag: &OsString) -> Result<(), String> {
         .value_parser(option.get_value_parser().clone())
         .value_delimiter(option.get_value_delimiter());
     let parsed = Command::new("").no_binary_name(true).arg(alone).try_get_matches_from([flag]);
+    // The file is not at fault. The second pass reports it, with an exit code that lets a service manager try again.
+    if parsed.as_ref().is_err_and(|error| crate::cli::address::failed_lookup(error).is_some()) {
+        return Ok(());
+    }
     parsed.map(drop).map_err(|error| {
         let choices = option.get_possible_values();
         let choices: Vec<_> = choices.iter().map(|choice| choice.get_name()).collect();

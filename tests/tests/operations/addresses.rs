@@ -1,0 +1,35 @@
+//! A node that cannot join or be reached yet: signals, names that do not resolve, and wrong advertised addresses.
+
+use rustix::process::Signal;
+use tests::command::run;
+use tests::wait::poll;
+use tests::{Options, Server};
+
+use crate::LIMIT;
+
+#[test]
+fn sighup_does_not_end_a_node_that_waits_to_join() {
+    let first = Server::prepare(Options::adjudicators(1));
+    let join = first.node_address().to_string();
+    let mut waiting = Server::prepare(Options::default().with(&["--join", &join]));
+    waiting.spawn();
+    let is_waiting = || waiting.log().contains("not joined yet").then_some(());
+    assert!(poll(LIMIT, is_waiting).is_some(), "{}", waiting.log());
+    waiting.signal(Signal::HUP);
+    let status = waiting.stop();
+    assert!(status.success(), "{status}: {}", waiting.log());
+}
+
+#[test]
+fn a_listen_name_that_does_not_resolve_is_not_a_usage_error() {
+    // A label of this length is refused without a query to any server.
+    let name = "a".repeat(70);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let file = folder.path().join("quorate.toml");
+    std::fs::write(&file, format!("node-addr = \"{name}\"\n")).expect("written");
+    for option in [["--node-addr", &name], ["--config", file.to_str().expect("UTF-8")]] {
+        let finished = run(&folder.path().join("data"), &[&["start"][..], &option].concat());
+        assert_eq!(finished.code, Some(4), "{finished:?}");
+        assert!(finished.stderr.contains("could not resolve host name"), "{finished:?}");
+    }
+}
