@@ -1,6 +1,6 @@
 //! Adding a node to a cluster. This file is the new node's side.
 //!
-//! 1. The node sends a [`JoinRequest`] to any member, which commits its row in state *joining*.
+//! 1. The node sends a [`JoinRequest`] to any member, which calls its address back and commits its row in state *joining*.
 //! 2. The member waits until every journal has the node as a Raft learner. From then on logs are kept for it.
 //! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
 //! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as *member*.
@@ -9,6 +9,7 @@
 //! repeats the request with the same id and resumes the snapshot.
 
 mod messages;
+mod reachability;
 mod service;
 
 use std::sync::Arc;
@@ -133,7 +134,11 @@ impl Admission {
                 return platform
                     .update_identity(&|identity| identity.joined = Some(JoinProgress::Complete));
             };
-            failure = format!("could not fetch a storage snapshot from node {source}: {error}");
+            let record = self.nodes.iter().find(|record| u64::from(record.node) == source);
+            let address = record.map_or("", |record| &record.node_addr);
+            failure = format!(
+                "could not fetch a storage snapshot from node {source}, which advertises {address}: {error}"
+            );
             if let FetchError::Local(_) = error {
                 break;
             }

@@ -338,6 +338,7 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
     };
     // The shell exits with 2 whenever it cannot connect.
     let no_connection = |exit: Exit| Exit::new(Code::Usage, exit.message);
+    let mut lacks_password = false;
     if shell.url.is_none()
         && shell.port.is_none()
         && let Some(local) = options.node.resolve(shell.host.as_deref()).map_err(no_connection)?
@@ -345,10 +346,18 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
         shell.host = Some(local.host);
         shell.port = Some(local.port);
         shell.password = shell.password.or(local.password);
+        lacks_password = local.ca_file.is_some()
+            && shell.password.is_none()
+            && std::env::var_os("PGPASSWORD").is_none();
         shell.ca_file = shell.ca_file.or(local.ca_file);
     }
     let code =
         shell::run(shell).await.map_err(|error| Exit::new(Code::Usage, error.to_string()))?;
+    if lacks_password && code == Code::Usage as i32 {
+        let message = "this node does not store the password of admin; it is in admin-password in the \
+                       first node's data directory, and --admin-password-file stores it on any node";
+        return Err(Exit::new(Code::Usage, message));
+    }
     Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
 }
 

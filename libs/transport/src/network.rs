@@ -1,5 +1,6 @@
 //! [`Transport`] over TCP: dialers that keep one connection per peer and class, and a listener.
 
+mod call_back;
 mod peer;
 mod relay;
 
@@ -15,6 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
+pub use self::call_back::CallBackError;
 use self::peer::{Path, Peer};
 use self::relay::{RELAY_SERVICE, RelayService};
 use crate::config::{

@@ -23,6 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 pub(crate) struct JoinService {
     pub identity: Identity,
+    pub network: transport::Network,
     pub context: Arc<Context>,
     pub changes: Arc<MembershipChanges>,
     pub versions: Arc<Versions>,
@@ -49,6 +50,7 @@ impl JoinService {
             let reason = "a reader needs cluster version 2; finish the upgrade first";
             return Err(ChangeError::Refused(reason.to_owned()));
         }
+        super::reachability::check(&self.network, identity.node_id, &request.node_addr).await?;
         let wanted = if identity.secure { u32::try_from(caller.node).ok() } else { request.node };
         // The new node looks up its snapshot source in the membership table.
         if membership.get(identity.node_id).is_none() {

@@ -267,6 +267,7 @@ impl Startup {
         let Member { context, adjudicators, ahead, changes, versions, .. } = member;
         let join = JoinService {
             identity: self.config.identity.clone(),
+            network: self.config.network.clone(),
             context: context.clone(),
             changes: changes.clone(),
             versions: versions.clone(),

@@ -2,6 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
+/// What Debian's installer maps the machine's name to in /etc/hosts.
+const DEBIAN_OWN_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error("expected HOST:PORT, such as db1.example.com:{0}, 0.0.0.0:{0} or [::1]:{0}")]
@@ -27,6 +30,33 @@ impl ListenAddress {
     /// `None` for an IP address and for `localhost`.
     pub fn name(&self) -> Option<&str> {
         self.name.as_deref()
+    }
+
+    /// Where to listen so that other hosts can use the name. A machine often maps its own name to a loopback address,
+    /// as Debian does with 127.0.1.1, while the others resolve it to one of its interfaces.
+    pub fn for_other_hosts(&self) -> SocketAddr {
+        let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let socket = self.widened(host_name.trim());
+        if let Some(name) = self.name().filter(|_| socket != self.socket) {
+            tracing::warn!(
+                "{name} resolves to {} on this machine; listening on {socket} so that other hosts can connect",
+                self.socket.ip()
+            );
+        }
+        socket
+    }
+
+    fn widened(&self, host_name: &str) -> SocketAddr {
+        let first_label = |name: &str| name.split('.').next().unwrap_or(name).to_ascii_lowercase();
+        let ip = self.socket.ip();
+        let is_own_name = self.name().map(first_label).is_some_and(|name| {
+            name != "localhost" && (ip == DEBIAN_OWN_ADDRESS || name == first_label(host_name))
+        });
+        match ip {
+            _ if !(is_own_name && ip.is_loopback()) => self.socket,
+            IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, self.socket.port()).into(),
+            IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, self.socket.port()).into(),
+        }
     }
 
     /// The host that a client on this machine connects to, and finds in the node's certificate.
@@ -125,6 +155,22 @@ mod tests {
         }
         for text in ["7432", ":7432", "db1:", "db1:99999", "http://db1:1", "a b:1", "1.2.3:4"] {
             assert_eq!(peer(7432)(text), Err(AddressError::Syntax(7432)), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_the_own_name_on_loopback_stands_for_all_interfaces() {
+        for (name, resolved, expected) in [
+            (Some("alias"), "127.0.1.1:9", "0.0.0.0:9"),
+            (Some("DB1.example.com"), "127.0.0.1:9", "0.0.0.0:9"),
+            (Some("db1"), "[::1]:9", "[::]:9"),
+            (Some("db1"), "192.0.2.1:9", "192.0.2.1:9"),
+            (Some("db2"), "127.0.0.2:9", "127.0.0.2:9"),
+            (None, "127.0.1.1:9", "127.0.1.1:9"),
+        ] {
+            let socket = resolved.parse().expect("an address");
+            let address = ListenAddress { socket, name: name.map(str::to_owned) };
+            assert_eq!(address.widened("db1").to_string(), expected, "{name:?} {resolved}");
         }
     }
 

@@ -34,7 +34,7 @@ pub struct EndpointOptions {
     reader_addr: Option<ListenAddress>,
     /// Listen addresses for connections to the nodes with a tag.
     #[arg(long, env = "QUORATE_ENDPOINT_TAG_ADDR", value_delimiter = ',', value_parser = tag_address, value_name = "TAG=HOST:PORT,...")]
-    tag_addr: Vec<(String, SocketAddr)>,
+    tag_addr: Vec<(String, ListenAddress)>,
     /// Listen address of the DNS server, for UDP and TCP.
     #[arg(long, env = "QUORATE_ENDPOINT_DNS_ADDR", value_parser = address::listen(53), value_name = "HOST:PORT")]
     dns_addr: Option<ListenAddress>,
@@ -69,21 +69,22 @@ pub struct EndpointOptions {
     end_with_parent: bool,
 }
 
-fn tag_address(text: &str) -> Result<(String, SocketAddr), String> {
+fn tag_address(text: &str) -> Result<(String, ListenAddress), String> {
     let (tag, address) = text.split_once('=').ok_or("expected TAG=HOST:PORT")?;
-    Ok((region(tag)?, *address::listen(6434)(address).map_err(|error| error.to_string())?))
+    Ok((region(tag)?, address::listen(6434)(address).map_err(|error| error.to_string())?))
 }
 
 impl EndpointOptions {
     fn config(&self) -> Result<Config, Exit> {
-        let mut listeners = vec![(Service::Writer, *self.writer_addr)];
-        listeners.extend(self.reader_addr.as_deref().map(|address| (Service::Reader, *address)));
+        let mut listeners = vec![(Service::Writer, self.writer_addr.for_other_hosts())];
+        listeners
+            .extend(self.reader_addr.iter().map(|one| (Service::Reader, one.for_other_hosts())));
         for (tag, address) in &self.tag_addr {
             let service = Service::Tag(tag.clone());
             if listeners.iter().any(|(other, _)| *other == service) {
                 return Err(Exit::new(Code::Usage, format!("--tag-addr names \"{tag}\" twice")));
             }
-            listeners.push((service, *address));
+            listeners.push((service, address.for_other_hosts()));
         }
         Ok(Config {
             seeds: self.seeds.iter().filter(|seed| !seed.is_empty()).cloned().collect(),

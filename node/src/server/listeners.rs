@@ -33,22 +33,52 @@ impl Listeners {
                 }
             }
         }
+        let socket = |given: &ListenAddress| match options.insecure {
+            true => **given,
+            false => given.for_other_hosts(),
+        };
         let endpoints = [
-            (Some(*options.sql_addr), "--sql-addr", false),
-            (options.reader_addr.as_deref().copied(), "--reader-addr", true),
+            (Some(&options.sql_addr), "--sql-addr", false),
+            (options.reader_addr.as_ref(), "--reader-addr", true),
         ];
         let mut sql = Vec::new();
         for (address, flag, reads_only) in endpoints {
             if let Some(address) = address.filter(|_| role.serves_sql()) {
-                let listener = bind(address, flag).await?;
+                let listener = bind(socket(address), flag).await?;
                 sql.push((
                     SqlAddress { address: address_of(&listener)?, flag, reads_only },
                     listener,
                 ));
             }
         }
-        let http = bind(*options.http_addr, "--http-addr").await?;
-        Ok(Listeners { sql, http, nodes: bind(*options.node_addr, "--node-addr").await? })
+        let http = bind(socket(&options.http_addr), "--http-addr").await?;
+        let nodes = bind(socket(&options.node_addr), "--node-addr").await?;
+        let listeners = Listeners { sql, http, nodes };
+        listeners.warn_of_unreachable_addresses(options)?;
+        Ok(listeners)
+    }
+
+    /// These are not errors: a proxy may serve the address, or all clients may be local.
+    fn warn_of_unreachable_addresses(&self, options: &StartOptions) -> Result<(), Exit> {
+        let nodes = address_of(&self.nodes)?;
+        if nodes.ip().is_loopback() {
+            return Ok(());
+        }
+        let is_named = options.advertise_host.is_some() || options.node_addr.name().is_some();
+        if nodes.ip().is_unspecified() && !is_named {
+            tracing::warn!(
+                "nodes on other hosts cannot reach the advertised address {nodes}; set --advertise-host"
+            );
+        }
+        let sql = self.sql.iter().map(|(sql, _)| (sql.address, sql.flag));
+        for (address, flag) in sql.chain([(address_of(&self.http)?, "--http-addr")]) {
+            if address.ip().is_loopback() {
+                tracing::warn!(
+                    "{flag} is {address}, which drivers and endpoints on other hosts cannot reach"
+                );
+            }
+        }
+        Ok(())
     }
 
     /// The read-only SQL address that others are told.

@@ -2,6 +2,7 @@
 
 use rustix::process::Signal;
 use tests::command::run;
+use tests::forming::status;
 use tests::wait::poll;
 use tests::{Options, Server};
 
@@ -32,4 +33,26 @@ fn a_listen_name_that_does_not_resolve_is_not_a_usage_error() {
         assert_eq!(finished.code, Some(4), "{finished:?}");
         assert!(finished.stderr.contains("could not resolve host name"), "{finished:?}");
     }
+}
+
+#[test]
+fn a_join_with_an_address_that_leads_elsewhere_is_refused_and_leaves_no_member() {
+    let first = Server::start(Options::adjudicators(1));
+    let join = first.node_address().to_string();
+    // It listens on 127.0.0.1 only.
+    let unheard = Options::default().with(&["--advertise-host", "127.0.0.9"]);
+    // Its port at 127.0.0.1 is the first node's.
+    let node = Some(([127, 0, 0, 9], first.node_address().port()).into());
+    let mistaken = Options { node, ..Options::default() }.with(&["--advertise-host", "127.0.0.1"]);
+    let cases = [(unheard, "nothing listens there"), (mistaken, "already belongs to a cluster")];
+    let started = cases.map(|(options, cause)| {
+        let mut server = Server::prepare(options.with(&["--join", &join]));
+        server.spawn();
+        (server, cause)
+    });
+    for (mut server, cause) in started {
+        assert_eq!(server.wait_exit().code(), Some(6), "{}", server.log());
+        assert!(server.log().contains(cause), "{}", server.log());
+    }
+    assert_eq!(status(&first)["nodes"].as_array().map(Vec::len), Some(1));
 }

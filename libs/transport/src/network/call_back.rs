@@ -1,0 +1,56 @@
+//! Checks that a node that asks to join can be reached at the address that it advertises.
+
+use std::io::ErrorKind;
+
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::Network;
+use crate::config::{Class, Security};
+use crate::handshake::{self, Failure};
+use crate::hello::TurnedAway;
+
+/// Why a joining node was not found at its address.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallBackError {
+    #[error("nothing listens there")]
+    NothingListens,
+    #[error("a node that already belongs to a cluster answers there")]
+    OtherNode,
+    /// The name, the route or the machine may work later.
+    #[error("{0}")]
+    NoAnswer(String),
+}
+
+impl Network {
+    /// Succeeds if a node without a cluster is at `address`.
+    pub async fn call_back(&self, address: &str) -> Result<(), CallBackError> {
+        let config = &self.inner.config;
+        if self.inner.sockets.is_some() {
+            // Other sockets than TCP's accept nothing before their node has joined.
+            return Ok(());
+        }
+        let address = config.detours.get(address).map_or(address, String::as_str);
+        let stream = match timeout(config.handshake_timeout, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                return Err(CallBackError::NothingListens);
+            }
+            Ok(Err(error)) => return Err(CallBackError::NoAnswer(error.to_string())),
+            Err(_) => return Err(CallBackError::NoAnswer("the connection timed out".to_owned())),
+        };
+        let stream = match config.security {
+            Security::Insecure => {
+                handshake::on_loopback(stream).map_err(CallBackError::NoAnswer)?
+            }
+            Security::Tls(_) => stream,
+        };
+        let greeted = handshake::introduce(config, Box::new(stream), 0, Class::Control);
+        match timeout(config.handshake_timeout, greeted).await {
+            // Version 0.1 listens while it waits to join, but does not answer.
+            Ok(Err(Failure::TurnedAway { code: TurnedAway::NoCluster, .. })) | Err(_) => Ok(()),
+            Ok(Ok(_) | Err(Failure::TurnedAway { .. })) => Err(CallBackError::OtherNode),
+            Ok(Err(failure)) => Err(CallBackError::NoAnswer(failure.to_string())),
+        }
+    }
+}
