@@ -270,7 +270,8 @@ pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> R
             is_unlocked(path) || !path.join(LOCK).exists() || path.join("storage").exists();
         let current = read_identity(&path.join(MARKER));
         if !current.is_ok_and(|current| current.cluster_id == identity.cluster_id) {
-            let message = "a node in the --join list already belongs to a cluster; no new cluster was created";
+            let message = "no new cluster was created: a node in the --join list already belongs to a cluster, is \
+                           creating one, or cannot reach this node; this node's log names it";
             return Err(Exit::new(Code::DataDirectory, message));
         }
         if is_decided {

@@ -108,6 +108,8 @@ pub struct TransportConfig {
     /// Where to connect instead of an address that a node tells: a tunnel's end, a relay.
     pub detours: HashMap<String, String>,
     pub dismissals: Arc<Dismissals>,
+    /// Told to peers while this node has no cluster and is about to create one.
+    pub claim: Arc<crate::discovery::Claim>,
 }
 
 /// Nodes that were taken out of the cluster: they are not heard any more, and each learns of its own dismissal from the
@@ -158,6 +160,7 @@ impl TransportConfig {
             backoff_max: Duration::from_secs(1),
             detours: HashMap::new(),
             dismissals: Arc::default(),
+            claim: Arc::default(),
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Finds out whether the node at an address belongs to a cluster, so that a new cluster is not created beside an old one.
 //!
 //! A node that waits to join turns every peer away with [`TurnedAway::NoCluster`]. Any other answer comes from a member.
+//! While it is about to create a cluster, the reason ends with its [`Claim`], which older versions take for plain text.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 
 use crate::config::{Class, HANDSHAKES_MAX, Security, TransportConfig};
@@ -17,14 +19,69 @@ use crate::hello::TurnedAway;
 /// After `accept` fails, for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+const CLAIM_PREFIX: &str = "; it is about to create one, with claim ";
+/// How glibc and musl say that a name does not exist. The standard library gives a failed look-up no kind of its own.
+const NO_SUCH_NAME: [&str; 2] = ["Name or service not known", "Name does not resolve"];
+
+/// A random number by which nodes that want to create a cluster at the same time tell each other apart. Zero is none.
+#[derive(Debug, Default)]
+pub struct Claim(AtomicU64);
+
+impl Claim {
+    /// Makes a claim unless there is one, and returns it.
+    pub fn make(&self) -> u64 {
+        let new = rand::random::<u64>().max(1);
+        self.0.compare_exchange(0, new, Ordering::SeqCst, Ordering::SeqCst).err().unwrap_or(new)
+    }
+
+    pub fn is(&self, claim: u64) -> bool {
+        self.0.load(Ordering::SeqCst) == claim
+    }
+
+    pub fn withdraw(&self) {
+        self.0.store(0, Ordering::SeqCst);
+    }
+
+    pub(crate) fn append_to(&self, reason: &mut String) {
+        let claim = self.0.load(Ordering::SeqCst);
+        if claim != 0 {
+            *reason = format!("{reason}{CLAIM_PREFIX}{claim}");
+        }
+    }
+}
+
+/// Only a refusal and a name that does not exist show that no node runs. A lost route or resolver may hide one.
+fn presence_after(error: &std::io::Error) -> Presence {
+    let reason = error.to_string();
+    let is_absent = error.kind() == ErrorKind::ConnectionRefused
+        || NO_SUCH_NAME.iter().any(|text| reason.contains(text));
+    if is_absent { Presence::Absent } else { Presence::Unknown(reason) }
+}
+
+/// A name may have addresses of a family that this machine cannot use, so one refusal decides.
+async fn connect(address: &str) -> Result<TcpStream, Presence> {
+    let found = lookup_host(address).await.map_err(|error| presence_after(&error))?;
+    let mut presence = Presence::Unknown("the name has no address".to_owned());
+    for socket in found {
+        match TcpStream::connect(socket).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) if presence != Presence::Absent => presence = presence_after(&error),
+            Err(_) => {}
+        }
+    }
+    Err(presence)
+}
+
 /// What is at an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence {
     /// A node that waits to join a cluster.
     Waiting,
+    /// A node that is about to create a cluster, with its [`Claim`].
+    Creating(u64),
     /// A node that belongs to a cluster.
     Member,
-    /// Nothing listens there, or the name does not resolve.
+    /// Nothing listens there, or the name does not exist.
     Absent,
     /// It may be a member: it does not answer, or the handshake fails.
     Unknown(String),
@@ -33,12 +90,9 @@ pub enum Presence {
 /// Asks the node at `address`. The configuration's cluster must be 0.
 pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
     let asking = async {
-        let stream = match TcpStream::connect(address).await {
+        let stream = match connect(address).await {
             Ok(stream) => stream,
-            Err(error) if error.kind() == ErrorKind::TimedOut => {
-                return Presence::Unknown(error.to_string());
-            }
-            Err(_) => return Presence::Absent,
+            Err(presence) => return presence,
         };
         let stream = match config.security {
             Security::Insecure => handshake::on_loopback(stream),
@@ -47,7 +101,11 @@ pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
         let greeted =
             async { handshake::introduce(config, Box::new(stream?), 0, Class::Control).await };
         match greeted.await {
-            Err(Failure::TurnedAway { code: TurnedAway::NoCluster, .. }) => Presence::Waiting,
+            Err(Failure::TurnedAway { code: TurnedAway::NoCluster, reason, .. }) => {
+                let claim =
+                    reason.split_once(CLAIM_PREFIX).and_then(|(_, claim)| claim.parse().ok());
+                claim.map_or(Presence::Waiting, Presence::Creating)
+            }
             Ok(_) | Err(Failure::TurnedAway { .. }) => Presence::Member,
             Err(failure) => Presence::Unknown(failure.to_string()),
         }
@@ -70,5 +128,37 @@ pub async fn answer_while_waiting(config: TransportConfig, listener: &TcpListene
         let config = config.clone();
         handshakes
             .spawn(async move { drop(handshake::accept(&config, Accepted::Tcp(stream)).await) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_probe_sees_a_claim_until_it_is_withdrawn() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("bound").to_string();
+        let mut config = TransportConfig::new([0; 16], 0, Security::Insecure);
+        config.handshake_timeout = Duration::from_secs(60);
+        let probes = async {
+            let claim = config.claim.make();
+            assert_eq!(probe(&config, &address).await, Presence::Creating(claim));
+            config.claim.withdraw();
+            assert_eq!(probe(&config, &address).await, Presence::Waiting);
+        };
+        tokio::select! {
+            never = answer_while_waiting(config.clone(), &listener) => match never {},
+            () = probes => {}
+        }
+    }
+
+    #[test]
+    fn a_lost_route_or_resolver_is_not_an_absent_node() {
+        assert_eq!(presence_after(&ErrorKind::ConnectionRefused.into()), Presence::Absent);
+        let resolver = std::io::Error::other("Temporary failure in name resolution");
+        for error in [ErrorKind::HostUnreachable.into(), ErrorKind::TimedOut.into(), resolver] {
+            assert!(matches!(presence_after(&error), Presence::Unknown(_)), "{error}");
+        }
     }
 }

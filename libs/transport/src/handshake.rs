@@ -291,6 +291,9 @@ async fn hear(
     let hello = read_message(&mut *io).await.map_err(failed)?;
     let hello = Hello::decode(&hello).ok_or("invalid handshake message")?;
     let mut answer = config.identity.judge(&hello);
+    if let Answer::TurnedAway { code: TurnedAway::NoCluster, reason } = &mut answer {
+        config.claim.append_to(reason);
+    }
     if matches!(config.security, Security::Tls(_))
         && !certificate.as_ref().is_some_and(|certificate| is_of_node(certificate, hello.from))
     {

@@ -9,6 +9,11 @@
 //! | nothing listens | creates the cluster | asks again |
 //! | no answer, or a failed handshake | asks again | asks again |
 //! | member of a cluster | undoes `init` | joins |
+//! | about to create one, with a lower claim | undoes `init` | joins |
+//! | about to create one, with a higher claim | asks again | asks again |
+//!
+//! A node shows its claim before it asks, and creates the cluster only if it sees no other. Of two nodes that ask at the same
+//! time, at least one therefore sees the other.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,16 +42,22 @@ enum Absent {
     MayBeMember,
 }
 
-fn decide<'a>(answers: &'a BTreeMap<&str, Presence>, absent: Absent) -> Verdict<'a> {
+fn decide<'a>(answers: &'a BTreeMap<&str, Presence>, absent: Absent, claim: u64) -> Verdict<'a> {
     let mut verdict = Verdict::Create;
     for (address, presence) in answers {
         match presence {
             Presence::Member => return Verdict::ClusterExists { member: address },
+            Presence::Creating(other) if *other < claim => {
+                return Verdict::ClusterExists { member: address };
+            }
+            Presence::Creating(other) if *other > claim => {
+                verdict = Verdict::Undecided { address, reason: "it is about to create one too" };
+            }
             Presence::Unknown(reason) => verdict = Verdict::Undecided { address, reason },
             Presence::Absent if absent == Absent::MayBeMember => {
                 verdict = Verdict::Undecided { address, reason: "it is not running" };
             }
-            Presence::Absent | Presence::Waiting => {}
+            Presence::Absent | Presence::Waiting | Presence::Creating(_) => {}
         }
     }
     verdict
@@ -61,11 +72,11 @@ pub struct Initializer<'a> {
 impl Initializer<'_> {
     /// Confirms a `quorate init` that ran before this start.
     pub async fn confirm(&self) -> Result<(), Exit> {
-        let Some(member) = self.find_member(Absent::NotStartedYet).await else { return Ok(()) };
+        let Some(member) = self.find_member(Absent::NotStartedYet).await? else { return Ok(()) };
         self.lock.undo_init()?;
         let message = format!(
-            "{member} already belongs to another cluster, so quorate init was undone; start again to \
-             join that cluster"
+            "{member} already belongs to another cluster or is creating one, so quorate init was undone; \
+             start again to join that cluster"
         );
         Err(Exit::new(Code::DataDirectory, message))
     }
@@ -74,7 +85,7 @@ impl Initializer<'_> {
     pub async fn wait_for_init(&self) -> Result<(), Exit> {
         if self.options.init {
             tokio::select! {
-                member = self.find_member(Absent::MayBeMember) => if member.is_none() {
+                member = self.find_member(Absent::MayBeMember) => if member?.is_none() {
                     return Ok(());
                 },
                 initialized = self.wait_for_command() => return initialized,
@@ -86,7 +97,7 @@ impl Initializer<'_> {
     async fn wait_for_command(&self) -> Result<(), Exit> {
         loop {
             if self.lock.is_init_pending() {
-                let Some(member) = self.find_member(Absent::NotStartedYet).await else {
+                let Some(member) = self.find_member(Absent::NotStartedYet).await? else {
                     return Ok(());
                 };
                 self.lock.undo_init()?;
@@ -96,17 +107,54 @@ impl Initializer<'_> {
         }
     }
 
+    /// Nodes on several hosts that listen on loopback only would each find the others absent, and each create a cluster.
+    async fn check_reachable(
+        &self,
+        answers: &BTreeMap<&str, Presence>,
+        claim: u64,
+    ) -> Result<(), Exit> {
+        let own = *self.options.node_addr;
+        if !own.ip().is_loopback() || answers.values().any(|one| *one == Presence::Creating(claim))
+        {
+            return Ok(());
+        }
+        if self.options.node_addr.name().is_some() && !self.options.insecure {
+            // The machine's own name stands for all interfaces.
+            return Ok(());
+        }
+        for (address, _) in answers.iter().filter(|(_, one)| **one == Presence::Absent) {
+            let found = tokio::net::lookup_host(*address).await;
+            if found.is_ok_and(|mut found| found.any(|one| !one.ip().is_loopback())) {
+                self.lock.undo_init()?;
+                let message = format!(
+                    "quorate init was undone: this node listens on {own}, where {address} cannot reach it; \
+                     set --node-addr"
+                );
+                return Err(Exit::new(Code::Usage, message));
+            }
+        }
+        Ok(())
+    }
+
     /// Asks until an address turns out to be a member, or none is.
-    async fn find_member(&self, absent: Absent) -> Option<String> {
+    async fn find_member(&self, absent: Absent) -> Result<Option<String>, Exit> {
         let mut last_logged = String::new();
         loop {
+            let claim = self.transport.claim.make();
             let addresses = self.options.join.iter().filter(|address| !address.is_empty());
             let asked =
                 addresses.map(async |address| (&**address, probe(self.transport, address).await));
             let answers = join_all(asked).await.into_iter().collect();
-            match decide(&answers, absent) {
-                Verdict::Create => return None,
-                Verdict::ClusterExists { member } => return Some(member.to_owned()),
+            match decide(&answers, absent, claim) {
+                // With both --init and quorate init, the other search may have given way meanwhile.
+                Verdict::Create if !self.transport.claim.is(claim) => {}
+                Verdict::Create => {
+                    return self.check_reachable(&answers, claim).await.map(|()| None);
+                }
+                Verdict::ClusterExists { member } => {
+                    self.transport.claim.withdraw();
+                    return Ok(Some(member.to_owned()));
+                }
                 Verdict::Undecided { address, reason } if last_logged != address => {
                     tracing::warn!(
                         address,
@@ -130,7 +178,7 @@ mod tests {
     fn one_member_forbids_a_new_cluster_and_one_doubt_postpones_it() {
         let verdict = |other: Presence, third: Presence, absent| {
             let answers = BTreeMap::from([("a", Presence::Waiting), ("b", other), ("c", third)]);
-            match decide(&answers, absent) {
+            match decide(&answers, absent, 5) {
                 Verdict::Create => "create".to_owned(),
                 Verdict::ClusterExists { member } => format!("member {member}"),
                 Verdict::Undecided { address, .. } => format!("ask {address}"),
@@ -141,6 +189,9 @@ mod tests {
             assert_eq!(verdict(Presence::Waiting, Presence::Waiting, absent), "create");
             assert_eq!(verdict(silent(), Presence::Member, absent), "member c");
             assert_eq!(verdict(silent(), Presence::Waiting, absent), "ask b");
+            assert_eq!(verdict(Presence::Creating(5), Presence::Waiting, absent), "create");
+            assert_eq!(verdict(Presence::Creating(5), Presence::Creating(4), absent), "member c");
+            assert_eq!(verdict(Presence::Creating(5), Presence::Creating(6), absent), "ask c");
         }
         assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::NotStartedYet), "create");
         assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::MayBeMember), "ask b");

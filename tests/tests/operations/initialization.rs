@@ -76,6 +76,19 @@ fn init_on_a_wiped_first_node_is_undone() {
 }
 
 #[test]
+fn simultaneous_inits_create_one_cluster() {
+    let mut servers = with_one_join_list();
+    // With --init, nobody decides before all three are running.
+    for server in &mut servers {
+        server.options_mut().more.push("--init".to_owned());
+        server.spawn();
+    }
+    servers.iter().for_each(wait_ready);
+    let clusters: Vec<_> = servers.iter().map(|one| status(one)["cluster_id"].clone()).collect();
+    assert!(clusters.iter().all(|one| one.is_string() && *one == clusters[0]), "{clusters:?}");
+}
+
+#[test]
 fn the_init_option_creates_no_cluster_while_a_listed_node_is_down() {
     let mut servers = with_one_join_list();
     servers[0].options_mut().more.push("--init".to_owned());
