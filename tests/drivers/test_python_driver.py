@@ -60,6 +60,23 @@ def test_an_outcome_that_is_not_known_in_time_is_its_own_error(
     assert count(pool) == 0
 
 
+def test_a_connection_that_timed_out_in_the_pool_is_replaced(
+    node: Node, pool: quorate.Pool
+) -> None:
+    def let_it_time_out() -> None:
+        with pool.writer() as connection:
+            pid = value("SELECT pg_backend_pid()")(connection)
+            connection.execute("SET idle_session_timeout = '100ms'")
+        with node.connect() as other:
+            is_gone = value(f"SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = {pid}")
+            wait_for(lambda: is_gone(other), "the idle session to end")
+
+    let_it_time_out()
+    pool.transaction(lambda connection: connection.execute(INSERT))
+    let_it_time_out()
+    assert count(pool) == 1
+
+
 def test_a_conflict_is_retried(node: Node, pool: quorate.Pool) -> None:
     pool.transaction(lambda connection: connection.execute(INSERT))
     seen = []

@@ -31,7 +31,7 @@ public final class Transactions {
     private static final String BEFORE_COMMIT = "SELECT pg_current_xact_id()::text, "
             + "set_config('idle_in_transaction_session_timeout', '5s', true)";
     private static final Set<String> CONFLICTS = Set.of("40001", "40P01");
-    private static final Set<String> WRONG_NODE = Set.of("25006", "25P03", "57P01", "57P02", "57P03");
+    private static final Set<String> WRONG_NODE = Set.of("25006", "25P03", "57P01", "57P02", "57P03", "57P05");
 
     private final HikariDataSource pool;
     private final Duration timeout;

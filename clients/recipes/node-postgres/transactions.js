@@ -9,7 +9,7 @@ const pg = require('pg');
 const BEFORE_COMMIT =
   "SELECT pg_current_xact_id()::text AS id, set_config('idle_in_transaction_session_timeout', '5s', true)";
 const CONFLICTS = ['40001', '40P01'];
-const WRONG_NODE = ['08000', '08006', '08007', '25006', '25P03', '53300', '57P01', '57P02', '57P03'];
+const WRONG_NODE = ['08000', '08006', '08007', '25006', '25P03', '53300', '57P01', '57P02', '57P03', '57P05'];
 
 /** @typedef {(text: string, values?: unknown[]) => Promise<pg.QueryResult>} Query */
 

@@ -23,6 +23,7 @@
 mod config;
 mod connector;
 mod error;
+mod lent;
 mod monitor;
 mod pool;
 mod probe;

@@ -12,10 +12,12 @@ use tokio::time::timeout;
 use crate::config::Config;
 use crate::connector::Address;
 use crate::error::{Error, describe};
+use crate::lent::Lent;
 use crate::monitor::{Cluster, Node};
 use crate::routing::{Access, Startup};
 
-/// A pooled connection. It dereferences to [`tokio_postgres::Client`], and returns to the pool when dropped.
+/// A pooled connection. It dereferences to [`tokio_postgres::Client`], and returns to the pool when dropped. A transaction
+/// that it leaves open is rolled back before the connection is used again.
 pub type Connection = deadpool_postgres::Client;
 
 /// Connections to all nodes of a global database. Clones share them, and the last one to be dropped closes them.
@@ -23,6 +25,7 @@ pub type Connection = deadpool_postgres::Client;
 pub struct Pool {
     cluster: Arc<Cluster>,
     round_robin: Arc<AtomicUsize>,
+    lent: Arc<Lent>,
     _monitors: Arc<JoinSet<()>>,
 }
 
@@ -44,7 +47,12 @@ impl Pool {
             Startup::Ready => {
                 // Short-lived processes would otherwise all choose the same node.
                 let round_robin = Arc::new(AtomicUsize::new(rand::random::<u16>().into()));
-                Ok(Pool { cluster, round_robin, _monitors: Arc::new(monitors) })
+                Ok(Pool {
+                    cluster,
+                    round_robin,
+                    lent: Arc::default(),
+                    _monitors: Arc::new(monitors),
+                })
             }
             Startup::Probing | Startup::Failed => Err(Error::Unavailable(nodes)),
             Startup::MixedSeeds => {
@@ -55,12 +63,14 @@ impl Pool {
 
     /// A connection to a near node of the primary cluster. Its statements are not retried.
     pub async fn writer(&self) -> Result<Connection, Error> {
-        Ok(self.acquire(Access::Write, self.config().timeout).await?.1)
+        let (_, connection) = self.acquire(Access::Write, self.config().timeout).await?;
+        Ok(self.lent.record(connection))
     }
 
     /// A connection to a near reader or standby, or to a writer if none is near. Its statements are not retried.
     pub async fn reader(&self) -> Result<Connection, Error> {
-        Ok(self.acquire(Access::Read, self.config().timeout).await?.1)
+        let (_, connection) = self.acquire(Access::Read, self.config().timeout).await?;
+        Ok(self.lent.record(connection))
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -99,7 +109,11 @@ impl Pool {
                 () = node.silence.clone().begins() => continue,
             };
             match pooled {
-                Ok(connection) => return Ok((address, connection)),
+                Ok(connection) => {
+                    if let Some(connection) = self.lent.reset(connection).await {
+                        return Ok((address, connection));
+                    }
+                }
                 Err(PoolError::Backend(error)) if is_login_refused(&error) => {
                     return Err(error.into());
                 }

@@ -94,7 +94,9 @@ fn retry_of(error: &tokio_postgres::Error) -> Option<Retry> {
     match error.code().map(|code| code.code()) {
         Some("40001" | "40P01") => Some(Retry::Conflict),
         Some("25006") => Some(Retry::ReadOnly),
-        Some("08000" | "08006" | "08007" | "57P01" | "57P02" | "57P03") => Some(Retry::NodeFailure),
+        Some("08000" | "08006" | "08007" | "57P01" | "57P02" | "57P03" | "57P05") => {
+            Some(Retry::NodeFailure)
+        }
         Some(_) => None,
         None => error.is_closed().then_some(Retry::NodeFailure),
     }

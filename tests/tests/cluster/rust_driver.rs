@@ -166,6 +166,22 @@ async fn a_failed_or_dropped_body_commits_nothing() {
 }
 
 #[tokio::test]
+async fn a_transaction_left_open_on_a_plain_connection_is_rolled_back() {
+    let server = server_with_table().await;
+    let mut config = config(server.sql_address());
+    (config.discovery, config.max_size) = (false, 1);
+    let pool = Pool::connect(config).await.unwrap();
+    let abandoned = "begin; insert into t values (7)";
+    pool.writer().await.unwrap().batch_execute(abandoned).await.unwrap();
+    assert_eq!(insert(&pool).await.unwrap(), 1);
+    pool.reader().await.unwrap().batch_execute(abandoned).await.unwrap();
+    pool.writer().await.unwrap().batch_execute("commit").await.unwrap();
+    pool.writer().await.unwrap().batch_execute("begin; select 1 / 0").await.unwrap_err();
+    assert_eq!(insert(&pool).await.unwrap(), 1);
+    assert_eq!(rows(&connect(&server).await, "select a from t").await, ["1", "1"]);
+}
+
+#[tokio::test]
 async fn a_conflict_is_retried_at_the_chosen_isolation_level() {
     let server = server_with_table().await;
     let mut config = config(server.sql_address());

@@ -62,7 +62,8 @@ _RETRIES = {
     "40001": _Retry.CONFLICT,
     "40P01": _Retry.CONFLICT,
     "25006": _Retry.READ_ONLY,
-    **dict.fromkeys(["08000", "08006", "08007", "57P01", "57P02", "57P03"], _Retry.NODE_FAILURE),
+    **dict.fromkeys(["08000", "08006", "08007"], _Retry.NODE_FAILURE),
+    **dict.fromkeys(["57P01", "57P02", "57P03", "57P05"], _Retry.NODE_FAILURE),
 }
 
 
