@@ -19,6 +19,7 @@ mod recover;
 pub mod replication;
 mod restore;
 mod rollout;
+mod safe_to_stop;
 mod start_options;
 mod status;
 
@@ -234,6 +235,8 @@ enum NodeCommand {
     Ls(StatusOptions),
     /// Show each journal's leader, voters, learners and replication lag.
     Status(StatusOptions),
+    /// Succeed if the cluster keeps its quorum without this node; otherwise exit with 4.
+    SafeToStop(safe_to_stop::SafeToStopOptions),
     #[command(flatten)]
     Change(NodeChange),
 }
@@ -290,6 +293,9 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         }
         Command::Node(NodeCommand::Ls(options)) => show(options, status::Part::Nodes).await,
         Command::Node(NodeCommand::Status(options)) => show(options, status::Part::Journals).await,
+        Command::Node(NodeCommand::SafeToStop(options)) => {
+            safe_to_stop::run(options).await.map(|()| ExitCode::SUCCESS)
+        }
         Command::Node(NodeCommand::Change(change)) => {
             change.run().await.map(|()| ExitCode::SUCCESS)
         }

@@ -60,6 +60,9 @@ class Container:
     def members(self) -> list[int]:
         return [node["node_id"] for node in self.status().get("nodes", [])]
 
+    def unreachable(self) -> list[int]:
+        return [node["node_id"] for node in self.status().get("nodes", []) if node["state"] == "unreachable"]
+
     def voters(self) -> list[int]:
         """The voters, if all journals agree on them."""
         sets = {tuple(journal["voters"]) for journal in self.status().get("journals", [])}

@@ -26,6 +26,9 @@ EVERYTHING = [
     "tolerations[0].operator=Exists",
     "extraEnv[0].name=QUORATE_TAGS,extraEnv[0].value=web",
     "podAnnotations.team=data",
+    "serviceAccount.create=true,serviceAccount.annotations.role=backup",
+    "extraVolumes[0].name=exports,extraVolumes[0].emptyDir.medium=Memory",
+    "extraVolumeMounts[0].name=exports,extraVolumeMounts[0].mountPath=/run/exports",
     "security.extraHosts={db.example.com}",
 ]
 
@@ -57,6 +60,7 @@ class Manifests(Case):
             ("readers.autoscaling.maxReplicas=16", "maxReplicas"),
             ("readers.enabled=true,readers.autoscaling.minReplicas=9,readers.autoscaling.maxReplicas=2", "greater"),
             ("readers.enabled=true,readers.resources.requests=null", "requests.cpu"),
+            ("serviceAccount.annotations.role=backup", "serviceAccount.create"),
             ("replica=5", "replica"),
             ("config.insecure=true", "insecure"),
             ("image.repository=", "set image.repository"),
@@ -79,6 +83,22 @@ class Manifests(Case):
         self.assertEqual(selected("PodDisruptionBudget", "db-quorate"), {"db-quorate"})
         target = manifests["HorizontalPodAutoscaler", "db-quorate-reader"]["spec"]["scaleTargetRef"]
         self.assertEqual(selected(target["kind"], target["name"]), {"db-quorate-reader"})
+
+    def test_pods_use_the_service_account_and_the_extra_volumes(self) -> None:
+        def pods(values: list[str]) -> list[Manifest]:
+            manifests = render(values).items()
+            return [one["spec"]["template"]["spec"] for (kind, _), one in manifests if kind == "StatefulSet"]
+
+        account = render(EVERYTHING)["ServiceAccount", "db-quorate"]
+        self.assertEqual(account["metadata"]["annotations"], {"role": "backup"})
+        for pod in pods(EVERYTHING):
+            self.assertEqual(pod["serviceAccountName"], "db-quorate")
+            self.assertIn("exports", [volume["name"] for volume in pod["volumes"]])
+            self.assertIn("/run/exports", [mount["mountPath"] for mount in pod["containers"][0]["volumeMounts"]])
+        self.assertEqual(pods(["serviceAccount.name=own"])[0]["serviceAccountName"], "own")
+        (upgraded,) = pods(["serviceAccount=null,extraVolumes=null,quorumWaitSeconds=null,updateStrategy=null"])
+        self.assertNotIn("serviceAccountName", upgraded)
+        self.assertEqual(upgraded["terminationGracePeriodSeconds"], 3720)
 
     def test_the_chart_and_the_compose_file_have_the_version_of_the_binary(self) -> None:
         version = run(QUORATE, "--version").split()[1]
@@ -172,8 +192,16 @@ class RenderedCluster(ContainerCase):
         first.execute("quorate", "node", "decommission", "1")
         wait_for("the replacement to vote", lambda: second.voters() == [2, 3, 6])
 
+        # An update deletes the last pod while another is down. Its preStop hook ends when that one is back.
         self.assertEqual(second.stop(), 0)
+        wait_for("the loss to show", lambda: {2, 3} & set(third.unreachable()))
+        with self.assertRaisesRegex(AssertionError, "(?s)exited with 4.*would lose its quorum"):
+            third.execute("quorate", "node", "safe-to-stop")
+        hook = self.spawn("hook", *third.enter(self.specs[third.name]["lifecycle"]["preStop"]["exec"]["command"]))
         self.wait_for_probes(self.start(second))
+        self.assertEqual(hook.wait(120), 0)
+        wait_for("the return to show", lambda: not {2, 3, 6} & set(third.unreachable()))
+        third.execute("quorate", "node", "safe-to-stop")
         self.assertEqual(self.through_service("db-quorate", second, "update t set n = 8 returning n"), "8")
 
 

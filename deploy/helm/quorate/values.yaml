@@ -27,6 +27,22 @@ config: {}
 
 # More variables, such as S3 credentials, in the form of a container's `env`.
 extraEnv: []
+# More volumes, in the form of a pod's `volumes` and a container's `volumeMounts`.
+extraVolumes: []
+extraVolumeMounts: []
+
+# The pods' identity, as for IAM roles for service accounts. By default, the namespace's default account.
+serviceAccount:
+  create: false
+  # An existing account, or the name of the created one, which defaults to that of the StatefulSet.
+  name: ""
+  annotations: {}
+  #  eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/quorate-backup
+
+# How long a deleted full node keeps voting while the quorum needs it; 0 does not wait.
+quorumWaitSeconds: 3600
+# RollingUpdate, or OnDelete to restart the full nodes yourself.
+updateStrategy: RollingUpdate
 
 security:
   # A Secret with the keys ca.crt, ca.key and admin-password. Without it the chart generates one, which needs access to the

@@ -18,6 +18,12 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- .Values.security.existingSecret | default (include "quorate.name" .) -}}
 {{- end }}
 
+{{/* Empty for the namespace's default account. */}}
+{{- define "quorate.serviceAccountName" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{- $account.name | default (ternary (include "quorate.name" .) "" (not (empty $account.create))) -}}
+{{- end }}
+
 {{/* The DNS domain of the pods. */}}
 {{- define "quorate.domain" -}}
 {{ include "quorate.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

@@ -3,7 +3,9 @@
 {{- $root := .root }}
 {{- $values := $root.Values }}
 {{- $component := .component }}
-{{- $isReader := eq $component "reader" -}}
+{{- $isReader := eq $component "reader" }}
+{{- /* `helm upgrade --reuse-values` from an older chart has none of the newer values. */}}
+{{- $quorumWait := ternary 0 (int (dig "quorumWaitSeconds" 3600 $values.AsMap)) $isReader -}}
 metadata:
   labels:
     {{- include "quorate.labels" $root | nindent 4 }}
@@ -12,11 +14,14 @@ metadata:
     {{- $own := dict "prometheus.io/scrape" "true" "prometheus.io/port" "8432" "checksum/config" (include "quorate.config" $root | sha256sum) }}
     {{- merge (deepCopy $values.podAnnotations) $own | toYaml | nindent 4 }}
 spec:
+  {{- with include "quorate.serviceAccountName" $root }}
+  serviceAccountName: {{ . | quote }}
+  {{- end }}
   automountServiceAccountToken: false
   # A Service named quorate would set QUORATE_PORT, which the SQL shell reads.
   enableServiceLinks: false
-  # 5 s for endpoints to update, 60 s for open transactions, and time to hand over leadership or leave.
-  terminationGracePeriodSeconds: 120
+  # After preStop's wait: 5 s for endpoints to update, 60 s for open transactions, and time to hand over leadership or leave.
+  terminationGracePeriodSeconds: {{ add 120 $quorumWait }}
   securityContext:
     runAsNonRoot: true
     runAsUser: 65532
@@ -91,6 +96,7 @@ spec:
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 6
+        terminationGracePeriodSeconds: 120
       readinessProbe:
         httpGet: {path: /readyz, port: http}
         periodSeconds: 2
@@ -98,7 +104,12 @@ spec:
       # SIGTERM drains the node and closes its SQL port, so Services must stop routing to it first.
       lifecycle:
         preStop:
+          {{- if $quorumWait }}
+          # A rolling update deletes this pod even while another one is down; disruption budgets cover only evictions.
+          exec: {command: [sh, -c, "sleep 5; quorate node safe-to-stop --wait {{ $quorumWait }}s || true"]}
+          {{- else }}
           exec: {command: [sleep, "5"]}
+          {{- end }}
       resources: {{ ternary $values.readers.resources $values.resources $isReader | toJson }}
       securityContext:
         allowPrivilegeEscalation: false
@@ -108,7 +119,13 @@ spec:
         - {name: data, mountPath: /var/lib/quorate}
         - {name: config, mountPath: /run/quorate/config, readOnly: true}
         - {name: secrets, mountPath: /run/quorate/secrets, readOnly: true}
+        {{- range $values.extraVolumeMounts }}
+        - {{ toJson . }}
+        {{- end }}
   volumes:
+    {{- range $values.extraVolumes }}
+    - {{ toJson . }}
+    {{- end }}
     - name: config
       configMap: {name: {{ include "quorate.name" $root }}}
     - name: secrets

@@ -10,6 +10,7 @@ spec:
   replicas: {{ .Values.replicas }}
   # No node is ready before a quorum runs.
   podManagementPolicy: Parallel
+  updateStrategy: {type: {{ .Values.updateStrategy | default "RollingUpdate" }}}
   minReadySeconds: 10
   selector:
     matchLabels:
