@@ -1,31 +1,47 @@
 //! An authoritative DNS server for `writer.ZONE`, `reader.ZONE` and `TAG.tag.ZONE`.
 //!
 //! A service without a node is answered with SERVFAIL, because resolvers would cache an empty answer.
+//! The zone's name server, `ns.ZONE`, has the address at which this endpoint is asked.
+
+mod udp;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use futures::{FutureExt, StreamExt};
 use hickory_server::Server;
+use hickory_server::net::BufDnsStreamHandle;
 use hickory_server::net::runtime::Time;
-use hickory_server::proto::op::{Header, HeaderCounts, Metadata, OpCode, ResponseCode};
-use hickory_server::proto::rr::rdata::{A, AAAA, SOA};
+use hickory_server::net::xfer::Protocol;
+use hickory_server::proto::op::{
+    Edns, Header, HeaderCounts, MessageType, Metadata, OpCode, ResponseCode,
+};
+use hickory_server::proto::rr::rdata::{A, AAAA, NS, SOA};
 use hickory_server::proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
+use hickory_server::server::{
+    Request, RequestHandler, ResponseHandle, ResponseHandler, ResponseInfo,
+};
 use hickory_server::zone_handler::MessageResponseBuilder;
-use tokio::net::{TcpListener, UdpSocket, lookup_host};
+use tokio::net::{TcpListener, lookup_host};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+pub(crate) use self::udp::ReplySocket;
 use crate::error::Error;
 use crate::routes::{Routes, Service};
 
 const TTL_SECONDS: u32 = 5;
 /// So many addresses fit a 512-byte datagram. Larger sets are served in rotation.
 const MAXIMUM_RECORDS: usize = 15;
+const NAME_SERVER: &str = "ns";
+/// The usual EDNS size, which avoids fragmentation.
+const DATAGRAM_BYTES: u16 = 1232;
+/// After a datagram could not be received, for lack of memory.
+const RECEIVE_PAUSE: Duration = Duration::from_millis(50);
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const TCP_QUEUED_RESPONSES: usize = 32;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,14 +59,53 @@ type Table = BTreeMap<String, Vec<IpAddr>>;
 /// Serves until the future is dropped.
 pub(crate) async fn serve(
     zone: Name,
-    sockets: (UdpSocket, TcpListener),
-    mut routes: watch::Receiver<Arc<Routes>>,
+    (datagrams, listener): (ReplySocket, TcpListener),
+    routes: watch::Receiver<Arc<Routes>>,
 ) {
     let names = ["writer", "reader"].map(|name| (name.to_owned(), Vec::new()));
     let (publisher, table) = watch::channel(Table::from(names));
-    let mut server = Server::new(Zone { zone, table, rotation: AtomicUsize::new(0) });
-    server.register_socket(sockets.0);
-    server.register_listener(sockets.1, TCP_IDLE_TIMEOUT, TCP_QUEUED_RESPONSES);
+    let bound = listener.local_addr().ok().map(|bound| bound.ip());
+    let own_address = watch::Sender::new(bound.filter(|address| !address.is_unspecified()));
+    let zone = Zone { zone, table, rotation: Arc::default(), own_address };
+    let mut server = Server::new(zone.clone());
+    server.register_listener(listener, TCP_IDLE_TIMEOUT, TCP_QUEUED_RESPONSES);
+    tokio::select! {
+        () = serve_datagrams(&zone, datagrams) => {}
+        () = follow_routes(routes, publisher) => {}
+    }
+}
+
+async fn serve_datagrams(zone: &Zone, socket: ReplySocket) {
+    // The socket addresses the reply itself.
+    let unused = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+    let mut buffer = [0; DATAGRAM_BYTES as usize];
+    loop {
+        let (length, origin) = match socket.receive(&mut buffer).await {
+            Ok(received) => received,
+            Err(error) => {
+                tracing::warn!(%error, "could not receive a DNS query");
+                tokio::time::sleep(RECEIVE_PAUSE).await;
+                continue;
+            }
+        };
+        let request = Request::from_bytes(buffer[..length].to_vec(), unused, Protocol::Udp);
+        // Two servers could otherwise answer each other without end.
+        let Some(request) =
+            request.ok().filter(|one| one.metadata.message_type == MessageType::Query)
+        else {
+            continue;
+        };
+        zone.own_address.send_replace(origin.local());
+        let (handle, mut replies) = BufDnsStreamHandle::new(unused);
+        zone.respond(&request, ResponseHandle::new(unused, handle, Protocol::Udp)).await;
+        let Some(reply) = replies.next().now_or_never().flatten() else { continue };
+        if let Err(error) = socket.reply(reply.bytes(), origin).await {
+            tracing::debug!(%error, "could not send a DNS response");
+        }
+    }
+}
+
+async fn follow_routes(mut routes: watch::Receiver<Arc<Routes>>, publisher: watch::Sender<Table>) {
     let mut hosts = BTreeMap::new();
     loop {
         let current = routes.borrow_and_update().clone();
@@ -99,16 +154,22 @@ fn table_of(routes: &Routes, hosts: &BTreeMap<String, Vec<IpAddr>>) -> Table {
     table
 }
 
+#[derive(Clone)]
 struct Zone {
     zone: Name,
     table: watch::Receiver<Table>,
-    rotation: AtomicUsize,
+    rotation: Arc<AtomicUsize>,
+    /// Where the last datagram arrived, or the listen address.
+    own_address: watch::Sender<Option<IpAddr>>,
 }
 
 impl Zone {
     fn answer(&self, request: &Request) -> Result<Vec<Record>, ResponseCode> {
         if request.metadata.op_code != OpCode::Query {
             return Err(ResponseCode::NotImp);
+        }
+        if request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
+            return Err(ResponseCode::BADVERS);
         }
         let query = request.request_info().map_err(|_| ResponseCode::FormErr)?.query;
         let name = query.original().name();
@@ -125,6 +186,14 @@ impl Zone {
             Some(addresses) => Ok(self.records(name, query.query_type(), addresses)),
             None if relative.is_empty() && query.query_type() == RecordType::SOA => {
                 Ok(vec![self.soa()])
+            }
+            None if relative.is_empty() && query.query_type() == RecordType::NS => {
+                let server = RData::NS(NS(self.name_server()));
+                Ok(vec![Record::from_rdata(self.zone.clone(), TTL_SECONDS, server)])
+            }
+            None if relative == NAME_SERVER => {
+                let address = (*self.own_address.borrow()).ok_or(ResponseCode::ServFail)?;
+                Ok(self.records(name, query.query_type(), &[address]))
             }
             // NXDOMAIN would also deny the names below this one (RFC 8020).
             None if relative.is_empty() || table.keys().any(is_above) => Ok(Vec::new()),
@@ -153,9 +222,14 @@ impl Zone {
         records
     }
 
+    /// The zone itself, if its name is too long for another label.
+    fn name_server(&self) -> Name {
+        self.zone.prepend_label(NAME_SERVER).unwrap_or_else(|_| self.zone.clone())
+    }
+
     /// Its last field limits how long resolvers cache a negative answer.
     fn soa(&self) -> Record {
-        let soa = SOA::new(self.zone.clone(), self.zone.clone(), 1, 60, 60, 60, TTL_SECONDS);
+        let soa = SOA::new(self.name_server(), self.zone.clone(), 1, 60, 60, 60, TTL_SECONDS);
         Record::from_rdata(self.zone.clone(), TTL_SECONDS, RData::SOA(soa))
     }
 
@@ -171,7 +245,15 @@ impl Zone {
             .then(|| self.soa())
             .into_iter()
             .collect();
-        let builder = MessageResponseBuilder::from_message_request(request);
+        let edns = request.edns.as_ref().map(|asked| {
+            let mut edns = Edns::new();
+            edns.set_max_payload(asked.max_payload().min(DATAGRAM_BYTES));
+            edns
+        });
+        let mut builder = MessageResponseBuilder::from_message_request(request);
+        if let Some(edns) = &edns {
+            builder.edns(edns);
+        }
         let response = builder.build(metadata, &answers, [], &soa, []);
         handler.send_response(response).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "could not send a DNS response");

@@ -4,12 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tokio::net::{TcpListener, TcpSocket, UdpSocket};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
-use crate::dns;
+use crate::dns::{self, ReplySocket};
 use crate::error::Error;
 use crate::poller::Poller;
 use crate::proxy::{Proxy, Slots};
@@ -98,11 +98,11 @@ fn listen(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
     Ok((listener, bound))
 }
 
-async fn listen_dns(address: SocketAddr) -> io::Result<((UdpSocket, TcpListener), SocketAddr)> {
+async fn listen_dns(address: SocketAddr) -> io::Result<((ReplySocket, TcpListener), SocketAddr)> {
     let mut tries = 1;
     loop {
         let (listener, bound) = listen(address)?;
-        match UdpSocket::bind(bound).await {
+        match ReplySocket::bind(bound).await {
             Ok(socket) => return Ok(((socket, listener), bound)),
             Err(_) if address.port() == 0 && tries < DNS_BIND_TRIES => tries += 1,
             Err(error) => return Err(error),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use endpoint::Endpoint;
-use hickory_server::proto::op::{Message, Query, ResponseCode};
+use hickory_server::proto::op::{Edns, Message, Query, ResponseCode};
 use hickory_server::proto::rr::{Name, RecordType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -88,11 +88,34 @@ async fn other_names_and_types_get_the_standard_answers() {
         ("tag.quorate.internal.", RecordType::A, ResponseCode::NoError, 0, 1),
         ("writer.quorate.internal.", RecordType::AAAA, ResponseCode::NoError, 0, 1),
         ("quorate.internal.", RecordType::SOA, ResponseCode::NoError, 1, 0),
+        ("quorate.internal.", RecordType::NS, ResponseCode::NoError, 1, 0),
         ("other.quorate.internal.", RecordType::A, ResponseCode::NXDomain, 0, 1),
         ("writer.elsewhere.test.", RecordType::A, ResponseCode::Refused, 0, 0),
     ] {
         let answer = ask(&endpoint, name, kind).await;
         let found = (answer.metadata.response_code, answer.answers.len(), answer.authorities.len());
         assert_eq!(found, (code, answers, authorities), "{name} {kind}");
+    }
+}
+
+#[tokio::test]
+async fn a_wildcard_listener_replies_from_the_address_that_was_asked() {
+    let nodes = primary_and_standbys(1).await;
+    let mut config = config(&nodes);
+    config.dns_addr = Some(([0, 0, 0, 0], 0).into());
+    let endpoint = Endpoint::start(config).await.unwrap();
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let mut message = Message::from_vec(&question("ns.quorate.internal.", RecordType::A)).unwrap();
+    message.edns = Some(Edns::new());
+    for host in ["127.0.0.1", "127.0.0.7"] {
+        let port = endpoint.dns_addr().unwrap().port();
+        socket.send_to(b"not DNS", (host, port)).await.unwrap();
+        socket.send_to(&message.to_vec().unwrap(), (host, port)).await.unwrap();
+        let mut buffer = [0; 512];
+        let (length, source) = soon(socket.recv_from(&mut buffer)).await.unwrap();
+        let answer = Message::from_vec(&buffer[..length]).unwrap();
+        assert_eq!(source.ip().to_string(), host);
+        assert_eq!(addresses(&answer), [host]);
+        assert!(answer.edns.is_some());
     }
 }

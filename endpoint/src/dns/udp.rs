@@ -1,0 +1,115 @@
+//! A UDP socket that replies from the address that was asked.
+//!
+//! On a wildcard address the kernel would choose the source of a reply by its routes, and a client that asked at a second
+//! address, such as a floating one, would drop that reply. Linux tells the destination of each datagram in a control message,
+//! and takes the same message as the source of a reply. Neither tokio nor rustix offers it.
+#![expect(unsafe_code, reason = "no dependency has a safe form of IP_PKTINFO")]
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
+
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+
+/// Room for one control message with an `in_pktinfo` or an `in6_pktinfo`.
+#[repr(C)]
+struct Control {
+    header: libc::cmsghdr,
+    data: [u8; 24],
+}
+
+/// Who sent a datagram, and to which address.
+pub(super) struct Origin {
+    peer: libc::sockaddr_storage,
+    peer_length: libc::socklen_t,
+    control: Control,
+    control_length: usize,
+}
+
+impl Origin {
+    /// The address of this machine that was asked.
+    pub(super) fn local(&self) -> Option<IpAddr> {
+        let data = &self.control.data;
+        match (self.control.header.cmsg_level, self.control.header.cmsg_type) {
+            (libc::IPPROTO_IP, libc::IP_PKTINFO) => {
+                Some([data[4], data[5], data[6], data[7]].into())
+            }
+            (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO) => {
+                data.first_chunk::<16>().map(|address| IpAddr::from(*address).to_canonical())
+            }
+            _ => None,
+        }
+    }
+
+    /// The route to the peer may use another interface than the one that the query came in on.
+    fn clear_interface(&mut self) {
+        let index = if self.control.header.cmsg_level == libc::IPPROTO_IP { 0..4 } else { 16..20 };
+        self.control.data[index].fill(0);
+    }
+
+    /// The result points into `self` and `buffer`.
+    fn message(&mut self, buffer: &mut libc::iovec) -> libc::msghdr {
+        // SAFETY: a `msghdr` has only integers and pointers, for which zero is valid.
+        let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
+        message.msg_name = (&raw mut self.peer).cast();
+        message.msg_namelen = self.peer_length;
+        message.msg_iov = buffer;
+        message.msg_iovlen = 1;
+        message.msg_control = (&raw mut self.control).cast();
+        message.msg_controllen = self.control_length as _;
+        message
+    }
+}
+
+pub(crate) struct ReplySocket(UdpSocket);
+
+impl ReplySocket {
+    pub(crate) async fn bind(address: SocketAddr) -> io::Result<ReplySocket> {
+        let socket = UdpSocket::bind(address).await?;
+        let (level, option) = match address {
+            SocketAddr::V4(_) => (libc::IPPROTO_IP, libc::IP_PKTINFO),
+            SocketAddr::V6(_) => (libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO),
+        };
+        let on: libc::c_int = 1;
+        let length = size_of_val(&on) as libc::socklen_t;
+        // SAFETY: both options read one `int`, which `on` is.
+        let code = unsafe {
+            libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const on).cast(), length)
+        };
+        if code == 0 { Ok(ReplySocket(socket)) } else { Err(io::Error::last_os_error()) }
+    }
+
+    /// Returns the number of bytes received.
+    pub(super) async fn receive(&self, bytes: &mut [u8]) -> io::Result<(usize, Origin)> {
+        let receive = || {
+            // SAFETY: an `Origin` has only integers, for which zero is valid.
+            let mut origin: Origin = unsafe { std::mem::zeroed() };
+            origin.peer_length = size_of_val(&origin.peer) as libc::socklen_t;
+            origin.control_length = size_of::<Control>();
+            let mut buffer =
+                libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+            let mut message = origin.message(&mut buffer);
+            // SAFETY: each pointer of the message is to a live, writable buffer of the length given beside it.
+            let count = unsafe { libc::recvmsg(self.0.as_raw_fd(), &raw mut message, 0) };
+            let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
+            origin.peer_length = message.msg_namelen;
+            origin.control_length = message.msg_controllen as _;
+            Ok((count, origin))
+        };
+        self.0.async_io(Interest::READABLE, receive).await
+    }
+
+    pub(super) async fn reply(&self, bytes: &[u8], mut origin: Origin) -> io::Result<()> {
+        origin.clear_interface();
+        let send = || {
+            let iov_base = bytes.as_ptr().cast_mut().cast();
+            let mut buffer = libc::iovec { iov_base, iov_len: bytes.len() };
+            let message = origin.message(&mut buffer);
+            // SAFETY: each pointer of the message is to a live buffer of the length given beside it, which is only read.
+            let count = unsafe { libc::sendmsg(self.0.as_raw_fd(), &raw const message, 0) };
+            if count < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+        };
+        self.0.async_io(Interest::WRITABLE, send).await
+    }
+}
