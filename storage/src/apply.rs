@@ -294,6 +294,7 @@ impl<'a> BatchBuilder<'a> {
         self.close_outcomes();
         let keys = self.newest.len();
         self.batch.reserve(keys + 1, self.size_bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);
+        // After all history, because readers may see a prefix of the batch; see `KvEngine`.
         // In key order, each insertion into the memtable follows the path of the one before.
         for (key, Newest { tau, value, .. }) in self.newest.into_changed() {
             let header = latest_header(tau, value.as_ref());
@@ -303,8 +304,24 @@ impl<'a> BatchBuilder<'a> {
             applied.catalog_changed_at = tau;
         }
         self.batch.put(Space::Meta, APPLIED_KEY, &[&applied.encode()]);
+        debug_assert!(is_history_first(&self.batch), "a version is replaced before it is kept");
         (self.batch, self.deletions.filter(|_| self.has_new_deletions))
     }
+}
+
+/// Whether no key is written in `Latest` before one of its versions is written in `History`.
+fn is_history_first(batch: &WriteBatch) -> bool {
+    let mut replaced = std::collections::BTreeSet::new();
+    let history = batch.writes().enumerate().filter(|(_, write)| write.space == Space::History);
+    let relevant = history.last().map_or(0, |(at, _)| at + 1);
+    batch.writes().take(relevant).all(|write| {
+        if write.space == Space::Latest {
+            replaced.insert(write.key);
+        }
+        write.space != Space::History
+            || replaced.is_empty()
+            || !replaced.contains(&crate::layout::key_of_history(write.key)[..])
+    })
 }
 
 fn out_of_order(tau: Timestamp, stored: Timestamp) -> EngineError {

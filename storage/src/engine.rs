@@ -184,9 +184,15 @@ pub trait KvView: Send + Sync {
 
 /// An ordered key-value engine.
 ///
-/// Contract: one writer at a time, any number of readers. A batch is atomic over all spaces, for views and for crashes:
-/// after a crash the engine holds a prefix of the batches written, at least up to the last `persist`. `get` may see
-/// single writes of a batch that is being written; a view never does. In a batch a later write to a key wins.
+/// Contract: one writer at a time, any number of readers. A batch is atomic over all spaces for crashes: after a crash the
+/// engine holds a prefix of the batches written, at least up to the last `persist`. In a batch a later write to a key wins.
+///
+/// `get`, and a view that is opened while a batch is being written, may see that batch's writes appear one by one, in their
+/// order: a flush or compaction that ends meanwhile makes fjall publish the batch early. Two rules follow:
+///
+/// - A batch puts a superseded version into `History` before it replaces that version in `Latest`, and readers look in
+///   `Latest` first. A read at a timestamp below the batch then finds its version in one of the two.
+/// - Whoever needs whole batches, as a copy does, opens the view while no batch is being written.
 pub trait KvEngine: Send + Sync + 'static {
     /// The newest value; empty keys and values are allowed.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
