@@ -12,6 +12,7 @@
 mod folder;
 mod ingest;
 mod load_compaction;
+mod partitioning;
 mod reclaim;
 mod view;
 

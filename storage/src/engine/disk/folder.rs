@@ -38,6 +38,13 @@ pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
         clear(folder)?;
     } else {
         rewrite_newest_journal(folder)?;
+        let list = folder.join(KEYSPACES).join(META_KEYSPACE);
+        let upgrade =
+            || super::partitioning::upgrade(&list).map_err(|error| super::translate(error.into()));
+        // The old options work too, and fjall reports damage when it opens the list.
+        if let Err(error) = super::guarded(upgrade) {
+            tracing::warn!(%error, "could not update the layout of storage indexes");
+        }
     }
     lock.unlock().map(|()| is_unused)
 }

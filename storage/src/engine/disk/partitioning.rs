@@ -1,0 +1,71 @@
+//! Gives a folder that version 0.2 created the present partitioning of indexes and filters.
+//!
+//! fjall stores a keyspace's options when it creates it, and has no call to change them. So they are replaced in its list of
+//! keyspaces while it is closed, by one atomic ingestion. Each file describes its own layout: old files stay readable and are
+//! replaced by compactions, and version 0.2 can still open the folder.
+
+use std::path::Path;
+
+use lsm_tree::{AbstractTree, Config, Guard, SeqNo, SequenceNumberCounter};
+
+use super::IS_PARTITIONED;
+
+/// How the keys of the two options end.
+const OPTION_SUFFIX: &[u8] = b"_block_partitioning_policy";
+/// fjall's default, as it stores it: the number of levels, then a byte for each.
+const DEFAULT_POLICY: [u8; 5] = [4, 0, 0, 0, 1];
+
+/// `list` is the folder of fjall's list of keyspaces. The caller holds the engine's lock.
+pub(super) fn upgrade(list: &Path) -> lsm_tree::Result<()> {
+    if !list.join("current").exists() {
+        return Ok(());
+    }
+    let next = SequenceNumberCounter::default();
+    let tree = Config::new(list, next.clone(), SequenceNumberCounter::default()).open()?;
+    let mut outdated = Vec::new();
+    for entry in tree.iter(SeqNo::MAX, None) {
+        let (key, value) = entry.into_inner()?;
+        if key.ends_with(OPTION_SUFFIX) && *value == DEFAULT_POLICY {
+            outdated.push(key);
+        }
+    }
+    if outdated.is_empty() {
+        return Ok(());
+    }
+    next.set(tree.get_highest_seqno().map_or(0, |highest| highest + 1));
+    let policy = [&[IS_PARTITIONED.len() as u8][..], &IS_PARTITIONED.map(u8::from)].concat();
+    let mut ingestion = tree.ingestion()?;
+    for key in outdated {
+        ingestion.write(key, &policy[..])?;
+    }
+    ingestion.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use fjall::{Database, KeyspaceCreateOptions, PersistMode};
+
+    use super::super::{DiskEngine, DiskOptions, spaced};
+    use super::*;
+    use crate::engine::{KvEngine, Space};
+
+    #[test]
+    fn a_folder_with_default_options_gets_the_present_ones_and_keeps_its_rows() {
+        let folder = tempfile::tempdir().expect("a temporary directory can be made");
+        {
+            let database = Database::builder(folder.path()).open().expect("created");
+            let tree = database.keyspace("versions", KeyspaceCreateOptions::default).expect("made");
+            assert_ne!(*tree.config.index_block_partitioning_policy, IS_PARTITIONED);
+            tree.insert(spaced(Space::Latest, b"key"), "value").expect("written");
+            database.persist(PersistMode::SyncAll).expect("synced");
+        }
+        let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
+        for _ in 0..2 {
+            let engine = DiskEngine::open(folder.path(), &options).expect("opened");
+            assert_eq!(*engine.tree.config.index_block_partitioning_policy, IS_PARTITIONED);
+            assert_eq!(*engine.tree.config.filter_block_partitioning_policy, IS_PARTITIONED);
+            let value = engine.get(Space::Latest, b"key").expect("read");
+            assert_eq!(value.as_deref(), Some(&b"value"[..]));
+        }
+    }
+}
