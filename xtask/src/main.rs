@@ -9,6 +9,7 @@ mod chores;
 mod ci;
 mod diff_postgres;
 mod dist;
+mod hosts;
 mod peers;
 mod rolling_upgrade;
 mod rust_tests;
@@ -56,6 +57,8 @@ enum Chore {
     Soak(blackbox::SoakOptions),
     /// Upgrade three nodes from an earlier release under load, and roll them back.
     RollingUpgrade(rolling_upgrade::Options),
+    /// Set up the manual's cluster in network namespaces, and run pgbench through drains, sick disks and expiry. Needs root.
+    Hosts(hosts::Options),
     /// Measurements against goals and against other systems.
     Bench {
         #[command(subcommand)]
@@ -91,6 +94,7 @@ fn main() -> ExitCode {
         Chore::Blackbox(options) => blackbox::run(&options),
         Chore::Soak(options) => blackbox::soak(&options),
         Chore::RollingUpgrade(options) => rolling_upgrade::run(&options),
+        Chore::Hosts(options) => hosts::run(&options),
         Chore::Bench { bench: Bench::VsPostgres(options) } => versus_postgres::run(&options),
         Chore::Bench { bench: Bench::Backup(options) } => backup::run(&options),
         Chore::Bench { bench: Bench::Cluster(measurement) } => speed::run(&measurement),

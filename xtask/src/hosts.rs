@@ -1,0 +1,19 @@
+//! `cargo xtask hosts`: the manual's cluster on separate hosts, under load and faults (tests/deploy/test_hosts.py).
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::chores::{release_program, root, step};
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// The program under test; otherwise it is built with optimizations.
+    #[arg(long, env = "QUORATE_BIN")]
+    program: Option<PathBuf>,
+}
+
+pub fn run(options: &Options) -> Result<(), String> {
+    let program = options.program.clone().map_or_else(release_program, Ok)?;
+    let script = root().join("tests/deploy/test_hosts.py");
+    step(Command::new("python3").arg("-B").arg(script).env("QUORATE_BIN", program))
+}
