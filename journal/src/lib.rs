@@ -40,7 +40,7 @@ pub use group::network::{
 };
 pub use group::succession::Candidacy;
 pub use group::wire::{JOURNAL_SERVICE, JournalService, WireTransport};
-pub use log::Pace;
+pub use log::{LogProgress, Pace};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
 pub use node::{JournalConfig, Node};
 pub use transfer::{LeaderState, TransferGuard};

@@ -32,6 +32,7 @@
 
 pub(crate) mod format;
 mod housekeeper;
+mod progress;
 mod recovery;
 mod retention;
 pub(crate) mod segment;
@@ -58,10 +59,12 @@ use protocol::journal::JournalEntry;
 use runtime::files::{File, Files};
 use tokio::sync::{Notify, watch};
 
+pub use self::progress::LogProgress;
 pub use self::state::{Completion, EntryId, LogEntry, StoredVote};
 pub use self::task::Pace;
 
 use self::format::{Kind, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader, checksum};
+use self::progress::WriterProgress;
 use self::recovery::Recovered;
 use self::state::{Cached, Group, LiveSegment, Request, Slot, Space, State};
 use self::task::Bell;
@@ -117,6 +120,7 @@ pub(crate) struct Shared {
     pub ended: Condvar,
     /// Room was given back, or an attempt to get some was made.
     pub room: Notify,
+    pub progress: WriterProgress,
     pub failure: watch::Sender<Option<LogFailure>>,
 }
 
@@ -300,6 +304,7 @@ impl Log {
             rotation: Condvar::new(),
             ended: Condvar::new(),
             room: Notify::new(),
+            progress: WriterProgress::default(),
             failure: watch::Sender::new(None),
         };
         (Arc::new(shared), written)

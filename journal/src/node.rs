@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -22,7 +23,7 @@ use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transpor
 use crate::group::storage::GroupLog;
 use crate::group::succession::{self, Candidacy};
 use crate::group::types::JournalTypes;
-use crate::log::{Log, LogConfig, Pace};
+use crate::log::{Log, LogConfig, LogProgress, Pace};
 use crate::transfer::Transfers;
 
 pub(crate) type Group = Raft<JournalTypes, Machine>;
@@ -90,6 +91,7 @@ pub(crate) struct Running {
     pub loss: Loss,
     pub machine: Arc<MachineShared>,
     front: Arc<Front>,
+    may_campaign: Arc<AtomicBool>,
 }
 
 /// The journals of a node.
@@ -200,11 +202,13 @@ impl Node {
             self.closing.subscribe(),
         ));
         let heartbeat = Duration::from_millis(config.heartbeat_ms);
+        let may_campaign = Arc::new(AtomicBool::new(true));
         runtime::spawn(succession::watch(
             raft.clone(),
             transport.clone(),
             heartbeat,
             config.candidacy,
+            may_campaign.clone(),
         ));
         if let Some(wanted) = &config.far_readers {
             runtime::spawn(early::tell(raft.clone(), journal, transport, wanted.clone()));
@@ -213,7 +217,7 @@ impl Node {
         let (front, queue) = Front::new(journal, limits, raft.clone(), shared.clone(), &self.log);
         let submitter = Submitter { raft: raft.clone(), log: self.log.clone(), queue };
         runtime::spawn(submitter.run());
-        let running = Running { raft, loss, machine: shared, front: Arc::new(front) };
+        let running = Running { raft, loss, machine: shared, front: Arc::new(front), may_campaign };
         self.running.insert(journal, running);
         Ok(())
     }
@@ -254,6 +258,32 @@ impl Node {
     pub fn leader(&self, journal: JournalId) -> Option<u64> {
         let running = self.running.get(&journal)?;
         running.raft.server_metrics().borrow_watched().current_leader
+    }
+
+    /// Whether this node stands for election when it misses the leader. It votes either way, and accepts a transfer.
+    pub fn set_may_campaign(&self, journal: JournalId, may_campaign: bool) {
+        if let Some(running) = self.running.get(&journal) {
+            running.may_campaign.store(may_campaign, Ordering::Relaxed);
+            running.raft.runtime_config().elect(may_campaign);
+        }
+    }
+
+    /// Gives up leadership at once: nothing is written, and nothing is handed over. Does nothing on a follower.
+    pub async fn step_down(&self, journal: JournalId, successor: u64) {
+        if let Some(running) = self.running.get(&journal) {
+            // An error means that the group has stopped.
+            let _ = running.raft.trigger().transfer_leader(successor).await;
+        }
+    }
+
+    /// See [`Log::progress`].
+    pub fn log_progress(&self) -> LogProgress {
+        self.log.progress()
+    }
+
+    /// See [`Log::retry_allocation`].
+    pub fn retry_allocation(&self) {
+        self.log.retry_allocation();
     }
 
     /// Where other nodes' messages go in.

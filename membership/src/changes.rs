@@ -10,6 +10,7 @@ use protocol::transaction::{CommitRequest, Outcome, Write};
 use protocol::{Timestamp, TransactionId};
 use tokio::time::Instant;
 
+use crate::disk::forwarding;
 use crate::member::Context;
 use crate::view::{self, MembershipSnapshot};
 use crate::{ChangeError, Command, NodeRecord, NodeState, commands, recovery, replacement};
@@ -97,6 +98,13 @@ impl MembershipChanges {
 
     /// Commits an operator's command and returns a message for the operator. It takes effect asynchronously.
     pub async fn execute(&self, command: &Command) -> Result<String, ChangeError> {
+        match forwarding::forward(&self.context, command).await {
+            Some(answer) => answer,
+            None => self.execute_here(command).await,
+        }
+    }
+
+    pub(crate) async fn execute_here(&self, command: &Command) -> Result<String, ChangeError> {
         let membership = &self.context.membership;
         let is_reachable = &|node| membership.is_reachable(node);
         if let Command::Recover { lost } = command {

@@ -6,8 +6,13 @@
 //! | the node's time and clock bound | status, and binaries of cluster version 1 ([`crate::clocks`]) |
 //! | its commit count | placing leaders near the writers |
 //! | its oldest snapshot | pinning MVCC versions for remote reads and exported snapshots; delaying the deletion of dropped rows |
+//! | its disk's health and longest wait | judging this node's disk; choosing leaders |
+//! | its watermark | avoiding lagging replicas |
+//! | the caller's state | draining a node whose disk keeps it from applying the change |
+//!
+//! The last three follow the [`Heartbeat`] as trailing bytes, which older releases neither send nor read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,16 +21,19 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::Timestamp;
-use protocol::storage::HoldGuard;
+use protocol::storage::{HoldGuard, ReadStorage};
 use protocol::threshold::Threshold;
 use serde::{Deserialize, Serialize};
 use storage::Storage;
+use tokio::sync::Notify;
 use tokio::time::Instant;
-use transport::{Caller, Class, Route, Service};
+use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::clocks::ClockSync;
+use crate::disk::DiskHealth;
+use crate::disk::detector::DiskReport;
 use crate::placement::write_locality::WriteLocality;
-use crate::{Membership, NodeRecord, wire};
+use crate::{Membership, NodeRecord, NodeState, wire};
 
 pub const HEARTBEAT_SERVICE: u16 = 11;
 /// Also the request timeout.
@@ -42,18 +50,40 @@ pub struct Heartbeat {
     pub oldest_snapshot: Option<Timestamp>,
 }
 
+/// The trailing fields of a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub disk: DiskReport,
+    pub watermark: Timestamp,
+    pub caller_state: Option<NodeState>,
+}
+
+/// Trailing fields that cannot be read count as absent: the node is alive all the same.
+fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
+    let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
+    Some((heartbeat, wire::take_optional(&mut trailing).unwrap_or_default()))
+}
+
 /// A heartbeat with its measured round trip.
 #[derive(Clone, Copy, Debug)]
 pub struct HeartbeatResponse {
     pub heartbeat: Heartbeat,
     pub round_trip: Duration,
+    /// `None` from an older release.
+    pub(crate) progress: Option<Progress>,
 }
 
 /// Sends and answers heartbeats.
 pub struct Heartbeats {
     membership: Arc<Membership>,
+    network: Network,
     clock: Option<Arc<ClockSync>>,
     storage: Arc<Storage>,
+    disk: Mutex<DiskReport>,
+    /// Nodes whose last answer, however old, said that they should not lead.
+    on_probation: Mutex<BTreeSet<u32>>,
+    rounds: AtomicU64,
+    poll_soon: Notify,
     commits: AtomicU64,
     /// From the last round.
     responses: Mutex<BTreeMap<u32, HeartbeatResponse>>,
@@ -64,14 +94,20 @@ pub struct Heartbeats {
 impl Heartbeats {
     pub(crate) fn new(
         membership: Arc<Membership>,
+        network: Network,
         clock: Option<Arc<ClockSync>>,
         storage: Arc<Storage>,
     ) -> Arc<Heartbeats> {
         let (commits, responses, pins, write_locality) = Default::default();
         Arc::new(Heartbeats {
             membership,
+            network,
             clock,
             storage,
+            disk: Mutex::default(),
+            on_probation: Mutex::default(),
+            rounds: AtomicU64::new(0),
+            poll_soon: Notify::new(),
             commits,
             responses,
             pins,
@@ -87,9 +123,34 @@ impl Heartbeats {
     /// `None` if the node has not answered in the last round.
     pub fn last_response(&self, node: u32) -> Option<HeartbeatResponse> {
         if node == self.membership.node_id() {
-            return Some(HeartbeatResponse { heartbeat: self.own(), round_trip: Duration::ZERO });
+            let (heartbeat, progress) = (self.own(), Some(self.progress(node.into())));
+            return Some(HeartbeatResponse { heartbeat, round_trip: Duration::ZERO, progress });
         }
         self.responses.lock().get(&node).copied()
+    }
+
+    /// `None` if the node has not answered in the last round, or runs an older release.
+    pub fn disk_health(&self, node: u32) -> Option<DiskHealth> {
+        Some(self.last_response(node)?.progress?.disk.health)
+    }
+
+    /// Whether leadership may be moved to a peer: its disk is not known to be sick, now or a short while ago.
+    pub(crate) fn may_lead(&self, node: u32) -> bool {
+        !self.on_probation.lock().contains(&node)
+    }
+
+    pub(crate) fn set_disk(&self, disk: DiskReport) {
+        *self.disk.lock() = disk;
+    }
+
+    /// The number of finished rounds.
+    pub(crate) fn rounds(&self) -> u64 {
+        self.rounds.load(Ordering::Acquire)
+    }
+
+    /// Skips the pause before the next round.
+    pub(crate) fn poll_soon(&self) {
+        self.poll_soon.notify_one();
     }
 
     /// Whether a majority of all nodes, including this one, answered the last round.
@@ -115,14 +176,21 @@ impl Heartbeats {
         }
     }
 
+    fn progress(&self, caller: u64) -> Progress {
+        let (disk, watermark) = (*self.disk.lock(), self.storage.watermark());
+        let caller = u32::try_from(caller).ok().and_then(|node| self.membership.get(node));
+        Progress { disk, watermark, caller_state: caller.map(|record| record.state) }
+    }
+
     async fn poll(&self, node: u64) -> Option<(u32, HeartbeatResponse)> {
         let route = Route { node, class: Class::Control, service: HEARTBEAT_SERVICE };
         // Keep Raft connections open, so that an election does not wait for handshakes.
         self.membership.connect(Route { class: Class::Journal, ..route });
         let begun = Instant::now();
-        let heartbeat: Heartbeat = self.membership.call(route, &(), INTERVAL).await.ok()?;
+        let body = self.network.request(route, wire::encode(&()), INTERVAL).await.ok()?;
+        let (heartbeat, progress) = decode(&body)?;
         let round_trip = begun.elapsed();
-        Some((u32::try_from(node).ok()?, HeartbeatResponse { heartbeat, round_trip }))
+        Some((u32::try_from(node).ok()?, HeartbeatResponse { heartbeat, round_trip, progress }))
     }
 
     /// Polls every peer once.
@@ -131,7 +199,10 @@ impl Heartbeats {
         let responses = join_all(others.iter().map(|node| self.poll(*node))).await;
         let responses: BTreeMap<u32, HeartbeatResponse> = responses.into_iter().flatten().collect();
         self.pin_snapshots(&responses);
+        self.note_probations(&responses);
+        self.follow_own_state(&responses);
         let before = std::mem::replace(&mut *self.responses.lock(), responses);
+        self.rounds.fetch_add(1, Ordering::Release);
         for node in before.into_keys().filter(|node| self.last_response(*node).is_none()) {
             tracing::warn!(node, "a node stopped answering heartbeats; see quorate node ls");
         }
@@ -141,6 +212,28 @@ impl Heartbeats {
         self.write_locality
             .lock()
             .record_round(self.membership.nodes().into_iter().filter_map(count));
+    }
+
+    fn note_probations(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
+        let mut on_probation = self.on_probation.lock();
+        for (node, response) in responses {
+            match response.progress.is_some_and(|progress| progress.disk.is_on_probation) {
+                true => on_probation.insert(*node),
+                false => on_probation.remove(node),
+            };
+        }
+    }
+
+    /// A node with a sick disk takes its own state from the peer that has applied most, until it has caught up.
+    fn follow_own_state(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
+        let is_sick = self.disk.lock().health.is_sick();
+        let reports = responses.values().filter_map(|response| response.progress);
+        if let Some(newest) = reports.max_by_key(|progress| progress.watermark)
+            && (is_sick || self.membership.has_reported_state())
+        {
+            let is_ahead = newest.watermark > self.storage.watermark();
+            self.membership.set_reported_state(newest.caller_state.filter(|_| is_ahead));
+        }
     }
 
     fn pin_snapshots(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
@@ -159,13 +252,39 @@ impl Heartbeats {
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
         loop {
             self.round().await;
-            tokio::time::sleep(INTERVAL).await;
+            // The timeout is the usual end of the pause.
+            let _ = tokio::time::timeout(INTERVAL, self.poll_soon.notified()).await;
         }
     }
 }
 
 impl Service for Heartbeats {
-    fn request(&self, _caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        Box::pin(std::future::ready(Ok(wire::encode(&self.own()))))
+    fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let body = wire::encode(&(self.own(), Some(self.progress(caller.node))));
+        Box::pin(std::future::ready(Ok(body)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_with_and_without_trailing_fields_are_read_by_both_releases() {
+        let (time, clock_error) = (Timestamp(1), Duration::ZERO);
+        let heartbeat = Heartbeat { time, clock_error, commits: 7, oldest_snapshot: None };
+        let disk = DiskReport {
+            health: DiskHealth::Stalled,
+            is_on_probation: true,
+            longest_wait: Duration::from_secs(2),
+        };
+        let progress = Progress { disk, watermark: Timestamp(9), caller_state: None };
+        let (old, new) = (wire::encode(&heartbeat), wire::encode(&(heartbeat, Some(progress))));
+        assert_eq!(new[old.len()..], [1, 3, 1, 2, 0, 9, 0], "the encoding must not change");
+        let read = |body: &[u8]| decode(body).map(|(one, progress)| (one.commits, progress));
+        assert_eq!(read(&old), Some((7, None)));
+        assert_eq!(read(&new), Some((7, Some(progress))));
+        assert_eq!(read(&new[..new.len() - 1]), Some((7, None)));
+        assert_eq!(wire::decode::<Heartbeat>(&new).map(|one| one.commits), Ok(7));
     }
 }

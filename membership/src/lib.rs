@@ -16,7 +16,7 @@
 //! | adding a node | [`join`], `snapshot` |
 //! | replacing a node that has lost its data | [`replacement`] |
 //! | choosing voters and leaders | `placement`, `witness` |
-//! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check` |
+//! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check`, [`disk`] |
 //! | log compaction | [`trimming`], [`resync`] |
 //! | loss of quorum | [`recovery`] |
 //! | requests that cross nodes | [`commit`], [`remote_reads`] |
@@ -34,6 +34,7 @@ pub mod clocks;
 pub mod cluster_version;
 pub mod commands;
 pub mod commit;
+pub mod disk;
 mod error;
 pub mod fault_tolerance;
 #[cfg(test)]

@@ -33,6 +33,8 @@ use crate::changes::MembershipChanges;
 use crate::clocks::{ClockStatus, ClockSync};
 use crate::cluster_version::Versions;
 use crate::commit::AttemptIds;
+use crate::disk::DiskHealth;
+use crate::disk::monitor::DiskMonitor;
 use crate::heartbeat::Heartbeats;
 use crate::hooks::Hooks;
 use crate::join::JoinRequest;
@@ -131,6 +133,7 @@ pub struct Member {
     changes: Arc<MembershipChanges>,
     versions: Arc<Versions>,
     quorum: Arc<QuorumMonitor>,
+    disk: Arc<DiskMonitor>,
     clock_sync: Option<Arc<ClockSync>>,
     network: Network,
     failure: FailureSignal,
@@ -181,6 +184,11 @@ impl Member {
 
     pub fn quorum(&self) -> &Arc<QuorumMonitor> {
         &self.quorum
+    }
+
+    /// This node's disk. A lone node finds a stall only by comparing two calls.
+    pub fn disk_health(&self) -> DiskHealth {
+        self.disk.health()
     }
 
     pub fn network(&self) -> &Network {
@@ -310,7 +318,9 @@ impl Member {
             let Ok(status) = journals.status(journal) else { return };
             let successor = status.members.iter().find(|member| {
                 let is_caught_up = member.lacks.is_some_and(|lag| lag < MAX_LAG_TO_LEAD);
-                member.node != own && member.votes && is_caught_up
+                let may_lead =
+                    u32::try_from(member.node).is_ok_and(|node| self.heartbeats().may_lead(node));
+                member.node != own && member.votes && is_caught_up && may_lead
             });
             if let Some(successor) = successor
                 && journals.transfer_leader(journal, successor.node).await.is_ok()

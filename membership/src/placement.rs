@@ -35,6 +35,8 @@ pub struct Placement<'a> {
     pub settings: &'a ClusterSettings,
     /// The journal's home region, or else the region that most commits come from.
     pub home: Option<&'a str>,
+    /// False for a node whose disk is sick, or was a short while ago.
+    pub may_lead: &'a (dyn Fn(u32) -> bool + Sync),
     pub is_reachable: &'a (dyn Fn(u32) -> bool + Sync),
 }
 
@@ -139,14 +141,18 @@ impl Placement<'_> {
         })
     }
 
+    /// Whether the member is another voter that could lead at once.
+    fn can_take_over(&self, member: &Member) -> bool {
+        let is_caught_up = member.lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
+        let is_well = |node| (self.is_reachable)(node) && (self.may_lead)(node);
+        let is_other_voter = member.votes && member.node != self.own;
+        is_other_voter && is_caught_up && u32::try_from(member.node).is_ok_and(is_well)
+    }
+
     /// A caught-up voter that ranks better as leader than this node.
     fn successor(&self) -> Option<u64> {
         let own = self.leader_rank(self.own).unwrap_or(usize::MAX);
-        let voters = self.status.members.iter().filter(|member| {
-            let is_caught_up = member.lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
-            let is_reachable = || u32::try_from(member.node).is_ok_and(|n| (self.is_reachable)(n));
-            member.votes && member.node != self.own && is_caught_up && is_reachable()
-        });
+        let voters = self.status.members.iter().filter(|member| self.can_take_over(member));
         let ranked =
             voters.filter_map(|member| Some((self.leader_rank(member.node)?, member.node)));
         ranked.filter(|(leader_rank, _)| *leader_rank < own).min().map(|(_, node)| node)
@@ -237,7 +243,8 @@ mod tests {
         dead: u32,
     ) -> Step {
         let is_reachable = &|node| node != dead;
-        Placement { own: 1, status, nodes, settings, home: None, is_reachable }.next_step()
+        Placement { own: 1, status, nodes, settings, home: None, may_lead: &|_| true, is_reachable }
+            .next_step()
     }
 
     fn vote(voters: &[u64]) -> Step {
@@ -333,6 +340,28 @@ mod tests {
     }
 
     #[test]
+    fn leadership_is_not_moved_to_a_node_with_a_sick_disk() {
+        let nodes = [record(1, "e", "a"), record(2, "w", "a"), record(3, "n", "a")];
+        let (status, settings) = (&all_caught_up(&nodes, &[1, 2, 3]), &settings(3, &["n", "w"]));
+        let next = |sick: &[u32]| {
+            let (may_lead, is_reachable) = (&|node| !sick.contains(&node), &|_| true);
+            Placement {
+                own: 1,
+                status,
+                nodes: &nodes,
+                settings,
+                home: None,
+                may_lead,
+                is_reachable,
+            }
+            .next_step()
+        };
+        assert_eq!(next(&[]), Step::TransferLeader(3));
+        assert_eq!(next(&[3]), Step::TransferLeader(2));
+        assert_eq!(next(&[2, 3]), Step::Done);
+    }
+
+    #[test]
     fn a_home_has_a_voter_of_its_journal_and_that_one_leads() {
         let regions = ["e", "w", "n", "s"];
         let nodes: Vec<NodeRecord> =
@@ -341,7 +370,16 @@ mod tests {
             let (status, settings) = (all_caught_up(&nodes, voting), settings(3, &["e"]));
             let is_reachable = &|node| node != dead;
             let (status, settings, home) = (&status, &settings, Some(home));
-            Placement { own: 1, status, nodes: &nodes, settings, home, is_reachable }.next_step()
+            Placement {
+                own: 1,
+                status,
+                nodes: &nodes,
+                settings,
+                home,
+                may_lead: &|_| true,
+                is_reachable,
+            }
+            .next_step()
         };
         assert_eq!(next(&[1], "s", 0), vote(&[1, 2, 4]));
         assert_eq!(next(&[1, 2, 4], "s", 0), Step::TransferLeader(4));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use runtime::files::Files;
 use storage::{KvEngine, Storage, StorageOptions};
 
+use crate::disk::FreeSpace;
 use crate::trimming::StorageEvents;
 use crate::{FailureSignal, Identity, NodeError};
 
@@ -48,6 +49,9 @@ pub trait Platform: Send + Sync {
 
     /// Whether the disk has room for a transaction of this size. Called for every commit.
     fn has_space(&self, bytes: u64, now_ms: u64) -> bool;
+
+    /// Called several times a second.
+    fn free_space(&self) -> FreeSpace;
 
     /// Runs `work` where it may block.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);

@@ -110,6 +110,8 @@ pub struct Membership {
     /// Removed, whatever the table says.
     lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
+    /// This node's state according to its peers, while its disk keeps it from applying the change.
+    reported_state: RwLock<Option<NodeState>>,
     is_multi_node: AtomicBool,
     version: ActiveVersion,
     changed: watch::Sender<u64>,
@@ -137,6 +139,7 @@ impl Membership {
             nodes: RwLock::default(),
             lost,
             settings: RwLock::default(),
+            reported_state: RwLock::default(),
             is_multi_node: AtomicBool::new(false),
             version: ActiveVersion::new(version),
             changed: watch::Sender::new(0),
@@ -216,7 +219,28 @@ impl Membership {
 
     /// A node without a row counts as a member.
     pub fn own_state(&self) -> NodeState {
-        self.get(self.node_id).map_or(NodeState::Member, |record| record.state)
+        match self.get(self.node_id).map_or(NodeState::Member, |record| record.state) {
+            stored @ (NodeState::Member | NodeState::Drained) => {
+                self.reported_state.read().unwrap_or(stored)
+            }
+            stored => stored,
+        }
+    }
+
+    pub(crate) fn has_reported_state(&self) -> bool {
+        self.reported_state.read().is_some()
+    }
+
+    /// Takes a drain or an undrain that this node has not applied yet.
+    pub(crate) fn set_reported_state(&self, state: Option<NodeState>) {
+        let stored = self.get(self.node_id).map(|record| record.state);
+        let state = state.filter(|state| {
+            matches!(state, NodeState::Member | NodeState::Drained) && Some(*state) != stored
+        });
+        let before = std::mem::replace(&mut *self.reported_state.write(), state);
+        if before != state {
+            self.changed.send_modify(|version| *version += 1);
+        }
     }
 
     /// `None` if the node is connected, or no connection was attempted.

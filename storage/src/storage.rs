@@ -31,6 +31,7 @@ use crate::layout::{
 };
 use crate::maintenance::Dirt;
 use crate::measure::Measure;
+use crate::progress::{Operations, StorageProgress};
 use crate::range_deletions::{DeletionSet, RangeDeletion, RangeDeletions};
 use crate::row_cache::RowCache;
 use crate::sorted_reads::{self, SCAN_KEYS_MIN};
@@ -85,6 +86,8 @@ pub struct Storage {
     condition: RwLock<Condition>,
     reach: OnceLock<Arc<dyn Reach>>,
     pub(crate) dirt: Dirt,
+    batches: Operations,
+    flushes: Operations,
     measure: Arc<Measure>,
 }
 
@@ -136,6 +139,8 @@ impl Storage {
             }),
             reach: OnceLock::new(),
             dirt: Dirt::default(),
+            batches: Operations::default(),
+            flushes: Operations::default(),
             measure: Arc::new(Measure::new()),
         }))
     }
@@ -216,9 +221,16 @@ impl Storage {
         Ok(())
     }
 
+    /// Takes no lock and does not touch the disk.
+    pub fn progress(&self) -> StorageProgress {
+        let (pending_batch, pending_flush) = (self.batches.pending(), self.flushes.pending());
+        StorageProgress { pending_batch, pending_flush }
+    }
+
     /// Makes what is applied durable and returns what that is. Journals may forget up to these positions.
     pub fn persist(&self) -> Result<Applied, EngineError> {
         let applied = self.writer.lock().stored.clone();
+        let _running = self.flushes.begin();
         self.engine.persist().inspect_err(|error| self.note(error))?;
         self.measure.persists.increment(1);
         Ok(applied)
@@ -325,6 +337,7 @@ impl Storage {
     }
 
     fn apply_all(&self, delivery: &Delivery) -> Result<(), EngineError> {
+        let _running = self.batches.begin();
         let mut writer = self.writer.lock();
         let done = writer.applied.watermark;
         if delivery.watermark <= done {
@@ -344,6 +357,7 @@ impl Storage {
                 reached(Mark::DeliveryInParts);
                 let applied = Applied { watermark: last, ..writer.applied.clone() };
                 self.write_batch(&mut writer, builder, applied)?;
+                self.batches.step();
                 builder = self.builder();
             }
             builder.add(transaction, self.options.share)?;

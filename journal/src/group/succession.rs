@@ -8,6 +8,7 @@
 //! deposes nobody. Safety never rested on the wait (`docs/commit-protocol.md`). A machine that falls silent is noticed by its silence, as ever.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -43,6 +44,7 @@ pub(crate) async fn watch(
     transport: Arc<dyn Transport>,
     heartbeat: Duration,
     candidacy: Candidacy,
+    may_campaign: Arc<AtomicBool>,
 ) {
     let mut changes = raft.server_metrics();
     loop {
@@ -65,7 +67,7 @@ pub(crate) async fn watch(
         let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await;
         // By then the others have looked too.
         tokio::time::sleep(heartbeat / 2 + heartbeat * before).await;
-        if following(&raft, candidacy) == followed {
+        if following(&raft, candidacy) == followed && may_campaign.load(Ordering::Relaxed) {
             let _ = raft.trigger().elect(true).await;
             // Standing again would discard the answers that are on their way.
             tokio::time::sleep(heartbeat * 2).await;

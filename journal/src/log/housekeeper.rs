@@ -82,6 +82,10 @@ fn next_task(state: &mut State) -> Option<Task> {
 }
 
 fn finish(shared: &Shared, result: io::Result<Spare>) {
+    // Before the lock is taken: the process's log may be on the same disk.
+    if let Err(error) = &result {
+        tracing::warn!(%error, "could not preallocate a WAL segment");
+    }
     let mut state = shared.state.lock();
     let space = &mut state.space;
     space.attempts += 1;
@@ -92,7 +96,6 @@ fn finish(shared: &Shared, result: io::Result<Spare>) {
             space.spare.replace(spare)
         }
         Err(error) => {
-            tracing::warn!(%error, "could not preallocate a WAL segment");
             space.problem = Some(Arc::new(error));
             None
         }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -197,7 +198,9 @@ impl Writer {
 
     /// `false`: the log is broken.
     pub fn write_or_stop(&mut self, work: VecDeque<Request>, hints: HashMap<u32, EntryId>) -> bool {
-        let Err((failure, waiting)) = self.write(work, hints) else { return true };
+        let written = self.write(work, hints);
+        self.shared.progress.is_writing.store(false, Ordering::Relaxed);
+        let Err((failure, waiting)) = written else { return true };
         // First the log is stopped, then they hear: who hears and asks again must not be accepted.
         self.shared.poison(failure.clone());
         for done in waiting {
@@ -225,6 +228,7 @@ impl Writer {
             }
             self.shared.wake.wait(&mut state);
         }
+        self.shared.progress.is_writing.store(true, Ordering::Relaxed);
         let mut work = std::mem::take(&mut state.queue);
         if work.len() > 1 && fires(Site::LogBatchOfOne) {
             state.queue = work.split_off(1);
@@ -326,6 +330,7 @@ impl Writer {
             self.file.sync_data().map_err(|error| self.failure("sync", error))?;
             self.metrics.record_sync(started.elapsed(), batch.bytes, batch.records);
         }
+        self.shared.progress.batches.fetch_add(1, Ordering::Relaxed);
         self.end += batch.bytes;
         let sequence = self.sequence();
         {

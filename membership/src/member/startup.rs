@@ -32,6 +32,8 @@ use crate::changes::MembershipChanges;
 use crate::clocks::{CLOCK_SERVICE, ClockSync};
 use crate::cluster_version::{VERSION_SERVICE, VersionService, Versions};
 use crate::commit::CommitService;
+use crate::disk::forwarding::{DRAIN_SERVICE, DrainService};
+use crate::disk::monitor::DiskMonitor;
 use crate::handover::{HANDOVER_SERVICE, HandoverService};
 use crate::heartbeat::{HEARTBEAT_SERVICE, Heartbeats};
 use crate::join::JoinService;
@@ -110,7 +112,12 @@ impl Startup {
         };
         let version = membership.version().clone();
         network.relay_when(move || version.allows(ClusterVersion::V2));
-        let heartbeats = Heartbeats::new(membership.clone(), clock_sync.clone(), storage.clone());
+        let heartbeats = Heartbeats::new(
+            membership.clone(),
+            network.clone(),
+            clock_sync.clone(),
+            storage.clone(),
+        );
         services.register(HEARTBEAT_SERVICE, heartbeats.clone());
         Ok(Startup {
             config,
@@ -251,6 +258,7 @@ impl Startup {
                 config.finalize_after,
             ),
             quorum: QuorumMonitor::new(context.clone()),
+            disk: DiskMonitor::new(context.clone(), config.min_election_timeout),
             clock_sync: self.clock_sync.clone(),
             network: config.network.clone(),
             failure: self.failure.clone(),
@@ -293,6 +301,7 @@ impl Startup {
             Arc::new(HandoverService::new(self.membership.clone(), adjudicators.clone()));
         context.journals.add_leader_state(Arc::<HandoverService>::downgrade(&handover));
         rpc.register(HANDOVER_SERVICE, handover);
+        rpc.register(DRAIN_SERVICE, Arc::new(DrainService(changes.clone())));
         rpc.register(TRIM_SERVICE, Arc::new(TrimService(trimmer.clone())));
         rpc.register(VERSION_SERVICE, Arc::new(VersionService(versions.clone())));
         rpc.register(transport::STRANGERS, Arc::new(join));
@@ -310,6 +319,7 @@ impl Startup {
     fn spawn_tasks(&self, member: &Member) {
         runtime::spawn(member.versions.clone().run());
         runtime::spawn(self.heartbeats.clone().run());
+        runtime::spawn(member.disk.clone().run());
         if let Some(sync) = self.clock_sync.clone() {
             sync.connect(member.journals().clone());
             let failure = self.failure.clone();

@@ -90,6 +90,7 @@ impl Reconciler {
             nodes: &membership.all(),
             settings: &settings,
             home: home.or(writing.as_ref()).map(String::as_str),
+            may_lead: &|node| heartbeats.may_lead(node),
             is_reachable: &|node| membership.is_reachable(node),
         };
         Ok(placement.next_step())

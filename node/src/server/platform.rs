@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use membership::disk::FreeSpace;
 use membership::platform::Folder;
 use membership::trimming::StorageEvents;
 use membership::{FailureSignal, Identity, NodeError, Platform};
@@ -94,6 +95,14 @@ impl Platform for SystemPlatform {
 
     fn has_space(&self, bytes: u64, now_ms: u64) -> bool {
         self.space.admits(bytes, now_ms)
+    }
+
+    fn free_space(&self) -> FreeSpace {
+        match self.space.usage() {
+            Some(disk) if disk.free_bytes < disk.reserve_bytes => FreeSpace::BelowReserve,
+            Some(disk) if disk.free_bytes / 2 < disk.reserve_bytes => FreeSpace::Low,
+            _ => FreeSpace::Enough,
+        }
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use membership::disk::FreeSpace;
 use membership::platform::Folder;
 use membership::trimming::StorageEvents;
 use membership::{FailureSignal, Identity, NodeError, Platform};
@@ -82,6 +83,10 @@ impl Platform for Setup {
     /// A full disk is left for the WAL to meet.
     fn has_space(&self, _bytes: u64, _now_ms: u64) -> bool {
         true
+    }
+
+    fn free_space(&self) -> FreeSpace {
+        FreeSpace::Enough
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {

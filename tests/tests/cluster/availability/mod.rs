@@ -4,6 +4,7 @@ mod cut_links;
 mod proxy;
 mod quorum;
 mod retention;
+mod sick_disks;
 mod silences;
 
 use std::time::Duration;

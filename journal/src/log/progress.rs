@@ -1,0 +1,59 @@
+//! What the log is waiting for, for whoever judges the disk. It reads no clock: an observer who gets the same number twice
+//! knows that nothing has finished in between.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use super::{Log, housekeeper};
+
+/// Kept by the writer.
+#[derive(Default)]
+pub(crate) struct WriterProgress {
+    pub is_writing: AtomicBool,
+    pub batches: AtomicU64,
+}
+
+/// A sample of the log's work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogProgress {
+    /// The number of the batch that is being written or waits to be.
+    pub pending_batch: Option<u64>,
+    /// The number of the segment allocation in progress.
+    pub pending_segment: Option<u64>,
+    /// The last allocation of a segment failed for lack of space.
+    pub is_full: bool,
+}
+
+impl Log {
+    /// Does not touch the disk.
+    pub fn progress(&self) -> LogProgress {
+        let (state, writer) = (self.shared.state.lock(), &self.shared.progress);
+        let is_busy = !state.queue.is_empty() || writer.is_writing.load(Ordering::Relaxed);
+        let problem = state.space.problem.as_ref().map(|error| error.kind());
+        LogProgress {
+            pending_batch: is_busy.then(|| writer.batches.load(Ordering::Relaxed)),
+            pending_segment: state.space.preparing.then_some(state.space.attempts),
+            is_full: problem == Some(io::ErrorKind::StorageFull),
+        }
+    }
+
+    /// Repeats a failed allocation in the background. Otherwise only an append that lacks room does.
+    pub fn retry_allocation(&self) {
+        {
+            let space = &mut self.shared.state.lock().space;
+            if space.problem.is_none() || space.preparing {
+                return;
+            }
+            if space.spare.is_some() {
+                // What failed was a larger segment for one entry, which has been refused.
+                space.problem = None;
+                return;
+            }
+            space.wanted = space.wanted.or(Some(self.shared.config.segment_bytes));
+        }
+        self.shared.housekeeping.notify_all();
+        if self.shared.in_task {
+            housekeeper::work_off(&self.shared);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Disk health, and what a node with a sick disk does about it.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `detector` | judges the disk from samples of its progress, and by comparison with the peers' disks |
+//! | `monitor` | takes the samples; gives up leadership and stays out of elections while the disk is sick |
+//! | `forwarding` | has a peer commit the operator's commands |
+//!
+//! Example: the leader's file system freezes. Its WAL writer finishes nothing for two seconds, while the heartbeats of the
+//! followers report no such wait. The leader asks a follower to stand for election, which takes no write of its own, and
+//! the followers elect that one. When the write returns, the node catches up, and ten seconds later it may lead again.
+
+pub(crate) mod detector;
+pub(crate) mod forwarding;
+pub(crate) mod monitor;
+
+use serde::{Deserialize, Serialize};
+
+/// The condition of a node's disk. See [`crate::Member::disk_health`] and [`crate::heartbeat::Heartbeats::disk_health`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskHealth {
+    #[default]
+    Healthy,
+    /// Less than twice the reserve is free. Only a warning.
+    LowSpace,
+    /// Less than the reserve is free, or the WAL cannot allocate a segment.
+    Full,
+    /// A write or an fsync of the WAL or of storage does not return.
+    Stalled,
+    /// WAL writes keep taking much longer than on the peers.
+    Slow,
+}
+
+impl DiskHealth {
+    /// Whether the node should not lead.
+    pub fn is_sick(self) -> bool {
+        match self {
+            DiskHealth::Healthy | DiskHealth::LowSpace => false,
+            DiskHealth::Full | DiskHealth::Stalled | DiskHealth::Slow => true,
+        }
+    }
+
+    /// The same as in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            DiskHealth::Healthy => "healthy",
+            DiskHealth::LowSpace => "low-space",
+            DiskHealth::Full => "full",
+            DiskHealth::Stalled => "stalled",
+            DiskHealth::Slow => "slow",
+        }
+    }
+}
+
+/// The free space of the data directory's file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FreeSpace {
+    Enough,
+    /// Less than twice the reserve.
+    Low,
+    BelowReserve,
+}

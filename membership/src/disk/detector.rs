@@ -1,0 +1,301 @@
+//! Judges a disk from samples of its progress. A state machine without I/O.
+//!
+//! | health | begins when | ends when |
+//! | --- | --- | --- |
+//! | stalled | one operation has waited for the limit, and four times as long as the peers' longest recent wait; or for five times the limit | it finishes |
+//! | slow | WAL writes of a fifth of the limit or more fill twice the limit in ten seconds, and take four times the peers' longest | that no longer holds |
+//! | full | free space is below the reserve, or the WAL or storage is refused space | there is space |
+//!
+//! Nodes on one overloaded machine or disk all wait, so the comparison makes none of them sick.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use journal::LogProgress;
+use serde::{Deserialize, Serialize};
+use storage::StorageProgress;
+
+use super::{DiskHealth, FreeSpace};
+
+/// The lowest stall limit.
+const STALL_LIMIT: Duration = Duration::from_secs(2);
+/// A wait of so many limits is a stall whatever the peers report.
+const LIMITS_WITHOUT_COMPARISON: u32 = 5;
+/// A WAL write is slow from this fraction of the limit on.
+const SLOW_DIVISOR: u32 = 5;
+const SLOW_WRITES_MIN: u32 = 3;
+/// How many times longer than a peer a node must wait to count as worse.
+const WORSE_FACTOR: u32 = 4;
+/// How long a finished wait is remembered.
+const WINDOW: Duration = Duration::from_secs(10);
+/// How long a node must have been well before leadership is moved back to it.
+const PROBATION: Duration = Duration::from_secs(10);
+/// Waits are divided by these: a WAL write, a storage batch, a storage flush, and the allocation of a segment. The later
+/// ones move much more data, so they take longer on a healthy disk too.
+const DIVISORS: [u32; 4] = [1, 2, 2, 5];
+const WAL: usize = 0;
+
+/// What a node's heartbeats say of its disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskReport {
+    pub health: DiskHealth,
+    /// The disk is sick or was a short while ago.
+    pub is_on_probation: bool,
+    /// Within the last ten seconds, including a wait that has not ended.
+    pub longest_wait: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    pub log: LogProgress,
+    pub storage: StorageProgress,
+    pub space: FreeSpace,
+    pub is_storage_full: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Pending {
+    operation: Option<u64>,
+    wait: Duration,
+}
+
+struct Finished {
+    at: Duration,
+    kind: usize,
+    wait: Duration,
+}
+
+pub struct Detector {
+    limit: Duration,
+    now: Duration,
+    pending: [Pending; DIVISORS.len()],
+    /// Only waits that span two samples, so the window bounds their number.
+    finished: VecDeque<Finished>,
+    space: FreeSpace,
+    is_stalled: bool,
+    is_slow: bool,
+    sick_at: Option<Duration>,
+}
+
+impl Detector {
+    /// An operator who tolerates long stalls in elections tolerates them here too.
+    pub fn new(min_election_timeout: Duration) -> Detector {
+        Detector {
+            limit: STALL_LIMIT.max(min_election_timeout),
+            now: Duration::ZERO,
+            pending: Default::default(),
+            finished: VecDeque::new(),
+            space: FreeSpace::Enough,
+            is_stalled: false,
+            is_slow: false,
+            sick_at: None,
+        }
+    }
+
+    /// Takes the next sample, `elapsed` after the last.
+    pub fn observe(&mut self, sample: Sample, elapsed: Duration) {
+        self.note_sickness();
+        self.now += elapsed;
+        let Sample { log, storage, space, is_storage_full } = sample;
+        let operations =
+            [log.pending_batch, storage.pending_batch, storage.pending_flush, log.pending_segment];
+        for (kind, operation) in operations.into_iter().enumerate() {
+            let pending = &mut self.pending[kind];
+            if operation.is_some() && operation == pending.operation {
+                pending.wait += elapsed / DIVISORS[kind];
+                continue;
+            }
+            if !pending.wait.is_zero() {
+                self.finished.push_back(Finished { at: self.now, kind, wait: pending.wait });
+            }
+            *pending = Pending { operation, wait: Duration::ZERO };
+        }
+        while self.finished.front().is_some_and(|one| self.now - one.at > WINDOW) {
+            self.finished.pop_front();
+        }
+        // Storage keeps its condition until the next batch, which an idle cluster never sends.
+        let is_refused = log.is_full || is_storage_full && space != FreeSpace::Enough;
+        self.space = if is_refused { FreeSpace::BelowReserve } else { space };
+        let wait = self.current_wait();
+        self.is_stalled =
+            self.is_stalled && wait >= self.limit || wait / LIMITS_WITHOUT_COMPARISON >= self.limit;
+        self.is_slow &= self.slow_write().is_some();
+    }
+
+    /// Takes the longest waits that the peers have just reported.
+    pub fn compare(&mut self, mut peers: Vec<Duration>) {
+        self.note_sickness();
+        peers.sort();
+        // The lower median, so that a second sick disk does not hide this one.
+        let usual = peers.get(peers.len().saturating_sub(1) / 2);
+        let is_worse = |own: Duration| usual.is_some_and(|usual| own / WORSE_FACTOR >= *usual);
+        self.is_stalled |= self.needs_comparison() && is_worse(self.current_wait());
+        self.is_slow = self.slow_write().is_some_and(is_worse);
+    }
+
+    /// Whether the peers' reports would decide on a stall.
+    pub fn needs_comparison(&self) -> bool {
+        !self.is_stalled && self.current_wait() >= self.limit
+    }
+
+    pub fn report(&self) -> DiskReport {
+        let health = self.health();
+        let waits = self.finished.iter().map(|one| one.wait);
+        DiskReport {
+            health,
+            is_on_probation: health.is_sick()
+                || self.sick_at.is_some_and(|at| self.now - at < PROBATION),
+            longest_wait: waits.fold(self.current_wait(), Duration::max),
+        }
+    }
+
+    /// Whether this disk is sick, and the peer's is neither sick nor about to be found so.
+    pub fn is_worse_than(&self, peer: &DiskReport) -> bool {
+        let own_wait = match self.health() {
+            DiskHealth::Healthy | DiskHealth::LowSpace => return false,
+            DiskHealth::Full => Duration::MAX,
+            DiskHealth::Stalled => self.current_wait(),
+            DiskHealth::Slow => self.slow_write().unwrap_or_default(),
+        };
+        !peer.health.is_sick() && own_wait / WORSE_FACTOR >= peer.longest_wait
+    }
+
+    fn health(&self) -> DiskHealth {
+        match self.space {
+            FreeSpace::BelowReserve => DiskHealth::Full,
+            _ if self.is_stalled => DiskHealth::Stalled,
+            _ if self.is_slow => DiskHealth::Slow,
+            FreeSpace::Low => DiskHealth::LowSpace,
+            FreeSpace::Enough => DiskHealth::Healthy,
+        }
+    }
+
+    fn note_sickness(&mut self) {
+        if self.health().is_sick() {
+            self.sick_at = Some(self.now);
+        }
+    }
+
+    fn current_wait(&self) -> Duration {
+        self.pending.iter().map(|one| one.wait).max().unwrap_or_default()
+    }
+
+    /// The mean of the slow WAL writes, if they are frequent.
+    fn slow_write(&self) -> Option<Duration> {
+        let is_slow = |one: &&Finished| one.kind == WAL && one.wait >= self.limit / SLOW_DIVISOR;
+        let slow = self.finished.iter().filter(is_slow);
+        let (count, total) =
+            slow.fold((0, Duration::ZERO), |(count, total), one| (count + 1, total + one.wait));
+        (count >= SLOW_WRITES_MIN && total / 2 >= self.limit).then(|| total / count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICK: Duration = Duration::from_millis(100);
+
+    fn idle() -> Sample {
+        let (log, storage) = Default::default();
+        Sample { log, storage, space: FreeSpace::Enough, is_storage_full: false }
+    }
+
+    fn writing(batch: u64) -> Sample {
+        Sample { log: LogProgress { pending_batch: Some(batch), ..idle().log }, ..idle() }
+    }
+
+    /// Three nodes that sample and compare at every tick. Returns what the first is afterwards.
+    fn run(nodes: &mut [Detector; 3], ticks: u64, at: impl Fn(u64) -> [Sample; 3]) -> DiskHealth {
+        for tick in 0..ticks {
+            for (node, sample) in nodes.iter_mut().zip(at(tick)) {
+                node.observe(sample, TICK);
+            }
+            let waits = nodes.each_ref().map(|node| node.report().longest_wait);
+            for (index, node) in nodes.iter_mut().enumerate() {
+                node.compare(vec![waits[(index + 1) % 3], waits[(index + 2) % 3]]);
+            }
+        }
+        nodes[0].report().health
+    }
+
+    fn three() -> [Detector; 3] {
+        [Duration::ZERO; 3].map(Detector::new)
+    }
+
+    #[test]
+    fn a_write_that_hangs_on_one_node_is_a_stall_until_it_returns() {
+        let nodes = &mut three();
+        let hanging = |tick| [writing(0), writing(tick), writing(tick)];
+        assert_eq!(run(nodes, 20, hanging), DiskHealth::Healthy);
+        assert_eq!(run(nodes, 1, hanging), DiskHealth::Stalled);
+        assert!(nodes[0].is_worse_than(&nodes[1].report()));
+        assert!(!nodes[1].is_worse_than(&nodes[0].report()));
+        assert_eq!(run(nodes, 1, |_| [idle(); 3]), DiskHealth::Healthy);
+        run(nodes, 98, |_| [idle(); 3]);
+        assert!(nodes[0].report().is_on_probation);
+        run(nodes, 5, |_| [idle(); 3]);
+        assert_eq!(nodes[0].report(), DiskReport::default());
+    }
+
+    #[test]
+    fn a_hanging_storage_file_is_a_stall_while_the_wal_goes_on() {
+        for (pending_batch, pending_flush) in [(Some(7), None), (None, Some(7))] {
+            let (nodes, storage) = (&mut three(), StorageProgress { pending_batch, pending_flush });
+            let hanging = |tick| [Sample { storage, ..writing(tick) }, idle(), idle()];
+            assert_eq!(run(nodes, 40, hanging), DiskHealth::Healthy);
+            assert_eq!(run(nodes, 1, hanging), DiskHealth::Stalled);
+        }
+    }
+
+    #[test]
+    fn when_all_disks_hang_none_is_worse_than_another() {
+        let nodes = &mut three();
+        run(nodes, 10, |_| [writing(0), idle(), idle()]);
+        for tick in 10..300 {
+            let health = run(nodes, 1, |_| [writing(0); 3]);
+            assert_eq!(health == DiskHealth::Stalled, tick >= 100, "tick {tick}");
+            assert!(!nodes[0].is_worse_than(&nodes[1].report()), "tick {tick}");
+        }
+    }
+
+    #[test]
+    fn slow_writes_count_only_when_the_peers_are_much_faster() {
+        let every = |ticks: [u64; 3]| move |tick: u64| ticks.map(|ticks| writing(tick / ticks));
+        for (ticks, expected) in [
+            ([10, 1, 1], DiskHealth::Slow),
+            ([10, 10, 1], DiskHealth::Slow),
+            ([10, 5, 5], DiskHealth::Healthy),
+            ([10, 10, 10], DiskHealth::Healthy),
+            ([3, 1, 1], DiskHealth::Healthy),
+        ] {
+            let nodes = &mut three();
+            assert_eq!(run(nodes, 100, every(ticks)), expected, "{ticks:?}");
+            assert_eq!(run(nodes, 100, every([1; 3])), DiskHealth::Healthy, "{ticks:?}");
+        }
+    }
+
+    #[test]
+    fn a_longer_election_timeout_raises_the_limit() {
+        let nodes = &mut [Duration::from_secs(30); 3].map(Detector::new);
+        assert_eq!(run(nodes, 300, |_| [writing(0), idle(), idle()]), DiskHealth::Healthy);
+        assert_eq!(run(nodes, 1, |_| [writing(0), idle(), idle()]), DiskHealth::Stalled);
+    }
+
+    #[test]
+    fn low_space_is_a_warning_and_refused_space_is_a_sickness() {
+        let log = LogProgress { is_full: true, ..idle().log };
+        for (sample, expected) in [
+            (Sample { space: FreeSpace::Low, ..idle() }, DiskHealth::LowSpace),
+            (Sample { space: FreeSpace::BelowReserve, ..idle() }, DiskHealth::Full),
+            (Sample { space: FreeSpace::Low, is_storage_full: true, ..idle() }, DiskHealth::Full),
+            (Sample { is_storage_full: true, ..idle() }, DiskHealth::Healthy),
+            (Sample { log, ..idle() }, DiskHealth::Full),
+        ] {
+            let nodes = &mut three();
+            assert_eq!(run(nodes, 1, |_| [sample, sample, idle()]), expected);
+            assert!(!nodes[0].is_worse_than(&nodes[1].report()));
+            assert_eq!(nodes[0].is_worse_than(&nodes[2].report()), expected.is_sick());
+        }
+    }
+}

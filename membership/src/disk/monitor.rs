@@ -1,0 +1,223 @@
+//! Samples the disk, and keeps a node with a sick one from leading.
+//!
+//! A node steps down and stays out of a journal's elections only while a majority of the voters have better disks. Without
+//! such a majority no other leader could commit either, so nothing moves.
+//!
+//! Nothing here waits for the disk. A transfer of leadership is a message, after which the Raft group sends no more
+//! heartbeats; a group that is itself blocked on the WAL sends none anyway. The log may be a file on the sick disk, so
+//! another thread writes this module's lines.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use journal::GroupStatus;
+use parking_lot::Mutex;
+use protocol::JournalId;
+use storage::Condition;
+use tokio::time::Instant;
+
+use super::detector::{Detector, DiskReport, Sample};
+use super::{DiskHealth, FreeSpace};
+use crate::NodeState;
+use crate::member::Context;
+use crate::placement::MAX_LAG_TO_LEAD;
+
+const TICK: Duration = Duration::from_millis(100);
+/// No tick counts for longer, so that a pause of the whole process is not blamed on the disk.
+const LONGEST_TICK: Duration = Duration::from_millis(200);
+/// Between two requests to a Raft group to transfer its leadership.
+const STEP_DOWN_RETRY: Duration = Duration::from_secs(1);
+/// A sick node stands for election after all if no live peer has led for this long.
+const ABSTENTION_LIMIT: Duration = Duration::from_secs(5);
+const ALLOCATION_RETRY: Duration = Duration::from_secs(2);
+
+pub(crate) struct DiskMonitor {
+    context: Arc<Context>,
+    /// With the time of the last sample.
+    detector: Mutex<(Detector, Instant)>,
+}
+
+/// A journal in which this node should not lead.
+struct Abstention {
+    /// When it began, or a live peer was last seen to lead.
+    led_at: Instant,
+    stepped_down_at: Option<Instant>,
+}
+
+/// The voter to take over, if those for which `rank` is `Some` are a majority. A lower rank is better.
+fn successor<R: Ord>(status: &GroupStatus, rank: impl Fn(u64) -> Option<R>) -> Option<u64> {
+    let voters = || status.members.iter().filter(|member| member.votes);
+    let ranked = voters().filter_map(|member| {
+        let is_behind = member.lacks.is_none_or(|lacks| lacks > MAX_LAG_TO_LEAD);
+        Some((is_behind, rank(member.node)?, member.node))
+    });
+    let ranked: Vec<_> = ranked.collect();
+    let is_majority = ranked.len() * 2 > voters().count();
+    ranked.into_iter().min().filter(|_| is_majority).map(|(_, _, node)| node)
+}
+
+impl DiskMonitor {
+    pub fn new(context: Arc<Context>, min_election_timeout: Duration) -> Arc<DiskMonitor> {
+        let detector = Mutex::new((Detector::new(min_election_timeout), Instant::now()));
+        Arc::new(DiskMonitor { context, detector })
+    }
+
+    pub fn health(&self) -> DiskHealth {
+        // A lone node has no task that samples, because an idle process must sleep.
+        if !self.context.membership.is_multi_node() {
+            let sample = self.sample(Duration::MAX);
+            if sample.log.is_full && sample.space != FreeSpace::BelowReserve {
+                self.context.journals.retry_allocation();
+            }
+        }
+        self.report().health
+    }
+
+    fn report(&self) -> DiskReport {
+        self.detector.lock().0.report()
+    }
+
+    fn sample(&self, longest_tick: Duration) -> Sample {
+        let Context { journals, storage, platform, heartbeats, .. } = &*self.context;
+        let space = platform.free_space();
+        let is_storage_full = matches!(storage.condition(), Condition::Full { .. });
+        let (log, storage) = (journals.log_progress(), storage.progress());
+        let sample = Sample { log, storage, space, is_storage_full };
+        let (detector, sampled_at) = &mut *self.detector.lock();
+        let now = Instant::now();
+        detector.observe(sample, (now - *sampled_at).min(longest_tick));
+        *sampled_at = now;
+        heartbeats.set_disk(detector.report());
+        sample
+    }
+
+    /// Runs until the process ends. Sleeps while the node is alone.
+    pub async fn run(self: Arc<Self>) {
+        let Context { membership, heartbeats, journals, platform, .. } = &*self.context;
+        // The sender lives in `membership`.
+        let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
+        let mut abstentions: BTreeMap<JournalId, Abstention> = BTreeMap::new();
+        let (mut round, mut has_asked) = (heartbeats.rounds(), false);
+        let (mut logged, mut retried_at) = (DiskHealth::Healthy, Instant::now());
+        loop {
+            tokio::time::sleep(TICK).await;
+            let sample = self.sample(LONGEST_TICK);
+            if std::mem::replace(&mut round, heartbeats.rounds()) != round {
+                self.compare();
+            }
+            let needs_comparison = self.detector.lock().0.needs_comparison();
+            if needs_comparison && !has_asked {
+                heartbeats.poll_soon();
+            }
+            has_asked = needs_comparison;
+            for journal in self.context.journal_ids() {
+                let before = abstentions.remove(&journal);
+                let after = self.abstain(journal, before).await;
+                abstentions.extend(after.map(|abstention| (journal, abstention)));
+            }
+            let may_have_room = sample.log.is_full && sample.space != FreeSpace::BelowReserve;
+            if may_have_room && retried_at.elapsed() >= ALLOCATION_RETRY {
+                retried_at = Instant::now();
+                journals.retry_allocation();
+            }
+            let health = self.report().health;
+            if std::mem::replace(&mut logged, health) != health {
+                platform.spawn_blocking(Box::new(move || log_change(health)));
+            }
+        }
+    }
+
+    fn compare(&self) {
+        let Context { membership, heartbeats, .. } = &*self.context;
+        // Nodes without rows have too little work to be compared with.
+        let peers = membership.nodes().into_iter();
+        let peers = peers.filter(|one| one.node != membership.node_id() && one.role.keeps_rows());
+        let waits = peers.filter_map(|one| heartbeats.last_response(one.node)?.progress);
+        let waits = waits.map(|progress| progress.disk.longest_wait).collect();
+        let detector = &mut self.detector.lock().0;
+        detector.compare(waits);
+        heartbeats.set_disk(detector.report());
+    }
+
+    /// `None` unless the node is a live peer with a better disk. Peers of an older release report nothing and count as well.
+    fn rank(&self, node: u64) -> Option<(bool, bool, bool)> {
+        let Context { membership, heartbeats, .. } = &*self.context;
+        let node = u32::try_from(node).ok().filter(|node| *node != membership.node_id())?;
+        let (record, own) = (membership.get(node)?, membership.get(membership.node_id())?);
+        let disk = heartbeats.last_response(node)?.progress.map(|one| one.disk).unwrap_or_default();
+        let should_lead = record.role.keeps_rows() && record.state == NodeState::Member;
+        let is_remote = record.locality.region != own.locality.region;
+        let is_better = self.detector.lock().0.is_worse_than(&disk);
+        is_better.then_some((!should_lead, disk.is_on_probation, is_remote))
+    }
+
+    /// Steps down from one journal and stays out of its elections, or takes part again.
+    async fn abstain(&self, journal: JournalId, before: Option<Abstention>) -> Option<Abstention> {
+        let Context { journals, membership, heartbeats, .. } = &*self.context;
+        let status =
+            self.report().health.is_sick().then(|| journals.status(journal).ok()).flatten();
+        let next = status.as_ref().and_then(|status| successor(status, |node| self.rank(node)));
+        let (Some(status), Some(next)) = (status, next) else {
+            journals.set_may_campaign(journal, true);
+            return None;
+        };
+        let now = Instant::now();
+        let mut abstention = before.unwrap_or(Abstention { led_at: now, stepped_down_at: None });
+        let leader = status.leader.and_then(|leader| u32::try_from(leader).ok());
+        let is_leader = leader == Some(membership.node_id());
+        if !is_leader && leader.is_some_and(|leader| heartbeats.last_response(leader).is_some()) {
+            abstention.led_at = now;
+        }
+        journals.set_may_campaign(journal, now - abstention.led_at >= ABSTENTION_LIMIT);
+        if is_leader && abstention.stepped_down_at.is_none_or(|at| now - at >= STEP_DOWN_RETRY) {
+            if abstention.stepped_down_at.replace(now).is_none() {
+                metrics::counter!("quorate_disk_step_downs_total").increment(1);
+            }
+            // A blocked group takes no requests, and its followers elect another leader by themselves.
+            let _ = tokio::time::timeout(TICK, journals.step_down(journal, next)).await;
+        }
+        Some(abstention)
+    }
+}
+
+fn log_change(health: DiskHealth) {
+    let disk = health.name();
+    match health {
+        DiskHealth::Healthy => tracing::info!("the disk is healthy again"),
+        DiskHealth::LowSpace => tracing::warn!(disk, "the disk is low on space"),
+        DiskHealth::Full | DiskHealth::Stalled | DiskHealth::Slow => {
+            tracing::warn!(disk, "the disk is unhealthy; this node leads only if no other can");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use journal::Member;
+
+    use super::*;
+
+    /// Node 1 leads; nodes up to `voters` vote, and node 9 is a learner.
+    fn next(voters: u64, better: &[u64], behind: u64) -> Option<u64> {
+        let member = |node| {
+            let lacks = Some(if node == behind { MAX_LAG_TO_LEAD + 1 } else { 0 });
+            Member { node, votes: node != 9, lacks }
+        };
+        let members = (1..=voters).chain([9]).map(member).collect();
+        let status =
+            GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };
+        successor(&status, |node| better.iter().position(|one| *one == node))
+    }
+
+    #[test]
+    fn a_sick_leader_steps_down_only_for_a_majority_of_better_voters() {
+        assert_eq!(next(3, &[3, 2], 0), Some(3));
+        assert_eq!(next(3, &[3, 2], 3), Some(2), "one that has caught up comes first");
+        assert_eq!(next(3, &[], 0), None);
+        assert_eq!(next(3, &[2, 9], 0), None);
+        assert_eq!(next(1, &[9], 0), None);
+        assert_eq!(next(6, &[2, 3, 4], 0), None);
+        assert_eq!(next(6, &[2, 3, 4, 5], 0), Some(2));
+    }
+}

@@ -1,0 +1,141 @@
+//! A leader whose disk hangs, is slow or is full steps down, and leads again once it is well.
+
+use std::process::Command;
+
+use tempfile::TempDir;
+use tests::connect::{connect, rows};
+use tests::server::program;
+use tests::wait::poll_async;
+use tests::{Options, Server, forming};
+use tokio_postgres::Client;
+
+use super::{LIMIT, retry, until};
+
+const FOR_EVER_MS: u64 = 3_600_000;
+
+/// Delays the fsyncs of the nodes that are started with its options.
+struct DelayedSyncs(TempDir);
+
+impl DelayedSyncs {
+    fn new() -> DelayedSyncs {
+        let folder = TempDir::new().expect("a temporary directory");
+        let [state, source, library] =
+            ["state", "syncs.c", "syncs.so"].map(|name| folder.path().join(name));
+        std::fs::write(&source, include_str!("delayed_syncs.c")).expect("writable");
+        let compiled = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
+            .args(["-shared", "-fPIC", "-Wall", &format!("-DSTATE_FILE={state:?}"), "-o"])
+            .args([&library, &source])
+            .status();
+        assert!(compiled.expect("a C compiler").success());
+        DelayedSyncs(folder)
+    }
+
+    fn options(&self) -> Options {
+        let library = self.0.path().join("syncs.so");
+        Options { environment: vec![("LD_PRELOAD".into(), library.into())], ..Options::default() }
+    }
+
+    fn set(&self, folder: &str, delay_ms: u64) {
+        let [next, state] = ["next", "state"].map(|name| self.0.path().join(name));
+        std::fs::write(&next, format!("{delay_ms} /{folder}/")).expect("writable");
+        std::fs::rename(next, state).expect("writable");
+    }
+}
+
+fn order(server: &Server, arguments: &[&str]) {
+    let mut command = Command::new(program());
+    command.args(arguments).arg("--data-dir").arg(server.data_directory());
+    let output = command.output().expect("the program runs");
+    assert!(output.status.success(), "{output:?}\n{}", server.log());
+}
+
+/// Three nodes, of which the first is the preferred leader of both journals, and a client of the second.
+async fn cluster(first: Options) -> (Vec<Server>, Client) {
+    let first = Options { adjudicators: Some(2), ..first };
+    let first = first.with(&["--locality", "region=preferred,zone=a"]);
+    let servers = forming::nodes_of(vec![first, Options::default(), Options::default()], None);
+    order(&servers[0], &["cluster", "set", "--leader-region", "preferred"]);
+    let client = connect(&servers[1]).await;
+    retry(&client, "create table if not exists t (id int primary key)").await;
+    until("the first node leads", || forming::leaders(&servers[1]) == [1, 1]);
+    (servers, client)
+}
+
+/// Inserts rows until the second node's view of the leaders is the wanted one, and one more.
+async fn write_until(servers: &[Server], client: &Client, is_wanted: impl Fn(u64) -> bool) {
+    let insert = "insert into t select coalesce(max(id), 0) + 1 from t on conflict do nothing";
+    let write = || async {
+        retry(client, insert).await;
+        // Limits the load.
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        let leaders = forming::leaders(&servers[1]);
+        (leaders.len() == 2 && leaders.into_iter().all(&is_wanted)).then_some(())
+    };
+    assert!(poll_async(LIMIT, write).await.is_some(), "{}", servers[0].log());
+    retry(client, insert).await;
+}
+
+async fn assert_first_recovers(servers: &[Server], client: &Client) {
+    until("the first node leads again", || forming::leaders(&servers[1]) == [1, 1]);
+    let (recovered, count) = (connect(&servers[0]).await, "select count(*), max(id) from t");
+    retry(&recovered, "insert into t values (0) on conflict do nothing").await;
+    assert_eq!(rows(&recovered, count).await, rows(client, count).await);
+}
+
+async fn steps_down_and_returns(folder: &str, delay_ms: u64) {
+    let syncs = DelayedSyncs::new();
+    let (servers, client) = cluster(syncs.options()).await;
+    syncs.set(folder, delay_ms);
+    write_until(&servers, &client, |leader| leader > 1).await;
+    syncs.set(folder, 0);
+    assert_first_recovers(&servers, &client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_wal_hangs_steps_down_and_returns() {
+    steps_down_and_returns("journal", FOR_EVER_MS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_storage_hangs_steps_down_and_returns() {
+    steps_down_and_returns("storage", FOR_EVER_MS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_wal_is_slow_steps_down_and_returns() {
+    steps_down_and_returns("journal", 1_500).await;
+}
+
+mod needs_setup {
+    use tests::disk::Disk;
+    use tests::setup::as_root;
+
+    use super::*;
+
+    #[tokio::main]
+    async fn fill_drain_and_free() {
+        let disk = Disk::mount(600).expect("a tmpfs can be mounted");
+        let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
+        let (servers, client) = cluster(options.with(&["--disk-reserve", "128MiB"])).await;
+        let filler = disk.fill(0);
+        write_until(&servers, &client, |leader| leader > 1).await;
+        // Storage looks at the free space only after it has written a good deal.
+        retry(&client, "create table if not exists pad (id int primary key, body text)").await;
+        for id in 0..12 {
+            let row = format!("values ({id}, repeat('x', 1000000)) on conflict do nothing");
+            retry(&client, &format!("insert into pad {row}")).await;
+        }
+        let is_open = || std::net::TcpStream::connect(servers[0].sql_address()).is_ok();
+        order(&servers[0], &["node", "drain", "1"]);
+        until("the full node closes its SQL port", || !is_open());
+        order(&servers[0], &["node", "undrain", "1"]);
+        until("the full node opens its SQL port", is_open);
+        std::fs::remove_file(filler).expect("space is given back");
+        assert_first_recovers(&servers, &client).await;
+    }
+
+    #[test]
+    fn a_leader_whose_disk_is_full_steps_down_is_drained_and_returns() {
+        as_root(fill_drain_and_free);
+    }
+}
