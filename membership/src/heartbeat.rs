@@ -69,6 +69,8 @@ fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
 pub struct HeartbeatResponse {
     pub heartbeat: Heartbeat,
     pub round_trip: Duration,
+    /// Its disk is stalled, or it lacks a commit that this node had applied a round earlier.
+    pub is_lagging: bool,
     /// `None` from an older release.
     pub(crate) progress: Option<Progress>,
 }
@@ -83,6 +85,8 @@ pub struct Heartbeats {
     /// Nodes whose last answer, however old, said that they should not lead.
     on_probation: Mutex<BTreeSet<u32>>,
     rounds: AtomicU64,
+    /// The last commit that this node had applied when the last round began.
+    changed_at: AtomicU64,
     poll_soon: Notify,
     commits: AtomicU64,
     /// From the last round.
@@ -107,6 +111,7 @@ impl Heartbeats {
             disk: Mutex::default(),
             on_probation: Mutex::default(),
             rounds: AtomicU64::new(0),
+            changed_at: AtomicU64::new(0),
             poll_soon: Notify::new(),
             commits,
             responses,
@@ -124,7 +129,12 @@ impl Heartbeats {
     pub fn last_response(&self, node: u32) -> Option<HeartbeatResponse> {
         if node == self.membership.node_id() {
             let (heartbeat, progress) = (self.own(), Some(self.progress(node.into())));
-            return Some(HeartbeatResponse { heartbeat, round_trip: Duration::ZERO, progress });
+            return Some(HeartbeatResponse {
+                heartbeat,
+                round_trip: Duration::ZERO,
+                is_lagging: false,
+                progress,
+            });
         }
         self.responses.lock().get(&node).copied()
     }
@@ -182,7 +192,7 @@ impl Heartbeats {
         Progress { disk, watermark, caller_state: caller.map(|record| record.state) }
     }
 
-    async fn poll(&self, node: u64) -> Option<(u32, HeartbeatResponse)> {
+    async fn poll(&self, node: u64, applied: Timestamp) -> Option<(u32, HeartbeatResponse)> {
         let route = Route { node, class: Class::Control, service: HEARTBEAT_SERVICE };
         // Keep Raft connections open, so that an election does not wait for handshakes.
         self.membership.connect(Route { class: Class::Journal, ..route });
@@ -190,13 +200,22 @@ impl Heartbeats {
         let body = self.network.request(route, wire::encode(&()), INTERVAL).await.ok()?;
         let (heartbeat, progress) = decode(&body)?;
         let round_trip = begun.elapsed();
-        Some((u32::try_from(node).ok()?, HeartbeatResponse { heartbeat, round_trip, progress }))
+        let is_lagging = progress.is_some_and(|progress| {
+            progress.watermark < applied || progress.disk.health == DiskHealth::Stalled
+        });
+        Some((
+            u32::try_from(node).ok()?,
+            HeartbeatResponse { heartbeat, round_trip, is_lagging, progress },
+        ))
     }
 
     /// Polls every peer once.
     pub async fn round(&self) {
         let others = self.membership.peers();
-        let responses = join_all(others.iter().map(|node| self.poll(*node))).await;
+        // Not the watermark, which moves only where somebody reads.
+        let applied = self.changed_at.swap(self.storage.changed_at().0, Ordering::Relaxed);
+        let responses =
+            join_all(others.iter().map(|node| self.poll(*node, Timestamp(applied)))).await;
         let responses: BTreeMap<u32, HeartbeatResponse> = responses.into_iter().flatten().collect();
         self.pin_snapshots(&responses);
         self.note_probations(&responses);

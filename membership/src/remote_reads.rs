@@ -1,7 +1,10 @@
 //! Remote reads: how a gateway chooses a storage replica, and how the replica answers.
 //!
-//! Live replicas come first, then those in the same zone, the same region, and the nearest region. Ties are broken at random,
-//! so a new replica takes its part of the load as soon as it has joined.
+//! Live replicas that do not lag come first, then those in the same zone, the same region, and the nearest region. Ties are
+//! broken at random, so a new replica takes its part of the load as soon as it has joined. `hedging` asks another replica
+//! when the first is late.
+
+mod hedging;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,74 +20,194 @@ use protocol::storage::{ReadError, ReadStorage};
 use protocol::{ClusterVersion, Timestamp};
 use storage::Storage;
 use storage::scattered::{Found, Replicas, Wanted};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::{Caller, Class, Route, Service};
 
+use self::hedging::{Alternative, Budget};
 use crate::heartbeat::Heartbeats;
 use crate::platform::blocking;
-use crate::{Membership, NodeState, Platform, wire};
+use crate::{Membership, NodeRecord, NodeState, Platform, wire};
 
 pub const READ_SERVICE: u16 = 12;
 /// Longer than an election, which a replica may have to wait for.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// A replica that failed is tried last for this long.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
+/// The same for one that was too late. If it stays so, heartbeats show it by then.
+const LATENESS_PENALTY: Duration = Duration::from_secs(2);
+/// The ranking of the replicas is used for this long.
+const RANKING_LIFETIME: Duration = Duration::from_millis(100);
+/// A read of more keys is not short.
+const SHORT_READ_KEYS: usize = 16;
+
+/// Lower is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// It is silent, lagging or stalled, or has recently failed or been late.
+    is_avoided: bool,
+    is_out_of_service: bool,
+    is_in_other_zone: bool,
+    /// Only for another region.
+    round_trip: Option<Duration>,
+}
+
+struct Holder {
+    rank: Rank,
+    node: u32,
+    share: Share,
+}
+
+struct Ranking {
+    made_at: Instant,
+    membership_version: u64,
+    holders: Arc<[Holder]>,
+}
 
 /// The replicas of other nodes.
 pub struct RemoteReplicas {
     membership: Arc<Membership>,
+    membership_version: watch::Receiver<u64>,
     heartbeats: Arc<Heartbeats>,
     runtime: tokio::runtime::Handle,
-    failed: Mutex<BTreeMap<u32, Instant>>,
+    avoided_until: Mutex<BTreeMap<u32, Instant>>,
+    ranking: Mutex<Option<Ranking>>,
+    budget: Budget,
 }
 
 impl RemoteReplicas {
     pub fn new(membership: Arc<Membership>, heartbeats: Arc<Heartbeats>) -> RemoteReplicas {
         RemoteReplicas {
+            membership_version: membership.subscribe(),
             membership,
             heartbeats,
             runtime: tokio::runtime::Handle::current(),
-            failed: Mutex::default(),
+            avoided_until: Mutex::default(),
+            ranking: Mutex::default(),
+            budget: Budget::default(),
         }
     }
 
-    /// Sends one read to one replica.
+    /// Sends one read to a replica, and to others if that one is late.
     pub async fn read(
         &self,
         node: u32,
         tau: Timestamp,
         wanted: Wanted,
     ) -> Result<Found, ReadError> {
+        hedging::run(&RemoteRead { replicas: self, tau, wanted }, &self.budget, node).await
+    }
+
+    async fn send(&self, node: u32, tau: Timestamp, wanted: &Wanted) -> Result<Found, ReadError> {
         let route = Route { node: node.into(), class: Class::Reads, service: READ_SERVICE };
         let answer: Result<Result<Found, FarReadError>, _> =
             self.membership.call(route, &(tau, wanted), REQUEST_TIMEOUT).await;
         if answer.is_err() {
             metrics::counter!("quorate_replica_failures_total").increment(1);
-            self.failed.lock().insert(node, Instant::now());
+            self.avoid(node, FAILURE_PENALTY);
         }
         Ok(answer.map_err(ReadError::Unreachable)??)
+    }
+
+    fn avoid(&self, node: u32, penalty: Duration) {
+        let until = Instant::now() + penalty;
+        let longer = |known: &mut Instant| *known = until.max(*known);
+        self.avoided_until.lock().entry(node).and_modify(longer).or_insert(until);
+        *self.ranking.lock() = None;
+    }
+
+    /// Best first.
+    fn ranked(&self) -> Arc<[Holder]> {
+        let (now, membership_version) = (Instant::now(), *self.membership_version.borrow());
+        let mut ranking = self.ranking.lock();
+        ranking.take_if(|known| {
+            known.membership_version != membership_version
+                || now >= known.made_at + RANKING_LIFETIME
+        });
+        let rank = || Ranking { made_at: now, membership_version, holders: self.rank(now).into() };
+        ranking.get_or_insert_with(rank).holders.clone()
+    }
+
+    fn rank(&self, now: Instant) -> Vec<Holder> {
+        let here = self.membership.get(self.membership.node_id()).unwrap_or_default().locality;
+        let holder = |one: NodeRecord| {
+            let response = self.heartbeats.last_response(one.node);
+            let until = self.avoided_until.lock().get(&one.node).copied();
+            let rank = Rank {
+                is_avoided: until.is_some_and(|until| now < until)
+                    || response.is_none_or(|response| response.is_lagging),
+                is_out_of_service: one.state != NodeState::Member,
+                is_in_other_zone: one.locality != here,
+                round_trip: response
+                    .filter(|_| one.locality.region != here.region)
+                    .map(|response| response.round_trip),
+            };
+            Holder { rank, node: one.node, share: one.rows() }
+        };
+        let nodes = self.membership.nodes().into_iter().filter(|one| !one.rows().is_empty());
+        let mut holders: Vec<Holder> = nodes.map(holder).collect();
+        holders.sort_by_key(|one| one.rank);
+        holders
+    }
+}
+
+/// Who besides `asked` has all of `shares`. `holders` are sorted best first.
+fn alternative(holders: &[Holder], shares: &[Share], asked: &[u32]) -> Alternative {
+    let others = || holders.iter().filter(|one| !asked.contains(&one.node));
+    let single = others().find(|one| shares.iter().all(|share| one.share.includes(*share)));
+    let good = others().filter(|one| !one.rank.is_avoided).map(|one| (one.node, one.share));
+    let good: Vec<(u32, Share)> = good.collect();
+    let is_divisible = || shares.iter().all(|share| share.divide(&good).is_some());
+    match single {
+        Some(one) if !one.rank.is_avoided => Alternative::Replica(one.node),
+        _ if is_divisible() => Alternative::Several,
+        Some(one) => Alternative::Replica(one.node),
+        None => Alternative::Nobody,
+    }
+}
+
+struct RemoteRead<'a> {
+    replicas: &'a RemoteReplicas,
+    tau: Timestamp,
+    wanted: Wanted,
+}
+
+impl hedging::Read for RemoteRead<'_> {
+    type Answer = Found;
+
+    fn is_short(&self) -> bool {
+        matches!(&self.wanted, Wanted::Keys(keys) if keys.len() <= SHORT_READ_KEYS)
+    }
+
+    fn send(&self, node: u32) -> BoxFuture<'_, Result<Found, ReadError>> {
+        Box::pin(self.replicas.send(node, self.tau, &self.wanted))
+    }
+
+    fn probe(&self, node: u32) -> BoxFuture<'_, bool> {
+        let empty = Wanted::Keys(Vec::new());
+        Box::pin(async move { self.replicas.send(node, self.tau, &empty).await.is_ok() })
+    }
+
+    fn round_trip(&self, node: u32) -> Duration {
+        let response = self.replicas.heartbeats.last_response(node);
+        response.map(|response| response.round_trip).unwrap_or_default()
+    }
+
+    fn alternative(&self, asked: &[u32]) -> Alternative {
+        alternative(&self.replicas.ranked(), &self.wanted.shares(), asked)
+    }
+
+    fn abandon(&self, node: u32) {
+        self.replicas.avoid(node, LATENESS_PENALTY);
     }
 }
 
 impl Replicas for RemoteReplicas {
     fn holders(&self) -> Vec<(u32, Share)> {
-        let here = self.membership.get(self.membership.node_id()).unwrap_or_default().locality;
-        let mut nodes = self.membership.nodes();
-        nodes.retain(|one| !one.rows().is_empty());
-        nodes.sort_by_cached_key(|one| {
-            let round_trip =
-                self.heartbeats.last_response(one.node).map(|response| response.round_trip);
-            let has_failed =
-                self.failed.lock().get(&one.node).is_some_and(|at| at.elapsed() < FAILURE_PENALTY);
-            (
-                has_failed || round_trip.is_none(),
-                one.state != NodeState::Member,
-                one.locality != here,
-                round_trip.filter(|_| one.locality.region != here.region),
-                rand::random::<u32>(),
-            )
-        });
-        nodes.iter().map(|one| (one.node, one.rows())).collect()
+        let ranked = self.ranked();
+        let mut holders: Vec<&Holder> = ranked.iter().collect();
+        holders.sort_by_cached_key(|one| (one.rank, rand::random::<u32>()));
+        holders.iter().map(|one| (one.node, one.share)).collect()
     }
 
     fn can_filter(&self) -> bool {
@@ -106,14 +229,46 @@ pub(crate) struct ReadService {
 
 impl Service for ReadService {
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        metrics::counter!("quorate_replica_reads_total").increment(1);
         self.ahead.reader_begins();
         let (storage, platform) = (self.storage.clone(), self.platform.clone());
         Box::pin(async move {
             let (tau, wanted): (Timestamp, Wanted) = wire::decode(&body)?;
+            let is_probe = matches!(&wanted, Wanted::Keys(keys) if keys.is_empty());
+            metrics::counter!("quorate_replica_reads_total").increment(u64::from(!is_probe));
             storage.wait_for(tau).await.map_err(|error| error.to_string())?;
             let find = move || wire::encode(&storage.find(tau, wanted).map_err(FarReadError::from));
             blocking(&*platform, find).await
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_alternative_has_all_slots_of_the_read_and_is_healthy_if_possible() {
+        let share = |text: &str| text.parse::<Share>().expect("a share");
+        let of = |wanted: &[&str], asked: &[u32], avoided: u32| {
+            let holder = |(node, text): (u32, &str)| {
+                let rank = Rank {
+                    is_avoided: node == avoided,
+                    is_out_of_service: false,
+                    is_in_other_zone: false,
+                    round_trip: None,
+                };
+                Holder { rank, node, share: share(text) }
+            };
+            let mut holders = [(1, "1/1"), (2, "1/2"), (3, "2/2"), (4, "1/1")].map(holder);
+            holders.sort_by_key(|one| one.rank);
+            let wanted: Vec<Share> = wanted.iter().map(|text| share(text)).collect();
+            alternative(&holders, &wanted, asked)
+        };
+        assert_eq!(of(&["3/4"], &[1], 0), Alternative::Replica(3));
+        assert_eq!(of(&["3/4"], &[1], 3), Alternative::Replica(4));
+        assert_eq!(of(&["1/4", "3/4"], &[1], 0), Alternative::Replica(4));
+        assert_eq!(of(&["1/4", "3/4"], &[1], 4), Alternative::Several);
+        assert_eq!(of(&["1/1"], &[1, 2], 4), Alternative::Replica(4));
+        assert_eq!(of(&["1/1"], &[1, 4], 2), Alternative::Nobody);
     }
 }

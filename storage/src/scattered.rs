@@ -58,6 +58,17 @@ pub enum Wanted {
     },
 }
 
+impl Wanted {
+    /// The slots that a replica must have to answer.
+    pub fn shares(&self) -> Vec<Share> {
+        match self {
+            Wanted::Keys(keys) => keys.iter().map(|key| Share::of(key)).collect(),
+            Wanted::Range { share, .. } => vec![*share],
+            Wanted::Filtered { range, .. } => vec![range.share],
+        }
+    }
+}
+
 /// The fields of [`Wanted::Range`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Range {

@@ -1,6 +1,7 @@
 //! Clusters with a cut link, an absent or paused node, or no quorum.
 
 mod cut_links;
+mod frozen_replicas;
 mod proxy;
 mod quorum;
 mod retention;

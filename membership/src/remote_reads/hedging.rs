@@ -1,0 +1,243 @@
+//! Hedged reads: when a replica is late, the same read goes to another one, and the first answer counts. All replicas give
+//! the same answer for a timestamp.
+//!
+//! | read | is sent again |
+//! | --- | --- |
+//! | a few keys | after 50 ms and a round trip, for at most a tenth of the reads |
+//! | all others | when the replica does not answer a probe either, or after 2 s |
+//!
+//! A probe is an empty read at the same timestamp. It tells a replica that is busy with a long scan, which another would
+//! only repeat, from one that is frozen or has not reached the timestamp.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use protocol::storage::ReadError;
+use tokio::time::{Instant, sleep, timeout};
+
+const DELAY: Duration = Duration::from_millis(50);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(150);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// A replica that answers probes may still hang on its disk.
+const BUSY_LIMIT: Duration = Duration::from_secs(2);
+/// So many reads pay for one that is sent again without a probe.
+const READS_PER_HEDGE: u32 = 10;
+const HEDGES_IN_A_BURST: u32 = 20;
+
+/// Who else could answer a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Alternative {
+    Replica(u32),
+    /// Only several replicas together have its rows.
+    Several,
+    Nobody,
+}
+
+/// One read, and the replicas that it can be sent to.
+pub trait Read: Sync {
+    type Answer: Send;
+
+    /// Whether repeating it costs about as much as a probe.
+    fn is_short(&self) -> bool;
+
+    fn send(&self, node: u32) -> BoxFuture<'_, Result<Self::Answer, ReadError>>;
+
+    /// Whether the replica answers an empty read.
+    fn probe(&self, node: u32) -> BoxFuture<'_, bool>;
+
+    fn round_trip(&self, node: u32) -> Duration;
+
+    fn alternative(&self, asked: &[u32]) -> Alternative;
+
+    /// The read no longer waits for this replica.
+    fn abandon(&self, node: u32);
+}
+
+/// Keeps hedging from doubling the load when all replicas are slow.
+#[derive(Default)]
+pub struct Budget {
+    spent: AtomicU32,
+}
+
+impl Budget {
+    fn earn(&self) {
+        // Fails when nothing is spent.
+        let _ = self.update(|spent| spent.checked_sub(1));
+    }
+
+    fn spend(&self) -> bool {
+        let limit = HEDGES_IN_A_BURST * READS_PER_HEDGE;
+        self.update(|spent| Some(spent + READS_PER_HEDGE).filter(|spent| *spent <= limit))
+    }
+
+    fn update(&self, change: impl FnMut(u32) -> Option<u32>) -> bool {
+        self.spent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change).is_ok()
+    }
+}
+
+/// Resolves when the last replica that was asked is overdue, with the next one. `None` means several.
+async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u32> {
+    let (begun, node) = (Instant::now(), *asked.last().expect("one was asked"));
+    sleep(DELAY).await;
+    let round_trip = read.round_trip(node);
+    sleep(round_trip).await;
+    loop {
+        let alternative = read.alternative(&asked);
+        if let Alternative::Replica(next) = alternative
+            && (read.is_short() && budget.spend() || begun.elapsed() >= BUSY_LIMIT)
+        {
+            return Some(next);
+        }
+        if alternative == Alternative::Nobody || begun.elapsed() >= BUSY_LIMIT {
+            return std::future::pending().await;
+        }
+        if timeout(PROBE_TIMEOUT + round_trip, read.probe(node)).await != Ok(true) {
+            return if let Alternative::Replica(next) = alternative { Some(next) } else { None };
+        }
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// The first answer. Fails when all replicas that were asked have failed, or when the caller should divide the read
+/// among several others.
+pub async fn run<R: Read>(read: &R, budget: &Budget, first: u32) -> Result<R::Answer, ReadError> {
+    budget.earn();
+    let send = |node: u32| read.send(node).map(move |answer| (node, answer));
+    let (mut asked, mut failure) = (vec![first], None);
+    let mut pending = FuturesUnordered::new();
+    pending.push(send(first));
+    loop {
+        tokio::select! {
+            biased;
+            answer = pending.next() => match answer {
+                Some((node, Ok(answer))) => {
+                    asked.iter().take_while(|one| **one != node).for_each(|one| read.abandon(*one));
+                    return Ok(answer);
+                }
+                Some((_, Err(error))) => failure = failure.or(Some(error)),
+                None => return Err(failure.expect("each has failed")),
+            },
+            next = overdue(read, budget, asked.clone()) => {
+                metrics::counter!("quorate_replica_hedged_reads_total").increment(1);
+                let Some(next) = next else {
+                    asked.iter().for_each(|one| read.abandon(*one));
+                    return Err(ReadError::Unreachable(format!("node {first} does not answer")));
+                };
+                asked.push(next);
+                pending.push(send(next));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// When a request to a frozen replica times out.
+    const FROZEN: u64 = 4_000;
+
+    /// Replicas 0, 1, … that take so many milliseconds for the read.
+    #[derive(Default)]
+    struct Fake {
+        read_ms: Vec<u64>,
+        round_trip_ms: u64,
+        is_short: bool,
+        is_divisible: bool,
+        sent: Mutex<Vec<u32>>,
+        abandoned: Mutex<Vec<u32>>,
+    }
+
+    impl Read for Fake {
+        type Answer = u32;
+
+        fn is_short(&self) -> bool {
+            self.is_short
+        }
+
+        fn send(&self, node: u32) -> BoxFuture<'_, Result<u32, ReadError>> {
+            self.sent.lock().push(node);
+            let ms = self.read_ms[node as usize];
+            Box::pin(async move {
+                sleep(Duration::from_millis(ms + self.round_trip_ms)).await;
+                if ms == FROZEN { Err(ReadError::Unreachable("timeout".into())) } else { Ok(node) }
+            })
+        }
+
+        fn probe(&self, node: u32) -> BoxFuture<'_, bool> {
+            let ms = if self.read_ms[node as usize] == FROZEN { FROZEN } else { 0 };
+            Box::pin(sleep(Duration::from_millis(ms + self.round_trip_ms)).map(|()| true))
+        }
+
+        fn round_trip(&self, _node: u32) -> Duration {
+            Duration::from_millis(self.round_trip_ms)
+        }
+
+        fn alternative(&self, asked: &[u32]) -> Alternative {
+            match asked.len() {
+                next if next < self.read_ms.len() => Alternative::Replica(next as u32),
+                _ if self.is_divisible => Alternative::Several,
+                _ => Alternative::Nobody,
+            }
+        }
+
+        fn abandon(&self, node: u32) {
+            self.abandoned.lock().push(node);
+        }
+    }
+
+    fn short(read_ms: &[u64]) -> Fake {
+        Fake { is_short: true, ..scan(read_ms) }
+    }
+
+    fn scan(read_ms: &[u64]) -> Fake {
+        Fake { read_ms: read_ms.to_vec(), ..Fake::default() }
+    }
+
+    /// Who answered, after how many tenths of a second, and how many were asked.
+    async fn outcome(read: &Fake) -> (Option<u32>, u128, usize) {
+        let begun = Instant::now();
+        let answer = run(read, &Budget::default(), 0).await.ok();
+        (answer, begun.elapsed().as_millis() / 100, read.sent.lock().len())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frozen_replica_delays_no_read_for_long() {
+        assert_eq!(outcome(&short(&[FROZEN, 1])).await, (Some(1), 0, 2));
+        assert_eq!(outcome(&scan(&[FROZEN, 1])).await, (Some(1), 2, 2));
+        let two_frozen = scan(&[FROZEN, FROZEN, 1]);
+        assert_eq!(outcome(&two_frozen).await, (Some(2), 4, 3));
+        assert_eq!(*two_frozen.abandoned.lock(), [0, 1]);
+        let divisible = Fake { is_divisible: true, ..short(&[FROZEN]) };
+        assert_eq!(outcome(&divisible).await, (None, 2, 1), "the caller asks the others");
+        assert_eq!(outcome(&short(&[FROZEN, FROZEN])).await, (None, 40, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn distance_and_long_scans_are_not_taken_for_a_failure() {
+        let far = Fake { round_trip_ms: 200, ..short(&[10, 1]) };
+        assert_eq!(outcome(&far).await, (Some(0), 2, 1));
+        assert_eq!(outcome(&scan(&[1_500, 1])).await, (Some(0), 15, 1));
+        assert_eq!(outcome(&scan(&[3_900, 1])).await, (Some(1), 20, 2), "it may hang on its disk");
+        let divisible = Fake { is_divisible: true, ..scan(&[3_000]) };
+        assert_eq!(outcome(&divisible).await, (Some(0), 30, 1));
+        let overtaking_fails = short(&[300, FROZEN]);
+        assert_eq!(outcome(&overtaking_fails).await, (Some(0), 3, 2));
+        assert!(overtaking_fails.abandoned.lock().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn when_all_replicas_are_slow_about_a_tenth_of_the_reads_is_repeated() {
+        let (read, budget) = (short(&[80, 80]), Budget::default());
+        for _ in 0..1_000 {
+            assert_eq!(run(&read, &budget, 0).await.ok(), Some(0));
+        }
+        let repeated = read.sent.lock().len() - 1_000;
+        assert!((100..=120).contains(&repeated), "{repeated}");
+    }
+}

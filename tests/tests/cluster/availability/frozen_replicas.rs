@@ -1,0 +1,42 @@
+//! A gateway reads on when the replica that it prefers is frozen.
+
+use rustix::process::Signal;
+use tests::connect::{connect, rows};
+use tests::server::metric;
+use tests::wait::poll_async;
+use tests::{Options, Server, forming};
+
+use super::{LIMIT, retry};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_asks_another_replica_when_the_nearest_is_frozen() {
+    let tolerant = || forming::stall_tolerant(Options::default());
+    let near = ["--locality", "region=here,zone=near"];
+    let first = Server::start(tolerant().with(&["--locality", "region=here,zone=far"]));
+    let each = vec![tolerant().with(&near), tolerant().with(&near).with(&["--role", "gateway"])];
+    let others = forming::join(&first, each);
+    let (replica, gateway) = (&others[0], &others[1]);
+    let client = connect(gateway).await;
+    retry(&client, "create table if not exists t (id int primary key)").await;
+    retry(&client, "insert into t select generate_series(1, 100) on conflict do nothing").await;
+    let count = |server: &Server, name: &str| metric(server, name).unwrap_or_default();
+    for (sql, expected) in
+        [("select id from t where id = 7", "7"), ("select sum(id) from t", "5050")]
+    {
+        // Repeated if a heartbeat notices the freeze before the read does.
+        let attempt = || async {
+            let served = count(replica, "quorate_replica_reads_total");
+            assert_eq!(rows(&client, sql).await, [expected]);
+            if count(replica, "quorate_replica_reads_total") == served {
+                return None;
+            }
+            let hedged = count(gateway, "quorate_replica_hedged_reads_total");
+            replica.signal(Signal::STOP);
+            let found = rows(&client, sql).await;
+            replica.signal(Signal::CONT);
+            assert_eq!(found, [expected]);
+            (count(gateway, "quorate_replica_hedged_reads_total") > hedged).then_some(())
+        };
+        assert!(poll_async(LIMIT, attempt).await.is_some(), "{sql}");
+    }
+}
