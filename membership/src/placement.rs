@@ -13,6 +13,7 @@
 //! so redundancy never drops in between.
 
 pub mod reconciler;
+mod regrouping;
 pub mod write_locality;
 
 use std::collections::BTreeSet;

@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use journal::MembershipError;
-use protocol::{JournalId, ShardId};
+use parking_lot::Mutex;
+use protocol::{ClusterVersion, JournalId, ShardId};
 use tokio::time::Instant;
 
+use super::regrouping::Regrouping;
 use super::{Placement, Step};
 use crate::NodeState;
 use crate::changes::MembershipChanges;
@@ -26,6 +28,7 @@ pub struct Reconciler {
     home_regions: Vec<String>,
     /// Leaving nodes only.
     unreachable_since: BTreeMap<u32, Instant>,
+    regrouping: Mutex<Regrouping>,
 }
 
 impl Reconciler {
@@ -34,7 +37,13 @@ impl Reconciler {
         changes: Arc<MembershipChanges>,
         home_regions: Vec<String>,
     ) -> Reconciler {
-        Reconciler { context, changes, home_regions, unreachable_since: BTreeMap::new() }
+        Reconciler {
+            context,
+            changes,
+            home_regions,
+            unreachable_since: BTreeMap::new(),
+            regrouping: Mutex::default(),
+        }
     }
 
     /// Runs until the process ends. Sleeps while the node is alone.
@@ -93,7 +102,17 @@ impl Reconciler {
             may_lead: &|node| heartbeats.may_lead(node),
             is_reachable: &|node| membership.is_reachable(node),
         };
-        Ok(placement.next_step())
+        let step = placement.next_step();
+        let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
+        // Before version 3 a transfer costs the open transactions their locks.
+        let may_regroup = is_settled && membership.version().allows(ClusterVersion::V3);
+        let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
+        let answers = |node: &u64| {
+            u32::try_from(*node).is_ok_and(|node| heartbeats.last_response(node).is_some())
+        };
+        let target = placement.group_leader(lower).filter(|node| may_regroup && answers(node));
+        let target = self.regrouping.lock().settled(journal, status.term, target, Instant::now());
+        Ok(target.map_or(step, Step::TransferLeader))
     }
 
     /// A leaving node that is dead and no longer votes.

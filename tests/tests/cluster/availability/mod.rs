@@ -4,6 +4,7 @@ mod cut_links;
 mod frozen_replicas;
 mod proxy;
 mod quorum;
+mod regrouping;
 mod retention;
 mod sick_disks;
 mod silences;

@@ -1,0 +1,109 @@
+//! Brings the leaders of the journals together on one node, so that a commit on several shards needs no messages between
+//! adjudicators. Elections scatter them, because each journal holds its own.
+//!
+//! A journal follows the lowest-numbered journal whose leader ranks as well for it as its own does. Journal 0 never follows
+//! another, and each depends only on lower ones, so the leaders settle.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::JournalId;
+use tokio::time::Instant;
+
+use super::Placement;
+
+/// A journal follows another only when both have had the same leaders for this long.
+const DELAY: Duration = Duration::from_secs(3);
+
+impl Placement<'_> {
+    /// The node that this journal should move to, given the leaders of the lower-numbered journals in order.
+    pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
+        let own_rank = self.leader_rank(self.own)?;
+        for leader in lower {
+            // A journal without a leader is waited for.
+            let leader = leader?;
+            if self.leader_rank(leader) == Some(own_rank) {
+                let member = self.status.members.iter().find(|member| member.node == leader)?;
+                return self.can_take_over(member).then_some(leader);
+            }
+        }
+        None
+    }
+}
+
+/// Since when each journal has had its target, in which term.
+#[derive(Default)]
+pub struct Regrouping(BTreeMap<JournalId, ((u64, u64), Instant)>);
+
+impl Regrouping {
+    /// The target, once it has lasted for the delay.
+    pub fn settled(
+        &mut self,
+        journal: JournalId,
+        term: u64,
+        target: Option<u64>,
+        now: Instant,
+    ) -> Option<u64> {
+        let (known, target) = (self.0.remove(&journal), target?);
+        let known = known.filter(|(plan, _)| *plan == (term, target));
+        let since = known.map_or(now, |(_, since)| since);
+        self.0.insert(journal, ((term, target), since));
+        (now - since >= DELAY).then_some(target)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use journal::{GroupStatus, Member};
+
+    use super::*;
+    use crate::record::{ClusterSettings, Locality, NodeRecord};
+
+    /// For a journal that node 1 leads. Nodes 1 to 3 are in the east, 4 is in the west, and 3 does not vote.
+    fn target(lower: &[Option<u64>], home: Option<&str>, sick: u32) -> Option<u64> {
+        let record = |(node, region): (u32, &str)| {
+            let locality = Locality { region: region.to_owned(), zone: "a".to_owned() };
+            NodeRecord { node, locality, ..NodeRecord::default() }
+        };
+        let nodes = [(1, "e"), (2, "e"), (3, "e"), (4, "w")].map(record);
+        let members = (1..=4).map(|node| Member { node, votes: node != 3, lacks: Some(0) });
+        let members = members.collect();
+        let status =
+            GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };
+        let placement = Placement {
+            own: 1,
+            status: &status,
+            nodes: &nodes,
+            settings: &ClusterSettings::default(),
+            home,
+            may_lead: &|node| node != sick,
+            is_reachable: &|_| true,
+        };
+        placement.group_leader(lower.iter().copied())
+    }
+
+    #[test]
+    fn a_journal_follows_the_lowest_whose_leader_suits_it() {
+        assert_eq!(target(&[], None, 0), None);
+        assert_eq!(target(&[Some(4), Some(2)], None, 0), Some(4));
+        assert_eq!(target(&[Some(1), Some(2)], None, 0), None, "it is there already");
+        assert_eq!(target(&[Some(4), Some(2)], Some("e"), 0), Some(2), "it stays at home");
+        assert_eq!(target(&[None, Some(2)], None, 0), None);
+        assert_eq!(target(&[Some(3)], None, 0), None, "a learner cannot lead");
+        assert_eq!(target(&[Some(2)], None, 2), None, "its disk is sick");
+    }
+
+    #[test]
+    fn a_new_term_or_target_restarts_the_delay() {
+        let (mut regrouping, start) = (Regrouping::default(), Instant::now());
+        let mut at = |seconds, term, target| {
+            regrouping.settled(JournalId(1), term, target, start + Duration::from_secs(seconds))
+        };
+        assert_eq!(
+            [at(0, 1, Some(2)), at(2, 1, Some(2)), at(3, 1, Some(2))],
+            [None, None, Some(2)]
+        );
+        assert_eq!([at(4, 2, Some(2)), at(7, 2, Some(3)), at(8, 2, None)], [None; 3]);
+        assert_eq!([at(10, 2, Some(3)), at(13, 2, Some(3))], [None, Some(3)]);
+    }
+}
