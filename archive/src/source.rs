@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::key::{
-    BACKUP_TABLE, FIRST_TEMPORARY_TABLE, LOCK_TABLE, NODE_TABLE, NOTIFICATION_TABLE, PREFIX_BYTES,
-    PRIMARY_INDEX, REPLICATION_TABLE, SEQUENCE_TABLE, is_temporary, prefix, table_of,
+    BACKUP_TABLE, CLUSTER_EVENT_TABLE, FIRST_TEMPORARY_TABLE, LOCK_TABLE, NODE_TABLE,
+    NOTIFICATION_TABLE, PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, SEQUENCE_TABLE,
+    is_temporary, prefix, table_of,
 };
 use protocol::paging::Page;
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
@@ -28,7 +29,9 @@ pub fn seeding_key() -> Bytes {
 /// their locks, write to their archive, or take their place in a global database.
 pub fn is_archived(key: &[u8]) -> bool {
     match table_of(key) {
-        Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE) => false,
+        Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE | CLUSTER_EVENT_TABLE) => {
+            false
+        }
         Some(REPLICATION_TABLE) => key == prefix(REPLICATION_TABLE, PRIMARY_INDEX),
         Some(SEQUENCE_TABLE) if key.starts_with(&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)) => {
             key.get(PREFIX_BYTES) != Some(&TEMPORARY_RANGE_TAG)

@@ -13,6 +13,7 @@ use std::process::ExitCode;
 mod cli;
 mod copies;
 mod data_directory;
+mod events;
 mod exit;
 mod http;
 mod logging;

@@ -297,6 +297,8 @@ impl Server {
             activated = backup::activate(self) => activated?,
             () = stops.wait() => return Ok(Ended::Stopped),
         }
+        let (replication, role) = (status.replication.clone(), self.description.role);
+        runtime::spawn(crate::events::record(member.clone(), replication, role));
         let mut is_announced = false;
         let ready = || {
             if !std::mem::replace(&mut is_announced, true) {

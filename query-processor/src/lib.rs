@@ -44,7 +44,7 @@ mod wire;
 
 pub use jobs::automatic_analyze;
 pub use processor::Processor;
-pub use services::commit::submit::attempt_ids;
+pub use services::commit::submit::{attempt_ids, new_commit_id, request_at};
 pub use services::directory::CatalogDirectory;
 pub use services::node::{NodeView, ProcessorConfig, Start, TransactionLimits};
 pub use services::{Services, peers, scram, temporary_tables};

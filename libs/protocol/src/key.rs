@@ -46,6 +46,10 @@ pub const LOCK_TABLE: TableId = TableId(9);
 pub const BACKUP_TABLE: TableId = TableId(10);
 /// The cluster's role in a global database, and a standby's checkpoint.
 pub const REPLICATION_TABLE: TableId = TableId(11);
+/// The event log of DDL and roles, which goes with the data to archives and standbys. Since cluster version 3.
+pub const DEFINITION_EVENT_TABLE: TableId = TableId(12);
+/// The event log of the cluster's own nodes and journals. Since cluster version 3.
+pub const CLUSTER_EVENT_TABLE: TableId = TableId(13);
 /// The writes of large transactions, from when they are staged until they have reached their own tables.
 pub const STAGED_TABLE: TableId = TableId(20);
 /// Range tombstones: see [`range_deletion_key`]. It never has rows.

@@ -301,6 +301,10 @@ impl SystemContext for StatementEnvironment {
         Some(context.text(text).ok()?.tree)
     }
 
+    fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        super::ddl::events::visible_rows(self)
+    }
+
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
         match relation {
             "jobs" => Some(job_record::rows(self)),

@@ -170,6 +170,9 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
             // Dropped at the last moment.
             job.state = State::Cancelled;
         }
+        if job.state != State::Succeeded {
+            crate::execution::ddl::events::retract(&environment, &job)?;
+        }
         environment.transaction.write(job.write(Some(ConflictClass::Exclusive))?)?;
         if system.commit(&environment).await.is_ok() {
             if !garbage.is_empty() {

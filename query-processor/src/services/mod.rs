@@ -9,6 +9,7 @@ pub(crate) mod claim;
 pub mod commit;
 mod demotion;
 pub mod directory;
+pub mod events;
 pub(crate) mod hot_keys;
 pub(crate) mod identifiers;
 pub(crate) mod interruptible;

@@ -10,7 +10,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conflicts::table_locks;
 use crate::execution::ddl::job_record::Job;
-use crate::execution::ddl::truncate;
+use crate::execution::ddl::{events, truncate};
 use crate::execution::environment::StatementEnvironment;
 use crate::jobs::automatic_analyze::has_rows;
 use crate::session::Session;
@@ -40,6 +40,7 @@ impl Session {
         let again = Arc::new(statement.clone());
         let PlannedDdl { environment, made, jobs, detached } = self.plan_ddl(&again).await?;
         require_no_pending_checks(&environment, &made)?;
+        events::record(&environment, statement, &made, jobs.first())?;
         let emptied = match statement {
             Statement::Truncate(_) => truncate::fires(&made),
             _ => Vec::new(),

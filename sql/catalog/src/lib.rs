@@ -57,6 +57,7 @@ pub fn virtual_rows(
     match relation.schema {
         PG_CATALOG => pg_catalog::rows(&scope),
         INFORMATION_SCHEMA => Ok(information_schema::rows(&scope)),
+        SYS if relation.name == "events" => context.events(),
         SYS => Ok(sys_rows(&scope)),
         _ => Err(SqlError::new(
             sqlstate::UNDEFINED_TABLE,

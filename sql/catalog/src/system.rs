@@ -308,6 +308,11 @@ pub trait SystemContext: EvalContext {
         false
     }
 
+    /// The rows of `sys.events` that the current role may see.
+    fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        Ok(Vec::new())
+    }
+
     /// What the node knows and the catalog does not, by relation name: nodes, shards, jobs … of `sys`,
     /// `pg_hba_file_rules`, `pg_stat_statements`, and `relation_use` (oid, scans, rows read, inserted, updated, deleted, last
     /// scan), which `pg_stat_*_tables` are made of; `None` if there is no such relation.

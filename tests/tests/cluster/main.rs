@@ -5,6 +5,7 @@ mod availability;
 mod blue_green;
 mod counters;
 mod demo;
+mod events;
 mod handover;
 mod homes;
 mod membership;

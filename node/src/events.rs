@@ -1,0 +1,268 @@
+//! Records the cluster's own events in `sys.events`, and keeps the log within its limits.
+//!
+//! The leader of the first journal observes the cluster and compares that with the state that was last recorded. It commits the
+//! differences as events together with the new state, so each is recorded once, and nothing is written while nothing changes.
+//!
+//! Example with a crash: node 1 commits that node 3 is drained, and dies before it learns the outcome. Node 2 is elected and
+//! reads the state. It records its own election, and the drain only if that commit was lost.
+
+mod state;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use membership::{Member, NodeRecord, Role};
+use parking_lot::Mutex;
+use protocol::adjudication::Commit;
+use protocol::key::{CLUSTER_EVENT_TABLE, PRIMARY_INDEX, prefix};
+use protocol::storage::ReadStorage;
+use protocol::transaction::{ConflictClass, Outcome, Write};
+use protocol::{ClusterVersion, JournalId, Timestamp};
+use query_processor::services::events::{Event, Log};
+use query_processor::services::micros_of;
+use query_processor::{new_commit_id, request_at};
+use replication::{Gate, Replication};
+use tokio::time::Instant;
+
+use self::state::{JournalState, NodeObservation, Observation, State};
+
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
+/// A lone node has little to observe, and should sleep while it is idle.
+const LONE_OBSERVE_INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node is silent once it has missed its heartbeats for this long.
+const SILENCE: Duration = Duration::from_secs(5);
+/// Observations that wait for a commit. Beyond this, the last one is replaced.
+const PENDING_MAX: usize = 256;
+
+struct Recorder {
+    member: Arc<Member>,
+    replication: Arc<Replication>,
+    commits: Gate,
+    /// With their times, oldest first.
+    pending: Mutex<VecDeque<(i64, Observation)>>,
+    observed: tokio::sync::Notify,
+}
+
+/// Runs until the process ends. A witness, which does not store the log, returns at once.
+pub async fn record(member: Arc<Member>, replication: Arc<Replication>, role: Role) {
+    if role == Role::Witness {
+        return;
+    }
+    let attempt_ids = |id| query_processor::attempt_ids(id).collect();
+    let commits = Gate::new(member.commits().clone(), member.storage().clone(), attempt_ids);
+    let (pending, observed) = Default::default();
+    let recorder = Recorder { member, replication, commits, pending, observed };
+    tokio::join!(recorder.observe_changes(), recorder.commit_changes(), recorder.expire_events());
+}
+
+fn state_key() -> Bytes {
+    Bytes::copy_from_slice(&prefix(CLUSTER_EVENT_TABLE, PRIMARY_INDEX + 1))
+}
+
+impl Recorder {
+    fn now(&self) -> i64 {
+        micros_of(self.member.clock().time_of_day())
+    }
+
+    /// The term in which this node leads the first journal, if it may write events.
+    fn term(&self) -> Option<u64> {
+        let membership = self.member.membership();
+        let status = self.member.journals().status(JournalId(0)).ok()?;
+        let leads = status.leader == Some(membership.node_id().into());
+        (leads && membership.version().allows(ClusterVersion::V3)).then_some(status.term)
+    }
+
+    /// A snapshot that has everything that was committed before now.
+    async fn catch_up(&self) -> Result<Timestamp, String> {
+        let (storage, now) = (self.member.storage(), self.member.clock().now().latest);
+        let reached = tokio::time::timeout(CATCH_UP_TIMEOUT, storage.wait_for(now)).await;
+        reached.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        Ok(storage.watermark())
+    }
+
+    async fn commit(&self, tau: Timestamp, writes: Vec<Write>) -> Result<(), String> {
+        let id = new_commit_id(self.member.clock().now().latest);
+        match self.commits.commit(request_at(id, tau, writes)).await {
+            Outcome::Committed { .. } => Ok(()),
+            Outcome::Refused(refusal) => Err(format!("{refusal:?}")),
+            Outcome::Unknown { reason } => Err(reason),
+        }
+    }
+
+    async fn observe_changes(&self) {
+        let mut changes = self.member.membership().subscribe();
+        let mut silent_since = BTreeMap::new();
+        let mut last: Option<Observation> = None;
+        let mut last_time = 0;
+        loop {
+            changes.borrow_and_update();
+            // Followers keep the times too, so that a new leader need not start counting.
+            let nodes = self.member.membership().all().into_iter();
+            let nodes = nodes.map(|node| self.observe_node(node, &mut silent_since)).collect();
+            match self.term() {
+                None => {}
+                Some(term) if last.as_ref().is_some_and(|last| last.term == term) => {
+                    let observation = self.observe(term, nodes);
+                    if last.as_ref() != Some(&observation) {
+                        // Times order the observations, also if the clock is set back.
+                        last_time = self.now().max(last_time + 1);
+                        self.enqueue(last_time, observation.clone());
+                        last = Some(observation);
+                    }
+                }
+                // A new leader's view must not be older than what its predecessor has recorded.
+                Some(term) => {
+                    if self.catch_up().await.is_ok() {
+                        last = Some(Observation { term, ..Observation::default() });
+                        continue;
+                    }
+                }
+            }
+            let is_alone = !self.member.membership().is_multi_node();
+            let interval = if is_alone { LONE_OBSERVE_INTERVAL } else { OBSERVE_INTERVAL };
+            // Either way there is something to look at.
+            let _ = tokio::time::timeout(interval, changes.changed()).await;
+        }
+    }
+
+    fn observe_node(
+        &self,
+        record: NodeRecord,
+        silent_since: &mut BTreeMap<u32, Instant>,
+    ) -> NodeObservation {
+        let heartbeats = self.member.heartbeats();
+        let answers = if heartbeats.last_response(record.node).is_some() {
+            silent_since.remove(&record.node);
+            Some(true)
+        } else if heartbeats.reaches_majority() {
+            let since = silent_since.entry(record.node).or_insert_with(Instant::now);
+            (since.elapsed() >= SILENCE).then_some(false)
+        } else {
+            // This node may be the one that is cut off.
+            silent_since.remove(&record.node);
+            None
+        };
+        let disk = match record.node == self.member.membership().node_id() {
+            true => Some(self.member.disk_health()),
+            false => heartbeats.disk_health(record.node),
+        };
+        NodeObservation { disk, answers, record }
+    }
+
+    fn observe(&self, term: u64, nodes: Vec<NodeObservation>) -> Observation {
+        let journal = |journal: u32| {
+            let status = self.member.journals().status(JournalId(journal)).ok()?;
+            let voters = status.members.iter().filter(|one| one.votes).map(|one| one.node);
+            let is_settled = !status.is_changing && !status.is_joint;
+            let state = JournalState {
+                term: status.term,
+                leader: status.leader?,
+                voters: if is_settled { voters.collect() } else { Vec::new() },
+            };
+            Some((journal, state))
+        };
+        let replication = self.replication.status();
+        Observation {
+            term,
+            nodes,
+            journals: (0..self.member.shards().shard_count()).filter_map(journal).collect(),
+            role: (replication.role, replication.epoch),
+        }
+    }
+
+    fn enqueue(&self, time: i64, observation: Observation) {
+        let mut pending = self.pending.lock();
+        pending.truncate(PENDING_MAX - 1);
+        pending.push_back((time, observation));
+        self.observed.notify_one();
+    }
+
+    async fn commit_changes(&self) {
+        loop {
+            self.observed.notified().await;
+            while !self.pending.lock().is_empty() {
+                if let Err(reason) = self.commit_pending().await {
+                    tracing::debug!(reason, "could not record cluster events; retrying");
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    async fn commit_pending(&self) -> Result<(), String> {
+        let pending: Vec<_> = self.pending.lock().iter().cloned().collect();
+        let tau = self.catch_up().await?;
+        let stored = self.member.storage().get(&state_key(), tau);
+        let mut state: State = match stored.map_err(|error| error.to_string())? {
+            Some(json) => serde_json::from_slice(&json).map_err(|error| error.to_string())?,
+            None => State::default(),
+        };
+        let status = self.member.journals().status(JournalId(0));
+        state.adopt_new_journals(status.map_err(|error| error.to_string())?.term);
+        let before = state.clone();
+        let mut writes = Vec::new();
+        for (time, observation) in &pending {
+            for change in state.advance(*time, observation) {
+                let event = Event {
+                    happened_at: *time,
+                    kind: change.kind.to_owned(),
+                    node: change.node,
+                    author: None,
+                    description: change.description,
+                };
+                writes.push(Log::Cluster.insertion(event, writes.len() as u64));
+            }
+        }
+        if state != before {
+            let value = Some(serde_json::to_vec(&state).expect("plain data").into());
+            writes.push(Write { key: state_key(), value, class: Some(ConflictClass::Exclusive) });
+            self.commit(tau, writes).await?;
+        }
+        self.pending.lock().retain(|one| !pending.contains(one));
+        Ok(())
+    }
+
+    /// Only a log that has grown is looked at, so an idle cluster deletes nothing either.
+    async fn expire_events(&self) {
+        let storage = self.member.storage();
+        let mut newest_keys = [None, None];
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            for (log, seen) in Log::ALL.into_iter().zip(&mut newest_keys) {
+                let is_replica = log == Log::Definitions && self.replication.is_read_only();
+                if is_replica || self.term().is_none() {
+                    continue;
+                }
+                let Ok(newest) = log.newest_key(&**storage, storage.watermark()) else { continue };
+                if newest == *seen {
+                    continue;
+                }
+                match self.expire(log).await {
+                    Ok(()) => *seen = newest,
+                    Err(reason) => tracing::debug!(reason, "could not delete old events"),
+                }
+            }
+        }
+    }
+
+    async fn expire(&self, log: Log) -> Result<(), String> {
+        loop {
+            let (storage, now) = (self.member.storage().clone(), self.now());
+            let batch = runtime::spawn_blocking(move || {
+                log.expiry_batch(&*storage, storage.watermark(), now)
+            });
+            let batch = batch.await.map_err(|error| error.to_string())?;
+            let deletions = batch.map_err(|error| error.to_string())?;
+            if deletions.is_empty() {
+                return Ok(());
+            }
+            self.commit(self.catch_up().await?, deletions).await?;
+            self.catch_up().await?;
+        }
+    }
+}

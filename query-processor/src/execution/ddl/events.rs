@@ -1,0 +1,234 @@
+//! Records DDL in the event log, and shows the log as `sys.events`.
+//!
+//! The event is a write of the statement's own transaction, so it commits or rolls back with it. It is described from the
+//! changed descriptors and never from the statement's text, which may hold passwords and other secrets.
+
+use catalog::privileges::{has_privileges_of, reads_all_statistics};
+use catalog::{Catalog, Descriptor, DescriptorChange, Relation, Role};
+use definition::Definition;
+use protocol::ClusterVersion;
+use syntax::ast::Statement;
+use types::{Datum, Oid, Row, SqlResult};
+
+use crate::errors;
+use crate::execution::ddl::job_record::Job;
+use crate::execution::environment::StatementEnvironment;
+use crate::services::events::{Author, Event, Log};
+
+/// An event names this many objects, and counts the rest.
+const NAMED_OBJECTS: usize = 10;
+
+/// Adds the statement's event to its transaction, unless it changes only temporary objects or nothing. The event of a statement
+/// that starts a `job` has a key by which the job can [`retract`] it.
+pub fn record(
+    environment: &StatementEnvironment,
+    statement: &Statement,
+    made: &Definition,
+    job: Option<&Job>,
+) -> SqlResult<()> {
+    let (services, catalog) = (&environment.services, &*environment.catalog);
+    if !services.allows(ClusterVersion::V3) {
+        return Ok(());
+    }
+    let Some(objects) = describe(catalog, &made.changes) else { return Ok(()) };
+    let is_about_roles = matches!(
+        statement,
+        Statement::CreateRole(_)
+            | Statement::AlterRole(_)
+            | Statement::AlterRoleSetting(_)
+            | Statement::DropRole(_)
+            | Statement::GrantRole(_)
+    ) || made.tag == "ALTER ROLE";
+    let (happened_at, unique) = match job {
+        Some(job) => (job.created_at, job.relation.into()),
+        None => (services.now(), rand::random()),
+    };
+    let role = environment.current_role;
+    let database = catalog.own_database().map(|database| database.name.clone());
+    let event = Event {
+        happened_at,
+        kind: if is_about_roles { "role" } else { "ddl" }.to_owned(),
+        node: Some(services.node.number()),
+        author: Some(Author {
+            role,
+            role_name: role_name(catalog, role),
+            database_name: database.unwrap_or_default(),
+        }),
+        description: format!("{} {objects}", made.tag),
+    };
+    environment.transaction.write(Log::Definitions.insertion(event, unique))
+}
+
+/// Deletes the event of a statement whose job has failed, in the transaction that undoes the statement.
+pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
+    if !environment.services.allows(ClusterVersion::V3) {
+        return Ok(());
+    }
+    environment.transaction.write(Log::Definitions.deletion(job.created_at, job.relation.into()))
+}
+
+/// Everybody sees the cluster's events. A statement's event needs the privileges of its role, or of `pg_read_all_stats`.
+pub fn visible_rows(environment: &StatementEnvironment) -> SqlResult<Vec<Row>> {
+    let (services, catalog) = (&environment.services, &*environment.catalog);
+    let tau = environment.transaction.tau_start().max(services.storage.watermark());
+    let mut events = Vec::new();
+    for log in Log::ALL {
+        events
+            .extend(log.read(&*services.storage, tau, services.now()).map_err(errors::from_read)?);
+    }
+    let role = environment.current_role;
+    if !reads_all_statistics(catalog, role) {
+        let may_see = |author: &Author| has_privileges_of(catalog, role, author.role);
+        events.retain(|event| event.author.as_ref().is_none_or(may_see));
+    }
+    events.sort_by_key(|event| event.happened_at);
+    Ok(events.into_iter().map(row).collect())
+}
+
+fn row(event: Event) -> Row {
+    let (role, database) = event.author.map_or((Datum::Null, Datum::Null), |author| {
+        (Datum::text(author.role_name), Datum::text(author.database_name))
+    });
+    vec![
+        Datum::TimestampTz(event.happened_at),
+        Datum::text(event.kind),
+        event.node.map_or(Datum::Null, |node| Datum::Int8(node.into())),
+        role,
+        database,
+        Datum::text(event.description),
+    ]
+}
+
+/// The permanent objects that change, with what changes in them; `None` if there are none.
+fn describe(catalog: &Catalog, changes: &[DescriptorChange]) -> Option<String> {
+    let (mut objects, mut unnamed) = (Vec::new(), 0);
+    for change in changes {
+        let (oid, after) = match change {
+            DescriptorChange::Put(descriptor) => (descriptor.oid(), Some(descriptor)),
+            DescriptorChange::Remove(oid) => (*oid, None),
+        };
+        if objects.len() == NAMED_OBJECTS {
+            unnamed += 1;
+            continue;
+        }
+        let before = catalog.descriptor(oid);
+        let Some(object) = after.or(before.as_ref()) else { continue };
+        if is_temporary(catalog, object) {
+            continue;
+        }
+        let name = name_of(catalog, object);
+        let mut details = match (&before, after) {
+            (Some(Descriptor::Relation(old)), Some(Descriptor::Relation(new))) => {
+                relation_changes(old, new)
+            }
+            (Some(Descriptor::Role(old)), Some(Descriptor::Role(new))) => {
+                role_changes(catalog, Some(old), new)
+            }
+            (None, Some(Descriptor::Role(new))) => role_changes(catalog, None, new),
+            _ => Vec::new(),
+        };
+        let old_name = before.as_ref().map(|before| name_of(catalog, before));
+        details.extend(old_name.filter(|old| *old != name).map(|old| format!("was {old}")));
+        // A statement that drops or creates objects also updates those that refer to them, which are listed last.
+        let is_updated = before.is_some() && after.is_some();
+        objects.push(match details.is_empty() {
+            true => (is_updated, name),
+            false => (is_updated, format!("{name} ({})", details.join(", "))),
+        });
+    }
+    let is_bystander = |(is_updated, text): &(bool, String)| *is_updated && !text.ends_with(')');
+    if !objects.iter().all(is_bystander) {
+        objects.retain(|object| !is_bystander(object));
+    }
+    objects.sort_by_key(|(is_updated, _)| *is_updated);
+    let mut names: Vec<String> = objects.into_iter().map(|(_, text)| text).collect();
+    names.dedup();
+    names.extend((unnamed > 0).then(|| format!("and {unnamed} more")));
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+fn is_temporary(catalog: &Catalog, object: &Descriptor) -> bool {
+    let is_on_temporary_table = matches!(object, Descriptor::RowSecurity(security)
+        if catalog.relation(security.table).is_some_and(|table| table.is_temporary()));
+    object.is_temporary() || is_on_temporary_table
+}
+
+fn role_name(catalog: &Catalog, role: Oid) -> String {
+    catalog.role(role).map_or_else(|| role.to_string(), |role| role.name.clone())
+}
+
+fn name_of(catalog: &Catalog, object: &Descriptor) -> String {
+    let qualified = |schema: Oid, name: &str| match catalog.schema(schema) {
+        Some(schema) => catalog::qualified(&schema.name, name),
+        None => name.to_owned(),
+    };
+    match object {
+        Descriptor::Database(database) => database.name.clone(),
+        Descriptor::Schema(schema) => schema.name.clone(),
+        Descriptor::Role(role) => role.name.clone(),
+        Descriptor::Extension(extension) => extension.name.clone(),
+        Descriptor::Relation(relation) => qualified(relation.schema, &relation.name),
+        Descriptor::Type(user_type) => qualified(user_type.schema, &user_type.name),
+        Descriptor::Routine(routine) => qualified(routine.schema, &routine.name),
+        Descriptor::Statistics(statistics) => qualified(statistics.schema, &statistics.name),
+        Descriptor::Operator(operator) => qualified(operator.schema, &operator.name),
+        Descriptor::TextSearch(object) => qualified(object.schema, &object.name),
+        Descriptor::Collation(collation) => qualified(collation.schema, &collation.name),
+        Descriptor::Cast(cast) => format!("from type {} to type {}", cast.source, cast.target),
+        Descriptor::RowSecurity(security) => catalog
+            .relation(security.table)
+            .map_or_else(String::new, |table| qualified(table.schema, &table.name)),
+    }
+}
+
+/// The columns, indexes, constraints and triggers that come or go.
+fn relation_changes(old: &Relation, new: &Relation) -> Vec<String> {
+    let parts = |relation: &Relation| -> Vec<String> {
+        let columns = relation.columns.iter().filter(|column| !column.dropped);
+        (columns.map(|column| format!("column {}", column.name)))
+            .chain(relation.indexes.iter().map(|index| format!("index {}", index.name)))
+            .chain(relation.constraints.iter().map(|one| format!("constraint {}", one.name)))
+            .chain(relation.triggers.iter().map(|trigger| format!("trigger {}", trigger.name)))
+            .collect()
+    };
+    let (old, new) = (parts(old), parts(new));
+    let dropped = old.iter().filter(|part| !new.contains(part));
+    let added = new.iter().filter(|part| !old.contains(part));
+    (dropped.map(|part| format!("dropped {part}")))
+        .chain(added.map(|part| format!("added {part}")))
+        .collect()
+}
+
+/// Attributes and memberships. Of a password, only that it changes.
+fn role_changes(catalog: &Catalog, old: Option<&Role>, new: &Role) -> Vec<String> {
+    let attributes = |role: &Role| {
+        [
+            ("SUPERUSER", role.superuser),
+            ("CREATEROLE", role.create_role),
+            ("CREATEDB", role.create_database),
+            ("LOGIN", role.login),
+            ("REPLICATION", role.replication),
+            ("BYPASSRLS", role.bypass_row_security),
+        ]
+    };
+    let mut changes = Vec::new();
+    for (at, (name, is_set)) in attributes(new).into_iter().enumerate() {
+        if is_set != old.is_some_and(|old| attributes(old)[at].1) {
+            changes.push(if is_set { name.to_owned() } else { format!("NO{name}") });
+        }
+    }
+    if new.verifier.as_ref() != old.and_then(|old| old.verifier.as_ref()) {
+        let change = if new.verifier.is_some() { "password set" } else { "password removed" };
+        changes.push(change.to_owned());
+    }
+    let before = old.map_or(&[][..], |old| &old.member_of[..]);
+    for granted in new.member_of.iter().filter(|one| !before.contains(one)) {
+        let option = if granted.admin { " with admin option" } else { "" };
+        changes.push(format!("member of {}{option}", role_name(catalog, granted.role)));
+    }
+    for revoked in before.iter().filter(|one| new.member_of.iter().all(|own| own.role != one.role))
+    {
+        changes.push(format!("no longer member of {}", role_name(catalog, revoked.role)));
+    }
+    changes
+}

@@ -1,0 +1,117 @@
+//! `sys.events`: what is recorded, who sees it, and where it goes.
+
+use tests::connect::{config, connect, connect_as, failure, rows};
+use tests::global::{self, LIMIT, try_rows};
+use tests::wait::poll_async;
+use tests::{Options, Server, forming};
+
+const STATEMENTS: &str = "select kind, role_name, description from sys.events
+    where kind in ('ddl', 'role') order by happened_at";
+
+async fn wait_for_event(server: &Server, condition: &str) {
+    let query = format!("select count(*) > 0 from sys.events where {condition}");
+    let found = poll_async(LIMIT, || async {
+        try_rows(server, &query).await.filter(|found| *found == ["t"])
+    });
+    if found.await.is_none() {
+        panic!("no {condition} in {:#?}", try_rows(server, "select * from sys.events").await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn committed_ddl_is_recorded_without_secrets_and_survives_a_crash() {
+    let mut server = Server::start(Options::default());
+    let (admin, other) = (connect(&server).await, connect(&server).await);
+    for statement in [
+        "create table t (a int)",
+        "create table if not exists t (a int)",
+        "create temp table scratch (a int primary key)",
+        "begin; create table undone (a int); rollback",
+        "begin; savepoint s; drop table t; rollback to s; alter table t add b int; commit",
+        "create role ann login password 'hunter2'",
+        "create role staff",
+        "grant staff to ann",
+        "alter role ann createdb password 'hunter3'",
+        "insert into t select 1 from generate_series(1, 2)",
+    ] {
+        rows(&admin, statement).await;
+    }
+    assert_eq!(failure(&admin, "create unique index concurrently on t (a)").await, "23505");
+    // Events do not conflict with each other, nor with a serializable reader of the log.
+    rows(&admin, "begin isolation level serializable; select * from sys.events").await;
+    rows(&admin, "create table one (a int)").await;
+    rows(&other, "create table two (a int)").await;
+    rows(&admin, "commit").await;
+    rows(&admin, "set role ann; create temp table own (a int); reset role").await;
+
+    let expected = [
+        "ddl|admin|CREATE TABLE public.t",
+        "ddl|admin|ALTER TABLE public.t (added column b)",
+        "role|admin|CREATE ROLE ann (LOGIN, password set)",
+        "role|admin|CREATE ROLE staff",
+        "role|admin|GRANT ROLE ann (member of staff)",
+        "role|admin|ALTER ROLE ann (CREATEDB, password set)",
+        "ddl|admin|CREATE TABLE public.one",
+        "ddl|admin|CREATE TABLE public.two",
+    ];
+    assert_eq!(rows(&admin, STATEMENTS).await, expected);
+    wait_for_event(&server, "kind = 'join'").await;
+    server.kill();
+    server.restart();
+    let admin = connect(&server).await;
+    assert_eq!(rows(&admin, STATEMENTS).await, expected);
+
+    let ann = connect_as(&server, config(&server).user("ann").password("hunter3")).await;
+    let ann = ann.expect("may log in");
+    rows(&ann, "alter role ann password 'hunter4'").await;
+    assert_eq!(rows(&ann, STATEMENTS).await, ["role|ann|ALTER ROLE ann (password set)"]);
+    assert_eq!(rows(&ann, "select node_id from sys.events where kind = 'join'").await, ["1"]);
+    rows(&admin, "grant pg_monitor to ann").await;
+    assert_eq!(rows(&ann, STATEMENTS).await.len(), expected.len() + 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_leader_is_recorded_once_and_all_nodes_show_the_same() {
+    let mut nodes = forming::nodes(3, &Options::adjudicators(1));
+    wait_for_event(&nodes[0], "kind = 'join' and node_id = 3").await;
+    let leader = poll_async(LIMIT, || async {
+        try_rows(&nodes[0], "select leader from sys.shards").await?.first()?.parse::<usize>().ok()
+    });
+    let leader = leader.await.expect("a leader");
+    nodes[leader - 1].kill();
+    let survivor = leader % 3;
+    wait_for_event(&nodes[survivor], &format!("kind = 'election' and node_id <> {leader}")).await;
+    wait_for_event(&nodes[survivor], &format!("kind = 'silence' and node_id = {leader}")).await;
+    nodes[leader - 1].restart();
+    wait_for_event(&nodes[survivor], &format!("kind = 'return' and node_id = {leader}")).await;
+
+    let same = poll_async(LIMIT, || async {
+        let mut logs = Vec::new();
+        for node in &nodes {
+            logs.push(
+                try_rows(node, "select kind, description, happened_at from sys.events").await?,
+            );
+        }
+        logs.dedup();
+        logs.pop().filter(|_| logs.is_empty())
+    });
+    let log = same.await.expect("the nodes agree");
+    assert_eq!(log.iter().filter(|event| event.starts_with("join|")).count(), 3, "{log:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_has_the_ddl_of_its_primary_and_cluster_events_of_its_own() {
+    let primary = Server::start(Options::adjudicators(1));
+    rows(&connect(&primary).await, "create table seeded (a int)").await;
+    wait_for_event(&primary, "kind = 'join'").await;
+    let standby = global::standby(&primary, Options::adjudicators(1));
+    rows(&connect(&primary).await, "create table streamed (a int)").await;
+    assert_eq!(global::converge(&primary, &standby, STATEMENTS).await.len(), 2);
+    wait_for_event(&standby, "description like 'this cluster is now standby%'").await;
+    global::switchover(&standby);
+    wait_for_event(&standby, "description = 'this cluster is now primary in epoch 2'").await;
+    wait_for_event(&primary, "description = 'this cluster is now standby in epoch 2'").await;
+    let joins = "select description from sys.events where kind = 'join'";
+    let (own, other) = (try_rows(&standby, joins).await, try_rows(&primary, joins).await);
+    assert!(own.as_ref().is_some_and(|own| own.len() == 1) && own != other, "{own:?}, {other:?}");
+}
