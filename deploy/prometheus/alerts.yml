@@ -35,11 +35,11 @@ groups:
           runbook_url: docs/troubleshooting.md#lost-quorum
 
       - alert: QuorateDiskLow
-        expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.15
+        expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.15 or quorate_disk_free_bytes < 2 * quorate_disk_reserve_bytes
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Less than 15% of the data disk is free.
+          summary: Less than 15% of the data disk, or less than twice the reserve, is free.
           runbook_url: docs/troubleshooting.md#full-disk
 
       - alert: QuorateDiskFull
@@ -49,6 +49,30 @@ groups:
         annotations:
           summary: Free space is below --disk-reserve, and commits are refused.
           runbook_url: docs/troubleshooting.md#full-disk
+
+      - alert: QuorateDiskStalled
+        expr: sum without (condition) (quorate_disk_condition{condition="stalled"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A write to the data disk does not return.
+          runbook_url: docs/troubleshooting.md#failing-disk
+
+      - alert: QuorateDiskSlow
+        expr: sum without (condition) (quorate_disk_condition{condition="slow"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The data disk is much slower than those of the other nodes.
+          runbook_url: docs/troubleshooting.md#a-node-is-slow
+
+      - alert: QuorateRedundancyLost
+        expr: quorate_cluster_missing_voters > 0 or quorate_cluster_missing_copies > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has fewer working voters or copies of rows than it should.
+          runbook_url: docs/troubleshooting.md#lost-redundancy
 
       - alert: QuorateStorageCorrupt
         expr: quorate_storage_corrupt == 1

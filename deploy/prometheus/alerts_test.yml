@@ -71,7 +71,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
-              summary: Less than 15% of the data disk is free.
+              summary: Less than 15% of the data disk, or less than twice the reserve, is free.
               runbook_url: docs/troubleshooting.md#full-disk
 
   - interval: 1m
@@ -88,6 +88,45 @@ tests:
             exp_annotations:
               summary: Free space is below --disk-reserve, and commits are refused.
               runbook_url: docs/troubleshooting.md#full-disk
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_disk_condition{instance="good",condition="stalled"}', values: 0+0x19 1}
+      - {series: 'quorate_disk_condition{instance="bad",condition="stalled"}', values: 1+0x30}
+    alert_rule_test:
+      - alertname: QuorateDiskStalled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: A write to the data disk does not return.
+              runbook_url: docs/troubleshooting.md#failing-disk
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_disk_condition{instance="good",condition="slow"}', values: 0+0x19 1}
+      - {series: 'quorate_disk_condition{instance="bad",condition="slow"}', values: 1+0x30}
+    alert_rule_test:
+      - alertname: QuorateDiskSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The data disk is much slower than those of the other nodes.
+              runbook_url: docs/troubleshooting.md#a-node-is-slow
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_cluster_missing_voters{instance="good"}', values: 0+0x19 1}
+      - {series: 'quorate_cluster_missing_voters{instance="bad"}', values: 1+0x30}
+    alert_rule_test:
+      - alertname: QuorateRedundancyLost
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The cluster has fewer working voters or copies of rows than it should.
+              runbook_url: docs/troubleshooting.md#lost-redundancy
 
   - interval: 1m
     input_series:

@@ -12,5 +12,6 @@ mod status;
 pub mod transactions;
 
 pub use self::status::{
-    CORRUPT, NodeEntry, NodeStatus, Phase, StatusDocument, install_metrics, resync_router, router,
+    CORRUPT, DiskSamples, NodeEntry, NodeStatus, Phase, StatusDocument, install_metrics,
+    resync_router, router,
 };

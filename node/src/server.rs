@@ -209,6 +209,7 @@ impl Server {
             backup: backup::start(&options, &directory, &member, space.clone(), retention, &rpc)?,
             replication,
             access,
+            disk: http::DiskSamples::start(space.clone(), member.storage())?,
             space,
             sessions: Arc::default(),
             processors: std::sync::OnceLock::new(),

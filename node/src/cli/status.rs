@@ -177,6 +177,21 @@ fn show(document: &StatusDocument, json: bool) {
         "storage        {}, {} bytes",
         document.storage.condition, document.storage.size_bytes
     );
+    let (disk, redundancy) = (&document.disk, &document.redundancy);
+    // Nodes of earlier releases report neither.
+    if disk.size_bytes > 0 {
+        let (free, size) = (disk.free_bytes >> 20, disk.size_bytes >> 20);
+        println!("disk           {}, {free} of {size} MiB free", disk.health.name());
+    }
+    if redundancy.voters_wanted > 0 {
+        println!(
+            "redundancy     {} of {} voters, {} of {} copies",
+            redundancy.voters_available,
+            redundancy.voters_wanted,
+            redundancy.copies_available,
+            redundancy.copies_wanted
+        );
+    }
     println!("backup         {}", document.backup);
     println!("data           {}", document.data_dir);
     println!("cluster        {}", document.cluster_id);

@@ -1,6 +1,8 @@
 //! The admin listener: health, readiness, status document and metrics.
 
+mod disk;
 mod health_metrics;
+mod redundancy;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,6 +15,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use membership::cluster_version::VersionStatus;
+use membership::disk::DiskHealth;
 use membership::fault_tolerance::{FaultTolerance, minimum_replicas};
 use membership::{ClusterSettings, Member, NodeState, Role};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
@@ -22,6 +25,9 @@ use serde::{Deserialize, Serialize};
 use session::CancelRegistry;
 use storage::Condition;
 
+pub use self::disk::DiskSamples;
+use self::disk::{DiskStatus, is_unusable};
+use self::redundancy::Redundancy;
 use crate::exit::Exit;
 use crate::security::access::Access;
 use crate::server::disk_space::SpaceGuard;
@@ -66,6 +72,7 @@ pub struct NodeStatus {
     pub replication: Arc<Replication>,
     pub access: Arc<Access>,
     pub space: Arc<SpaceGuard>,
+    pub disk: DiskSamples,
     pub sessions: Arc<CancelRegistry>,
     /// Not there before the node serves.
     pub processors: OnceLock<Arc<Processors>>,
@@ -97,10 +104,14 @@ pub struct StatusDocument {
     pub processors: Vec<ProcessorEntry>,
     pub storage: StorageStatus,
     #[serde(default)]
+    pub disk: DiskStatus,
+    #[serde(default)]
     pub backup: backup::Status,
     #[serde(default)]
     pub replication: replication::Status,
     pub fault_tolerance: FaultTolerance,
+    #[serde(default)]
+    pub redundancy: Redundancy,
     pub settings: ClusterSettings,
     /// The cluster's nodes as this one knows them.
     pub nodes: Vec<NodeEntry>,
@@ -133,6 +144,9 @@ pub struct NodeEntry {
     /// The rows that it keeps: `all`, `none`, or `K/N`.
     #[serde(default)]
     pub share: String,
+    /// Missing while it does not answer.
+    #[serde(default)]
+    pub disk: Option<DiskHealth>,
     /// These three are missing while it does not answer.
     pub round_trip_ms: Option<f64>,
     /// How far its clock may be from cluster time, as it says.
@@ -205,9 +219,58 @@ impl NodeStatus {
             Phase::Serving if self.member.storage().corruption().is_some() => {
                 Some(CORRUPT.to_owned())
             }
-            Phase::Serving if self.member.quorum().is_lost() => Some("without quorum".to_owned()),
-            Phase::Serving => None,
+            Phase::Serving => match self.member.disk_health() {
+                health if is_unusable(health) && self.has_working_peer() => {
+                    Some(format!("on a {} disk", health.name()))
+                }
+                _ => self.member.quorum().is_lost().then(|| "without quorum".to_owned()),
+            },
         }
+    }
+
+    pub fn disk_status(&self) -> DiskStatus {
+        self.disk.status(self.member.disk_health())
+    }
+
+    fn disk_of(&self, node: u32) -> Option<DiskHealth> {
+        match node == self.node_id {
+            true => Some(self.disk_status().health),
+            false => self.member.heartbeats().disk_health(node),
+        }
+    }
+
+    /// Whether the node answers and can write to its disk.
+    fn is_working(&self, node: u32) -> bool {
+        self.member.heartbeats().last_response(node).is_some()
+            && !self.disk_of(node).is_some_and(is_unusable)
+    }
+
+    /// Whether clients have a better node to go to. If all disks are full, all nodes stay ready, because they still serve reads.
+    fn has_working_peer(&self) -> bool {
+        self.member.membership().nodes().iter().any(|one| {
+            one.node != self.node_id
+                && one.state == NodeState::Member
+                && one.role.serves_sql()
+                && one.role.keeps_rows()
+                && self.is_working(one.node)
+        })
+    }
+
+    fn redundancy(&self, journals: &[JournalEntry]) -> Redundancy {
+        let nodes = self.member.membership().nodes();
+        let mut working = nodes.clone();
+        working.retain(|one| self.is_working(one.node));
+        // A lone node's full disk is told as that: it had no redundancy to lose.
+        let working = if nodes.len() > 1 { &working } else { &nodes };
+        let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
+        let replicas = self.member.membership().settings().journal_replicas;
+        Redundancy::of(&nodes, working, &voters, replicas as usize)
+    }
+
+    /// What `/readyz` tells without failing.
+    fn warnings(&self) -> Vec<String> {
+        let redundancy = self.redundancy(&self.journal_entries());
+        self.disk_status().warning().into_iter().chain(redundancy.warning()).collect()
     }
 
     fn journal_entries(&self) -> Vec<JournalEntry> {
@@ -241,6 +304,7 @@ impl NodeStatus {
             let heard = self.member.heartbeats().last_response(record.node);
             NodeEntry {
                 share: record.rows().to_string(),
+                disk: self.disk_of(record.node),
                 round_trip_ms: heard.map(|heard| heard.round_trip.as_secs_f64() * 1e3),
                 clock_bound_ms: heard.map(|heard| heard.heartbeat.clock_error.as_secs_f64() * 1e3),
                 clock_offset_ms: heard
@@ -295,9 +359,23 @@ impl NodeStatus {
         messages.extend(self.member.storage().corruption().map(|reason| {
             format!("Storage is corrupt ({reason}): replace this node, or restore from a backup.")
         }));
-        if condition == "full" {
-            messages.push("The disk is full: writes are refused until there is space.".to_owned());
+        let mut disk = self.disk_status();
+        if condition == "full" && !is_unusable(disk.health) {
+            disk.health = DiskHealth::Full;
         }
+        messages.extend(disk.warning());
+        messages.extend(nodes.iter().filter(|one| one.node_id != self.node_id).filter_map(|one| {
+            let (node, health) = (one.node_id, one.disk?);
+            match health {
+                DiskHealth::Healthy => None,
+                DiskHealth::LowSpace => Some(format!("Disk space is low on node {node}.")),
+                DiskHealth::Full | DiskHealth::Stalled | DiskHealth::Slow => {
+                    Some(format!("The disk of node {node} is {}.", health.name()))
+                }
+            }
+        }));
+        let redundancy = self.redundancy(&journals);
+        messages.extend(redundancy.warning());
         let backup = self.backup.status();
         if matches!(backup.state, Health::Lagging | Health::Failing) {
             messages.push(format!("Backup is {}: see quorate backup status.", backup.state.name()));
@@ -323,11 +401,13 @@ impl NodeStatus {
             processors: self.processors.get().map_or_else(Vec::new, |all| all.entries()),
             storage: StorageStatus {
                 condition,
-                size_bytes: self.member.storage().approximate_bytes(),
+                size_bytes: self.disk.storage_bytes(),
                 watermark: self.member.storage().watermark().0,
             },
+            disk,
             backup,
             replication,
+            redundancy,
             fault_tolerance: FaultTolerance::of(&running, &voters),
             settings: self.member.membership().settings(),
             nodes,
@@ -378,7 +458,10 @@ async fn healthz() -> &'static str {
 
 async fn readyz(State(status): State<Arc<NodeStatus>>) -> Response {
     match status.not_ready() {
-        None => "ready\n".into_response(),
+        None => {
+            let warnings = status.warnings().into_iter().map(|text| format!("warning: {text}\n"));
+            format!("ready\n{}", warnings.collect::<String>()).into_response()
+        }
         Some(reason) => not_ready(&reason),
     }
 }
@@ -402,8 +485,7 @@ async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     metrics::gauge!("quorate_cluster_quorum").set(f64::from(!status.member.quorum().is_lost()));
     metrics::gauge!("quorate_journals_led").set(led.count() as f64);
     metrics::gauge!("quorate_journals_leaderless").set(leaderless.count() as f64);
-    metrics::gauge!("quorate_storage_size_bytes")
-        .set(status.member.storage().approximate_bytes() as f64);
+    metrics::gauge!("quorate_storage_size_bytes").set(document.storage.size_bytes as f64);
     let is_corrupt = status.member.storage().corruption().is_some();
     metrics::gauge!("quorate_storage_corrupt").set(f64::from(is_corrupt));
     let lag =

@@ -9,6 +9,7 @@ mod crash;
 mod definitions;
 mod disk;
 mod fake_kernel;
+mod health;
 mod initialization;
 mod isolation;
 mod open_files;

@@ -1,5 +1,6 @@
 //! Metrics that the alert rules in `deploy/prometheus` need beyond those of the roles.
 
+use membership::disk::DiskHealth;
 use metrics::{counter, gauge, histogram};
 
 use super::{NodeStatus, StatusDocument};
@@ -33,7 +34,14 @@ pub fn update(status: &NodeStatus, document: &StatusDocument) {
     gauge!("quorate_ready").set(f64::from(document.state == "ready"));
     let tolerated = document.fault_tolerance.max_node_failures_without_losing_availability;
     gauge!("quorate_cluster_tolerated_failures").set(tolerated as f64);
-    if let Some(disk) = status.space.usage() {
+    gauge!("quorate_cluster_missing_voters").set(document.redundancy.missing_voters() as f64);
+    gauge!("quorate_cluster_missing_copies").set(document.redundancy.missing_copies() as f64);
+    let disk = document.disk;
+    for health in [DiskHealth::LowSpace, DiskHealth::Full, DiskHealth::Stalled, DiskHealth::Slow] {
+        gauge!("quorate_disk_condition", "condition" => health.name())
+            .set(f64::from(disk.health == health));
+    }
+    if disk.size_bytes > 0 {
         gauge!("quorate_disk_free_bytes").set(disk.free_bytes as f64);
         gauge!("quorate_disk_size_bytes").set(disk.size_bytes as f64);
         gauge!("quorate_disk_reserve_bytes").set(disk.reserve_bytes as f64);
