@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::error::ApiError;
-use crate::history::collector::{Collector, NodeReport, Point};
+use crate::history::collector::{Collector, NodeReport, Point, ResourcePoint};
 use crate::host::{DemoAction, DemoState, Host, Security};
 use crate::listener::Client;
 use crate::session::{Credentials, Mode, Session, Target};
@@ -179,6 +179,7 @@ struct ClusterQuery {
 struct ClusterDocument<'a> {
     reports: &'a [NodeReport],
     points: Vec<Point>,
+    resources: Vec<ResourcePoint>,
     sql_nodes: Vec<u32>,
     demo: Option<DemoState>,
 }
@@ -194,6 +195,7 @@ async fn cluster(
     let document = ClusterDocument {
         reports: collector.reports(),
         points: seconds.map_or_else(Vec::new, |seconds| collector.points(seconds)),
+        resources: seconds.map_or_else(Vec::new, |seconds| collector.resources(seconds)),
         sql_nodes: state.host.sql_nodes(),
         demo: state.host.demo().map(|demo| demo.state()),
     };

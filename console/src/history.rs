@@ -1,4 +1,4 @@
-//! The last hour of throughput, latency and conflicts.
+//! The last hour of throughput, latency, conflicts and resource use.
 //!
 //! Time is divided into slots. Every node's [`Recorder`] keeps what its own metrics counted in each slot, whether or not a
 //! console is open. A console's collector copies the new samples of all nodes when a browser asks, and adds them up. It keeps
@@ -6,6 +6,7 @@
 
 pub(crate) mod collector;
 mod recorder;
+mod resources;
 mod series;
 
 use std::collections::VecDeque;
@@ -14,6 +15,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::recorder::Recorder;
+use self::resources::Resources;
+pub use self::resources::Usage;
 
 /// The length of a slot.
 pub const INTERVAL: Duration = Duration::from_secs(2);
@@ -55,6 +58,9 @@ pub struct Sample {
     /// The end of the slot, in intervals since the Unix epoch.
     slot: u64,
     counts: [f32; COUNTERS],
+    /// Nodes of earlier releases send none.
+    #[serde(default)]
+    resources: Option<Resources>,
 }
 
 /// The newest samples of one node, oldest first.

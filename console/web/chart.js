@@ -1,7 +1,5 @@
 // Line charts of the history, drawn by uPlot.
 
-/** @import { Point } from "./types.js" */
-
 import { card, field, h, setOptions } from "./dom.js";
 import { timeOfDay } from "./format.js";
 import uPlot from "./vendor/uplot/uPlot.esm.js";
@@ -10,6 +8,9 @@ const HEIGHT = 190;
 const TICK_SECONDS = [10, 20, 30, 60, 120, 300, 600, 1200, 1800, 3600];
 /** The server sends a point for every two seconds, but no more than this many. */
 const MAXIMUM_POINTS = 150;
+
+/** The number of `--series-` colours in style.css. More lines repeat them. */
+const COLOURS = 8;
 
 let rangeSeconds = 300;
 
@@ -44,7 +45,12 @@ export function redrawCharts() {
   document.querySelectorAll(".chart").forEach((container) => container.dispatchEvent(new Event("redraw")));
 }
 
-/** @typedef {[label: string, key: keyof Point]} Line */
+/** @typedef {[label: string, key: string]} Line */
+
+/** @param {number} line */
+function seriesColour(line) {
+  return `--series-${(line % COLOURS) + 1}`;
+}
 
 /**
  * @param {Line[]} lines
@@ -72,10 +78,10 @@ function options(lines, format) {
       { label: "Time", value: (plot, time, _series, index) => timeOfDay(index === null ? plot.data[0].at(-1) : time) },
       ...lines.map(([label], at) => ({
         label,
-        stroke: colour(`--series-${at + 1}`),
+        stroke: colour(seriesColour(at)),
         width: 1.75,
         value: legendValue,
-        points: { show: true, size: 4, width: 0, fill: colour(`--series-${at + 1}`), filter: isolatedPoints },
+        points: { show: true, size: 4, width: 0, fill: colour(seriesColour(at)), filter: isolatedPoints },
       })),
     ],
   };
@@ -93,17 +99,17 @@ function isolatedPoints(plot, series) {
 
 /**
  * Breaks the lines where no node has samples.
- * @param {Point[]} points
+ * @param {{ time: number }[]} points
  * @param {Line[]} lines
  * @returns {uPlot.AlignedData}
  */
 function columns(points, lines) {
   const step = Math.max(2, rangeSeconds / MAXIMUM_POINTS);
-  /** @type {(Partial<Point> & { time: number })[]} */
+  /** @type {Record<string, number | null>[]} */
   const withGaps = points.flatMap((point, at) =>
     at > 0 && point.time - points[at - 1].time > 2 * step ? [{ time: point.time - step }, point] : [point],
   );
-  return [withGaps.map((point) => point.time), ...lines.map(([, key]) => withGaps.map((point) => point[key] ?? null))];
+  return [withGaps.map((point) => Number(point.time)), ...lines.map(([, key]) => withGaps.map((point) => point[key] ?? null))];
 }
 
 /**
@@ -123,12 +129,12 @@ export function chart(title, note, lines, format) {
   container.addEventListener("redraw", () => plot.redraw(false));
   return {
     element: card(title, note, container),
-    /** @param {Point[]} points */
+    /** @param {{ time: number }[]} points */
     show(points) {
       plot.setData(columns(points, lines));
       // The swatches of the legend are elements, which uPlot colours only once.
       container.querySelectorAll(".u-marker").forEach((marker, at) => {
-        if (marker instanceof HTMLElement && at > 0) marker.style.borderColor = `var(--series-${at})`;
+        if (marker instanceof HTMLElement && at > 0) marker.style.borderColor = `var(${seriesColour(at - 1)})`;
       });
     },
   };

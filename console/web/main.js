@@ -11,7 +11,9 @@ import { askForLogin } from "./login.js";
 import { activityPage } from "./pages/activity.js";
 import { backupsPage } from "./pages/backups.js";
 import { contentionPage } from "./pages/contention.js";
+import { eventsPage } from "./pages/events.js";
 import { overviewPage } from "./pages/overview.js";
+import { resourcesPage } from "./pages/resources.js";
 import { schemaPage } from "./pages/schema.js";
 import { topologyPage } from "./pages/topology.js";
 
@@ -23,6 +25,8 @@ const SIGNED_OUT_KEY = "quorate.signed-out";
 const ROUTES = [
   { id: "overview", title: "Overview", create: overviewPage, hasDemoControls: true },
   { id: "topology", title: "Topology", create: topologyPage, hasDemoControls: true },
+  { id: "resources", title: "Resources", create: resourcesPage },
+  { id: "events", title: "Events", create: eventsPage },
   { id: "activity", title: "Statements and sessions", create: activityPage },
   { id: "contention", title: "Conflicts and locks", create: contentionPage },
   { id: "backups", title: "Backups and jobs", create: backupsPage },

@@ -85,6 +85,8 @@ export interface Status {
   sessions: number;
   processors: { pid: number; version: string; state: string; sessions: number; age_seconds: number }[];
   storage: { condition: string; size_bytes: number };
+  /** Nodes of earlier releases send none. */
+  disk?: { health: string; free_bytes: number; size_bytes: number };
   backup: Backup;
   fault_tolerance: {
     max_node_failures_without_losing_availability: number;
@@ -125,6 +127,17 @@ export interface Point {
   commit_p99_ms: number | null;
 }
 
+export interface Resources {
+  cpu_percent: number;
+  memory_bytes: number;
+  disk_percent: number;
+}
+
+export interface ResourcePoint {
+  time: number;
+  nodes: Record<string, Resources>;
+}
+
 export interface DemoNode {
   number: number;
   region: string;
@@ -141,6 +154,7 @@ export interface DemoState {
 export interface Snapshot {
   reports: Report[];
   points: Point[];
+  resources: ResourcePoint[];
   sql_nodes: number[];
   demo: DemoState | null;
 }

@@ -10,7 +10,7 @@ import { after, afterEach, before, test } from "node:test";
 import { NARROW, startBrowser, startDemo, startInsecureNode, Tab, WIDE } from "./harness.js";
 
 const MARKUP = "<img src=x onerror=alert(1)><b>";
-const PAGES = ["Overview", "Topology", "Statements and sessions", "Conflicts and locks", "Backups and jobs", "Schema and SQL"];
+const PAGES = ["Overview", "Topology", "Resources", "Events", "Statements and sessions", "Conflicts and locks", "Backups and jobs", "Schema and SQL"];
 
 /** @type {Awaited<ReturnType<typeof startDemo>>} */
 let demo;
@@ -57,6 +57,16 @@ test("the topology shows regions, leaders, round trips, clocks and query process
   }
   await admin.row("Journals", /eu-west|us-east|ap-south/, "1, 2, 3");
   await admin.photograph("topology");
+});
+
+test("each node has a line for CPU, memory and disk", async () => {
+  await admin.visit("Resources");
+  for (const node of [1, 2, 3]) {
+    for (const [title, unit] of [["CPU", "%"], ["Memory", " [MG]iB"], ["Disk", "%"]]) {
+      await admin.card(title).locator(".u-series", { hasText: new RegExp(`Node ${node}[\\d.]+${unit}`) }).waitFor();
+    }
+  }
+  await admin.photograph("resources");
 });
 
 test("the workload's statements, sessions and hot key show up", async () => {
@@ -107,6 +117,11 @@ test("markup in names, values, errors and query text stays text", async () => {
   await admin.row("Statements", MARKUP);
   await admin.row("Sessions", MARKUP);
   assert.equal(await admin.page.locator("main img, main b").count(), 0);
+  await admin.visit("Events");
+  await admin.row("Schema and roles", "CREATE TABLE", MARKUP);
+  await admin.row("Cluster", "node 3 joined");
+  assert.equal(await admin.page.locator("main img, main b").count(), 0);
+  await admin.photograph("events");
 });
 
 test("backups show the restorable window, and jobs their result", async () => {

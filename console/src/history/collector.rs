@@ -6,9 +6,10 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::series;
+pub use super::resources::ResourcePoint;
 pub use super::series::Point;
 use super::{MAXIMUM_NODES, Ring};
+use super::{resources, series};
 use crate::host::{Host, Report};
 
 /// Browsers share reports of up to this age, so that more of them cause no more traffic between nodes.
@@ -59,13 +60,22 @@ impl Collector {
         &self.reports
     }
 
-    /// The last `seconds`, up to the newest slot that all answering nodes have reported.
+    /// The last `seconds`, added up over all nodes.
     pub fn points(&self, seconds: u64) -> Vec<Point> {
+        series::points(self.rings.values(), self.end(), seconds)
+    }
+
+    /// The last `seconds`, for each node.
+    pub fn resources(&self, seconds: u64) -> Vec<ResourcePoint> {
+        resources::points(&self.rings, self.end(), seconds)
+    }
+
+    /// The newest slot that all answering nodes have reported.
+    fn end(&self) -> u64 {
         let newest = self.rings.values().filter_map(Ring::newest_slot).max().unwrap_or(0);
         let answering = self.reports.iter().filter_map(|one| self.rings.get(&one.node));
         let complete = answering.filter_map(Ring::newest_slot).min().unwrap_or(newest);
-        let end = complete.max(newest.saturating_sub(MAXIMUM_DELAY_SLOTS));
-        series::points(self.rings.values(), end, seconds)
+        complete.max(newest.saturating_sub(MAXIMUM_DELAY_SLOTS))
     }
 }
 
@@ -76,7 +86,9 @@ mod tests {
     use crate::host::Survives;
 
     fn report(node: u32, newest: u64) -> (u32, Report) {
-        let samples = (1..=newest).map(|slot| Sample { slot, counts: [0.0; COUNTERS] }).collect();
+        let samples = (1..=newest)
+            .map(|slot| Sample { slot, counts: [0.0; COUNTERS], resources: None })
+            .collect();
         let status = serde_json::value::to_raw_value(&()).unwrap();
         (node, Report { status, topology: None, survives: Survives::default(), samples })
     }

@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
-use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Ring, SLOTS, Sample};
+use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Resources, Ring, SLOTS, Sample, Usage};
 
 /// The samples of one node.
 pub struct Recorder {
     ring: Ring,
     /// The last recorded slot, and the totals at its end.
     previous: (u64, [f64; COUNTERS]),
+    /// The CPU time at the end of that slot.
+    previous_cpu: Option<Duration>,
 }
 
 impl Recorder {
     /// A process's counters start at zero, so the first sample has all that it counted before.
     pub fn new(now: Duration) -> Recorder {
         let slot = now.div_duration_f64(INTERVAL) as u64;
-        Recorder { ring: Ring::default(), previous: (slot, [0.0; COUNTERS]) }
+        Recorder { ring: Ring::default(), previous: (slot, [0.0; COUNTERS]), previous_cpu: None }
     }
 
     /// How long after `now` the next slot ends. Times count from the Unix epoch.
@@ -24,7 +26,7 @@ impl Recorder {
     }
 
     /// Records the metrics, given in the Prometheus text format. If slots were missed, they share the increase.
-    pub fn record(&mut self, now: Duration, metrics: &str) {
+    pub fn record(&mut self, now: Duration, metrics: &str, usage: Option<Usage>) {
         let slot = now.div_duration_f64(INTERVAL).round() as u64;
         if slot <= self.previous.0 {
             return;
@@ -34,8 +36,10 @@ impl Recorder {
         let slots = slot - previous;
         let counts =
             std::array::from_fn(|at| ((totals[at] - before[at]).max(0.0) / slots as f64) as f32);
+        let cpu_before = std::mem::replace(&mut self.previous_cpu, usage.map(|usage| usage.cpu));
+        let resources = usage.zip(cpu_before).map(|(usage, cpu)| Resources::new(usage, cpu, slots));
         for slot in slot - slots.min(SLOTS as u64) + 1..=slot {
-            self.ring.push(Sample { slot, counts });
+            self.ring.push(Sample { slot, counts, resources });
         }
     }
 
@@ -98,7 +102,7 @@ mod tests {
     fn first_missed_and_repeated_slots_lose_nothing() {
         let mut recorder = Recorder::new(INTERVAL * 10 - Duration::from_millis(1));
         for (slot, total) in [(10, 5), (11, 9), (11, 10), (14, 18)] {
-            recorder.record(INTERVAL * slot, &writes(total));
+            recorder.record(INTERVAL * slot, &writes(total), None);
         }
         let expected = [(10, 5.0), (11, 4.0), (12, 3.0), (13, 3.0), (14, 3.0)];
         assert_eq!(recorded_writes(&recorder), expected);
@@ -108,7 +112,7 @@ mod tests {
     fn a_recorder_keeps_one_hour_even_if_the_clock_jumps() {
         let mut recorder = Recorder::new(Duration::ZERO);
         for slot in [1, 2, u32::MAX] {
-            recorder.record(INTERVAL * slot, &writes(0));
+            recorder.record(INTERVAL * slot, &writes(0), None);
         }
         assert_eq!(recorder.after(0).len(), SLOTS);
         assert_eq!(recorder.ring.0.capacity(), SLOTS);

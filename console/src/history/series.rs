@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Ring, SLOTS};
 
 /// The most points in a line. Longer ranges put several slots in a point.
-const POINTS: u64 = 150;
+pub(super) const POINTS: u64 = 150;
 
 /// One point in time. Counts are per second; a latency is `None` if nothing was measured.
 #[derive(Debug, PartialEq, Serialize)]
@@ -98,7 +98,7 @@ mod tests {
     fn ring(slots: std::ops::RangeInclusive<u64>, writes: f32) -> Ring {
         let (mut ring, mut counts) = (Ring::default(), [0.0; COUNTERS]);
         counts[Counter::Writes as usize] = writes;
-        slots.for_each(|slot| ring.push(Sample { slot, counts }));
+        slots.for_each(|slot| ring.push(Sample { slot, counts, resources: None }));
         ring
     }
 

@@ -63,6 +63,16 @@ const VIEWS: &[(&str, &str)] = &[
          FROM sys.jobs console_view ORDER BY finished_at DESC NULLS FIRST, created_at DESC LIMIT 100",
     ),
     (
+        "cluster_events",
+        "SELECT extract(epoch FROM happened_at) AS time, kind, description
+         FROM sys.events console_view WHERE role_name IS NULL ORDER BY happened_at DESC LIMIT 200",
+    ),
+    (
+        "definition_events",
+        "SELECT extract(epoch FROM happened_at) AS time, kind, role_name, database_name, description
+         FROM sys.events console_view WHERE role_name IS NOT NULL ORDER BY happened_at DESC LIMIT 200",
+    ),
+    (
         "databases",
         "SELECT datname FROM pg_database console_view
          WHERE datallowconn AND has_database_privilege(oid, 'CONNECT') ORDER BY datname",

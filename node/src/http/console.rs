@@ -1,6 +1,7 @@
 //! The node's side of the web console: its reports, those of its peers, and SQL connections through its gateway.
 
 mod survival;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -84,7 +85,8 @@ impl NodeHost {
         loop {
             tokio::time::sleep(Recorder::until_next_slot(now())).await;
             let metrics = self.status.prometheus.render();
-            self.recorder.lock().record(now(), &metrics);
+            let usage = usage::measure(&self.status);
+            self.recorder.lock().record(now(), &metrics, usage);
         }
     }
 
