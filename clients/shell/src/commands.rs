@@ -37,6 +37,9 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
     let line = line.trim().trim_end_matches(';').trim_end();
     let (command, argument) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     let argument = argument.trim();
+    if matches!(command, "\\c" | "\\connect" | "\\conninfo") && !runner.follow_move().await? {
+        return runner.after(Outcome::Failed).await;
+    }
     // A plus sign asks psql for more columns; here there are none.
     let done = match command.trim_end_matches('+') {
         "\\unrestrict" => match runner.restrict_key.take_if(|key| key == argument) {
@@ -104,14 +107,7 @@ async fn more(runner: &mut Runner, command: &str, argument: &str) -> Result<bool
     match answer {
         Some(Ok(text)) => {
             write!(std::io::stdout(), "{text}")?;
-            let Some(port) = runner.more.as_ref().and_then(|more| more.0.take_new_port()) else {
-                return Ok(true);
-            };
-            runner.options.port = Some(port);
-            match runner.reconnect(None).await {
-                Ok(()) => return Ok(true),
-                Err(error) => complain(&error.to_string())?,
-            }
+            return Ok(true);
         }
         Some(Err(problem)) => complain(&problem)?,
         None => complain(&format!("invalid command {command}\nTry \\? for help."))?,

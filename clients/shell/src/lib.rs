@@ -91,8 +91,15 @@ pub trait MoreCommands: Send + Sync {
     /// Runs a command, given with its backslash and without what stands behind it.
     fn run<'a>(&'a self, command: &'a str, argument: &'a str) -> Answer<'a>;
 
-    /// Asked after a command has succeeded: another port of the same host that the session should move to.
-    fn take_new_port(&self) -> Option<u16>;
+    /// Asked before the session is used: another server of the same host that it should move to.
+    fn take_move(&self) -> Pin<Box<dyn Future<Output = Option<Move>> + Send + '_>>;
+}
+
+/// See [`MoreCommands::take_move`].
+pub struct Move {
+    pub port: u16,
+    /// What the user is told that the session has moved to.
+    pub name: String,
 }
 
 /// Why the shell gave up; SQL errors and lost sessions are exit codes instead.

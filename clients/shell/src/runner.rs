@@ -131,6 +131,27 @@ impl Runner {
         Ok(())
     }
 
+    /// Moves the session if whoever runs the shell wants that. Returns `false` if a transaction was lost on the way: what
+    /// was meant to run inside it must not run outside.
+    pub(crate) async fn follow_move(&mut self) -> Result<bool, ShellError> {
+        let Some(more) = self.more.clone() else { return Ok(true) };
+        let Some(target) = more.0.take_move().await else { return Ok(true) };
+        let was_idle = self.status() == TransactionStatus::Idle;
+        self.options.port = Some(target.port);
+        let mut output = std::io::stderr();
+        if let Err(error) = self.reconnect(None).await {
+            writeln!(output, "could not move to {}: {error}", target.name)?;
+            return Ok(false);
+        }
+        if !self.is_quiet && self.format.is_for_people() {
+            writeln!(std::io::stdout(), "The shell has a new session on {}.", target.name)?;
+        }
+        if !was_idle {
+            writeln!(output, "The open transaction ended with the old session.")?;
+        }
+        Ok(was_idle)
+    }
+
     pub(crate) fn status(&self) -> TransactionStatus {
         self.observer.status()
     }
@@ -178,6 +199,11 @@ impl Runner {
                 let mut output = std::io::stderr();
                 write!(output, "The connection to the server was lost. Attempting reset: ")?;
                 output.flush()?;
+                if let Some(more) = self.more.clone()
+                    && let Some(target) = more.0.take_move().await
+                {
+                    self.options.port = Some(target.port);
+                }
                 match self.reconnect(None).await {
                     Ok(()) => {
                         writeln!(output, "Succeeded.")?;
@@ -199,6 +225,9 @@ impl Runner {
         statement: &str,
         source: Option<&mut LineSource>,
     ) -> Result<Outcome, ShellError> {
+        if !self.follow_move().await? {
+            return Ok(Outcome::Failed);
+        }
         let started = Instant::now();
         let words = leading_words(statement, 3);
         let direction = if words.first().is_some_and(|word| word == "copy") {
@@ -356,6 +385,9 @@ impl Runner {
         &mut self,
         query: &str,
     ) -> Result<Option<Vec<Vec<Value>>>, ShellError> {
+        if !self.follow_move().await? {
+            return Ok(None);
+        }
         let ready_count = self.observer.ready_count();
         match self.session.client.simple_query(query).await {
             Ok(messages) => Ok(Some(

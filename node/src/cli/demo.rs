@@ -6,10 +6,13 @@
 mod console;
 mod nodes;
 mod relay;
+mod relocation;
+mod sample;
 mod standbys;
 mod workload;
 
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,20 +65,6 @@ pub struct DemoOptions {
     #[arg(long)]
     empty: bool,
 }
-
-/// Journal leaders may still be moving when the sample is loaded.
-const SAMPLE_ATTEMPTS: u32 = 4;
-
-/// Sample data. The script is idempotent, because an attempt with an unknown outcome is retried.
-const SAMPLE: &str = "
-CREATE TABLE IF NOT EXISTS accounts (
-  id bigint PRIMARY KEY, owner text NOT NULL, region text NOT NULL, balance numeric(12,2) NOT NULL CHECK (balance >= 0));
-CREATE TABLE IF NOT EXISTS transfers (
-  id uuid PRIMARY KEY DEFAULT gen_random_uuid(), source bigint NOT NULL REFERENCES accounts,
-  target bigint NOT NULL REFERENCES accounts, amount numeric(12,2) NOT NULL, made timestamptz NOT NULL DEFAULT now());
-CREATE INDEX IF NOT EXISTS accounts_region_idx ON accounts (region);
-INSERT INTO accounts SELECT n, 'owner ' || n, (ARRAY['eu-west', 'us-east', 'ap-south'])[n % 3 + 1], 100
-  FROM generate_series(1, 999) AS n ON CONFLICT DO NOTHING;";
 
 /// A folder that is removed when the demo ends, unless it was asked for.
 struct Folder {
@@ -162,18 +151,7 @@ async fn show(options: &DemoOptions, nodes: &Arc<Mutex<Nodes>>) -> Result<i32, E
     };
     console::start(nodes, &target).await?;
     if !options.empty {
-        let sample = shell::ShellOptions {
-            commands: vec![SAMPLE.to_owned()],
-            quiet: true,
-            ..target.clone()
-        };
-        let mut attempts = 1;
-        while run_shell(sample.clone()).await? != 0 {
-            if attempts == SAMPLE_ATTEMPTS {
-                return Err(Exit::failure("could not load the sample data"));
-            }
-            attempts += 1;
-        }
+        sample::load(&target).await?;
     }
     let commands = Commands(Arc::clone(nodes));
     run_shell(shell::ShellOptions {
@@ -241,8 +219,8 @@ impl shell::MoreCommands for Commands {
         })
     }
 
-    fn take_new_port(&self) -> Option<u16> {
-        self.0.try_lock().ok()?.promoted_port.take()
+    fn take_move(&self) -> Pin<Box<dyn Future<Output = Option<shell::Move>> + Send + '_>> {
+        Box::pin(relocation::take_move(&self.0))
     }
 }
 

@@ -209,6 +209,31 @@ fn a_cluster_commits_after_a_rest_although_answers_take_longer_than_its_heartbea
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
+/// The exit code and all output of a demo that runs these lines.
+fn script(regions: &str, lines: &[&str]) -> (Option<i32>, String) {
+    let mut command = Command::new(program());
+    command.args(["demo", "--empty", "--latency", "2ms", "--regions", regions]);
+    command.args(lines.iter().flat_map(|line| ["-e", line])).stdin(Stdio::null());
+    let output = command.output().expect("the program starts");
+    let text = [output.stdout, output.stderr].concat();
+    (output.status.code(), String::from_utf8_lossy(&text).into_owned())
+}
+
+#[test]
+fn the_shell_moves_off_a_killed_node() {
+    let place = "select 'place ' || node_id from sys.nodes where state = 'ready'";
+    let (code, told) = script("3", &["\\demo kill 1", place]);
+    assert!(told.contains("place 2") || told.contains("place 3"), "{told}");
+    assert_eq!(code, Some(0), "{told}");
+}
+
+#[test]
+fn a_shell_that_moves_does_not_continue_its_transaction() {
+    let (code, told) = script("1", &["begin", "\\demo restart 1", "select 'out' || 'side'"]);
+    assert!(told.contains("The open transaction ended") && !told.contains("outside"), "{told}");
+    assert_eq!(code, Some(1), "{told}");
+}
+
 #[test]
 fn the_shell_follows_a_switchover_and_a_failover() {
     let mut demo =

@@ -51,8 +51,10 @@ pub struct Node {
 pub struct Nodes {
     pub all: Vec<Node>,
     pub folder: PathBuf,
-    /// The SQL port of a new primary that the shell has not yet moved to.
-    pub promoted_port: Option<u16>,
+    /// The node that the shell uses, or should move to.
+    pub shell_node: u32,
+    /// Whether the shell's node was killed, or another has become the primary.
+    pub shell_must_move: bool,
     links: HashMap<(u32, u32), Link>,
     usual: Duration,
 }
@@ -113,8 +115,14 @@ impl Nodes {
                 child: None,
             });
         }
-        let mut nodes =
-            Nodes { all, folder, promoted_port: None, links: HashMap::new(), usual: latency / 2 };
+        let mut nodes = Nodes {
+            all,
+            folder,
+            shell_node: 1,
+            shell_must_move: false,
+            links: HashMap::new(),
+            usual: latency / 2,
+        };
         nodes.connect().await.map_err(failed)?;
         Ok(nodes)
     }
@@ -254,6 +262,7 @@ impl Nodes {
         let Some(mut child) = node.child.take() else {
             return Err(Exit::failure(format!("node {number} is not running")));
         };
+        self.shell_must_move |= number == self.shell_node;
         child.kill().await.map_err(|error| Exit::failure(format!("node {number}: {error}")))
     }
 

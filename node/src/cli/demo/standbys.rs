@@ -48,6 +48,6 @@ pub async fn promote(
     }
     let (number, region) = (node.number, &node.region);
     let message = format!("{}\nnode {number} ({region}) now accepts writes\n", report.message);
-    nodes.promoted_port = Some(node.sql.port());
+    (nodes.shell_node, nodes.shell_must_move) = (number, true);
     Ok(message)
 }
