@@ -117,6 +117,23 @@ impl MembershipChanges {
         self.transact(|snapshot| commands::decide(snapshot, command, is_reachable)).await
     }
 
+    /// Starts to remove a dead node, unless it has meanwhile restarted without `--ephemeral`.
+    pub(crate) async fn decommission_ephemeral(&self, node: u32) -> Result<(), ChangeError> {
+        let is_reachable = &|node| self.context.membership.is_reachable(node);
+        // It never counts towards the required voters, so it may leave a degraded cluster.
+        let command = Command::Decommission { nodes: vec![node], force: true };
+        let has_started = self.transact(|snapshot| {
+            if !snapshot.present().any(|record| record.node == node && record.is_ephemeral) {
+                return Ok((Vec::new(), false));
+            }
+            commands::decide(snapshot, &command, is_reachable).map(|(writes, _)| (writes, true))
+        });
+        if has_started.await? {
+            tracing::warn!(node, "removing an ephemeral node that has stopped answering");
+        }
+        Ok(())
+    }
+
     /// Replaces a leaving node's row with a tombstone. Peers reject the node from then on.
     pub(crate) async fn finish_removal(&self, node: u32) -> Result<(), ChangeError> {
         self.transact(|snapshot| {

@@ -126,14 +126,14 @@ async fn settle(
     tokio::time::timeout(SETTLE_TIMEOUT, look).await.ok()
 }
 
-/// Resolves when this node reaches no majority and its watermark has stalled.
+/// Resolves when this node reaches no majority of voters and its watermark has stalled.
 async fn isolated(context: &Context) {
-    let Context { heartbeats, storage, clock, .. } = context;
+    let Context { storage, clock, .. } = context;
     loop {
         tokio::time::sleep(ISOLATION_POLL).await;
         let present = storage.wait_for(clock.now().latest);
         if tokio::time::timeout(ISOLATION_TIMEOUT, present).await.is_err()
-            && !heartbeats.reaches_majority()
+            && !crate::quorum::reaches_majority(context)
         {
             return;
         }

@@ -163,11 +163,6 @@ impl Heartbeats {
         self.poll_soon.notify_one();
     }
 
-    /// Whether a majority of all nodes, including this one, answered the last round.
-    pub fn reaches_majority(&self) -> bool {
-        (self.responses.lock().len() + 1) * 2 > self.membership.nodes().len()
-    }
-
     /// The region that most recent commits came from, if one dominates.
     pub fn writing_region(&self) -> Option<String> {
         self.write_locality.lock().region().cloned()

@@ -21,6 +21,8 @@ pub enum Event {
 pub enum Mutation {
     /// A witness does not store its journal positions when it discards a transaction.
     WitnessSkipsPositions,
+    /// A silent voter is removed in one change, and its replacement added in the next.
+    RemoveVoterFirst,
 }
 
 /// The defaults change nothing.

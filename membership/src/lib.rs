@@ -16,7 +16,7 @@
 //! | adding a node | [`join`], `snapshot` |
 //! | replacing a node that has lost its data | [`replacement`] |
 //! | choosing voters and leaders | `placement`, `witness` |
-//! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check`, [`disk`] |
+//! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], [`redundancy`], `stale_data_check`, [`disk`] |
 //! | log compaction | [`trimming`], [`resync`] |
 //! | loss of quorum | [`recovery`] |
 //! | requests that cross nodes | [`commit`], [`remote_reads`] |
@@ -50,6 +50,7 @@ pub mod platform;
 pub mod quorum;
 pub mod record;
 pub mod recovery;
+pub mod redundancy;
 pub mod remote_reads;
 pub mod replacement;
 pub mod resync;

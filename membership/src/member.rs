@@ -82,6 +82,9 @@ pub struct MemberConfig {
     pub storage: StorageOptions,
     /// Raises the election timeout that is derived from round trips.
     pub min_election_timeout: Duration,
+    /// How long a node may be silent before its votes move, or, if it is ephemeral, it is removed.
+    pub repair_after: Duration,
+    pub is_ephemeral: bool,
     pub finalize_after: Option<Duration>,
     pub max_journal_retention: Option<u64>,
     pub attempt_ids: AttemptIds,
@@ -135,6 +138,7 @@ pub struct Member {
     quorum: Arc<QuorumMonitor>,
     disk: Arc<DiskMonitor>,
     clock_sync: Option<Arc<ClockSync>>,
+    is_ephemeral: bool,
     network: Network,
     failure: FailureSignal,
 }
@@ -246,6 +250,8 @@ impl Member {
     /// Publishes this node's addresses in the membership table, which also completes a join.
     pub async fn register(&self, description: &JoinRequest) -> Result<(), NodeError> {
         let mut own = description.record(self.membership().node_id());
+        own.is_ephemeral =
+            self.is_ephemeral && self.membership().version().allows(protocol::ClusterVersion::V3);
         // The stored locality is kept unless a new one is given.
         if own.locality == Locality::default()
             && let Some(known) = self.membership().get(own.node)

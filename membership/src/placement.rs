@@ -9,17 +9,21 @@
 //! | two regions and a witness in a third | 3 | loss of a region |
 //!
 //! With fewer nodes than the configured voter count, the largest odd number votes. All other nodes are learners. A voter
-//! keeps its vote unless another node improves the spread. A leaving node keeps its vote until a replacement has caught up,
-//! so redundancy never drops in between.
+//! keeps its vote unless another node improves the spread. A leaving or [silent](failure_detector) node is chosen last, and
+//! keeps its vote until a replacement has caught up. One change swaps the two, so the number of voters never drops.
 
+pub mod failure_detector;
 pub mod reconciler;
 mod regrouping;
+#[cfg(test)]
+mod repair_tests;
 pub mod write_locality;
 
 use std::collections::BTreeSet;
 
 use journal::{GroupStatus, Member};
 
+use self::failure_detector::Liveness;
 use crate::record::{ClusterSettings, NodeRecord, NodeState, Role};
 
 /// A learner that is more entries behind is not promoted.
@@ -39,6 +43,7 @@ pub struct Placement<'a> {
     /// False for a node whose disk is sick, or was a short while ago.
     pub may_lead: &'a (dyn Fn(u32) -> bool + Sync),
     pub is_reachable: &'a (dyn Fn(u32) -> bool + Sync),
+    pub liveness: &'a (dyn Fn(u32) -> Liveness + Sync),
 }
 
 /// The next change that a journal needs.
@@ -61,6 +66,12 @@ fn voter_count(eligible: usize, replicas: usize) -> usize {
     }
 }
 
+/// The target voter count once all remaining nodes have caught up.
+pub fn wanted_voters(nodes: &[NodeRecord], settings: &ClusterSettings) -> usize {
+    let staying = nodes.iter().filter(|record| record.may_vote()).count();
+    voter_count(staying, settings.journal_replicas as usize)
+}
+
 impl Placement<'_> {
     fn member(&self, node: u32) -> Option<&Member> {
         self.status.members.iter().find(|member| member.node == u64::from(node))
@@ -74,20 +85,28 @@ impl Placement<'_> {
         u64::from(node) == self.own
     }
 
-    /// Whether the node can vote immediately.
+    /// A failed connection shows a killed process at once; only heartbeats show a frozen one.
+    fn answers(&self, node: u32) -> bool {
+        self.is_own(node) || (self.is_reachable)(node) && (self.liveness)(node).answers()
+    }
+
+    fn majority_answers(&self, voters: &BTreeSet<u64>) -> bool {
+        let answers = |node: &&u64| u32::try_from(**node).is_ok_and(|node| self.answers(node));
+        voters.iter().filter(answers).count() * 2 > voters.len()
+    }
+
+    /// Whether the node votes, or can vote immediately.
     fn is_eligible(&self, record: &NodeRecord) -> bool {
         let is_caught_up = || {
             let lacks = self.member(record.node).and_then(|member| member.lacks);
-            lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_VOTE) && (self.is_reachable)(record.node)
+            lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_VOTE) && self.answers(record.node)
         };
         let is_voter = self.is_own(record.node) || self.votes(record.node);
         record.may_vote() && (is_voter || is_caught_up())
     }
 
-    /// The target voter count once all remaining nodes have caught up.
     fn wanted(&self) -> usize {
-        let staying = self.nodes.iter().filter(|record| record.may_vote()).count();
-        voter_count(staying, self.settings.journal_replicas as usize)
+        wanted_voters(self.nodes, self.settings)
     }
 
     /// The desired voters.
@@ -107,13 +126,14 @@ impl Placement<'_> {
                     voter_count == 1 && self.leader_rank(u64::from(record.node)).is_none();
                 (
                     leaves(record),
+                    (self.liveness)(record.node).rank(),
                     cannot_lead,
                     in_region.count(),
                     in_zone.count(),
                     record.role == Role::Witness,
                     !self.is_at_home(record),
                     !self.votes(record.node),
-                    !(self.is_own(record.node) || (self.is_reachable)(record.node)),
+                    !self.answers(record.node),
                     !self.is_own(record.node),
                     record.node,
                 )
@@ -165,7 +185,9 @@ impl Placement<'_> {
         }
         if self.status.is_joint {
             // A previous leader stopped in joint consensus. Finish the change.
-            return Step::SetVoters(self.voters());
+            let voters = self.voters();
+            let can_commit = self.majority_answers(&voters);
+            return if can_commit { Step::SetVoters(voters) } else { Step::Wait };
         }
         let is_missing = |record: &&NodeRecord| {
             let stays = !matches!(record.state, NodeState::Leaving | NodeState::Gone);
@@ -183,7 +205,9 @@ impl Placement<'_> {
             members.filter(|member| member.votes).map(|member| member.node).collect();
         let voters = self.voters();
         if !voters.is_empty() && voters != voting {
-            return Step::SetVoters(voters);
+            // A change that cannot commit stops the journal, and `cluster recover` refuses one that is half done.
+            let can_commit = self.majority_answers(&voting) && self.majority_answers(&voters);
+            return if can_commit { Step::SetVoters(voters) } else { Step::Wait };
         }
         let is_removed = |record: &&NodeRecord| {
             let is_learner = self.member(record.node).is_some_and(|member| !member.votes);
@@ -244,8 +268,17 @@ mod tests {
         dead: u32,
     ) -> Step {
         let is_reachable = &|node| node != dead;
-        Placement { own: 1, status, nodes, settings, home: None, may_lead: &|_| true, is_reachable }
-            .next_step()
+        Placement {
+            own: 1,
+            status,
+            nodes,
+            settings,
+            home: None,
+            may_lead: &|_| true,
+            liveness: &|_| Liveness::Live,
+            is_reachable,
+        }
+        .next_step()
     }
 
     fn vote(voters: &[u64]) -> Step {
@@ -353,6 +386,7 @@ mod tests {
                 settings,
                 home: None,
                 may_lead,
+                liveness: &|_| Liveness::Live,
                 is_reachable,
             }
             .next_step()
@@ -378,6 +412,7 @@ mod tests {
                 settings,
                 home,
                 may_lead: &|_| true,
+                liveness: &|_| Liveness::Live,
                 is_reachable,
             }
             .next_step()

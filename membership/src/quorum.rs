@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use journal::GroupStatus;
+use protocol::JournalId;
 
 use crate::member::Context;
 
@@ -48,21 +49,35 @@ impl QuorumMonitor {
     }
 
     fn check(&self) -> bool {
-        let answers = |node| {
-            u32::try_from(node)
-                .is_ok_and(|node| self.context.heartbeats.last_response(node).is_some())
-        };
-        self.context.journal_ids().all(|journal| {
-            let status = self.context.journals.status(journal);
-            status.is_ok_and(|status| has_quorum(&status, answers))
-        })
+        self.context.journal_ids().all(|journal| has_quorum_in(&self.context, journal))
     }
 }
 
+fn has_answered(context: &Context, node: u64) -> bool {
+    u32::try_from(node).is_ok_and(|node| context.heartbeats.last_response(node).is_some())
+}
+
+pub(crate) fn has_quorum_in(context: &Context, journal: JournalId) -> bool {
+    let status = context.journals.status(journal);
+    status.is_ok_and(|status| has_quorum(&status, |node| has_answered(context, node)))
+}
+
+/// Whether a majority of every journal's voters answers, with or without a leader. Dead learners do not count.
+pub(crate) fn reaches_majority(context: &Context) -> bool {
+    context.journal_ids().all(|journal| {
+        let status = context.journals.status(journal);
+        status.is_ok_and(|status| has_majority(&status, |node| has_answered(context, node)))
+    })
+}
+
 fn has_quorum(journal: &GroupStatus, answers: impl Fn(u64) -> bool) -> bool {
+    journal.leader.is_some_and(&answers) && has_majority(journal, answers)
+}
+
+fn has_majority(journal: &GroupStatus, answers: impl Fn(u64) -> bool) -> bool {
     let voters = || journal.members.iter().filter(|member| member.votes);
     let answering = voters().filter(|voter| answers(voter.node)).count();
-    journal.leader.is_some_and(answers) && answering * 2 > voters().count()
+    answering * 2 > voters().count()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Rows of the membership table: one per node, and one for the cluster settings.
 //!
 //! ```text
-//! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard
+//! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard │ ephemeral
 //! settings   version │ voters per journal, leader regions
 //! ```
 //!
@@ -155,6 +155,9 @@ pub struct NodeRecord {
     /// The storage shard; see [`NodeRecord::rows`].
     #[serde(skip)]
     pub share: Share,
+    /// Started with `--ephemeral`: the cluster removes it when it dies. Set from cluster version 3 on.
+    #[serde(skip)]
+    pub is_ephemeral: bool,
 }
 
 impl NodeRecord {
@@ -195,8 +198,11 @@ impl NodeRecord {
         if more == (Role::Full, NodeState::Member) && self.tags.is_empty() {
             return postcard::to_extend(self, vec![PLAIN_VERSION]).expect("plain data");
         }
-        postcard::to_extend(&(self, more, &self.tags, self.share), vec![EXTENDED_VERSION])
-            .expect("plain data")
+        let fields = (self, more, &self.tags, self.share);
+        let mut bytes = postcard::to_extend(&fields, vec![EXTENDED_VERSION]).expect("plain data");
+        // Left out when false, so that other rows are as cluster version 2 has them.
+        bytes.extend(self.is_ephemeral.then_some(1_u8));
+        bytes
     }
 
     /// The row as a transaction writes it.
@@ -214,7 +220,8 @@ impl NodeRecord {
                 let ((role, state), mut more) = postcard::take_from_bytes(more).ok()?;
                 let (tags, share) =
                     (take_optional(&mut more).ok()?, take_optional(&mut more).ok()?);
-                Some(NodeRecord { role, state, tags, share, ..record })
+                let is_ephemeral = take_optional(&mut more).ok()?;
+                Some(NodeRecord { role, state, tags, share, is_ephemeral, ..record })
             }
             _ => None,
         }
@@ -292,7 +299,10 @@ mod tests {
         let tagged = NodeRecord { tags: vec!["batch".to_owned()], ..plain.clone() };
         let share = "3/4".parse().expect("a share");
         let storage = NodeRecord { role: Role::Storage, share, ..plain.clone() };
-        for record in [plain, storage, drained, witness, tagged, NodeRecord::gone(9)] {
+        let reader = NodeRecord { role: Role::Reader, ..plain.clone() };
+        let ephemeral = NodeRecord { is_ephemeral: true, ..reader.clone() };
+        assert_eq!(ephemeral.encode(), [reader.encode(), vec![1]].concat());
+        for record in [plain, storage, drained, witness, tagged, ephemeral, NodeRecord::gone(9)] {
             let written = record.write();
             assert_eq!(written.key, NodeRecord::key(record.node));
             assert_eq!(NodeRecord::decode(&written.value.expect("a value")), Some(record));

@@ -146,6 +146,8 @@ impl Server {
             clock: ClockSource::System { max_offset: options.max_clock_offset },
             storage: storage_options(&options),
             min_election_timeout: options.min_election_timeout,
+            repair_after: options.repair_after,
+            is_ephemeral: options.ephemeral,
             finalize_after: options.finalize_after,
             max_journal_retention: options.max_journal_retention,
             attempt_ids: |id| query_processor::attempt_ids(id).collect(),
@@ -176,7 +178,7 @@ impl Server {
                 runtime::spawn(async { axum::serve(http_listener, http::resync_router()).await });
                 return match stops.interrupt(resync.run()).await {
                     None => Ok(None),
-                    Some(NodeError::Removed) => Err(removed(&mut directory)),
+                    Some(NodeError::Removed) => Err(removed(&mut directory, &options)),
                     Some(error) => Err(error.into()),
                 };
             }
@@ -329,7 +331,9 @@ impl Server {
                 self.member.shutdown().await;
             }
             Err(exit) if !self.member.is_removed() => return Err(exit),
-            Err(_) if !(is_leaving && has_served) => return Err(removed(&mut self.directory)),
+            Err(_) if !(is_leaving && has_served) => {
+                return Err(removed(&mut self.directory, &self.options));
+            }
             Ok(Ended::Gone) | Err(_) => {
                 self.directory.mark_removed()?;
                 self.member.shutdown().await;
@@ -347,8 +351,11 @@ impl Drop for Server {
 }
 
 /// Marks the directory of a node that its peers have removed, so that it never starts again.
-fn removed(directory: &mut DataDirectory) -> Exit {
+fn removed(directory: &mut DataDirectory, options: &StartOptions) -> Exit {
     directory.mark_removed().err().unwrap_or_else(|| {
+        if options.ephemeral && !options.join.is_empty() {
+            return Exit::new(Code::Restart, "this node was removed; it joins again as a new node");
+        }
         let message = data_directory::removed_message(&directory.path, directory.identity.node_id);
         Exit::new(Code::DataDirectory, message)
     })

@@ -55,6 +55,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("qp-min", Class::Tuning),
     ("query-memory", Class::Tuning),
     ("reach", Class::Tuning),
+    ("repair-after", Class::Tuning),
     ("row-cache", Class::Tuning),
     ("slow-query", Class::Tuning),
     ("transaction-memory", Class::Tuning),

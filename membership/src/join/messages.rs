@@ -59,6 +59,7 @@ impl JoinRequest {
             state: NodeState::Joining,
             tags: self.tags.clone(),
             share: self.share,
+            is_ephemeral: false,
         }
     }
 }

@@ -260,6 +260,7 @@ impl Startup {
             quorum: QuorumMonitor::new(context.clone()),
             disk: DiskMonitor::new(context.clone(), config.min_election_timeout),
             clock_sync: self.clock_sync.clone(),
+            is_ephemeral: config.is_ephemeral,
             network: config.network.clone(),
             failure: self.failure.clone(),
             context,
@@ -326,7 +327,8 @@ impl Startup {
             runtime::spawn(async move { failure.raise(sync.run().await) });
         }
         let (changes, homes) = (member.changes.clone(), self.config.identity.home_regions.clone());
-        runtime::spawn(Reconciler::new(member.context.clone(), changes.clone(), homes).run());
+        let (context, repair_after) = (member.context.clone(), self.config.repair_after);
+        runtime::spawn(Reconciler::new(context, changes.clone(), homes, repair_after).run());
         let (membership, address) = (self.membership.clone(), self.config.node_addr.clone());
         runtime::spawn(view::announce_address(membership, address, move || changes.is_enabled()));
     }

@@ -1,22 +1,27 @@
 //! The placement reconciler: moves each journal's Raft configuration towards the membership table.
 //!
 //! Every node reconciles the journals that it leads. Each step is derived from the current configuration, so a new leader
-//! continues where the old one stopped. The leader of journal 0 also completes the removal of leaving nodes that are dead.
+//! continues where the old one stopped. The leader of journal 0 also removes dead nodes that are leaving or ephemeral.
+//!
+//! Every node watches the heartbeats of all others, leader or not, so an election does not restart the repair delay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use journal::MembershipError;
+use journal::{GroupStatus, MembershipError};
 use parking_lot::Mutex;
 use protocol::{ClusterVersion, JournalId, ShardId};
 use tokio::time::Instant;
 
+use super::failure_detector::{FailureDetector, Liveness};
 use super::regrouping::Regrouping;
 use super::{Placement, Step};
 use crate::NodeState;
 use crate::changes::MembershipChanges;
+use crate::hooks::Mutation;
 use crate::member::Context;
+use crate::quorum;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// A leaving node that is unreachable for this long counts as dead.
@@ -26,6 +31,7 @@ pub struct Reconciler {
     context: Arc<Context>,
     changes: Arc<MembershipChanges>,
     home_regions: Vec<String>,
+    detector: FailureDetector,
     /// Leaving nodes only.
     unreachable_since: BTreeMap<u32, Instant>,
     regrouping: Mutex<Regrouping>,
@@ -36,11 +42,13 @@ impl Reconciler {
         context: Arc<Context>,
         changes: Arc<MembershipChanges>,
         home_regions: Vec<String>,
+        repair_after: Duration,
     ) -> Reconciler {
         Reconciler {
             context,
             changes,
             home_regions,
+            detector: FailureDetector::new(repair_after),
             unreachable_since: BTreeMap::new(),
             regrouping: Mutex::default(),
         }
@@ -53,7 +61,10 @@ impl Reconciler {
         // The sender lives in `membership`.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
         let own = Some(u64::from(membership.node_id()));
+        let mut observed_at = Instant::now();
         loop {
+            let now = Instant::now();
+            self.observe_heartbeats(now - std::mem::replace(&mut observed_at, now));
             for journal in context.journal_ids() {
                 if context.journals.leader(journal) == own
                     && let Err(error) = self.reconcile(journal).await
@@ -68,8 +79,52 @@ impl Reconciler {
             {
                 tracing::info!(node, %reason, "could not remove a dead node; retrying");
             }
+            if context.journals.leader(JournalId(0)) == own
+                && let Some(node) = self.find_dead_ephemeral_node()
+                && let Err(reason) = self.changes.decommission_ephemeral(node).await
+            {
+                tracing::info!(node, %reason, "could not decommission an ephemeral node; retrying");
+            }
             tokio::time::sleep(INTERVAL).await;
         }
+    }
+
+    fn observe_heartbeats(&mut self, elapsed: Duration) {
+        let context = &*self.context;
+        let has_quorum =
+            context.journal_ids().any(|journal| quorum::has_quorum_in(context, journal));
+        // A joining node answers no heartbeats while it copies rows.
+        let mut nodes = context.membership.nodes();
+        nodes.retain(|one| one.state != NodeState::Joining);
+        let answers = nodes
+            .iter()
+            .map(|one| (one.node, context.heartbeats.last_response(one.node).is_some()));
+        self.detector.observe(elapsed, has_quorum, answers);
+    }
+
+    fn silent_voters(&self, status: &GroupStatus) -> BTreeSet<u64> {
+        let is_silent = |node| self.detector.liveness(node) == Liveness::Silent;
+        let voters = status.members.iter().filter(|member| member.votes).map(|member| member.node);
+        voters.filter(|node| u32::try_from(*node).is_ok_and(is_silent)).collect()
+    }
+
+    async fn set_voters(
+        &self,
+        journal: JournalId,
+        mut voters: BTreeSet<u64>,
+    ) -> Result<(), MembershipError> {
+        let journals = &self.context.journals;
+        let status = journals.status(journal)?;
+        let replaced = &self.silent_voters(&status) - &voters;
+        if self.context.hooks.mutation() == Some(Mutation::RemoveVoterFirst) && !replaced.is_empty()
+        {
+            voters.retain(|node| status.members.iter().any(|one| one.node == *node && one.votes));
+        }
+        journals.change_voters(journal, voters.clone()).await?;
+        if !replaced.is_empty() {
+            tracing::warn!(%journal, ?replaced, ?voters, "replaced voters that had stopped answering");
+        }
+        Ok(())
     }
 
     async fn reconcile(&self, journal: JournalId) -> Result<(), MembershipError> {
@@ -77,7 +132,7 @@ impl Reconciler {
         match self.next_step(journal)? {
             Step::Done | Step::Wait => Ok(()),
             Step::AddLearner(node) => journals.add_learner(journal, node).await,
-            Step::SetVoters(voters) => journals.change_voters(journal, voters).await,
+            Step::SetVoters(voters) => self.set_voters(journal, voters).await,
             Step::RemoveLearner(node) => journals.remove(journal, node).await,
             Step::TransferLeader(node) => journals.transfer_leader(journal, node).await,
         }
@@ -101,6 +156,7 @@ impl Reconciler {
             home: home.or(writing.as_ref()).map(String::as_str),
             may_lead: &|node| heartbeats.may_lead(node),
             is_reachable: &|node| membership.is_reachable(node),
+            liveness: &|node| self.detector.liveness(node),
         };
         let step = placement.next_step();
         let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
@@ -113,6 +169,15 @@ impl Reconciler {
         let target = placement.group_leader(lower).filter(|node| may_regroup && answers(node));
         let target = self.regrouping.lock().settled(journal, status.term, target, Instant::now());
         Ok(target.map_or(step, Step::TransferLeader))
+    }
+
+    /// A node that resyncs answers no heartbeats either, but accepts connections.
+    fn find_dead_ephemeral_node(&self) -> Option<u32> {
+        let membership = &self.context.membership;
+        let nodes = membership.nodes().into_iter();
+        let ephemeral = nodes.filter(|one| one.is_ephemeral && one.state.is_established());
+        let is_dead = |node: &u32| self.detector.is_dead(*node) && !membership.is_reachable(*node);
+        ephemeral.map(|one| one.node).find(is_dead)
     }
 
     /// A leaving node that is dead and no longer votes.

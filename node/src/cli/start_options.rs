@@ -108,6 +108,10 @@ pub struct StartOptions {
     /// tolerate longer stalls, and delay the failover from a silent machine.
     #[arg(long, env = "QUORATE_MIN_ELECTION_TIMEOUT", default_value = "300ms", value_parser = time_between("300ms", "1min"), value_name = "TIME", help_heading = "Cluster")]
     pub min_election_timeout: Duration,
+    /// Move the votes of a node that has been silent for TIME to other nodes, and remove it if it is ephemeral; at least
+    /// 3s, or "never".
+    #[arg(long, env = "QUORATE_REPAIR_AFTER", default_value = "30s", value_parser = repair_delay, value_name = "TIME", help_heading = "Cluster")]
+    pub repair_after: Duration,
     /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary for TIME; or "never"
     /// [default: 1min; 1h for a lone node].
     #[arg(long, env = "QUORATE_FINALIZE_AFTER", value_parser = parse_delay, value_name = "TIME", help_heading = "Cluster")]
@@ -248,6 +252,14 @@ fn role_parser() -> impl TypedValueParser<Value = Role> {
 
 fn parse_delay(text: &str) -> Result<Duration, units::ParseError> {
     if text == "never" { Ok(Duration::MAX) } else { parse_duration(text) }
+}
+
+/// A round of heartbeats can take two seconds, so a shorter delay would act on a single lost one.
+fn repair_delay(text: &str) -> Result<Duration, String> {
+    let delay = parse_delay(text).map_err(|error| error.to_string())?;
+    (delay >= Duration::from_secs(3))
+        .then_some(delay)
+        .ok_or_else(|| "expected at least 3s, or never".to_owned())
 }
 
 /// A parser of durations within inclusive bounds.

@@ -183,6 +183,8 @@ async fn open(setup: &Arc<Setup>) -> Result<Opened, Exit> {
         clock: ClockSource::External(clock),
         storage,
         min_election_timeout: Duration::ZERO,
+        repair_after: Duration::from_secs(30),
+        is_ephemeral: false,
         finalize_after: None,
         max_journal_retention: setup.plan.journal_retention_bytes,
         attempt_ids: |id| vec![id],

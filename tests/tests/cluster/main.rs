@@ -12,6 +12,7 @@ mod membership;
 mod readers;
 mod recovery;
 mod rejoin;
+mod repair;
 mod rollout;
 mod rust_driver;
 mod shared_state;

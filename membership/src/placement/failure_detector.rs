@@ -1,0 +1,163 @@
+//! Decides from heartbeats which nodes have been silent for long enough to lose their votes.
+//!
+//! Each node has a count of silent time. It rises while the node misses heartbeats and falls three times as fast while it
+//! answers. The node is *failed* from when the count reaches the delay until it is back at zero. So a node that is down
+//! most of the time fails too, a slow one does not, and one that returns must stay up before it displaces another.
+//!
+//! Only observed time counts: a process that starts, or wakes from a pause, holds nothing against its peers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Longer than a round of heartbeats, so that a node that has just joined or missed one round is not late.
+const LATE_AFTER: Duration = Duration::from_millis(2_500);
+/// A longer gap between observations means that this process was not running.
+const MAX_STEP: Duration = Duration::from_secs(1);
+const RECOVERY_RATE: u32 = 3;
+
+/// What a node's heartbeats say about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    Live,
+    /// Does not answer now. It keeps its votes and gets no new ones.
+    Late,
+    /// Has failed and answers again. It votes only where no live node can.
+    Recovering,
+    /// Has failed and does not answer. Any node that answers takes its votes.
+    Silent,
+}
+
+impl Liveness {
+    pub fn answers(self) -> bool {
+        matches!(self, Liveness::Live | Liveness::Recovering)
+    }
+
+    /// Lower is better as a voter.
+    pub fn rank(self) -> u8 {
+        match self {
+            Liveness::Live | Liveness::Late => 0,
+            Liveness::Recovering => 1,
+            Liveness::Silent => 2,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct History {
+    since_answer: Duration,
+    silent_time: Duration,
+    has_failed: bool,
+}
+
+pub struct FailureDetector {
+    delay: Duration,
+    nodes: BTreeMap<u32, History>,
+}
+
+impl FailureDetector {
+    pub fn new(delay: Duration) -> FailureDetector {
+        FailureDetector { delay, nodes: BTreeMap::new() }
+    }
+
+    /// Records which nodes answer, `elapsed` after the last call, and forgets all others.
+    ///
+    /// Without a quorum this node is as likely to be cut off as its peers, so none of them comes closer to failing.
+    pub fn observe(
+        &mut self,
+        elapsed: Duration,
+        has_quorum: bool,
+        answers: impl IntoIterator<Item = (u32, bool)>,
+    ) {
+        let step = elapsed.min(MAX_STEP);
+        let before = std::mem::take(&mut self.nodes);
+        for (node, has_answered) in answers {
+            let mut history = before.get(&node).copied().unwrap_or_default();
+            if has_answered {
+                history.since_answer = Duration::ZERO;
+                history.silent_time = history.silent_time.saturating_sub(step * RECOVERY_RATE);
+                history.has_failed &= !history.silent_time.is_zero();
+            } else {
+                history.since_answer += step;
+                if has_quorum {
+                    history.silent_time = (history.silent_time + step).min(self.delay);
+                    history.has_failed |= history.silent_time == self.delay;
+                }
+            }
+            self.nodes.insert(node, history);
+        }
+    }
+
+    pub fn liveness(&self, node: u32) -> Liveness {
+        let history = self.nodes.get(&node).copied().unwrap_or_default();
+        match (history.has_failed, history.since_answer >= LATE_AFTER) {
+            (false, false) => Liveness::Live,
+            (false, true) => Liveness::Late,
+            (true, false) => Liveness::Recovering,
+            (true, true) => Liveness::Silent,
+        }
+    }
+
+    /// Whether the node has not answered once during the whole delay.
+    pub fn is_dead(&self, node: u32) -> bool {
+        self.nodes.get(&node).is_some_and(|one| one.has_failed && one.since_answer >= self.delay)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Liveness::{Late, Live, Recovering, Silent};
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn detector() -> FailureDetector {
+        FailureDetector::new(30 * SECOND)
+    }
+
+    fn after(detector: &mut FailureDetector, seconds: u32, has_answered: bool) -> Liveness {
+        (0..seconds).for_each(|_| detector.observe(SECOND, true, [(2, has_answered)]));
+        detector.liveness(2)
+    }
+
+    #[test]
+    fn a_node_fails_after_the_delay_and_recovers_after_a_third_of_it() {
+        let mut detector = detector();
+        assert_eq!(detector.liveness(2), Live, "without history");
+        assert_eq!(after(&mut detector, 2, false), Live);
+        assert_eq!(after(&mut detector, 27, false), Late);
+        assert!(!detector.is_dead(2));
+        assert_eq!(after(&mut detector, 1, false), Silent);
+        assert!(detector.is_dead(2));
+        assert_eq!(after(&mut detector, 1_000, false), Silent);
+        assert_eq!(after(&mut detector, 9, true), Recovering);
+        assert_eq!(after(&mut detector, 1, true), Live);
+    }
+
+    #[test]
+    fn a_node_that_is_mostly_down_stays_failed_and_a_slow_one_never_fails() {
+        let (mut flapping, mut slow) = (detector(), detector());
+        assert_eq!(after(&mut flapping, 25, false), Late);
+        for _ in 0..100 {
+            after(&mut flapping, 5, true);
+            assert_eq!(after(&mut flapping, 25, false), Silent);
+            assert!(!flapping.is_dead(2));
+            assert_eq!(after(&mut slow, 6, false), Late);
+            assert_eq!(after(&mut slow, 2, true), Live);
+        }
+    }
+
+    #[test]
+    fn time_that_this_node_was_paused_or_cut_off_does_not_count() {
+        let mut detector = detector();
+        detector.observe(3_600 * SECOND, true, [(2, false)]);
+        assert_eq!(detector.liveness(2), Live);
+        (0..100).for_each(|_| detector.observe(SECOND, false, [(2, false)]));
+        assert_eq!((detector.liveness(2), detector.is_dead(2)), (Late, false));
+        assert_eq!(after(&mut detector, 1, true), Live);
+    }
+
+    #[test]
+    fn no_node_fails_if_repair_is_off() {
+        assert_eq!(after(&mut FailureDetector::new(Duration::MAX), 10_000, false), Late);
+    }
+}

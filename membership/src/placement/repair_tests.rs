@@ -1,0 +1,175 @@
+//! Tests of the choice of voters when nodes fail and return.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use journal::{GroupStatus, Member};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::failure_detector::Liveness::{self, Late, Live, Recovering, Silent};
+use super::{MAX_LAG_TO_VOTE, Placement, Step};
+use crate::record::{ClusterSettings, Locality, NodeRecord, NodeState, Role};
+
+/// A journal that node 1 leads. No connection has failed, as beside a frozen machine.
+struct Journal {
+    nodes: Vec<NodeRecord>,
+    status: GroupStatus,
+    settings: ClusterSettings,
+    home: Option<&'static str>,
+    liveness: BTreeMap<u32, Liveness>,
+}
+
+impl Journal {
+    /// One letter for the zone of each node.
+    fn new(zones: &str, journal_replicas: u32, voters: &[u64]) -> Journal {
+        let record = |(node, zone): (u32, char)| {
+            let locality = Locality { region: String::new(), zone: zone.to_string() };
+            NodeRecord { node, locality, ..NodeRecord::default() }
+        };
+        let nodes: Vec<NodeRecord> = (1..).zip(zones.chars()).map(record).collect();
+        let member = |node| Member { node, votes: voters.contains(&node), lacks: Some(0) };
+        let members = (1..=nodes.len() as u64).map(member).collect();
+        let status =
+            GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };
+        let settings = ClusterSettings { journal_replicas, ..ClusterSettings::default() };
+        Journal { nodes, status, settings, home: None, liveness: BTreeMap::new() }
+    }
+
+    fn step(&self) -> Step {
+        let placement = Placement {
+            own: 1,
+            status: &self.status,
+            nodes: &self.nodes,
+            settings: &self.settings,
+            home: self.home,
+            may_lead: &|_| true,
+            is_reachable: &|_| true,
+            liveness: &|node| self.liveness.get(&node).copied().unwrap_or(Live),
+        };
+        placement.next_step()
+    }
+
+    /// The voters after these nodes have changed. At most one step may be needed.
+    fn after(&mut self, nodes: &[u32], liveness: Liveness) -> Vec<u64> {
+        self.liveness.extend(nodes.iter().map(|node| (*node, liveness)));
+        if let Step::SetVoters(voters) = self.step() {
+            self.status.members.iter_mut().for_each(|one| one.votes = voters.contains(&one.node));
+        }
+        assert!(!matches!(self.step(), Step::SetVoters(_)), "{:?} does not settle", self.nodes);
+        self.status.members.iter().filter(|one| one.votes).map(|one| one.node).collect()
+    }
+}
+
+#[test]
+fn silent_voters_are_replaced_one_by_one_while_nodes_are_left() {
+    let mut journal = Journal::new("abcac", 3, &[1, 2, 3]);
+    assert_eq!(journal.after(&[3], Late), [1, 2, 3]);
+    assert_eq!(journal.after(&[3], Silent), [1, 2, 5], "from the same zone");
+    assert_eq!(journal.after(&[5], Silent), [1, 2, 4]);
+    assert_eq!(journal.after(&[2], Silent), [1, 2, 4], "never fewer");
+    assert_eq!(journal.after(&[3], Recovering), [1, 3, 4], "better than a silent one");
+    assert_eq!(journal.after(&[2, 3, 5], Live), [1, 2, 3]);
+}
+
+#[test]
+fn a_replacement_must_answer_have_caught_up_and_be_allowed_to_vote() {
+    let mut journal = Journal::new("abcccccc", 3, &[1, 2, 3]);
+    journal.nodes[3].role = Role::Reader;
+    journal.nodes[4].role = Role::Gateway;
+    journal.nodes[5].state = NodeState::Joining;
+    journal.status.members[6].lacks = Some(MAX_LAG_TO_VOTE + 1);
+    journal.liveness.insert(8, Late);
+    assert_eq!(journal.after(&[3], Silent), [1, 2, 3]);
+    journal.status.members[6].lacks = Some(0);
+    assert_eq!(journal.after(&[], Live), [1, 2, 7]);
+}
+
+#[test]
+fn a_node_that_returns_gets_its_vote_back_only_for_a_better_spread() {
+    let mut journal = Journal::new("abcc", 3, &[1, 2, 3]);
+    assert_eq!(journal.after(&[3], Silent), [1, 2, 4]);
+    assert_eq!(journal.after(&[3], Live), [1, 2, 4]);
+    assert_eq!(journal.after(&[2], Silent), [1, 3, 4]);
+    assert_eq!(journal.after(&[2], Recovering), [1, 3, 4]);
+    assert_eq!(journal.after(&[2], Live), [1, 2, 3]);
+}
+
+#[test]
+fn six_voters_in_three_zones_stay_six_when_a_zone_goes_and_returns() {
+    let six = [1, 2, 3, 4, 5, 6];
+    for (zones, without_c) in [
+        ("abcabc", [1, 2, 3, 4, 5, 6]),
+        ("abcabca", [1, 2, 3, 4, 5, 7]),
+        ("abcabcabc", [1, 2, 4, 5, 7, 8]),
+    ] {
+        let mut journal = Journal::new(zones, 6, &six);
+        assert_eq!(journal.after(&[3, 6, 9], Silent), without_c);
+        assert_eq!(journal.after(&[3, 6, 9], Live), six);
+    }
+}
+
+#[test]
+fn regions_count_before_zones_and_a_home_region_regains_its_voter() {
+    let mut journal = Journal::new("aaabab", 3, &[1, 2, 3]);
+    for (record, region) in journal.nodes.iter_mut().zip(["e", "w", "n", "e", "s", "w"]) {
+        record.locality.region = region.to_owned();
+    }
+    journal.nodes[4].role = Role::Witness;
+    assert_eq!(journal.after(&[2], Silent), [1, 3, 6], "a full node before a witness");
+    assert_eq!(journal.after(&[6], Silent), [1, 3, 5], "a witness before a second voter in e");
+    journal.home = Some("w");
+    assert_eq!(journal.after(&[2], Live), [1, 2, 3]);
+}
+
+#[test]
+fn voters_change_only_from_and_to_a_majority_that_answers() {
+    let mut journal = Journal::new("abcbc", 3, &[1, 2, 3]);
+    assert_eq!(journal.after(&[2, 3], Silent), [1, 2, 3]);
+    // The best three of five voters would be 1, 2 and 3.
+    let mut journal = Journal::new("abcaa", 3, &[1, 2, 3, 4, 5]);
+    assert_eq!(journal.after(&[2, 3], Late), [1, 2, 3, 4, 5]);
+    assert_eq!(journal.after(&[2, 3], Silent), [1, 4, 5]);
+}
+
+#[test]
+fn a_change_is_finished_although_the_replacement_has_died() {
+    let mut journal = Journal::new("abcca", 3, &[1, 2, 3, 4]);
+    journal.status.is_joint = true;
+    journal.liveness.extend([(3, Silent), (4, Late)]);
+    assert_eq!(journal.step(), Step::SetVoters(BTreeSet::from([1, 2, 4])));
+    journal.liveness.insert(4, Silent);
+    assert_eq!(journal.step(), Step::SetVoters(BTreeSet::from([1, 2, 5])));
+}
+
+#[test]
+fn a_leaving_voter_is_replaced_before_a_silent_one_and_a_drained_node_replaces_either() {
+    let mut journal = Journal::new("abcaa", 3, &[1, 2, 3]);
+    journal.nodes[1].state = NodeState::Leaving;
+    journal.nodes[3].state = NodeState::Drained;
+    journal.status.members[4].lacks = None;
+    assert_eq!(journal.after(&[3], Silent), [1, 3, 4]);
+    journal.status.members[4].lacks = Some(0);
+    assert_eq!(journal.after(&[], Live), [1, 4, 5]);
+}
+
+#[test]
+fn repair_settles_and_never_lowers_the_number_of_voters_or_of_those_that_answer() {
+    for seed in 0..300 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let count = random.random_range(3..10);
+        let zones: String = (0..count).map(|_| random.random_range('a'..='c')).collect();
+        let mut journal = Journal::new(&zones, [3, 5, 6][random.random_range(0..3)], &[1]);
+        let mut voters = journal.after(&[], Live);
+        for _ in 0..20 {
+            let liveness = [Live, Live, Late, Recovering, Silent][random.random_range(0..5)];
+            let before = voters;
+            voters = journal.after(&[random.random_range(2..=count)], liveness);
+            let answering = |voters: &[u64]| {
+                let liveness = |node: u64| journal.liveness.get(&(node as u32)).copied();
+                voters.iter().filter(|node| liveness(**node).is_none_or(Liveness::answers)).count()
+            };
+            assert_eq!(voters.len(), before.len(), "seed {seed}");
+            assert!(answering(&voters) >= answering(&before), "seed {seed}");
+        }
+    }
+}
