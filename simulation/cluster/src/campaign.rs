@@ -46,7 +46,7 @@ pub const EXPECTED_MARKS: [&str; 24] = [
 ];
 
 /// Membership events. They are counted only while faults are being injected.
-pub const MEMBERSHIP_MARKS: [&str; 11] = [
+pub const MEMBERSHIP_MARKS: [&str; 13] = [
     "membership: joined: full node",
     "membership: joined: witness",
     "membership: joined: storage node",
@@ -54,6 +54,8 @@ pub const MEMBERSHIP_MARKS: [&str; 11] = [
     "membership: decommissioned: live node",
     "membership: decommissioned: dead node",
     "membership: quorum recovered",
+    "membership: dead voter replaced",
+    "membership: zone lost and regained",
     "membership: resynced",
     "membership: trimmed",
     "membership: trimmed on a witness",

@@ -41,6 +41,7 @@ pub mod operator;
 pub mod plan;
 mod platform;
 mod remote_scan;
+mod repair;
 mod session;
 pub mod trace;
 mod verdict;

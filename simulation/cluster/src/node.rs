@@ -26,7 +26,7 @@ use crate::platform::DataDirectory;
 use crate::session;
 use crate::trace::Trace;
 
-const ZONES: u64 = 3;
+pub const ZONES: u64 = 3;
 const LEAVE_POLL: Duration = Duration::from_millis(100);
 
 /// What a process is started with.
@@ -183,7 +183,7 @@ async fn open(setup: &Arc<Setup>) -> Result<Opened, Exit> {
         clock: ClockSource::External(clock),
         storage,
         min_election_timeout: Duration::ZERO,
-        repair_after: Duration::from_secs(30),
+        repair_after: Duration::from_nanos(setup.plan.repair_after),
         is_ephemeral: false,
         finalize_after: None,
         max_journal_retention: setup.plan.journal_retention_bytes,

@@ -15,8 +15,9 @@ use simulation_core::random::Random;
 use tokio::task::JoinHandle;
 
 use crate::delivered::Positions;
-use crate::node::Node;
+use crate::node::{Node, ZONES};
 use crate::plan::Plan;
+use crate::repair;
 use crate::world::{Provision, World};
 
 /// An outage ends after this long even if the log has not been trimmed past the node.
@@ -38,6 +39,10 @@ pub enum Operation {
     Outage(Vec<usize>),
     /// Half of the machines are destroyed, and the quorum is recovered.
     LoseHalf,
+    /// A voter is destroyed, and the cluster repairs itself without a command.
+    LoseVoter,
+    /// A zone stays down until the cluster has repaired itself, and returns. No command is given.
+    ZoneOutage,
     WaitMs(u64),
 }
 
@@ -47,7 +52,7 @@ impl Operation {
             Self::Join(all) | Self::Drain(all) | Self::Remove(all) | Self::Outage(all) => {
                 !all.is_empty() && all.iter().all(|one| (1..=machines as usize).contains(one))
             }
-            Self::LoseHalf | Self::WaitMs(_) => true,
+            Self::LoseHalf | Self::LoseVoter | Self::ZoneOutage | Self::WaitMs(_) => true,
         }
     }
 
@@ -90,6 +95,25 @@ impl Operation {
                     [Step::Recover(lost.clone()), Step::Mark("membership: quorum recovered")];
                 lost.into_iter().map(Step::Destroy).chain(recover).collect()
             }
+            Self::LoseVoter => vec![
+                Step::AwaitRepair,
+                Step::DestroyVoter,
+                Step::AwaitRepair,
+                Step::Mark("membership: dead voter replaced"),
+            ],
+            Self::ZoneOutage => {
+                let zone = random.below(ZONES);
+                vec![
+                    Step::AwaitRepair,
+                    Step::SetZone(zone, Provision::Off),
+                    // Also where no node can take the votes, the zone must stay down for long enough to fail.
+                    Step::Wait(plan.repair_after * 3 / 2),
+                    Step::AwaitRepair,
+                    Step::SetZone(zone, Provision::InService),
+                    Step::AwaitRepair,
+                    Step::Mark("membership: zone lost and regained"),
+                ]
+            }
             Self::WaitMs(millis) => vec![Step::Wait(millis * MILLI)],
         }
     }
@@ -103,6 +127,12 @@ enum Step {
     SetVoters,
     /// Waits until all nodes are ready and agree on the expected members and voter count.
     Settle,
+    /// Also waits until as many running nodes vote as possible, with the best spread over zones.
+    AwaitRepair,
+    /// Waits until the cluster has been repaired, with the same voters, for twice the repair delay.
+    AwaitFixedPoint,
+    DestroyVoter,
+    SetZone(u64, Provision),
     Drain(usize),
     Undrain(usize),
     Destroy(usize),
@@ -120,19 +150,13 @@ struct Progress {
     command: Option<JoinHandle<bool>>,
     is_accepted: bool,
     positions: Option<Positions>,
+    /// The voters of each journal, if the cluster is repaired.
+    voters: Option<Vec<BTreeSet<u64>>>,
 }
 
 pub(crate) struct Operator {
     steps: VecDeque<Step>,
     progress: Progress,
-}
-
-fn configured_voters(plan: &Plan) -> u32 {
-    match plan.initial_nodes {
-        ..5 => 3,
-        5 => 5,
-        _ => 6,
-    }
 }
 
 impl Operator {
@@ -152,8 +176,8 @@ impl Operator {
         Operator::new(plan.script.iter().flat_map(|operation| operation.steps(plan, random)))
     }
 
-    pub fn settling() -> Operator {
-        Operator::new([Step::Settle])
+    pub fn settling(plan: &Plan) -> Operator {
+        Operator::new([if plan.relies_on_repair() { Step::AwaitFixedPoint } else { Step::Settle }])
     }
 
     /// Runs steps until one has to wait. Returns whether all are complete.
@@ -201,8 +225,22 @@ impl Progress {
             Step::Wait(nanos) => elapsed >= nanos,
             Step::AwaitReady(index) => world.machines[index].opened().is_some_and(Node::is_ready),
             Step::Settle => is_settled(world),
+            Step::AwaitRepair => is_settled(world) && repair::repaired_voters(world).is_some(),
+            Step::AwaitFixedPoint => {
+                let voters = repair::repaired_voters(world).filter(|_| is_settled(world));
+                if voters.is_none() || voters != self.voters {
+                    (self.voters, self.started) = (voters, None);
+                    return false;
+                }
+                elapsed >= 2 * world.plan.repair_after
+            }
+            Step::DestroyVoter => repair::destroy_voter(world),
+            Step::SetZone(zone, provision) => {
+                repair::set_zone(world, zone, provision);
+                true
+            }
             Step::SetVoters => {
-                let journal_replicas = Some(configured_voters(&world.plan));
+                let journal_replicas = Some(world.plan.voters);
                 self.submit(world, Command::Set { journal_replicas, leader_regions: None })
             }
             Step::Drain(index) => {
@@ -270,7 +308,7 @@ impl Progress {
     }
 }
 
-fn statuses(node: &Node) -> Vec<GroupStatus> {
+pub(crate) fn statuses(node: &Node) -> Vec<GroupStatus> {
     let status = |journal| node.member.journals().status(JournalId(journal)).expect("opened");
     (0..node.plan.shards).map(status).collect()
 }
@@ -282,22 +320,26 @@ fn is_gone(world: &World, id: u32) -> bool {
         .any(|record| record.state == NodeState::Gone)
 }
 
+/// The ids of the members with such a role, running or absent.
+fn members(world: &World, wanted: fn(Role) -> bool) -> BTreeSet<u64> {
+    let members = world.machines.iter().filter(|one| one.is_absent || one.opened().is_some());
+    let members = members.filter(|one| wanted(world.plan.roles[one.node as usize - 1].0));
+    members.map(|one| one.id().into()).collect()
+}
+
+/// How many of the members should vote.
+pub(crate) fn voter_count(world: &World) -> usize {
+    let (may_vote, configured) = (members(world, Role::votes).len(), world.plan.voters as usize);
+    if may_vote >= configured { configured } else { may_vote.saturating_sub(1) | 1 }
+}
+
 fn is_settled(world: &World) -> bool {
     if !world.in_service().all(|machine| machine.opened().is_some_and(Node::is_ready)) {
         return false;
     }
-    let having = |wanted: fn(Role) -> bool| -> BTreeSet<u64> {
-        world
-            .nodes()
-            .filter(|node| wanted(world.plan.roles[node.number as usize - 1].0))
-            .map(Node::id)
-            .collect()
-    };
     let (all, may_vote, may_lead) =
-        (having(|_| true), having(|role| role != Role::Gateway), having(Role::keeps_rows));
-    let configured = configured_voters(&world.plan) as usize;
-    let largest_odd = (may_vote.len() - 1) | 1;
-    let voter_count = if may_vote.len() >= configured { configured } else { largest_odd };
+        (members(world, |_| true), members(world, Role::votes), members(world, Role::keeps_rows));
+    let voter_count = voter_count(world);
     let is_placed = |status: &GroupStatus| {
         let voters: BTreeSet<u64> =
             status.members.iter().filter(|one| one.votes).map(|one| one.node).collect();

@@ -12,7 +12,7 @@ use simulation_core::request::Omission;
 use crate::operator::Operation;
 
 /// The mixes that come with the program. A seed without a named mix takes the one whose turn it is.
-pub const MIXES: [(&str, &str); 11] = [
+pub const MIXES: [(&str, &str); 13] = [
     ("calm", include_str!("../../plans/calm.toml")),
     ("processes", include_str!("../../plans/processes.toml")),
     ("network", include_str!("../../plans/network.toml")),
@@ -24,6 +24,8 @@ pub const MIXES: [(&str, &str); 11] = [
     ("shards", include_str!("../../plans/shards.toml")),
     ("resync", include_str!("../../plans/resync.toml")),
     ("recovery", include_str!("../../plans/recovery.toml")),
+    ("repair", include_str!("../../plans/repair.toml")),
+    ("zones", include_str!("../../plans/zones.toml")),
 ];
 
 /// From the first to the second, both included; the seed decides.
@@ -37,6 +39,9 @@ pub struct Mix {
     pub nodes: Range,
     /// By machine: `full` (the default), `witness`, `gateway`, or a storage shard such as `1/2`.
     pub roles: Vec<String>,
+    /// Voters per journal; the seed picks one. By default as many as the initial nodes allow.
+    pub voters: Vec<u32>,
+    pub repair_after_ms: u64,
     /// What the operator does during the faults. They stop early when a script is complete.
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
@@ -87,6 +92,8 @@ impl Default for Mix {
         Mix {
             nodes: [3, 3],
             roles: Vec::new(),
+            voters: Vec::new(),
+            repair_after_ms: 30_000,
             script: Vec::new(),
             journal_retention_bytes: None,
             tick_ms: 1,
@@ -151,7 +158,7 @@ pub enum Mutant {
 ///
 /// Not among them, and left to simulator A and the model check: M5 with a lost go-ahead that counts as an abandoned transaction,
 /// which 300 seeds did not notice; a reader that is told before its snapshot is past, which 250 did not; and M10, an append of a deposed leader, which openraft does not let anybody make.
-pub const MUTANTS: [(&str, &str, Mutant); 23] = [
+pub const MUTANTS: [(&str, &str, Mutant); 24] = [
     (
         "M1",
         "commit acknowledged before it is durable",
@@ -195,6 +202,11 @@ pub const MUTANTS: [(&str, &str, Mutant); 23] = [
         "a witness does not store its journal positions",
         Mutant::Membership(membership::hooks::Mutation::WitnessSkipsPositions),
     ),
+    (
+        "repair",
+        "a silent voter is removed before its replacement is added",
+        Mutant::Membership(membership::hooks::Mutation::RemoveVoterFirst),
+    ),
 ];
 
 /// How often each fault happens.
@@ -228,6 +240,9 @@ pub struct Plan {
     pub node_count: u64,
     pub initial_nodes: u64,
     pub roles: Vec<(Role, Share)>,
+    /// `--journal-replicas`.
+    pub voters: u32,
+    pub repair_after: u64,
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
     pub tick: u64,
@@ -278,8 +293,8 @@ impl Plan {
     }
 
     fn draw(seed: u64, name: String, mix: &Mix, mutant: Option<Mutant>) -> Result<Plan, String> {
-        if mix.nodes[0] < 1 || mix.nodes[1] > 7 || mix.shards[0] < 1 || mix.shards[1] > 8 {
-            return Err(format!("{name}: 1 to 7 nodes and 1 to 8 shards"));
+        if mix.nodes[0] < 1 || mix.nodes[1] > 9 || mix.shards[0] < 1 || mix.shards[1] > 8 {
+            return Err(format!("{name}: 1 to 9 nodes and 1 to 8 shards"));
         }
         if !10_u64.is_multiple_of(mix.tick_ms) || mix.longest_fault_ms < 20 {
             return Err(format!(
@@ -317,6 +332,12 @@ impl Plan {
         if !mix.script.iter().all(|operation| operation.is_valid(node_count)) {
             return Err(format!("{name}: the script must name machines 1 to {node_count}"));
         }
+        let voters = match initial_nodes {
+            _ if !mix.voters.is_empty() => random.pick(&mix.voters),
+            ..5 => 3,
+            5 => 5,
+            _ => 6,
+        };
         // The retention limit works on whole segments.
         let segment_kib: &[u64] =
             if mix.journal_retention_bytes.is_some() { &[16] } else { &[32, 64, 256] };
@@ -340,6 +361,8 @@ impl Plan {
             node_count,
             initial_nodes,
             roles,
+            voters,
+            repair_after: mix.repair_after_ms * MILLI,
             script: mix.script.clone(),
             journal_retention_bytes: mix.journal_retention_bytes,
             tick: mix.tick_ms * MILLI,
@@ -372,6 +395,11 @@ impl Plan {
         self.mutant == Some(mutant)
     }
 
+    /// Whether the script destroys nodes and leaves the repair to the cluster.
+    pub fn relies_on_repair(&self) -> bool {
+        self.script.iter().any(|one| matches!(one, Operation::LoseVoter | Operation::ZoneOutage))
+    }
+
     /// Their numbers.
     pub fn nodes(&self) -> impl DoubleEndedIterator<Item = u64> + use<> {
         1..=self.node_count
@@ -387,7 +415,7 @@ mod tests {
         for (name, _) in MIXES {
             for seed in 0..50 {
                 let plan = Plan::new(seed, Some(name), None).expect("a plan");
-                assert!((1..=7).contains(&plan.node_count) && plan.clients > 0, "{plan:?}");
+                assert!((1..=9).contains(&plan.node_count) && plan.clients > 0, "{plan:?}");
             }
         }
         assert!(Plan::new(1, Some("no such file"), None).is_err());

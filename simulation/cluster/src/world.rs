@@ -63,7 +63,7 @@ struct Running {
 }
 
 /// Whether the operator wants a machine to run. One in service is restarted after every fault.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Provision {
     Off,
     InService,
@@ -77,6 +77,8 @@ pub(crate) struct Machine {
     pub provision: Provision,
     /// The operator has asked to decommission it.
     pub may_leave: bool,
+    /// It was destroyed and not decommissioned, so it is still a member.
+    pub is_absent: bool,
     /// The highest position to which it has trimmed each journal.
     pub trimmed: Arc<Mutex<Positions>>,
     pub skew: Arc<Skew>,
@@ -122,6 +124,8 @@ pub struct World {
     /// What is to be done at which time.
     pub(crate) due: BTreeMap<u64, Vec<Action>>,
     pub(crate) delivered: Delivered,
+    /// No journal may have fewer voters.
+    pub(crate) least_voters: usize,
     tick: u64,
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
@@ -209,6 +213,7 @@ fn machine(node: u64, plan: &Plan, random: &mut Random) -> Machine {
         directory: Arc::new(Mutex::new(directory)),
         provision: Provision::Off,
         may_leave: false,
+        is_absent: false,
         trimmed: Arc::default(),
         skew: Arc::new(skew),
         sync: Arc::new(AtomicU64::new(plan.sync)),
@@ -243,6 +248,7 @@ impl World {
             net,
             machines,
             delivered: Delivered::new(trace.clone()),
+            least_voters: 0,
             tick: IDLE_TICK,
             trace,
             due: BTreeMap::new(),
@@ -259,6 +265,9 @@ impl World {
     pub fn run(&mut self) {
         let plan = self.plan.clone();
         self.complete(Operator::forming(&plan));
+        if plan.relies_on_repair() {
+            self.least_voters = crate::operator::voter_count(self);
+        }
         // The first node leads every journal so far, but commits should span nodes.
         (0..plan.shards).for_each(|journal| self.transfer_leader(JournalId(journal)));
         let is_finishing = self.start_clients();
@@ -272,7 +281,7 @@ impl World {
         }
         self.calm();
         self.complete(operator);
-        self.complete(Operator::settling());
+        self.complete(Operator::settling(&plan));
         is_finishing.store(true, Ordering::SeqCst);
         let committed = self.delivered.last_transactions();
         self.require(RECOVERY, "Liveness: clients are not served after the last fault", |world| {
@@ -333,12 +342,14 @@ impl World {
             TRIM_TIMEOUT,
             "Trimming: a log keeps entries that every node has applied",
             |world| {
-                world.in_service().all(|machine| {
-                    let trimmed = machine.trimmed.lock();
-                    committed
-                        .iter()
-                        .all(|(journal, position)| trimmed.get(journal) >= Some(position))
-                })
+                // Logs are kept for an absent member.
+                world.machines.iter().any(|machine| machine.is_absent)
+                    || world.in_service().all(|machine| {
+                        let trimmed = machine.trimmed.lock();
+                        committed
+                            .iter()
+                            .all(|(journal, position)| trimmed.get(journal) >= Some(position))
+                    })
             },
         );
         // Again, and compared at once. A disk that was slow may still be busy for longer than versions are kept.
@@ -478,6 +489,7 @@ impl World {
                     && status.leader == Some(node.id())
                 {
                     self.delivered.lead(machine.node, journal, status.term);
+                    crate::repair::check_voters(self, journal, &status);
                 }
             }
         }

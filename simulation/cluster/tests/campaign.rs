@@ -53,6 +53,17 @@ fn a_witness_that_pins_the_log_is_detected() {
     assert!(is_detected, "{failed:#?}\nreplay: {}", broken.replay_command(0));
 }
 
+#[test]
+fn a_repair_that_removes_the_voter_first_is_detected() {
+    let correct = Order { plan: Some("repair".to_owned()), ..order(1) };
+    assert_passes(&correct);
+    let name = "a silent voter is removed before its replacement is added";
+    let broken = Order { mutant: mutant(name), ..correct };
+    let failed = campaign(&broken, |_| {}).failed;
+    let is_detected = failed.iter().any(|run| run.faults[0].starts_with("Redundancy"));
+    assert!(is_detected, "{failed:#?}\nreplay: {}", broken.replay_command(0));
+}
+
 /// A few of those that `cargo xtask sim --cluster --mutants` tries, each within so many seeds.
 #[test]
 fn parts_that_are_broken_on_purpose_are_noticed() {
