@@ -4,6 +4,8 @@
 //! answers. The node is *failed* from when the count reaches the delay until it is back at zero. So a node that is down
 //! most of the time fails too, a slow one does not, and one that returns must stay up before it displaces another.
 //!
+//! Time with a full or stalled disk counts like silence, because such a voter acknowledges nothing.
+//!
 //! Only observed time counts: a process that starts, or wakes from a pause, holds nothing against its peers.
 
 use std::collections::BTreeMap;
@@ -15,13 +17,21 @@ const LATE_AFTER: Duration = Duration::from_millis(2_500);
 const MAX_STEP: Duration = Duration::from_secs(1);
 const RECOVERY_RATE: u32 = 3;
 
-/// What a node's heartbeats say about it.
+/// The result of a node's last heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Healthy,
+    CannotWrite,
+    Missing,
+}
+
+/// What a node's heartbeats over time say about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
     Live,
     /// Does not answer now. It keeps its votes and gets no new ones.
     Late,
-    /// Has failed and answers again. It votes only where no live node can.
+    /// Has failed, but answers. It votes only where no live node can.
     Recovering,
     /// Has failed and does not answer. Any node that answers takes its votes.
     Silent,
@@ -66,22 +76,22 @@ impl FailureDetector {
         &mut self,
         elapsed: Duration,
         has_quorum: bool,
-        answers: impl IntoIterator<Item = (u32, bool)>,
+        answers: impl IntoIterator<Item = (u32, Answer)>,
     ) {
         let step = elapsed.min(MAX_STEP);
         let before = std::mem::take(&mut self.nodes);
-        for (node, has_answered) in answers {
+        for (node, answer) in answers {
             let mut history = before.get(&node).copied().unwrap_or_default();
-            if has_answered {
-                history.since_answer = Duration::ZERO;
+            history.since_answer = match answer {
+                Answer::Healthy | Answer::CannotWrite => Duration::ZERO,
+                Answer::Missing => history.since_answer + step,
+            };
+            if answer == Answer::Healthy {
                 history.silent_time = history.silent_time.saturating_sub(step * RECOVERY_RATE);
                 history.has_failed &= !history.silent_time.is_zero();
-            } else {
-                history.since_answer += step;
-                if has_quorum {
-                    history.silent_time = (history.silent_time + step).min(self.delay);
-                    history.has_failed |= history.silent_time == self.delay;
-                }
+            } else if has_quorum {
+                history.silent_time = (history.silent_time + step).min(self.delay);
+                history.has_failed |= history.silent_time == self.delay;
             }
             self.nodes.insert(node, history);
         }
@@ -105,6 +115,7 @@ impl FailureDetector {
 
 #[cfg(test)]
 mod tests {
+    use super::Answer::{CannotWrite, Healthy, Missing};
     use super::Liveness::{Late, Live, Recovering, Silent};
     use super::*;
 
@@ -114,8 +125,8 @@ mod tests {
         FailureDetector::new(30 * SECOND)
     }
 
-    fn after(detector: &mut FailureDetector, seconds: u32, has_answered: bool) -> Liveness {
-        (0..seconds).for_each(|_| detector.observe(SECOND, true, [(2, has_answered)]));
+    fn after(detector: &mut FailureDetector, seconds: u32, answer: Answer) -> Liveness {
+        (0..seconds).for_each(|_| detector.observe(SECOND, true, [(2, answer)]));
         detector.liveness(2)
     }
 
@@ -123,41 +134,50 @@ mod tests {
     fn a_node_fails_after_the_delay_and_recovers_after_a_third_of_it() {
         let mut detector = detector();
         assert_eq!(detector.liveness(2), Live, "without history");
-        assert_eq!(after(&mut detector, 2, false), Live);
-        assert_eq!(after(&mut detector, 27, false), Late);
+        assert_eq!(after(&mut detector, 2, Missing), Live);
+        assert_eq!(after(&mut detector, 27, Missing), Late);
         assert!(!detector.is_dead(2));
-        assert_eq!(after(&mut detector, 1, false), Silent);
+        assert_eq!(after(&mut detector, 1, Missing), Silent);
         assert!(detector.is_dead(2));
-        assert_eq!(after(&mut detector, 1_000, false), Silent);
-        assert_eq!(after(&mut detector, 9, true), Recovering);
-        assert_eq!(after(&mut detector, 1, true), Live);
+        assert_eq!(after(&mut detector, 1_000, Missing), Silent);
+        assert_eq!(after(&mut detector, 9, Healthy), Recovering);
+        assert_eq!(after(&mut detector, 1, Healthy), Live);
     }
 
     #[test]
     fn a_node_that_is_mostly_down_stays_failed_and_a_slow_one_never_fails() {
         let (mut flapping, mut slow) = (detector(), detector());
-        assert_eq!(after(&mut flapping, 25, false), Late);
+        assert_eq!(after(&mut flapping, 25, Missing), Late);
         for _ in 0..100 {
-            after(&mut flapping, 5, true);
-            assert_eq!(after(&mut flapping, 25, false), Silent);
+            after(&mut flapping, 5, Healthy);
+            assert_eq!(after(&mut flapping, 25, Missing), Silent);
             assert!(!flapping.is_dead(2));
-            assert_eq!(after(&mut slow, 6, false), Late);
-            assert_eq!(after(&mut slow, 2, true), Live);
+            assert_eq!(after(&mut slow, 6, Missing), Late);
+            assert_eq!(after(&mut slow, 2, Healthy), Live);
         }
     }
 
     #[test]
     fn time_that_this_node_was_paused_or_cut_off_does_not_count() {
         let mut detector = detector();
-        detector.observe(3_600 * SECOND, true, [(2, false)]);
+        detector.observe(3_600 * SECOND, true, [(2, Missing)]);
         assert_eq!(detector.liveness(2), Live);
-        (0..100).for_each(|_| detector.observe(SECOND, false, [(2, false)]));
+        (0..100).for_each(|_| detector.observe(SECOND, false, [(2, Missing)]));
         assert_eq!((detector.liveness(2), detector.is_dead(2)), (Late, false));
-        assert_eq!(after(&mut detector, 1, true), Live);
+        assert_eq!(after(&mut detector, 1, Healthy), Live);
+    }
+
+    #[test]
+    fn a_node_that_cannot_write_fails_but_is_never_dead() {
+        let mut detector = detector();
+        assert_eq!(after(&mut detector, 29, CannotWrite), Live);
+        assert_eq!(after(&mut detector, 100, CannotWrite), Recovering);
+        assert!(!detector.is_dead(2));
+        assert_eq!(after(&mut detector, 10, Healthy), Live);
     }
 
     #[test]
     fn no_node_fails_if_repair_is_off() {
-        assert_eq!(after(&mut FailureDetector::new(Duration::MAX), 10_000, false), Late);
+        assert_eq!(after(&mut FailureDetector::new(Duration::MAX), 10_000, Missing), Late);
     }
 }

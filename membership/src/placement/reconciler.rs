@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use protocol::{ClusterVersion, JournalId, ShardId};
 use tokio::time::Instant;
 
-use super::failure_detector::{FailureDetector, Liveness};
+use super::failure_detector::{Answer, FailureDetector, Liveness};
 use super::regrouping::Regrouping;
 use super::{Placement, Step};
-use crate::NodeState;
 use crate::changes::MembershipChanges;
 use crate::hooks::Mutation;
 use crate::member::Context;
 use crate::quorum;
+use crate::{DiskHealth, NodeState};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// A leaving node that is unreachable for this long counts as dead.
@@ -96,9 +96,7 @@ impl Reconciler {
         // A joining node answers no heartbeats while it copies rows.
         let mut nodes = context.membership.nodes();
         nodes.retain(|one| one.state != NodeState::Joining);
-        let answers = nodes
-            .iter()
-            .map(|one| (one.node, context.heartbeats.last_response(one.node).is_some()));
+        let answers = nodes.iter().map(|one| (one.node, last_answer(context, one.node)));
         self.detector.observe(elapsed, has_quorum, answers);
     }
 
@@ -189,5 +187,15 @@ impl Reconciler {
         self.unreachable_since = nodes.iter().map(|one| (one.node, since(one.node))).collect();
         let dead = self.unreachable_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
         dead.map(|(node, _)| *node).find(|node| self.context.is_non_voter(*node))
+    }
+}
+
+fn last_answer(context: &Context, node: u32) -> Answer {
+    match context.heartbeats.disk_health(node) {
+        // A leader hands over first; its successor then replaces it.
+        _ if node == context.membership.node_id() => Answer::Healthy,
+        Some(DiskHealth::Full | DiskHealth::Stalled) => Answer::CannotWrite,
+        _ if context.heartbeats.last_response(node).is_some() => Answer::Healthy,
+        _ => Answer::Missing,
     }
 }

@@ -57,6 +57,7 @@ mod tests {
     use journal::{GroupStatus, Member};
 
     use super::*;
+    use crate::placement::failure_detector::Liveness;
     use crate::record::{ClusterSettings, Locality, NodeRecord};
 
     /// For a journal that node 1 leads. Nodes 1 to 3 are in the east, 4 is in the west, and 3 does not vote.
@@ -77,6 +78,7 @@ mod tests {
             settings: &ClusterSettings::default(),
             home,
             may_lead: &|node| node != sick,
+            liveness: &|_| Liveness::Live,
             is_reachable: &|_| true,
         };
         placement.group_leader(lower.iter().copied())
