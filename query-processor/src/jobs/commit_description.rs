@@ -10,6 +10,7 @@ mod ddl;
 mod history;
 mod old_rows;
 mod printer;
+mod rewrites;
 mod rows;
 mod script;
 mod spool;
@@ -21,10 +22,8 @@ use std::sync::Arc;
 
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
 use protocol::key::{
-    FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, is_temporary, prefix, prefix_end,
-    table_of,
+    FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, is_temporary, prefix, table_of,
 };
-use protocol::storage::{Direction, ScanRequest};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{TableId, Timestamp, TransactionId};
 use serde::Serialize;
@@ -40,6 +39,7 @@ use self::script::{Replay, Script};
 use self::spool::{Extent, Spool};
 use crate::errors;
 use crate::services::Services;
+use crate::services::commit::export_markers;
 use crate::services::outcome::{Xid, records};
 use crate::services::sequences::counter::{self, Counter};
 use crate::services::staged::blocks::BlockReader;
@@ -305,11 +305,15 @@ impl Commits {
             let database = database.unwrap_or(BOOTSTRAP_DATABASE);
             let old = self.printer(&before[&database])?;
             let new = self.printer(&self.history.catalogs[&database].clone())?;
-            let plan = ddl::plan(&old, &new, &changes)?;
+            let plan = ddl::plan(&old, &new, &changes, self.old_rows.storage_has_fork())?;
             if !self.history.is_exact() || changes.iter().any(|change| !change.is_known) {
                 out.replay.stop(&old, UNKNOWN_CATALOG)?;
             }
             plan.stops.iter().try_for_each(|reason| out.replay.stop(&old, reason))?;
+            for table in plan.replaced.iter().filter_map(|oid| old.catalog.relation(*oid)) {
+                let check = rewrites::check_rows(&self.services, (&old, table), tau)?;
+                out.replay.statements(&old, &check)?;
+            }
             if !plan.before_rows.is_empty() {
                 out.replay.statements(&old, &plan.before_rows)?;
             }
@@ -344,7 +348,7 @@ impl Commits {
         let Some((catalog, relation)) = self.history.table(table) else { return Ok(()) };
         if self.old_rows.storage_has_fork() {
             self.describe_loaded_at_fork(table, commit.id, out)?;
-        } else if commit.tau_start <= self.fork {
+        } else if export_markers::began(commit) <= self.fork {
             let printer = self.printer(&catalog)?;
             let name = printer.relation(&relation);
             let reason = format!("rows of {name} may have been loaded before the lost commits");
@@ -365,25 +369,12 @@ impl Commits {
         out: &mut Output<'_, '_>,
     ) -> SqlResult<()> {
         let Some((catalog, relation)) = self.history.table(table) else { return Ok(()) };
-        let (printer, start) = (self.printer(&catalog)?, prefix(table, PRIMARY_INDEX).to_vec());
-        let request = ScanRequest {
-            end: prefix_end(&start).expect("not the last key").into(),
-            start: start.into(),
-            tau: self.fork,
-            direction: Direction::Ascending,
-            filter: None,
-            limit: None,
-        };
-        let mut cursor = self.services.storage.scan(request).map_err(errors::from_read)?;
-        let (mut batch, mut has_more) = (Vec::new(), true);
-        while has_more {
-            has_more = cursor.next_batch(&mut batch, 256).map_err(errors::from_read)?;
-            for row in batch.drain(..) {
-                out.line.large_transaction.get_or_insert(id);
-                let change = rows::loaded((&printer, &relation), &row, &mut out.replay)?;
-                out.push(change, row.value.len())?;
-            }
-        }
+        let printer = self.printer(&catalog)?;
+        rewrites::each_row(&self.services, &relation, self.fork, |row| {
+            out.line.large_transaction.get_or_insert(id);
+            let change = rows::loaded((&printer, &relation), &row, &mut out.replay)?;
+            out.push(change, row.value.len())
+        })?;
         out.replay.flush_rows()
     }
 

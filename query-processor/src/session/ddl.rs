@@ -5,19 +5,21 @@ use std::sync::Arc;
 use catalog::{Catalog, Descriptor, DescriptorChange, OnCommit, Relation};
 use definition::{Definition, Work};
 use planner::plan::StatementKind;
-use protocol::TableId;
+use protocol::{ClusterVersion, TableId};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conflicts;
 use crate::execution::ddl::row_work::{perform, write_descriptors_as};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::temporary::prefix_of;
+use crate::services::commit::export_markers;
 use crate::session::Session;
 use crate::session::block::dropped_prefixes;
 use crate::transaction::Transaction;
 
 /// The command tag that does not count the rows of the query.
 const REFRESHED: &str = "REFRESH MATERIALIZED VIEW";
+const TRUNCATED: &str = "TRUNCATE TABLE";
 
 /// Writes a definition's changes, does its work, and makes the transaction see both; returns the command tag.
 pub async fn apply(
@@ -31,6 +33,7 @@ pub async fn apply(
     let transaction = Arc::clone(&environment.transaction);
     let class_of = |object| conflicts::descriptor_class(&made, object);
     write_descriptors_as(&environment, &made.changes, class_of)?;
+    mark_truncations(&transaction, &made)?;
     conflicts::record(&environment, &made);
     conflicts::record_timestamps(&environment, &made);
     let catalog = Arc::new(environment.catalog.with_own_changes(&made.changes));
@@ -76,6 +79,21 @@ pub async fn apply(
         transaction.finish_statement();
     }
     Ok(tag)
+}
+
+fn mark_truncations(transaction: &Transaction, made: &Definition) -> SqlResult<()> {
+    if made.tag != TRUNCATED || transaction.first_cluster_version < ClusterVersion::V3 {
+        return Ok(());
+    }
+    for change in &made.changes {
+        if let DescriptorChange::Put(Descriptor::Relation(table)) = change
+            && !table.is_temporary()
+            && made.work.contains(&Work::FreshTable { table: table.table_id })
+        {
+            transaction.write(export_markers::truncated(table.oid))?;
+        }
+    }
+    Ok(())
 }
 
 impl Session {

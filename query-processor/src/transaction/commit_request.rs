@@ -41,6 +41,14 @@ impl Transaction {
             let class = lock.class.filter(|class| written.is_none_or(|written| written > *class));
             request.checks.extend(class.map(|class| Check { key, class }));
         }
+        if let Some(since) = inner.fresh.loaded_since()
+            && since < request.tau_start
+            && self.first_cluster_version >= protocol::ClusterVersion::V3
+        {
+            let marker = crate::services::commit::export_markers::loaded_since(since);
+            let position = request.writes.partition_point(|write| write.key < marker.key);
+            request.writes.insert(position, marker);
+        }
         let read = |key| Check { key, class: ConflictClass::Read };
         // Either this commit or the deletion of its rows, as those of a dead session, must fail.
         request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));

@@ -65,6 +65,12 @@ impl Fresh {
         !self.flushed.is_empty()
     }
 
+    /// When the first batch was committed, if any rows of a permanent table or index remain from the batches.
+    pub fn loaded_since(&self) -> Option<Timestamp> {
+        self.reclaim_checks(ConflictClass::Read).next()?;
+        self.batches.first().map(|batches| batches.first)
+    }
+
     pub fn remove(&mut self, prefix: &[u8]) {
         self.created.remove(prefix);
     }

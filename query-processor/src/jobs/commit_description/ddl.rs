@@ -4,6 +4,7 @@
 
 mod columns;
 mod relations;
+mod renames;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,8 +35,13 @@ enum Step {
     DropRoutine,
     DropType,
     DropSchema,
+    /// These three take away names that other objects of the commit get.
+    VacatePart,
+    VacateRelation,
+    VacateSchema,
     RenameSchema,
     CreateSchema,
+    SetSchema,
     Rename,
     CreateType,
     CreateSequence,
@@ -52,6 +58,8 @@ enum Step {
 pub struct Plan {
     /// Why the commit cannot be replayed.
     pub stops: Vec<String>,
+    /// Tables whose rows it replaces, and which the caller must compare with the old rows first.
+    pub replaced: Vec<Oid>,
     pub before_rows: String,
     pub after_rows: String,
 }
@@ -63,6 +71,12 @@ struct Planner<'a> {
     /// Objects that may depend on each other, and so go in one statement.
     dropped: BTreeMap<(Step, &'static str), Vec<String>>,
     truncated: Vec<&'a Relation>,
+    replaced: Vec<Oid>,
+    knows_old_rows: bool,
+    /// Whether renames go through temporary names.
+    reuses_names: bool,
+    /// Whether the commit certainly ran TRUNCATE on the present object.
+    is_truncated: bool,
     /// Whether the statements so far produce the present object exactly.
     is_exact: bool,
 }
@@ -101,8 +115,8 @@ pub fn restarts(change: &Redefinition, sequence: Oid) -> bool {
     generation(&change.before).zip(generation(&change.after)).is_some_and(|(old, new)| old != new)
 }
 
-/// Whether new storage holds the same rows in another form. Otherwise the table was truncated.
-fn is_rewrite(before: &Relation, after: &Relation) -> bool {
+/// Whether the rows have another form, which TRUNCATE alone cannot give them.
+fn has_new_form(before: &Relation, after: &Relation) -> bool {
     let form = |table: &Relation| {
         let columns = table.columns.iter().map(|one| (one.type_oid, one.modifier, one.generated));
         let stored =
@@ -110,7 +124,7 @@ fn is_rewrite(before: &Relation, after: &Relation) -> bool {
         let key = table.primary_key().map(|key| key.columns.clone());
         (Vec::from_iter(columns), Vec::from_iter(stored), key, table.options.clone())
     };
-    before.table_id != after.table_id && form(before) != form(after)
+    form(before) != form(after)
 }
 
 /// Removes an object's privileges from its descriptor, and returns them.
@@ -159,10 +173,11 @@ fn actions(change: &Redefinition, after: &Descriptor) -> Vec<&'static str> {
     if let (Descriptor::Relation(before), Descriptor::Relation(after)) = (&mut before, &after)
         && before.table_id != after.table_id
     {
-        actions.push(match after.kind {
-            RelationKind::MaterializedView => "refresh",
-            _ if is_rewrite(before, after) => "rewrite",
-            _ => "truncate",
+        actions.push(match change.is_truncated {
+            _ if after.kind == RelationKind::MaterializedView => "refresh",
+            Some(true) => "truncate",
+            None if !has_new_form(before, after) => "truncate_or_rewrite",
+            Some(false) | None => "rewrite",
         });
         before.table_id = after.table_id;
     }
@@ -194,9 +209,21 @@ pub fn plan<'a>(
     old: &'a Printer,
     new: &'a Printer,
     changes: &'a [Redefinition],
+    knows_old_rows: bool,
 ) -> SqlResult<Plan> {
-    let (steps, dropped, truncated) = Default::default();
-    let mut planner = Planner { old, new, steps, dropped, truncated, is_exact: true };
+    let (steps, dropped, truncated, replaced) = Default::default();
+    let mut planner = Planner {
+        old,
+        new,
+        steps,
+        dropped,
+        truncated,
+        replaced,
+        knows_old_rows,
+        reuses_names: renames::reuses_names(changes),
+        is_truncated: false,
+        is_exact: true,
+    };
     let mut stops = Vec::new();
     let has_database = changes.iter().any(|one| {
         one.before != one.after
@@ -205,6 +232,7 @@ pub fn plan<'a>(
     for change in changes.iter().filter(|change| change.is_known && change.before != change.after) {
         let Some(object) = change.after.as_ref().or(change.before.as_ref()) else { continue };
         planner.is_exact = change.database == new.catalog.database || object.is_shared();
+        planner.is_truncated = change.is_truncated == Some(true);
         if planner.is_exact {
             planner.object(change.before.as_ref(), change.after.as_ref())?;
         } else if has_database {
@@ -263,7 +291,8 @@ impl<'a> Planner<'a> {
             self.add_lines(Step::Empty, &format!("{off}TRUNCATE {};\n{on}", list(names)));
         }
         let after_rows = self.steps.split_off(&Step::Constrain).into_values().collect();
-        Plan { stops, before_rows: self.steps.into_values().collect(), after_rows }
+        let before_rows = self.steps.into_values().collect();
+        Plan { stops, replaced: self.replaced, before_rows, after_rows }
     }
 
     fn object(
@@ -388,7 +417,9 @@ impl<'a> Planner<'a> {
             }
             Some(old) if old == name => {}
             Some(old) => {
-                self.add(Step::RenameSchema, format!("ALTER SCHEMA {old} RENAME TO {name}"))
+                let rename = |to: &str| format!("ALTER SCHEMA {old} RENAME TO {to}");
+                let old = self.vacate(Step::VacateSchema, after.oid, rename).unwrap_or(old);
+                self.add(Step::RenameSchema, format!("ALTER SCHEMA {old} RENAME TO {name}"));
             }
         }
         self.owner(Step::CreateSchema, &object, before.map(|one| one.owner), after.owner);

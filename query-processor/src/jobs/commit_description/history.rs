@@ -13,7 +13,7 @@ use protocol::{TableId, Timestamp};
 use types::{Oid, SqlResult};
 
 use crate::services::Services;
-use crate::services::commit::previous_definitions;
+use crate::services::commit::{export_markers, previous_definitions};
 
 pub type Catalogs = BTreeMap<Oid, Arc<Catalog>>;
 
@@ -25,6 +25,8 @@ pub struct Redefinition {
     pub after: Option<Descriptor>,
     /// Otherwise `before` means nothing.
     pub is_known: bool,
+    /// Whether the commit ran TRUNCATE on it. A commit from before cluster version 3 does not say.
+    pub is_truncated: Option<bool>,
 }
 
 #[derive(Default)]
@@ -113,6 +115,8 @@ impl History {
         let mut writes: Vec<&DecidedWrite> = descriptor_writes(commit).collect();
         writes.sort_by(|left, right| left.key.cmp(&right.key));
         let (mut changes, mut removed, mut added) = (Vec::new(), Vec::new(), Vec::new());
+        let truncated = export_markers::truncated_tables(commit);
+        let has_markers = !truncated.is_empty() || !previous_definitions::read(commit).is_empty();
         for DecidedWrite { key, value } in writes {
             let key = Bytes::copy_from_slice(key);
             let before = self.set(key.clone(), value.as_deref().map(Bytes::copy_from_slice));
@@ -123,7 +127,9 @@ impl History {
             removed.extend(before.map(|value| StoredRow { key: key.clone(), value }));
             added.extend(value.clone().map(|value| StoredRow { key: key.clone(), value }));
             let (database, before, after) = (database_of(&key), old.flatten(), new.flatten());
-            changes.push(Redefinition { key, database, before, after, is_known });
+            let is_truncated = has_markers
+                .then(|| after.as_ref().is_some_and(|after| truncated.contains(&after.oid())));
+            changes.push(Redefinition { key, database, before, after, is_known, is_truncated });
         }
         let Some(database) = changes.first().map(|change| change.database) else {
             return Ok(changes);

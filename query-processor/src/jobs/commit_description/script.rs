@@ -57,16 +57,23 @@ pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
     (off, on)
 }
 
-/// An expression for a row as one string, and its value for these fields. Not every type has an equality operator, and equal
-/// values may differ, as 1.0 and 1.00 do.
-fn image(row: &Fields<'_>) -> (String, String) {
-    let format = |(column, _): &(&catalog::Column, _)| {
+/// An expression for columns of the row `t` as one string. Not every type has an equality operator, and equal values may
+/// differ, as 1.0 and 1.00 do.
+pub fn image_expression<'c>(columns: impl Iterator<Item = &'c catalog::Column>) -> String {
+    let values = list(columns.map(|column| {
         format!("pg_catalog.format('%L', t.{}) COLLATE \"C\"", quote_identifier(&column.name))
-    };
-    let expression =
-        format!("pg_catalog.array_to_string(ARRAY[{}]::text[], ',')", list(row.iter().map(format)));
+    }));
+    format!("pg_catalog.array_to_string(ARRAY[{values}]::text[], ',')")
+}
+
+/// The value of that expression.
+pub fn image_text(row: &Fields<'_>) -> String {
     let values = row.iter().map(|(_, value)| value.as_deref().map_or("NULL".into(), quote_literal));
-    (expression, literal(&Vec::from_iter(values).join(",")))
+    Vec::from_iter(values).join(",")
+}
+
+fn image(row: &Fields<'_>) -> (String, String) {
+    (image_expression(row.iter().map(|(column, _)| *column)), literal(&image_text(row)))
 }
 
 fn key_condition(key: &Fields<'_>) -> String {

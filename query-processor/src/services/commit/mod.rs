@@ -1,6 +1,7 @@
 //! Commits the transactions of sessions, and small internal ones.
 
 pub(crate) mod acknowledgement;
+pub(crate) mod export_markers;
 pub(crate) mod gaps;
 pub(crate) mod history;
 pub(crate) mod lock_log;

@@ -38,6 +38,8 @@ const SCHEMA: &str = r#"
     insert into base values (1); insert into derived values (1, 'stays');
     insert into big select g, g, repeat('v', 400) from generate_series(1, 300) g;
     insert into emptied select from generate_series(1, 3); insert into widened values (1, 10), (2, 20);
+    create table blue (id serial primary key, a int, b text); create table green (id serial primary key, c text);
+    create index blue_a on blue (a); insert into blue (a, b) values (1, 'it''s'), (2, null); insert into green (c) values ('g');
     alter default privileges grant select on tables to reader"#;
 
 /// One transaction each.
@@ -69,6 +71,11 @@ const LOST: &[&str] = &[
     "alter table widened add flag int not null default 7; alter table widened alter flag set default 8",
     "alter table widened rename v to w; alter table widened rename to wide; insert into wide values (3, 'n30')",
     "create unique index on wide (w)",
+    "alter table blue alter a type int using a * 2",
+    "alter table blue rename to x; alter table green rename to blue; alter table x rename to green;
+     alter index blue_pkey rename to x; alter index green_pkey rename to blue_pkey; alter index x rename to green_pkey;
+     alter index blue_a rename to green_a; insert into blue (c) values ('swapped')",
+    "alter table green rename a to x; alter table green rename b to a; alter table green rename x to b",
     "alter type mood add value 'fair' before 'bad'",
     "update parent set m = 'fair' where id = 1",
     "grant select, update (hits) on page to reader",
@@ -123,6 +130,34 @@ async fn replay(server: &Server, script: &str) -> Option<String> {
     None
 }
 
+/// Waits until an export can no longer read the present rows. `write` is repeated meanwhile.
+async fn collect_versions(server: &Server, table: &str, write: &str) {
+    // A session that keeps reading one snapshot keeps it pinned.
+    let end = rows(&connect(server).await, "select now()").await.remove(0);
+    let past = format!("select from {table} as of system time '{end}'");
+    let is_collected = || async {
+        run(server, write).await;
+        connect(server).await.batch_execute(&past).await.err()
+    };
+    let error = poll_async(global::LIMIT, is_collected).await.expect("versions are collected");
+    assert_eq!(tests::connect::sqlstate(&error), "72000");
+}
+
+/// Fails over to the stopped standby, and returns the script and the JSON lines.
+fn export(old: &mut Server, new: &mut Server) -> (String, String) {
+    // A clean stop keeps the collection of versions.
+    old.stop();
+    new.restart();
+    global::failover(new);
+    old.restart();
+    let status = global::wait_status(old, |status| status["lost_transactions_file"].is_string());
+    let file = Path::new(status["lost_transactions_file"].as_str().expect("a path"));
+    let script = std::fs::read_to_string(file.with_extension("sql")).expect("the script");
+    let json = std::fs::read_to_string(file).expect("the export");
+    old.kill();
+    (script, json)
+}
+
 /// Returns the changes of the export.
 async fn lose_and_replay(is_late: bool) -> Vec<Value> {
     let options = small().with(&["--transaction-memory", "48KiB"]);
@@ -146,28 +181,10 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
     run(&old, "create domain positive as int check (value > 0)").await;
     run(&old, "insert into page values (99)").await;
     if is_late {
-        let end = rows(&client, "select now()").await.remove(0);
-        let past = format!("select from page as of system time '{end}'");
-        // A session that keeps reading one snapshot keeps it pinned.
         drop((client, other));
-        let is_collected = || async {
-            run(&old, "update page set hits = hits + 1 where id = 99").await;
-            connect(&old).await.batch_execute(&past).await.err()
-        };
-        let error = poll_async(global::LIMIT, is_collected).await.expect("versions are collected");
-        assert_eq!(tests::connect::sqlstate(&error), "72000");
+        collect_versions(&old, "page", "update page set hits = hits + 1 where id = 99").await;
     }
-    // A clean stop keeps the collection of versions.
-    old.stop();
-    new.restart();
-    global::failover(&new);
-    old.restart();
-
-    let status = global::wait_status(&old, |status| status["lost_transactions_file"].is_string());
-    let file = Path::new(status["lost_transactions_file"].as_str().expect("a path"));
-    let script = std::fs::read_to_string(file.with_extension("sql")).expect("the script");
-    let json = std::fs::read_to_string(file).expect("the export");
-    old.kill();
+    let (script, json) = export(&mut old, &mut new);
     let error = replay(&new, &script).await.expect("the domain stops the script");
     assert!(error.contains("cannot replay: type positive was created"), "{error}");
     let (client, other) = (connect(&new).await, connect_to(&new, OTHER_DATABASE).await);
@@ -183,7 +200,7 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
     assert!(has("row", json!({ "v": "last words" })));
     assert!(has("key_columns", json!({ "a": "x", "b": "y, z" })));
     assert!(has("old", json!({ "name": "new", "hits": "-2" })));
-    for action in ["create", "alter", "truncate", "grant"] {
+    for action in ["create", "alter", "truncate", "rewrite", "grant"] {
         assert!(has("actions", json!([action])), "{action}");
     }
     changes
@@ -199,4 +216,55 @@ async fn replaying_an_export_gives_the_old_primarys_rows() {
 async fn an_export_after_the_version_retention_can_be_replayed_too() {
     let changes = lose_and_replay(true).await;
     assert!(changes.iter().any(|change| change["ctid"].is_string()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_replay_of_a_rewrite_stops_before_it_deletes_rows_of_the_new_primary() {
+    for retention in ["1h", "1s"] {
+        let mut old = Server::start(small().with(&["--version-retention", retention]));
+        run(
+            &old,
+            "create table t (id int primary key, v int); insert into t values (1, 1), (2, 2)",
+        )
+        .await;
+        run(&old, "create table other (v int)").await;
+        let mut new = global::standby(&old, small());
+        catch_up(&old, &new).await;
+        new.kill();
+        run(&old, "begin; savepoint s; truncate t; rollback to s; alter table t alter v type int using v * 10; commit").await;
+        if retention == "1s" {
+            collect_versions(&old, "other", "insert into other values (1)").await;
+        }
+        let (script, _) = export(&mut old, &mut new);
+
+        let (client, all) = (connect(&new).await, "select * from t order by id");
+        run(&new, "update t set id = 3 where id = 2").await;
+        let error = replay(&new, &script).await.expect("it stops");
+        assert!(error.contains("message: \"cannot replay: all rows of public.t"), "{error}");
+        assert_eq!(rows(&client, all).await, ["1|1", "3|2"]);
+        run(&new, "update t set id = 2 where id = 3").await;
+        assert_eq!(replay(&new, &script).await, None);
+        assert_eq!(rows(&client, all).await, ["1|10", "2|20"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_export_stops_at_a_read_committed_load_that_began_before_the_fork() {
+    let options = ["--version-retention", "1s", "--concurrency", "locking"];
+    let mut old = Server::start(small().with(&options));
+    run(&old, "create table other (v int)").await;
+    let mut new = global::standby(&old, small());
+    let loader = connect(&old).await;
+    let load = "begin isolation level read committed; create table t (v text);
+                insert into t select repeat('v', 100000) from generate_series(1, 100)";
+    loader.batch_execute(load).await.expect("loaded");
+    catch_up(&old, &new).await;
+    new.kill();
+    run(&old, "insert into other values (0)").await;
+    loader.batch_execute("insert into t values ('last'); commit").await.expect("committed");
+    drop(loader);
+    collect_versions(&old, "other", "insert into other values (1)").await;
+    let (script, _) = export(&mut old, &mut new);
+    let error = replay(&new, &script).await.expect("it stops");
+    assert!(error.contains("rows of public.t may have been loaded before"), "{error}");
 }

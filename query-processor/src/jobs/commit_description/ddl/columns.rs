@@ -116,7 +116,7 @@ impl Planner<'_> {
         let (table, name) = (self.new.relation(after), quote_identifier(&new.name));
         let alter = |change: &str| format!("ALTER TABLE {table} ALTER COLUMN {name} {change}");
         if old.name != new.name {
-            let old = quote_identifier(&old.name);
+            let old = self.vacate_part(after.oid, ("COLUMN", new.number), &old.name);
             self.add(Step::Rename, format!("ALTER TABLE {table} RENAME COLUMN {old} TO {name}"));
         }
         let is_retyped = (old.type_oid, old.modifier, &old.collation)

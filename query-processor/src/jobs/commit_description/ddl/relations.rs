@@ -10,9 +10,10 @@ use catalog::{
 use types::{Oid, SqlResult};
 
 use super::super::printer::list;
-use super::super::script::{fail_if, trigger_switches};
+use super::super::rewrites;
+use super::super::script::trigger_switches;
 use super::columns::{as_defined, is_identity, sequence_options};
-use super::{Planner, Step, is_rewrite};
+use super::{Planner, Step};
 
 pub fn keyword(relation: &Relation) -> &'static str {
     match relation.kind {
@@ -170,52 +171,36 @@ impl<'a> Planner<'a> {
         after: &Relation,
     ) -> SqlResult<()> {
         let kind = keyword(after);
-        // Its schema has the new name by then.
-        let schema =
-            if self.new.catalog.schema(before.schema).is_some() { self.new } else { self.old };
-        if before.name != after.name {
-            let (old, new) = (schema.relation(before), quote_identifier(&after.name));
-            self.add(Step::Rename, format!("ALTER {kind} {old} RENAME TO {new}"));
-        }
+        self.rename_relation(before, after);
         // An owned sequence follows its table.
         if after.sequence.as_ref().is_none_or(|sequence| sequence.owned_by.is_none()) {
-            if before.schema != after.schema {
-                let target = self.new.catalog.schema(after.schema).map_or("", |one| &one.name);
-                let (old, new) =
-                    (schema.name(before.schema, &after.name), quote_identifier(target));
-                self.add(Step::Rename, format!("ALTER {kind} {old} SET SCHEMA {new}"));
-            }
             let object = format!("{kind} {}", self.new.relation(after));
             self.owner(Step::AlterColumn, &object, Some(before.owner), after.owner);
         }
         if before.table_id != after.table_id {
             self.require(after.kind != RelationKind::MaterializedView);
             if after.kind == RelationKind::Table && !after.is_partitioned() {
-                match is_rewrite(before, after) {
-                    true => self.rewrite(before, after),
-                    false => self.truncated.push(before),
+                match self.is_truncated {
+                    true => self.truncated.push(before),
+                    false => self.rewrite(before, after),
                 }
             }
         }
         self.differences(before, after)
     }
 
-    /// The expressions of a rewrite are unknown, so its rows replace the table's. Rows that only the new primary has must not
-    /// vanish by that.
+    /// Deletes the rows that those of the commit replace, under a [guard](rewrites).
     fn rewrite(&mut self, before: &Relation, after: &Relation) {
-        let (old, new) = (self.old.relation(before), self.new.relation(after));
-        let (setting, (off, on)) =
-            (format!("'replay.rows_{}'", after.oid), trigger_switches(&old, before));
-        self.add(
-            Step::Empty,
-            format!("SELECT set_config({setting}, count(*)::text, true) FROM ONLY {old}"),
-        );
+        if self.knows_old_rows {
+            self.replaced.push(before.oid);
+        } else {
+            let (first, last) = rewrites::check_keys((self.old, before), (self.new, after));
+            self.add_lines(Step::Empty, &first);
+            self.add_lines(Step::Constrain, &last);
+        }
+        let old = self.old.relation(before);
+        let (off, on) = trigger_switches(&old, before);
         self.add_lines(Step::Empty, &format!("{off}DELETE FROM ONLY {old};\n{on}"));
-        let differs =
-            format!("(SELECT count(*) FROM ONLY {new}) <> current_setting({setting})::bigint");
-        let message =
-            format!("{new} was rewritten, and had another number of rows than it has here");
-        self.add_lines(Step::Constrain, &fail_if(&differs, &message));
     }
 
     fn differences(&mut self, before: &Relation, after: &Relation) -> SqlResult<()> {
@@ -304,8 +289,9 @@ impl<'a> Planner<'a> {
                 self.add(step, format!("ALTER TABLE {table} ADD CONSTRAINT {name} {definition}"));
                 continue;
             };
-            if old.name != new.name {
-                let old = quote_identifier(&old.name);
+            let is_moved = before.schema != after.schema && index_of(new).is_some();
+            if old.name != new.name || is_moved && self.reuses_names {
+                let old = self.vacate_part(after.oid, ("CONSTRAINT", new.oid), &old.name);
                 self.add(
                     Step::Rename,
                     format!("ALTER TABLE {table} RENAME CONSTRAINT {old} TO {name}"),
@@ -342,9 +328,12 @@ impl<'a> Planner<'a> {
                 );
                 continue;
             };
-            if old.name != new.name {
-                let (old, new) =
-                    (self.new.name(after.schema, &old.name), quote_identifier(&new.name));
+            if old.name != new.name || before.schema != after.schema && self.reuses_names {
+                let first = self.old.name(before.schema, &old.name);
+                let rename = |to: &str| format!("ALTER INDEX {first} RENAME TO {to}");
+                let vacated = self.vacate(Step::VacatePart, new.oid, rename);
+                let old = self.new.name(after.schema, vacated.as_ref().unwrap_or(&old.name));
+                let new = quote_identifier(&new.name);
                 self.add(Step::Rename, format!("ALTER INDEX {old} RENAME TO {new}"));
             }
             self.require(old.options == new.options);

@@ -1,0 +1,106 @@
+//! Guards the replay of a table rewrite. Its expressions are unknown, so its rows replace all rows of the table, and what only
+//! the new primary has must not vanish by that.
+
+use std::sync::Arc;
+
+use catalog::{Column, IndexKey, Relation};
+use md5::{Digest, Md5};
+use protocol::Timestamp;
+use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::storage::{Direction, ScanRequest, StoredRow};
+use types::SqlResult;
+
+use super::printer::Printer;
+use super::script::{fail_if, image_expression, image_text};
+use crate::errors;
+use crate::services::Services;
+
+/// Visits the rows that a table had at `tau`.
+pub fn each_row(
+    services: &Services,
+    table: &Relation,
+    tau: Timestamp,
+    mut visit: impl FnMut(StoredRow) -> SqlResult<()>,
+) -> SqlResult<()> {
+    let start = prefix(table.table_id, PRIMARY_INDEX).to_vec();
+    let request = ScanRequest {
+        end: prefix_end(&start).expect("not the last key").into(),
+        start: start.into(),
+        tau,
+        direction: Direction::Ascending,
+        filter: None,
+        limit: None,
+    };
+    let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
+    let (mut batch, mut has_more) = (Vec::new(), true);
+    while has_more {
+        has_more = cursor.next_batch(&mut batch, 256).map_err(errors::from_read)?;
+        batch.drain(..).try_for_each(&mut visit)?;
+    }
+    Ok(())
+}
+
+/// A query for the number of rows and the sum of the hashes of these columns, as text.
+fn digest_query<'c>(table: &str, columns: impl Iterator<Item = &'c Column>) -> String {
+    let image = image_expression(columns);
+    let hash = format!("('x' || pg_catalog.left(pg_catalog.md5({image}), 8))::bit(32)::bigint");
+    format!("(SELECT count(*) || ' ' || coalesce(sum({hash}), 0) FROM ONLY {table} t)")
+}
+
+/// A statement that fails unless the table has exactly the rows that the commit at `tau` rewrote.
+pub fn check_rows(
+    services: &Services,
+    (printer, table): (&Printer, &Arc<Relation>),
+    tau: Timestamp,
+) -> SqlResult<String> {
+    let (mut count, mut sum, mut columns) = (0_u64, 0_u128, Vec::new());
+    each_row(services, table, tau.minus_nanos(1), |stored| {
+        let row = printer.row(table, &stored.value)?;
+        let hash = Md5::digest(image_text(&row));
+        sum += u128::from(u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
+        count += 1;
+        columns = row.into_iter().map(|(column, _)| column).collect();
+        Ok(())
+    })?;
+    let name = printer.relation(table);
+    let differs = format!("{} <> '{count} {sum}'", digest_query(&name, columns.into_iter()));
+    Ok(fail_if(&differs, &message(&name)))
+}
+
+fn key_columns(table: &Relation) -> Vec<&Column> {
+    let parts = table.primary_key().into_iter().flat_map(|key| &key.columns);
+    let columns = parts.filter_map(|part| {
+        let IndexKey::Column(number) = part.key else { return None };
+        table.column_by_number(number)
+    });
+    columns.collect()
+}
+
+/// For an export that no longer knows the old rows: one statement before the replacement, and one after it that fails if the
+/// table has lost a key. Only the rows are counted in a table that has no key, or whose key changes its form.
+pub fn check_keys(
+    (old, before): (&Printer, &Relation),
+    (new, after): (&Printer, &Relation),
+) -> (String, String) {
+    let (mut old_key, mut new_key) = (key_columns(before), key_columns(after));
+    let form = |key: &[&Column]| {
+        Vec::from_iter(key.iter().map(|one| (one.number, one.type_oid, one.modifier)))
+    };
+    if form(&old_key) != form(&new_key) {
+        (old_key, new_key) = (Vec::new(), Vec::new());
+    }
+    let (setting, name) = (format!("'replay.rows_{}'", after.oid), new.relation(after));
+    let first = digest_query(&old.relation(before), old_key.into_iter());
+    let last = digest_query(&name, new_key.into_iter());
+    (
+        format!("SELECT set_config({setting}, {first}, true);\n"),
+        fail_if(&format!("{last} <> current_setting({setting})"), &message(&name)),
+    )
+}
+
+fn message(table: &str) -> String {
+    format!(
+        "all rows of {table} were replaced, as by a table rewrite, and here it has other rows than those; run the original \
+         statements instead of this transaction"
+    )
+}
