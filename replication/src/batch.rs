@@ -134,7 +134,11 @@ impl Batcher {
                 ids.push(commit.id);
                 self.end.last_write = tau;
             }
-            self.end.marker = state.map_or(self.end.marker, |new| new.marker());
+            let marker = state.map_or(self.end.marker, |new| new.marker());
+            if marker.is_some() && marker != self.end.marker {
+                self.end.last_write = tau;
+            }
+            self.end.marker = marker;
             self.end.position.watermark = tau;
             self.end.position.last_commit = Some((commit.id, tau));
         }

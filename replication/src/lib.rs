@@ -35,6 +35,7 @@ mod model;
 mod outcomes;
 mod peers;
 pub mod service;
+pub mod simulated;
 mod state;
 mod store;
 mod timeline;

@@ -1,7 +1,7 @@
 //! A model check and a seeded simulation of switchover and failover, on the real [`State`](crate::state::State), batcher and rows.
 //!
 //! The network keeps every announcement ever made and may deliver any of them at any time, or never. A crash may come between
-//! any two steps.
+//! any two steps. The simulation also copies, rolls back and wipes data directories, and removes standbys.
 //!
 //! | property | holds |
 //! | --- | --- |
@@ -9,29 +9,26 @@
 //! | every readable cluster has a prefix of the acknowledged writes | always, without a failover |
 //! | one primary remains and all clusters have its rows | once faults stop |
 //! | the primary has a prefix of the old one's writes, and the export exactly the rest | after one failover |
+//! | a readable cluster's rows are those that some primary once had | always |
+//! | a standby has a prefix of its source's rows, or the source refuses it | always |
+//! | each global database has one primary | once faults stop, after a removal and a failover |
+//! | a standby has its primary's rows or an error | once faults stop, after any faults |
 
 #![expect(clippy::print_stdout, reason = "the sizes of the runs are their result")]
 
-mod rollback;
+mod cluster;
+mod faults;
+mod history;
 mod world;
 
-use std::cell::Cell;
 use std::collections::{HashSet, VecDeque};
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use self::world::{Budget, World, digest};
-use crate::state::Mutation;
-
-thread_local! {
-    static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
-}
-
-pub fn is_mutated(mutation: Mutation) -> bool {
-    MUTATION.get() == Some(mutation)
-}
+use self::world::{Budget, Ending, World, digest};
+use crate::simulated::{self, Mutation};
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
@@ -57,14 +54,22 @@ fn explore(clusters: usize, budget: Budget) -> Result<(usize, u64), String> {
 
 fn model_budget() -> Budget {
     let requests = variable("MODEL_REQUESTS").map_or(3, |requests| requests as u8);
-    Budget { writes: 2, requests, failovers: 0, reseeds: 0 }
+    Budget { writes: 2, requests, ..Budget::default() }
 }
 
-/// One random run. Returns the last epoch and how many writes were exported.
-fn simulate(seed: u64) -> Result<(u64, usize), String> {
+/// One random run. Every second one replaces data directories.
+fn simulate(seed: u64) -> Result<Ending, String> {
     let mut random = StdRng::seed_from_u64(seed);
     let failovers = [0, 0, 1, 1, 3][random.random_range(0..5)];
-    let budget = Budget { writes: 40, requests: 12, failovers, reseeds: 1 };
+    let plain = Budget { writes: 40, requests: 12, failovers, reseeds: 1, ..Budget::default() };
+    let budget = match seed % 4 {
+        0 => plain,
+        1 => Budget { failovers: failovers.min(1), removals: 1, ..plain },
+        _ => {
+            let writes = [2, 8, 40][random.random_range(0..3)];
+            Budget { writes, reseeds: 3, removals: 1, replacements: 4, ..plain }
+        }
+    };
     let mut world = World::new(random.random_range(2..=4), budget);
     for _ in 0..random.random_range(50..1_000) {
         let action = *world
@@ -104,20 +109,51 @@ fn random_faults_end_with_one_primary_and_account_for_every_write() {
     let replay = |seed| format!("replay with SEED={seed} cargo test -p replication random_faults");
     let run =
         |seed| simulate(seed).unwrap_or_else(|violation| panic!("{violation}; {}", replay(seed)));
-    let runs: Vec<(u64, usize)> = seeds().map(run).collect();
-    let (changes, exports) =
-        runs.iter().fold((0, 0), |sum, run| (sum.0 + run.0 - 1, sum.1 + run.1));
-    println!("{} runs, {changes} changes of primary, {exports} exported writes", runs.len());
+    let runs: Vec<Ending> = seeds().map(run).collect();
+    let sum = |count: fn(&Ending) -> usize| runs.iter().map(count).sum::<usize>();
+    let (changes, exports) = (sum(|run| run.epoch as usize - 1), sum(|run| run.exported));
+    let (diverged, removed) = (sum(|run| run.diverged), sum(|run| run.removed));
+    println!(
+        "{} runs, {changes} changes of primary, {exports} exported writes, {diverged} diverged and {removed} removed standbys",
+        runs.len()
+    );
     assert!(
-        runs.len() == 1 || changes >= runs.len() as u64 && exports > 0,
+        runs.len() == 1 || changes >= runs.len() && exports > 0 && diverged > 0 && removed > 0,
         "the runs are too tame"
     );
 }
 
 #[test]
+fn mutants_of_rollbacks_and_removals_are_caught_by_the_simulation() {
+    for mutation in [Mutation::OnlyPositions, Mutation::ForgetRemoval] {
+        simulated::enter(Some(mutation));
+        let caught = (0..2_000).find_map(|seed| Some((seed, simulate(seed).err()?)));
+        println!("{mutation:?}: {:?}", caught.expect("the mutant survived"));
+    }
+}
+
+#[test]
+fn a_standby_that_followed_a_rolled_back_primary_does_not_cross_the_fork_of_one_that_did_not() {
+    use self::world::Action::{Commit, Copy, FailOver, Fetch, Idle, RollBack, Write};
+    let run = || {
+        let budget = Budget { writes: 1, failovers: 1, replacements: 1, ..Budget::default() };
+        let mut world = World::new(3, budget);
+        let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
+        let rolled_back = [(0, RollBack { keeps_clock: true }), (0, Idle), (2, Fetch), (2, Commit)];
+        for action in [&lost[..], &rolled_back, &[(1, FailOver)]].concat() {
+            world = world.after(action).unwrap_or_else(|| panic!("{action:?} is impossible"));
+        }
+        world.settle().map(drop)
+    };
+    assert_eq!(run(), Ok(()));
+    simulated::enter(Some(Mutation::CrossByTime));
+    assert!(run().is_err(), "the mutant survived");
+}
+
+#[test]
 fn mutants_are_caught_by_the_model_check_and_the_simulation() {
     for mutation in [Mutation::NoMarker, Mutation::NoEpochCheck, Mutation::AnyMarker] {
-        MUTATION.set(Some(mutation));
+        simulated::enter(Some(mutation));
         let violation = explore(2, model_budget()).expect_err("the mutant survived");
         println!("{mutation:?}: {violation}");
         assert!(

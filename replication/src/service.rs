@@ -8,10 +8,10 @@ mod cancel;
 mod commands;
 mod copies;
 mod demotions;
-mod exchange;
+pub(crate) mod exchange;
 mod export;
 mod link;
-mod removal;
+pub(crate) mod removal;
 mod reports;
 mod seeding;
 mod sender;
@@ -130,6 +130,9 @@ pub struct Replication {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
+    if crate::simulated::is_simulated() {
+        return work();
+    }
     runtime::spawn_blocking(work).await.map_err(Error::unavailable)?
 }
 

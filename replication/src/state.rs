@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use topology::ClusterRole;
 use uuid::Uuid;
 
+use crate::simulated::{Mutation, is_mutated};
 use crate::timeline::{Attempt, Checkpoint, Timeline, TimelineId};
 
 /// A cluster that has missed more timelines than this copies the rows again.
@@ -105,24 +106,6 @@ pub struct State {
     checkpoint: Option<Checkpoint>,
 }
 
-/// A rule that the model check leaves out, to show that it notices.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutation {
-    NoMarker,
-    /// A switching primary does not look at the timeline of an announcement.
-    NoEpochCheck,
-    /// The marker of an earlier attempt counts.
-    AnyMarker,
-}
-
-#[cfg(test)]
-use crate::model::is_mutated;
-
-#[cfg(not(test))]
-fn is_mutated(_: Mutation) -> bool {
-    false
-}
-
 impl State {
     pub fn new_standby(cluster: Uuid) -> State {
         State {
@@ -172,6 +155,21 @@ impl State {
     pub fn has_diverged(&self) -> bool {
         let checkpoint = self.checkpoint.as_ref().filter(|_| self.role == Role::Standby);
         checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
+    }
+
+    /// Whether this cluster began the timeline of a checkpoint, and was then rolled back to before that. Its journals cannot
+    /// tell, because a checkpoint at the start of a timeline names no commit.
+    pub fn has_lost_timeline_of(&self, at: &Checkpoint) -> bool {
+        let is_at_start = at.position.last_commit.is_none() && at.last_write == Timestamp::ZERO;
+        let began_elsewhere = |one: &Timeline| {
+            one.id == at.timeline
+                && one.fork.is_some()
+                && (at.position.watermark < one.start.watermark
+                    || is_at_start && at.position.watermark != one.start.watermark)
+        };
+        self.timeline() < at.timeline
+            || self.timeline() == at.timeline && self.next_step() != Step::Lead
+            || self.history.iter().any(began_elsewhere)
     }
 
     pub fn cluster(&self) -> Uuid {
@@ -285,12 +283,15 @@ impl State {
         })
     }
 
-    /// Moves a checkpoint that has the rows of a fork to the start of the next timeline.
+    /// Moves a checkpoint that has the rows of a fork to the start of the next timeline. That its watermark has passed the
+    /// fork's last write proves nothing: it may have followed a primary that lost this write in a rollback.
     fn cross_forks(mut self) -> State {
         while let Some(own) = &self.checkpoint
             && let Some((next, fork)) = self.successor(own.timeline)
-            && !own.is_ahead_of(fork)
-            && !fork.is_ahead_of(own)
+            && match is_mutated(Mutation::CrossByTime) {
+                true => !own.is_ahead_of(fork) && !fork.is_ahead_of(own),
+                false => own.last_write == fork.last_write,
+            }
         {
             self.checkpoint = Some(Checkpoint::at_start(next));
         }
@@ -308,7 +309,7 @@ impl State {
                 Step::Stream { from: own.clone(), until: None }
             }
             (Role::Standby, Some(own)) => match self.successor(own.timeline) {
-                Some((_, fork)) if !own.is_ahead_of(fork) => {
+                Some((_, fork)) if fork.is_ahead_of(own) && !own.is_ahead_of(fork) => {
                     Step::Stream { from: own.clone(), until: Some(fork.position.watermark) }
                 }
                 _ => Step::Seed,

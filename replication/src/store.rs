@@ -217,7 +217,9 @@ impl Store {
         let (mut writes, additions) = changes.to_request();
         let (own, schema) = writes_between(before, after);
         writes.extend(own);
-        let id = TransactionId(Uuid::now_v7());
+        let now = Duration::from_nanos(self.clock.now().latest.0);
+        let time = uuid::Timestamp::from_unix(uuid::NoContext, now.as_secs(), now.subsec_nanos());
+        let id = TransactionId(Uuid::new_v7(time));
         CommitRequest {
             id,
             tau_start,

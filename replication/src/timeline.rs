@@ -43,7 +43,8 @@ pub struct Attempt {
 pub struct Checkpoint {
     pub timeline: TimelineId,
     pub position: StreamPosition,
-    /// No replicated row was written between this and the position.
+    /// No replicated row was written between this and the position. It is the time of a write, of a switchover's marker or of
+    /// a snapshot, and so tells apart the histories of a primary that was rolled back.
     pub last_write: Timestamp,
     /// Set if writes were stopped for a switchover at the position.
     pub marker: Option<Attempt>,

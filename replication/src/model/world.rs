@@ -1,29 +1,31 @@
-//! The clusters of the model, the steps that they can take, and the properties.
+//! The steps that the clusters of the model can take, and the properties.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
-use archive::stream::StreamPosition;
-use bytes::Bytes;
-use protocol::key::{FIRST_USER_TABLE, PRIMARY_INDEX, prefix};
-use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{TableId, Timestamp, TransactionId};
+use archive::history::Verdict;
+use protocol::Timestamp;
 use topology::ClusterRole;
 use uuid::Uuid;
 
-use crate::batch::{Batcher, changes_of};
-use crate::directory::Directory;
-use crate::state::{Announcement, Export, State, Step};
-use crate::store::{self, Record};
+use super::cluster::{Cluster, Fetched, Rows};
+use crate::batch::changes_of;
+use crate::state::{Export, Step};
 use crate::timeline::{Checkpoint, TimelineId};
 
+/// The step of the clocks if they may go back. It exceeds the sum of what rollbacks add.
+const COARSE_STEP: u64 = 64;
+
 /// What operators and clients may still do.
-#[derive(Clone, Copy, Debug, Hash)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 pub struct Budget {
     pub writes: u8,
     pub requests: u8,
     pub failovers: u8,
     pub reseeds: u8,
+    pub removals: u8,
+    /// Of a data directory, by an older copy or an empty one. At most five.
+    pub replacements: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,36 +43,21 @@ pub enum Action {
     /// Loses what was fetched.
     Crash,
     FailOver,
-    /// The primary's journals are trimmed.
+    /// The primary's journals are trimmed, or an operator gives up the cluster's rows.
     Reseed,
-}
-
-/// The rows are the ids of the writes in order, so a write that is applied twice shows.
-type Rows = Vec<u8>;
-
-#[derive(Clone, Hash)]
-enum Fetched {
-    Batch { from: Checkpoint, to: Checkpoint, rows: Rows },
-    Snapshot { run: u64, at: Checkpoint, rows: Rows },
-}
-
-#[derive(Clone)]
-struct Cluster {
-    state: State,
-    rows: Rows,
-    /// The row that the gate reads.
-    is_read_only: bool,
-    journal: Vec<Rc<DecidedTransaction>>,
-    announced: Vec<Rc<Announcement>>,
-    fetched: Option<Fetched>,
-    /// Running hashes of `journal` and `announced`, and the hash of everything. Hashing is most of the search's work.
-    digests: [u64; 3],
-}
-
-impl Hash for Cluster {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.digests[2].hash(hasher);
-    }
+    /// A whole exchange with a cluster, which also carries the directory and removals.
+    Contact(usize),
+    Remove(usize),
+    /// The journal grows without a commit.
+    Idle,
+    Copy,
+    RollBack {
+        keeps_clock: bool,
+    },
+    /// The cluster starts on an empty directory, with or without `--standby-of`.
+    Wipe {
+        as_standby: bool,
+    },
 }
 
 pub fn digest(value: impl Hash) -> u64 {
@@ -81,132 +68,64 @@ pub fn digest(value: impl Hash) -> u64 {
 
 #[derive(Clone, Hash)]
 pub struct World {
-    clusters: Vec<Rc<Cluster>>,
-    budget: Budget,
+    pub(super) clusters: Vec<Rc<Cluster>>,
+    pub(super) budget: Budget,
+    /// The last copy of each cluster's directory. Empty unless there may be removals or replacements.
+    pub(super) copies: Vec<Option<Rc<Cluster>>>,
+    pub(super) has_removal: bool,
+    pub(super) replaced: u8,
     acknowledged: Rows,
+    /// For each write, the last one that its primary had.
+    parents: Vec<Option<u8>>,
     exported: Rows,
     timelines: Vec<TimelineId>,
 }
 
-fn id(index: usize) -> Uuid {
-    Uuid::from_u128(index as u128 + 1)
+/// What a run has come to.
+pub struct Ending {
+    pub epoch: u64,
+    pub exported: usize,
+    pub diverged: usize,
+    pub removed: usize,
 }
 
-fn row_key(write: u8) -> Bytes {
-    [&prefix(TableId(FIRST_USER_TABLE), PRIMARY_INDEX)[..], &[write]].concat().into()
-}
-
-fn spend(left: &mut u8) -> Option<()> {
+pub fn spend(left: &mut u8) -> Option<()> {
     *left = left.checked_sub(1)?;
     Some(())
 }
 
-impl Cluster {
-    /// The clocks of the clusters are far apart.
-    fn position(&self) -> StreamPosition {
-        let clock = self.state.cluster().as_u128() as u64 * 7 % 5 * 10_000;
-        StreamPosition {
-            watermark: Timestamp(clock + self.journal.len() as u64),
-            ..StreamPosition::default()
-        }
-    }
-
-    fn commit(&mut self, state: State, rows: &[u8]) {
-        // Nobody reads a standby's other commits, whose number would only multiply the states.
-        let leads = |state: &State| state.timeline().primary == state.cluster();
-        if leads(&self.state) || leads(&state) || !rows.is_empty() {
-            self.append(&state, rows);
-        }
-        self.rows.extend(rows);
-        self.state = state;
-        self.announce();
-    }
-
-    fn append(&mut self, state: &State, rows: &[u8]) {
-        self.digests[0] = digest((self.digests[0], state.timeline(), state.marker(), rows));
-        let record =
-            |state: &State| Record { state: state.clone(), directory: Directory::new(id(0)) };
-        let (own, schema) = store::writes_between(Some(&record(&self.state)), &record(state));
-        if let Some(write) = own.iter().find(|write| write.key == store::read_only_key()) {
-            assert!(!schema.is_empty(), "open transactions must conflict with it");
-            self.is_read_only = write.value.is_some();
-        }
-        let own = own.into_iter().map(|write| DecidedWrite { key: write.key, value: write.value });
-        let user = rows
-            .iter()
-            .map(|write| DecidedWrite { key: row_key(*write), value: Some(Bytes::new()) });
-        let tau_start = self.position().watermark;
-        self.journal.push(Rc::new(DecidedTransaction {
-            id: TransactionId(Uuid::nil()),
-            tau_start,
-            tau_commit: tau_start.next(),
-            writes: own.chain(user).collect(),
-            additions: Vec::new(),
-        }));
-    }
-
-    /// The checkpoint only steers journal retention, which the model leaves out.
-    fn announce(&mut self) {
-        let announcement =
-            Announcement { checkpoint: None, ..self.state.announce(TimelineId::default()) };
-        if self.announced.last().is_none_or(|last| **last != announcement) {
-            self.digests[1] = digest((self.digests[1], &announcement));
-            self.announced.push(Rc::new(announcement));
-        }
-    }
-
-    fn after(&self, tau: Timestamp) -> impl Iterator<Item = &DecidedTransaction> {
-        self.journal.iter().map(|commit| &**commit).filter(move |commit| commit.tau_commit > tau)
-    }
-
-    /// The stream up to the first commit that changes the rows or the marker, or to its end.
-    fn send(&self, from: &Checkpoint, until: Option<Timestamp>) -> Option<Fetched> {
-        let mut batcher = Batcher::new(from.clone(), until);
-        let commits = self.after(from.position.watermark).map(Some);
-        for commit in commits.chain([None]) {
-            let watermark = commit.map_or(self.position().watermark, |commit| commit.tau_commit);
-            let reached = StreamPosition { watermark, ..StreamPosition::default() };
-            let batch =
-                batcher.cut(commit, &reached).expect("valid rows").pop().expect("at least one");
-            let rows: Rows =
-                batch.changes.iter().filter_map(|(key, _)| key.last().copied()).collect();
-            if !rows.is_empty() || batch.end.marker != from.marker || batcher.is_over() {
-                return (batch.end != *from).then(|| Fetched::Batch {
-                    from: from.clone(),
-                    to: batch.end,
-                    rows,
-                });
-            }
-        }
-        None
-    }
-}
-
 impl World {
-    /// A primary, and standbys that it has seeded.
+    /// A primary, and standbys that it has seeded and that have its first write.
     pub fn new(count: usize, budget: Budget) -> World {
-        let cluster = |index| Cluster {
-            state: State::new_standby(id(index)),
-            rows: Rows::new(),
-            is_read_only: index > 0,
-            journal: Vec::new(),
-            announced: Vec::new(),
-            fetched: None,
-            digests: [0; 3],
+        let id = |index: usize| Uuid::from_u128(index as u128 + 1);
+        let step = if budget.replacements > 0 { COARSE_STEP } else { 1 };
+        let mut clusters = Vec::from_iter((0..count).map(|at| Cluster::new(id(at), id(0), step)));
+        clusters[0].found(id(0));
+        let has_faults = budget.removals > 0 || budget.replacements > 0;
+        let mut world = World {
+            timelines: vec![clusters[0].state.timeline()],
+            clusters: clusters.into_iter().map(Rc::new).collect(),
+            budget: Budget { writes: budget.writes + 1, ..budget },
+            copies: vec![None; if has_faults { count } else { 0 }],
+            has_removal: false,
+            replaced: 0,
+            acknowledged: Rows::new(),
+            parents: Vec::new(),
+            exported: Rows::new(),
         };
-        let mut clusters: Vec<Cluster> = (0..count).map(cluster).collect();
-        clusters[0].state = State::first_primary(id(0), clusters[0].position());
-        let timelines = vec![clusters[0].state.timeline()];
-        clusters.iter_mut().for_each(Cluster::announce);
-        let clusters = clusters.into_iter().map(Rc::new).collect();
-        let mut world =
-            World { clusters, budget, acknowledged: Rows::new(), exported: Rows::new(), timelines };
         world.run_without_faults();
-        for cluster in &mut world.clusters {
+        world = world.after((0, Action::Write)).expect("it is the primary");
+        world.run_without_faults();
+        world.end_connections();
+        world
+    }
+
+    /// Only each cluster's last announcement can still arrive.
+    pub(super) fn end_connections(&mut self) {
+        for cluster in &mut self.clusters {
             let announced = &mut Rc::make_mut(cluster).announced;
             announced.drain(..announced.len() - 1);
         }
-        world
     }
 
     pub fn epoch(&self) -> u64 {
@@ -225,6 +144,7 @@ impl World {
             [Write, Request, Expire, Fetch, Commit, TakeOver, Crash, FailOver, Reseed]
                 .into_iter()
                 .chain(heard)
+                .chain(self.faults_of(at))
         };
         (0..self.clusters.len()).flat_map(|at| of(at).map(move |action| (at, action))).collect()
     }
@@ -235,40 +155,62 @@ impl World {
             Action::Fetch | Action::Commit => 100,
             Action::Hear(from, index) if index + 1 == self.clusters[from].announced.len() => 40,
             Action::TakeOver => 60,
-            Action::Write => 20,
-            Action::Request | Action::Crash => 10,
+            Action::Idle => 30,
+            Action::Write | Action::Contact(_) => 20,
+            Action::Request | Action::Crash | Action::Copy => 10,
             Action::Expire => 4,
-            Action::Hear(..) => 2,
-            Action::FailOver | Action::Reseed => 1,
+            Action::Hear(..) | Action::RollBack { .. } => 2,
+            Action::FailOver | Action::Reseed | Action::Remove(_) => 1,
+            // The last replacement, so that most runs have a source to roll back.
+            Action::Wipe { .. } => u32::from(self.budget.replacements == 1),
         }
     }
 
     /// `None` if the step is not possible or changes nothing.
     pub fn after(&self, (at, action): (usize, Action)) -> Option<World> {
         let (own, mut budget) = (&self.clusters[at], self.budget);
-        let (state, start) = (&own.state, own.position());
+        let state = &own.state;
         let next = match action {
             Action::Write if own.is_read_only => return None,
             Action::Write => spend(&mut budget.writes).map(|()| state.clone()),
-            Action::Request if state.request_deadline().is_some() => return None,
+            // The command first asks the primary.
+            Action::Request if state.request_deadline().is_some() || own.is_removed() => {
+                return None;
+            }
             Action::Request => {
                 spend(&mut budget.requests).and_then(|()| state.request(Timestamp(1)))
             }
             Action::Expire => state.expire(Timestamp::MAX),
+            Action::Hear(from, _) if !Self::listens(own, &self.clusters[from]) => return None,
             Action::Hear(from, index) => state.receive(&self.clusters[from].announced[index]),
-            Action::TakeOver => state.take_over(&start),
-            Action::FailOver => spend(&mut budget.failovers).and_then(|()| state.fail_over(&start)),
-            Action::Reseed if state.role() != ClusterRole::Standby => return None,
+            Action::TakeOver => state.take_over(&own.position()),
+            Action::FailOver => spend(&mut budget.failovers)
+                .and_then(|()| state.fail_over(&own.position()))
+                // The same timeline twice, after a rollback, is a documented limit.
+                .filter(|next| !self.timelines.contains(&next.timeline())),
+            Action::Reseed if state.role() != ClusterRole::Standby && self.replaced == 0 => {
+                return None;
+            }
             Action::Reseed => spend(&mut budget.reseeds).and_then(|()| state.discard()),
             Action::Crash => {
                 return own.fetched.as_ref().map(|_| self.with(at, |own| own.fetched = None));
             }
             Action::Fetch => return self.fetch(at),
             Action::Commit => return self.commit(at),
+            Action::Contact(to) => return self.contact(at, to),
+            Action::Remove(target) => return self.remove(at, target),
+            Action::Idle => return Some(self.with(at, Cluster::idle)),
+            Action::Copy => return Some(self.copy(at)),
+            Action::RollBack { keeps_clock } => return self.roll_back(at, keeps_clock),
+            Action::Wipe { as_standby } => return self.wipe(at, as_standby),
         }?;
         let written =
             Vec::from_iter((action == Action::Write).then_some(self.acknowledged.len() as u8));
         let mut world = World { budget, ..self.with(at, |own| own.commit(next.clone(), &written)) };
+        if action == Action::FailOver && own.is_removed() {
+            world = world.with(at, Self::leave);
+        }
+        world.parents.extend(written.iter().map(|_| own.rows.last().copied()));
         world.acknowledged.extend(written);
         if !world.timelines.contains(&next.timeline()) {
             world.timelines.push(next.timeline());
@@ -276,7 +218,7 @@ impl World {
         Some(world)
     }
 
-    fn with(&self, at: usize, change: impl FnOnce(&mut Cluster)) -> World {
+    pub(super) fn with(&self, at: usize, change: impl FnOnce(&mut Cluster)) -> World {
         let mut world = self.clone();
         let own = Rc::make_mut(&mut world.clusters[at]);
         change(own);
@@ -284,43 +226,78 @@ impl World {
         world
     }
 
-    fn primary_of(&self, timeline: TimelineId) -> Option<&Cluster> {
-        self.clusters.iter().map(|one| &**one).find(|one| one.state.cluster() == timeline.primary)
+    /// The primary of a timeline, if it answers this cluster. Otherwise that reports an error.
+    fn source_of(&self, own: &Cluster, timeline: TimelineId) -> Option<(usize, &Cluster)> {
+        let at = self.clusters.iter().position(|one| one.id() == timeline.primary)?;
+        let source = &*self.clusters[at];
+        (source.id() != own.id() && !own.is_removed() && Self::listens(source, own))
+            .then_some((at, source))
     }
 
     fn fetch(&self, at: usize) -> Option<World> {
         let own = Some(&self.clusters[at]).filter(|own| own.fetched.is_none())?;
         match own.state.next_step() {
             Step::Stream { from, until } => {
-                let batch = self.primary_of(from.timeline)?.send(&from, until)?;
-                Some(self.with(at, |own| own.fetched = Some(batch)))
+                let found = self.source_of(own, from.timeline);
+                let verdict = found.map(|(_, source)| source.admits(&from));
+                if let (Some((_, source)), Some(Verdict::Continues)) = (found, verdict)
+                    && let Some(batch) = source.send(&from, until, !self.copies.is_empty())
+                {
+                    return Some(self.with(at, |own| own.fetched = Some(batch)));
+                }
+                match verdict {
+                    Some(Verdict::Behind) => Some(self.with(found?.0, |one| drop(one.touch()))),
+                    Some(Verdict::Diverged) if !own.state.has_diverged() => {
+                        Some(self.with(at, |own| own.commit(own.state.diverged(), &[])))
+                    }
+                    // It waits only so long for a former primary.
+                    _ if until.is_some() => self.seed(at),
+                    _ => None,
+                }
             }
-            Step::Seed => {
-                let primary =
-                    self.primary_of(own.state.timeline()).filter(|one| one.state.is_writable())?;
-                let snapshot =
-                    Checkpoint::of_snapshot(primary.state.timeline(), primary.position());
-                let seeding = own.state.begin_seeding()?;
-                let (run, rows) = (seeding.seeded().run, primary.rows.clone());
-                Some(self.with(at, |own| {
-                    own.commit(seeding, &[u8::MAX]);
-                    own.fetched = Some(Fetched::Snapshot { run, at: snapshot, rows });
-                }))
-            }
+            Step::Seed => self.seed(at),
             Step::Lead | Step::Export { .. } => None,
         }
+    }
+
+    fn seed(&self, at: usize) -> Option<World> {
+        let own = &self.clusters[at];
+        let (source, primary) = self.source_of(own, own.state.timeline())?;
+        // It contacts the primary first, and so knows its timeline.
+        let leads = primary.state.is_writable() && primary.state.timeline() == own.state.timeline();
+        let seeding = own.state.begin_seeding().filter(|_| leads)?;
+        let mut position = primary.position();
+        let world = self.with(source, |primary| position = primary.touch());
+        let snapshot = Checkpoint::of_snapshot(primary.state.timeline(), position);
+        let (run, rows) = (seeding.seeded().run, primary.rows.clone());
+        Some(world.with(at, |own| {
+            own.commit(seeding, &[u8::MAX]);
+            own.fetched = Some(Fetched::Snapshot { run, at: snapshot, rows });
+        }))
+    }
+
+    fn export(&self, at: usize, since: &archive::stream::StreamPosition) -> Option<World> {
+        let own = &self.clusters[at];
+        let mut forks = own.state.history().iter().filter_map(|timeline| timeline.fork.as_ref());
+        let fork = forks.find(|fork| fork.position == *since);
+        match own.judge(since, fork.map_or(since.watermark, |fork| fork.last_write)) {
+            Verdict::Continues => {}
+            Verdict::Behind => return Some(self.with(at, |own| drop(own.touch()))),
+            Verdict::Diverged => return None,
+        }
+        let changes = own.commits_after(since).flat_map(changes_of);
+        let lost: Rows = changes.filter_map(|(key, _)| key.last().copied()).collect();
+        let export = Export { node: 1, file: "lost".into(), transactions: lost.len() as u64 };
+        let next = own.state.exported(since, export, !lost.is_empty())?;
+        let mut world = self.with(at, |own| own.commit(next, &[]));
+        world.exported.extend(lost);
+        Some(world)
     }
 
     fn commit(&self, at: usize) -> Option<World> {
         let own = &self.clusters[at];
         if let Step::Export { since, .. } = own.state.next_step() {
-            let changes = own.after(since.watermark).flat_map(changes_of);
-            let lost: Rows = changes.filter_map(|(key, _)| key.last().copied()).collect();
-            let export = Export { node: 1, file: "lost".into(), transactions: lost.len() as u64 };
-            let next = own.state.exported(&since, export, !lost.is_empty())?;
-            let mut world = self.with(at, |own| own.commit(next, &[]));
-            world.exported.extend(lost);
-            return Some(world);
+            return self.export(at, &since);
         }
         let fetched = own.fetched.clone()?;
         Some(self.with(at, |own| {
@@ -347,8 +324,40 @@ impl World {
         self.clusters.iter().map(|one| &**one).filter(|one| !one.is_read_only).collect()
     }
 
+    /// The source whose present timeline a standby follows without an error.
+    fn followed_by(&self, own: &Cluster) -> Option<&Cluster> {
+        let Step::Stream { from, until: None } = own.state.next_step() else { return None };
+        let (_, source) = self.source_of(own, from.timeline)?;
+        let leads = source.state.timeline() == from.timeline;
+        (leads && source.admits(&from) == Verdict::Continues).then_some(source)
+    }
+
+    fn check_histories(&self) -> Result<(), String> {
+        for own in self.clusters.iter().filter(|one| one.state.role() != ClusterRole::Seeding) {
+            let before = [None].into_iter().chain(own.rows.iter().copied().map(Some));
+            if !own
+                .rows
+                .iter()
+                .map(|write| self.parents[usize::from(*write)])
+                .eq(before.take(own.rows.len()))
+            {
+                return Err(format!("no primary ever had the rows {:?}", own.rows));
+            }
+            if self.followed_by(own).is_some_and(|source| !source.rows.starts_with(&own.rows)) {
+                return Err(format!("{:?} is no prefix of its source, and has no error", own.rows));
+            }
+            if own.state.has_diverged() && self.replaced == 0 {
+                return Err("a false alarm of divergence".to_owned());
+            }
+        }
+        Ok(())
+    }
+
     pub fn check(&self) -> Result<(), String> {
-        if self.timelines.iter().any(|timeline| timeline.is_forced) {
+        if !self.copies.is_empty() {
+            self.check_histories()?;
+        }
+        if self.replaced > 0 || self.timelines.iter().any(|timeline| timeline.is_forced) {
             return Ok(());
         }
         let writable = self.writable();
@@ -371,6 +380,7 @@ impl World {
     fn run_without_faults(&mut self) {
         let is_fair = |world: &World, (_, action): &(usize, Action)| match *action {
             Action::Hear(from, index) => index + 1 == world.clusters[from].announced.len(),
+            Action::Contact(_) => true,
             other => {
                 matches!(other, Action::Fetch | Action::Commit | Action::TakeOver | Action::Expire)
             }
@@ -384,28 +394,48 @@ impl World {
         }
     }
 
-    /// Ends all faults. Returns the last epoch and how many writes were exported.
-    pub fn settle(mut self) -> Result<(u64, usize), String> {
+    /// Ends all faults.
+    pub fn settle(mut self) -> Result<Ending, String> {
         self.run_without_faults();
         self.check()?;
-        let [primary] = self.writable()[..] else {
-            return Err("there is not exactly one primary".to_owned());
+        let count = |is: fn(&Cluster) -> bool| self.clusters.iter().filter(|one| is(one)).count();
+        let ending = Ending {
+            epoch: self.epoch(),
+            exported: self.exported.len(),
+            diverged: count(|one| one.state.has_diverged()),
+            removed: count(Cluster::is_removed),
         };
-        let follows = |one: &Rc<Cluster>| {
-            one.rows == primary.rows
-                && (!one.is_read_only || one.state.role() == ClusterRole::Standby)
-        };
-        if !self.clusters.iter().all(follows) {
-            return Err("the clusters have not converged".to_owned());
+        let lags =
+            |own: &Rc<Cluster>| self.followed_by(own).is_some_and(|one| one.rows != own.rows);
+        if self.clusters.iter().any(lags) {
+            return Err("a standby without an error lacks rows of its source".to_owned());
         }
-        // Only the primary of a timeline that a failover ends exports, so competing timelines are not accounted for.
-        if primary.state.history().len() == self.timelines.len() {
-            let mut all = [&primary.rows[..], &self.exported].concat();
-            all.sort_unstable();
-            if all != self.acknowledged || !primary.rows.is_sorted() {
-                return Err(format!("kept {:?} and exported {:?}", primary.rows, self.exported));
+        if self.replaced > 0 {
+            return Ok(ending);
+        }
+        for own in self.clusters.iter().filter(|one| !one.is_removed()) {
+            let mut primaries = self.writable();
+            primaries.retain(|one| one.directory.global_id == own.directory.global_id);
+            let [primary] = primaries[..] else {
+                return Err("there is not exactly one primary".to_owned());
+            };
+            if own.rows != primary.rows
+                || own.is_read_only && own.state.role() != ClusterRole::Standby
+            {
+                return Err("the clusters have not converged".to_owned());
+            }
+            // Only the primary of a timeline that a failover ends exports, so competing timelines are not accounted for.
+            if !self.has_removal && primary.state.history().len() == self.timelines.len() {
+                let mut all = [&primary.rows[..], &self.exported].concat();
+                all.sort_unstable();
+                if all != self.acknowledged || !primary.rows.is_sorted() {
+                    return Err(format!(
+                        "kept {:?} and exported {:?}",
+                        primary.rows, self.exported
+                    ));
+                }
             }
         }
-        Ok((self.epoch(), self.exported.len()))
+        Ok(ending)
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use protocol::ClusterVersion;
+use topology::ClusterRole;
 use transport::{Caller, Service, Stream};
 use uuid::Uuid;
 
@@ -18,7 +19,7 @@ use crate::batch::Changes;
 use crate::directory::{Directory, Revision};
 use crate::error::{Error, Result};
 use crate::peers::Summary;
-use crate::state::State;
+use crate::state::{Announcement, State};
 use crate::store::Record;
 use crate::timeline::TimelineId;
 use crate::wire::{self, Description, Exchanged, Header, Request};
@@ -63,8 +64,10 @@ impl Service for PeerService {
 }
 
 /// What a summary changes in a record.
-pub(super) fn receive(record: &Record, peer: &Summary) -> Result<Option<Record>> {
-    if record.directory.is_removed(peer.announcement.cluster) {
+pub fn receive(record: &Record, peer: &Summary) -> Result<Option<Record>> {
+    // A removed standby may have been promoted, and followed by a cluster that had not heard of the removal.
+    let cluster = peer.announcement.cluster;
+    if record.directory.is_removed(cluster) && cluster != record.state.timeline().primary {
         return Err(Error::Removed);
     }
     // A cluster is admitted before it can stop writes, but a later timeline is followed whoever announces it.
@@ -77,6 +80,14 @@ pub(super) fn receive(record: &Record, peer: &Summary) -> Result<Option<Record>>
         return Ok(Some(state.map_or(admitted.clone(), |state| admitted.with_state(state))));
     }
     Ok(record.state.receive(&peer.announcement).map(|state| record.with_state(state)))
+}
+
+/// Whether a peer still acts as the primary of an earlier timeline. It must hear of the present one even if it was removed,
+/// or it would go on accepting writes.
+pub fn is_replaced_primary(record: &Record, peer: &Announcement) -> bool {
+    let earlier = record.state.history().iter().rev().skip(1);
+    matches!(peer.role, ClusterRole::Primary | ClusterRole::Switching)
+        && earlier.map(|timeline| timeline.id).any(|id| id == peer.timeline)
 }
 
 impl Replication {
@@ -191,7 +202,15 @@ impl Replication {
             self.store.present().await?;
             self.refresh()?;
         }
-        self.check_header(header)?;
+        let checked = self.check_header(header);
+        if checked == Err(Error::Removed)
+            && let Some(record) = self.record()
+            && is_replaced_primary(&record, &peer.announcement)
+        {
+            let summary = self.summary(&record, peer.announcement.timeline);
+            return Ok(Exchanged { summary, others: Vec::new(), directory: None });
+        }
+        checked?;
         self.become_global().await?;
         // The first standby must store the primary's addresses at once, or it would not know them after a restart.
         let is_unlisted =

@@ -4,9 +4,6 @@
 //! own directory. From there on it talks to no other cluster, and a failover gives it a new global id. If it was promoted
 //! before it heard, it takes the new global id once every other cluster has refused it.
 
-#[cfg(test)]
-mod simulation;
-
 use std::collections::BTreeSet;
 
 use protocol::ClusterVersion;
@@ -16,13 +13,14 @@ use super::Replication;
 use crate::batch::Changes;
 use crate::directory::Directory;
 use crate::error::{Error, Result};
+use crate::simulated::{Mutation, is_mutated};
 use crate::state::Step;
 use crate::store::Record;
 use crate::wire::{Header, Request};
 
 /// What a cluster stores when `informant` says that it was removed. The nil id stands for `--standby-of`.
 /// `informants` are all that have said so.
-fn after_removal(
+pub fn after_removal(
     record: &Record,
     informant: Uuid,
     informants: &BTreeSet<Uuid>,
@@ -42,7 +40,7 @@ fn after_removal(
     // A former primary may not know that it was replaced.
     let may_be_replaced = informant != timeline.primary
         && state.history().iter().any(|one| one.id.primary == informant || informant.is_nil());
-    (!may_be_replaced && !record.is_removed())
+    (!may_be_replaced && !record.is_removed() && !is_mutated(Mutation::ForgetRemoval))
         .then(|| record.with_directory(directory.without(state.cluster(), timeline)))
 }
 
@@ -98,12 +96,12 @@ mod tests {
     use crate::state::State;
     use crate::timeline::{Checkpoint, TimelineId};
 
-    pub(super) const GLOBAL: Uuid = Uuid::from_u128(10);
+    const GLOBAL: Uuid = Uuid::from_u128(10);
     const NEW: Uuid = Uuid::from_u128(11);
-    pub(super) const PRIMARY: Uuid = Uuid::from_u128(1);
+    const PRIMARY: Uuid = Uuid::from_u128(1);
     const OTHER: Uuid = Uuid::from_u128(3);
 
-    pub(super) fn standby(cluster: Uuid) -> Record {
+    fn standby(cluster: Uuid) -> Record {
         let primary = State::first_primary(PRIMARY, Default::default());
         let snapshot = Checkpoint::of_snapshot(primary.timeline(), Default::default());
         let state = State::new_standby(cluster)
@@ -113,7 +111,7 @@ mod tests {
         Record { state, directory: Directory::new(GLOBAL) }
     }
 
-    pub(super) fn promoted(record: &Record) -> Record {
+    fn promoted(record: &Record) -> Record {
         record.with_state(record.state.fail_over(&Default::default()).expect("a standby"))
     }
 

@@ -14,6 +14,7 @@ use transport::{Stream, StreamSender};
 use super::{Replication, blocking};
 use crate::batch::{BATCH_BYTES, Batcher, Changes};
 use crate::error::{Error, Result};
+use crate::simulated::{Mutation, compare_positions, is_mutated};
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Subscription};
 
@@ -71,7 +72,12 @@ impl Replication {
     ) -> Result<()> {
         let judge = || {
             let (source, position) = (self.store.source.clone(), position.clone());
-            blocking(move || Ok(source.judge(&position, last_write)?))
+            blocking(move || match is_mutated(Mutation::OnlyPositions) {
+                true => {
+                    Ok(compare_positions(&position, &*source.journals, source.storage.watermark()))
+                }
+                false => Ok(source.judge(&position, last_write)?),
+            })
         };
         self.store.present().await?;
         let mut verdict = judge().await?;
@@ -103,6 +109,10 @@ impl Replication {
             return Err(Error::unavailable("the checkpoint is of another cluster's timeline"));
         }
         self.check_on_history(&from.position, from.last_write).await?;
+        self.refresh()?;
+        if self.record().is_some_and(|record| record.state.has_lost_timeline_of(from)) {
+            return Err(Error::Diverged);
+        }
         let mut cursor =
             (CommitStream::new(from.position.clone()), Batcher::new(from.clone(), until));
         let mut busy_until = Instant::now() + BUSY_FOR;

@@ -1,5 +1,5 @@
-//! A seeded simulation of a primary whose data directory is copied, rolled back and wiped while its clock may go back, on the
-//! real history check, commit stream and batcher.
+//! The history check alone, on what the switchover model leaves out: several journals, nodes that lag, and an archive as the
+//! consumer. The source is rolled back and wiped at random, while its clock may go back.
 //!
 //! | property | holds |
 //! | --- | --- |
@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use super::seeds;
 use crate::batch::{BATCH_BYTES, Batcher, changes_of};
+use crate::simulated::compare_positions;
 use crate::timeline::{Checkpoint, TimelineId};
 
 const STEPS: u64 = 300;
@@ -221,13 +222,8 @@ fn after_rollbacks_a_consumer_has_a_prefix_of_the_history_or_is_refused() {
 
 #[test]
 fn mutants_of_the_history_check_are_caught() {
-    let only_positions: Judge = |position, _, journals, applied| {
-        let mut is_reached = applied >= position.watermark;
-        for (journal, at) in position.positions.iter().filter(|(_, at)| at.0 > 0) {
-            is_reached &= !journals.read(*journal, Position(at.0 - 1))?.is_empty();
-        }
-        Ok(if is_reached { Verdict::Continues } else { Verdict::Behind })
-    };
+    let only_positions: Judge =
+        |position, _, journals, applied| Ok(compare_positions(position, journals, applied));
     let no_positions: Judge = |position, snapshot, journals, applied| {
         let positions = position.positions.keys().map(|journal| (*journal, Position(0))).collect();
         judge(&StreamPosition { positions, ..position.clone() }, snapshot, journals, applied)

@@ -1,0 +1,284 @@
+//! One cluster of the model: its record, its rows and one journal, and the streams that it serves from that.
+
+use std::collections::BTreeSet;
+use std::hash::{Hash, Hasher};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use archive::history::{Verdict, judge};
+use archive::stream::{JournalReader, StreamPosition};
+use bytes::Bytes;
+use protocol::journal::{JournalEntry, Position};
+use protocol::key::{FIRST_USER_TABLE, PRIMARY_INDEX, prefix};
+use protocol::transaction::{DecidedTransaction, DecidedWrite};
+use protocol::{JournalId, TableId, Timestamp, TransactionId};
+use uuid::Uuid;
+
+use super::world::digest;
+use crate::batch::Batcher;
+use crate::directory::Directory;
+use crate::simulated::{Mutation, compare_positions, is_mutated};
+use crate::state::{Announcement, State};
+use crate::store::{self, Record};
+use crate::timeline::{Checkpoint, TimelineId};
+
+const JOURNAL: JournalId = JournalId(0);
+
+/// The rows are the ids of the writes in order, so a write that is applied twice shows.
+pub type Rows = Vec<u8>;
+
+#[derive(Clone, Hash)]
+pub enum Fetched {
+    Batch { from: Checkpoint, to: Checkpoint, rows: Rows },
+    Snapshot { run: u64, at: Checkpoint, rows: Rows },
+}
+
+/// Advances by `step` for each journal entry. A rollback adds less than that, so that no time is used twice.
+#[derive(Clone, Copy)]
+pub struct Clock {
+    pub now: Timestamp,
+    pub step: u64,
+}
+
+#[derive(Clone)]
+pub struct Cluster {
+    pub state: State,
+    pub directory: Rc<Directory>,
+    pub rows: Rows,
+    /// The row that the gate reads.
+    pub is_read_only: bool,
+    journal: Vec<Arc<JournalEntry>>,
+    watermark: Timestamp,
+    pub clock: Clock,
+    pub announced: Vec<Rc<Announcement>>,
+    pub fetched: Option<Fetched>,
+    /// Those that have said that this cluster was removed.
+    pub informants: BTreeSet<Uuid>,
+    /// Running hashes of `journal` and `announced`, and the hash of everything. Hashing is most of the search's work.
+    pub digests: [u64; 3],
+}
+
+impl Hash for Cluster {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.digests[2].hash(hasher);
+    }
+}
+
+fn row_key(write: u8) -> Bytes {
+    [&prefix(TableId(FIRST_USER_TABLE), PRIMARY_INDEX)[..], &[write]].concat().into()
+}
+
+fn commit_in(entry: &JournalEntry) -> Option<&DecidedTransaction> {
+    match entry {
+        JournalEntry::Transactions(commits) => commits.first(),
+        JournalEntry::Ceiling(_) => None,
+    }
+}
+
+fn position_at(watermark: Timestamp, entries: usize) -> StreamPosition {
+    let positions = [(JOURNAL, Position(entries as u64))].into();
+    StreamPosition { watermark, positions, last_commit: None }
+}
+
+struct Journal<'a>(&'a [Arc<JournalEntry>]);
+
+impl JournalReader for Journal<'_> {
+    fn journals(&self) -> Vec<JournalId> {
+        vec![JOURNAL]
+    }
+
+    fn read(
+        &self,
+        _: JournalId,
+        after: Position,
+    ) -> archive::Result<Vec<(Position, Arc<JournalEntry>)>> {
+        let entries = self.0.iter().skip(after.0 as usize).cloned();
+        Ok((after.0 + 1..).map(Position).zip(entries).collect())
+    }
+
+    fn mark_before(&self, _: JournalId, _: Position) -> archive::Result<(Position, Timestamp)> {
+        Ok((Position(0), Timestamp::ZERO))
+    }
+}
+
+impl Cluster {
+    /// An empty standby. The clocks of the clusters are far apart.
+    pub fn new(id: Uuid, global_id: Uuid, step: u64) -> Cluster {
+        let now = Timestamp((1 + id.as_u128() as u64 * 7 % 5) * 10_000 * step);
+        let mut cluster = Cluster {
+            state: State::new_standby(id),
+            directory: Rc::new(Directory::new(global_id)),
+            rows: Rows::new(),
+            is_read_only: true,
+            journal: Vec::new(),
+            watermark: now,
+            clock: Clock { now, step },
+            announced: Vec::new(),
+            fetched: None,
+            informants: BTreeSet::new(),
+            digests: [0; 3],
+        };
+        cluster.announce();
+        cluster
+    }
+
+    /// Makes it the first primary of a global database of its own.
+    pub fn found(&mut self, id: Uuid) {
+        self.state = State::first_primary(id, self.position());
+        (self.directory, self.is_read_only) = (Rc::new(Directory::new(id)), false);
+        self.announced.clear();
+        self.announce();
+    }
+
+    pub fn id(&self) -> Uuid {
+        self.state.cluster()
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.directory.is_removed(self.id())
+    }
+
+    pub fn record(&self) -> Record {
+        Record { state: self.state.clone(), directory: Directory::clone(&self.directory) }
+    }
+
+    pub fn position(&self) -> StreamPosition {
+        position_at(self.watermark, self.journal.len())
+    }
+
+    pub fn store(&mut self, record: Record) {
+        if record.directory.global_id != self.directory.global_id {
+            self.announced.clear();
+        }
+        if record.state != self.state {
+            self.commit(record.state, &[]);
+        }
+        self.directory = Rc::new(record.directory);
+        self.announce();
+    }
+
+    pub fn commit(&mut self, state: State, rows: &[u8]) {
+        // Nobody reads a standby's other commits, whose number would only multiply the states.
+        let leads = |state: &State| state.timeline().primary == state.cluster();
+        if leads(&self.state) || leads(&state) || !rows.is_empty() {
+            self.append(&state, rows);
+        }
+        if state.timeline() != self.state.timeline() {
+            self.directory = Rc::new(self.record().with_state(state.clone()).directory);
+        }
+        self.rows.extend(rows);
+        self.state = state;
+        self.announce();
+    }
+
+    fn advance(&mut self) -> Timestamp {
+        self.clock.now = self.clock.now.plus_nanos(self.clock.step);
+        self.watermark = self.clock.now;
+        self.watermark
+    }
+
+    /// The journal grows without a commit.
+    pub fn idle(&mut self) {
+        let ceiling = JournalEntry::Ceiling(self.advance());
+        self.journal.push(Arc::new(ceiling));
+    }
+
+    /// Commits no change, and returns the position after that.
+    pub fn touch(&mut self) -> StreamPosition {
+        self.append(&self.state.clone(), &[]);
+        let last_commit = Some((TransactionId(Uuid::nil()), self.watermark));
+        StreamPosition { last_commit, ..self.position() }
+    }
+
+    fn append(&mut self, state: &State, rows: &[u8]) {
+        self.digests[0] = digest((self.digests[0], state.timeline(), state.marker(), rows));
+        let record =
+            |state: &State| Record { state: state.clone(), directory: Directory::new(Uuid::nil()) };
+        let (own, schema) = store::writes_between(Some(&record(&self.state)), &record(state));
+        if let Some(write) = own.iter().find(|write| write.key == store::read_only_key()) {
+            assert!(!schema.is_empty(), "open transactions must conflict with it");
+            self.is_read_only = write.value.is_some();
+        }
+        let own = own.into_iter().map(|write| DecidedWrite { key: write.key, value: write.value });
+        let user = rows
+            .iter()
+            .map(|write| DecidedWrite { key: row_key(*write), value: Some(Bytes::new()) });
+        let commit = DecidedTransaction {
+            id: TransactionId(Uuid::nil()),
+            tau_start: self.watermark,
+            tau_commit: self.advance(),
+            writes: own.chain(user).collect(),
+            additions: Vec::new(),
+        };
+        self.journal.push(Arc::new(JournalEntry::Transactions(vec![commit])));
+    }
+
+    /// The checkpoint only steers journal retention, which the model leaves out.
+    pub fn announce(&mut self) {
+        let announcement =
+            Announcement { checkpoint: None, ..self.state.announce(TimelineId::default()) };
+        if self.announced.last().is_none_or(|last| **last != announcement) {
+            self.digests[1] = digest((self.digests[1], &announcement));
+            self.announced.push(Rc::new(announcement));
+        }
+    }
+
+    /// The entries that a stream from the position reads, each with the number of entries up to it.
+    fn entries_after(&self, at: &StreamPosition) -> impl Iterator<Item = (usize, &JournalEntry)> {
+        let consumed = at.positions.get(&JOURNAL).map_or(0, |position| position.0 as usize);
+        (1..).zip(self.journal.iter().map(|entry| &**entry)).skip(consumed)
+    }
+
+    pub fn commits_after(&self, at: &StreamPosition) -> impl Iterator<Item = &DecidedTransaction> {
+        let (commits, tau) =
+            (self.entries_after(at).filter_map(|(_, one)| commit_in(one)), at.watermark);
+        commits.filter(move |commit| commit.tau_commit > tau)
+    }
+
+    pub fn judge(&self, position: &StreamPosition, last_write: Timestamp) -> Verdict {
+        let journal = Journal(&self.journal);
+        match is_mutated(Mutation::OnlyPositions) {
+            true => compare_positions(position, &journal, self.watermark),
+            false => judge(position, last_write, &journal, self.watermark).expect("not trimmed"),
+        }
+    }
+
+    pub fn admits(&self, from: &Checkpoint) -> Verdict {
+        match self.judge(&from.position, from.last_write) {
+            Verdict::Continues if self.state.has_lost_timeline_of(from) => Verdict::Diverged,
+            verdict => verdict,
+        }
+    }
+
+    /// The stream up to the first commit that changes the rows or the marker, or to its end. With `to_end`, also one that
+    /// only advances the position.
+    pub fn send(
+        &self,
+        from: &Checkpoint,
+        until: Option<Timestamp>,
+        to_end: bool,
+    ) -> Option<Fetched> {
+        let (mut batcher, mut end) = (Batcher::new(from.clone(), until), from.clone());
+        let mut rows = Rows::new();
+        let entries = self.entries_after(&from.position).map(|(count, entry)| match entry {
+            JournalEntry::Transactions(commits) => (commits.first(), commits[0].tau_commit, count),
+            JournalEntry::Ceiling(tau) => (None, *tau, count),
+        });
+        let mut is_cut = false;
+        for (commit, tau, count) in entries.chain([(None, self.watermark, self.journal.len())]) {
+            let batches = batcher.cut(commit, &position_at(tau, count));
+            let batch = batches.expect("valid rows").pop().expect("at least one");
+            rows.extend(batch.changes.iter().filter_map(|(key, _)| key.last().copied()));
+            end = batch.end;
+            is_cut = !rows.is_empty() || end.marker != from.marker || batcher.is_over();
+            if is_cut {
+                break;
+            }
+        }
+        ((is_cut || to_end) && end != *from).then(|| Fetched::Batch {
+            from: from.clone(),
+            to: end,
+            rows,
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! What operators do to the clusters of the model: they remove standbys, and copy, roll back and wipe data directories.
+
+use std::rc::Rc;
+
+use protocol::ClusterVersion;
+use uuid::Uuid;
+
+use super::cluster::Cluster;
+use super::world::{Action, World, spend};
+use crate::directory::Directory;
+use crate::peers::Summary;
+use crate::service::exchange::{is_replaced_primary, receive};
+use crate::service::removal::after_removal;
+use crate::store::Record;
+use crate::timeline::TimelineId;
+
+fn summary(record: &Record) -> Summary {
+    Summary {
+        announcement: record.state.announce(TimelineId::default()),
+        nodes: Vec::new(),
+        complete: None,
+        lag_seconds: None,
+        active_version: ClusterVersion::LATEST,
+        supported_version: ClusterVersion::LATEST,
+    }
+}
+
+/// The global id of a cluster that has left its global database.
+fn independent_id(cluster: &Cluster) -> Uuid {
+    Uuid::from_u128(1_000 + cluster.id().as_u128())
+}
+
+impl World {
+    pub(super) fn faults_of(&self, at: usize) -> Vec<Action> {
+        let others = (0..self.copies.len()).filter(|other| *other != at);
+        let mut faults = Vec::from_iter(
+            others.flat_map(|other| [Action::Contact(other), Action::Remove(other)]),
+        );
+        if self.budget.replacements > 0 || self.replaced > 0 {
+            faults.extend([Action::Idle, Action::Copy]);
+            faults.extend([false, true].map(|keeps_clock| Action::RollBack { keeps_clock }));
+            faults.extend([false, true].map(|as_standby| Action::Wipe { as_standby }));
+        }
+        faults
+    }
+
+    /// Whether a cluster accepts the messages of another.
+    pub(super) fn listens(own: &Cluster, sender: &Cluster) -> bool {
+        own.directory.global_id == sender.directory.global_id
+            && !own.is_removed()
+            && !own.directory.is_removed(sender.id())
+    }
+
+    /// A standby that knows of its removal has been promoted.
+    pub(super) fn leave(own: &mut Cluster) {
+        let directory = Directory::new(independent_id(own)).for_new_primary(own.state.timeline());
+        own.store(own.record().with_directory(directory));
+    }
+
+    pub(super) fn contact(&self, at: usize, to: usize) -> Option<World> {
+        let (own, other) = (&self.clusters[at], &self.clusters[to]);
+        let (asker, asked) = (own.record(), other.record());
+        // A standby also knows the address that it was started with.
+        let is_known = asker.others().any(|one| one == other.id());
+        if !is_known && asker.state.is_writable()
+            || asker.directory.global_id != asked.directory.global_id
+            || asker.is_removed()
+            || asked.is_removed()
+        {
+            return None;
+        }
+        let request = summary(&asker);
+        let is_refused = asked.directory.is_removed(own.id());
+        if is_refused && !is_replaced_primary(&asked, &request.announcement) {
+            let mut informants = own.informants.clone();
+            let is_news = informants.insert(other.id());
+            let next = after_removal(&asker, other.id(), &informants, independent_id(own));
+            return (is_news || next.is_some()).then(|| {
+                self.with(at, |own| {
+                    own.informants = informants;
+                    next.into_iter().for_each(|next| own.store(next));
+                })
+            });
+        }
+        let heard = if is_refused { None } else { receive(&asked, &request).ok()? };
+        let answered = heard.unwrap_or_else(|| asked.clone());
+        let mut next = asker.clone();
+        if let Ok(heard) = receive(&asker, &summary(&answered)) {
+            next = heard.unwrap_or(next);
+            let revision = answered.directory.revision();
+            if !is_refused && next.directory.is_outdated_by(revision, next.state.timeline()) {
+                next = next.with_directory(answered.directory.clone());
+            }
+        }
+        (next != asker || answered != asked)
+            .then(|| self.with(to, |other| other.store(answered)).with(at, |own| own.store(next)))
+    }
+
+    pub(super) fn remove(&self, at: usize, target: usize) -> Option<World> {
+        let (own, cluster, mut budget) =
+            (&self.clusters[at], self.clusters[target].id(), self.budget);
+        spend(&mut budget.removals).filter(|()| own.state.is_writable())?;
+        let record = Some(own.record()).filter(|one| one.others().any(|other| other == cluster))?;
+        let next = record.with_directory(record.directory.without(cluster, own.state.timeline()));
+        let mut world = self.with(at, |own| own.store(next));
+        (world.budget, world.has_removal) = (budget, true);
+        Some(world)
+    }
+
+    pub(super) fn copy(&self, at: usize) -> World {
+        let mut world = self.clone();
+        world.copies[at] = Some(self.clusters[at].clone());
+        world
+    }
+
+    fn replace(&self, at: usize, cluster: Cluster) -> Option<World> {
+        let mut world = self.with(at, |own| *own = cluster);
+        spend(&mut world.budget.replacements)?;
+        world.replaced += 1;
+        world.end_connections();
+        Some(world)
+    }
+
+    pub(super) fn roll_back(&self, at: usize, keeps_clock: bool) -> Option<World> {
+        let (own, mut copy) = (&self.clusters[at], Cluster::clone(self.copies[at].as_ref()?));
+        // A rollback between a switchover's marker and its end is a documented limit.
+        if self.clusters.iter().any(|one| one.state.request_deadline().is_some()) {
+            return None;
+        }
+        let ticks = if keeps_clock { own.clock.now.max(copy.clock.now) } else { copy.clock.now };
+        let step = copy.clock.step;
+        copy.clock.now.0 = ticks.0 / step * step + u64::from(self.replaced) + 1;
+        copy.fetched = None;
+        copy.informants.clear();
+        self.replace(at, copy)
+    }
+
+    pub(super) fn wipe(&self, at: usize, as_standby: bool) -> Option<World> {
+        let own = &self.clusters[at];
+        let id = Uuid::from_u128(100 + u128::from(self.replaced));
+        let mut empty = Cluster::new(id, own.directory.global_id, own.clock.step);
+        if !as_standby {
+            empty.found(id);
+        }
+        self.replace(at, empty)
+    }
+}
