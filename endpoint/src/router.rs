@@ -80,6 +80,8 @@ pub(crate) struct Router {
     members: Members,
     /// Every cluster that has answered for this database, or for one that it was restored from.
     clusters: BTreeSet<String>,
+    /// The databases that a restore has replaced, by global id.
+    replaced: BTreeMap<String, Members>,
     targets: BTreeMap<String, Target>,
 }
 
@@ -87,8 +89,8 @@ impl Router {
     pub(crate) fn new(global_id: String, seeds: &[String], preferences: Preferences) -> Router {
         let seed = |seed: &String| (seed.clone(), Target { is_seed: true, ..Target::default() });
         let targets = seeds.iter().map(seed).collect();
-        let (members, clusters) = Default::default();
-        Router { global_id, preferences, members, clusters, targets }
+        let (members, clusters, replaced) = Default::default();
+        Router { global_id, preferences, members, clusters, replaced, targets }
     }
 
     /// The HTTP addresses to poll.
@@ -131,7 +133,8 @@ impl Router {
     }
 
     /// Whether a restore of this database has taken an address of its primary, of which no other node answers. An empty
-    /// database at that address is not followed: its writes would hide that the data is missing.
+    /// database at that address is not followed: its writes would hide that the data is missing. A database that a
+    /// restore replaced is followed again on the same terms, because the restore may have been a trial.
     fn is_restored_in_place(&self, address: &str, topology: &Topology) -> bool {
         let is_primary = |report: &Report| {
             matches!(report.role, ClusterRole::Primary | ClusterRole::Switching)
@@ -140,7 +143,9 @@ impl Router {
         };
         let last = self.targets.get(address).and_then(|target| target.report.as_ref());
         let others = self.targets.iter().filter(|(other, _)| *other != address);
-        topology.restored_from.as_ref().is_some_and(|source| self.clusters.contains(source))
+        let source = topology.restored_from.as_ref();
+        (source.is_some_and(|source| self.clusters.contains(source))
+            || self.replaced.contains_key(&topology.global_id))
             && last.is_some_and(is_primary)
             && !others.filter_map(|(_, target)| target.current_report()).any(is_primary)
     }
@@ -149,10 +154,14 @@ impl Router {
         tracing::warn!(
             address,
             global_id = topology.global_id,
-            "the primary was replaced by a restore of its database; following that"
+            "the primary was replaced by a restore of its database, or is back; following that"
         );
-        self.global_id.clone_from(&topology.global_id);
-        self.members = Members::default();
+        let members = self.replaced.remove(&topology.global_id).unwrap_or_default();
+        let global_id = std::mem::replace(&mut self.global_id, topology.global_id.clone());
+        let members = std::mem::replace(&mut self.members, members);
+        if self.replaced.len() < MAXIMUM_ADDRESSES {
+            self.replaced.insert(global_id, members);
+        }
         // The reports stay, so that the connections to these nodes are closed.
         for report in self.targets.values_mut().filter_map(|target| target.report.as_mut()) {
             report.role = ClusterRole::Fenced;

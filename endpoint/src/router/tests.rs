@@ -280,4 +280,9 @@ fn a_restore_in_the_place_of_the_primary_is_followed_but_no_other_database() {
     assert_eq!(fixture.addresses(Service::Writer), "a1:1");
     assert_eq!(fixture.addresses(Service::Reader), "a1:1");
     assert!(!fixture.router.routes().keeps(&Service::Reader, &standby, 1));
+
+    let original = topology("a", Primary, 1, &[node("a", 1)]);
+    assert!(fixture.answer("a2:3", &original).is_err(), "the restore still answers");
+    fixture.answer("a1:3", &original).unwrap();
+    assert_eq!(fixture.router.routes().primary.as_deref(), Some("a"));
 }
