@@ -64,3 +64,16 @@ async fn a_standby_keeps_serving_and_keeps_its_rows_when_its_primary_returns_emp
     global::failover(&standby);
     assert_eq!(global::try_rows(&standby, "table ticks").await, Some(vec!["1".to_owned()]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_primary_that_was_removed_while_it_was_down_is_fenced_when_it_returns() {
+    let (mut primary, standby, _) = pair().await;
+    let id = forming::status(&primary)["cluster_id"].as_str().expect("an id").to_owned();
+    primary.kill();
+    global::failover(&standby);
+    assert_eq!(global::run(&standby, &["remove-standby", &id]).1["outcome"], "done");
+    primary.restart();
+    global::wait_status(&primary, |status| has_error(status, "removed"));
+    let client = tests::connect::connect(&primary).await;
+    assert_eq!(tests::connect::failure(&client, "delete from ticks").await, "25006");
+}
