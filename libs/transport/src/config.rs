@@ -110,6 +110,8 @@ pub struct TransportConfig {
     pub dismissals: Arc<Dismissals>,
     /// Told to peers while this node has no cluster and is about to create one.
     pub claim: Arc<crate::discovery::Claim>,
+    /// How other clusters are reached, if not by TCP.
+    pub remote_sockets: Option<Arc<dyn crate::Sockets>>,
 }
 
 /// Nodes that were taken out of the cluster: they are not heard any more, and each learns of its own dismissal from the
@@ -161,6 +163,7 @@ impl TransportConfig {
             detours: HashMap::new(),
             dismissals: Arc::default(),
             claim: Arc::default(),
+            remote_sockets: None,
         }
     }
 }

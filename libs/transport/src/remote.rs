@@ -32,7 +32,8 @@ impl RemoteLink {
         let mut config = config.clone();
         config.identity.cluster = OTHER_CLUSTER;
         let address = config.detours.get(address).map_or(address, String::as_str);
-        let dialed = handshake::dial(&config, None, address, 0, Class::Bulk).await;
+        let sockets = config.remote_sockets.as_ref();
+        let dialed = handshake::dial(&config, sockets, address, 0, Class::Bulk).await;
         let introduced = dialed.map_err(|failure| {
             let reason = match failure {
                 Failure::TurnedAway { code: TurnedAway::Cluster, .. } => {

@@ -54,6 +54,7 @@ pub struct Node {
     pub replicas: RemoteReplicas,
     pub plan: Arc<Plan>,
     pub trace: Trace,
+    pub services: Services,
     is_ready: AtomicBool,
 }
 
@@ -87,7 +88,8 @@ fn small_row_cache() -> RowCacheOptions {
 /// Runs the process. `opened` is set once the roles are open.
 pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
     let setup = Arc::new(setup);
-    let member = match open(&setup).await {
+    let services = Services::default();
+    let member = match open(&setup, services.clone()).await {
         Ok(Opened::Running(member)) => member,
         Ok(Opened::Behind(resync)) => return resync.run().await.into(),
         Err(exit) => return exit,
@@ -98,6 +100,7 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
         member,
         plan: setup.plan.clone(),
         trace: setup.trace.clone(),
+        services,
         is_ready: AtomicBool::new(false),
     };
     let node = opened.get_or_init(|| Arc::new(node));
@@ -119,7 +122,8 @@ fn describe(setup: &Setup) -> JoinRequest {
         secure: false,
         node: assigned.or(certified),
         node_addr: setup.node.to_string(),
-        sql_addr: String::new(),
+        // Other clusters contact only nodes that have one.
+        sql_addr: if setup.plan.has_standbys { setup.node.to_string() } else { String::new() },
         http_addr: String::new(),
         locality: Locality { region: String::new(), zone: (setup.node % ZONES).to_string() },
         role,
@@ -143,7 +147,7 @@ async fn request_admission(
         .await
 }
 
-async fn open(setup: &Arc<Setup>) -> Result<Opened, Exit> {
+async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     let clock = Arc::new(SimulatedClock::new(setup.skew.clone(), setup.begun));
     let sockets: Arc<dyn Sockets> =
         Arc::new(NodeSockets { net: setup.net.clone(), node: setup.node });
@@ -156,7 +160,6 @@ async fn open(setup: &Arc<Setup>) -> Result<Opened, Exit> {
         identity.node_id.into(),
         Security::Insecure,
     );
-    let services = Services::default();
     let network = Network::start_over(config, sockets, services.clone());
     if setup.plan.seed % 4 >= 2 {
         // Relays hide partial partitions, which the protocol must also survive without them.

@@ -28,6 +28,9 @@ pub const MIXES: [(&str, &str); 13] = [
     ("zones", include_str!("../../plans/zones.toml")),
 ];
 
+/// Has checks of its own, and so takes no turn among the others.
+const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.toml"));
+
 /// From the first to the second, both included; the seed decides.
 type Range = [u64; 2];
 
@@ -84,6 +87,8 @@ pub struct Mix {
     pub clock_steps: Range,
     /// In a thousand seeds, clocks beyond their bound.
     pub clocks_beyond: u64,
+    /// Each node is a cluster of its own, and all but the first are standbys.
+    pub standbys: bool,
 }
 
 impl Default for Mix {
@@ -122,6 +127,7 @@ impl Default for Mix {
             leader_moves: never,
             clock_steps: never,
             clocks_beyond: 0,
+            standbys: false,
         }
     }
 }
@@ -151,6 +157,7 @@ pub enum Mutant {
     SkipAtPage,
     /// What a node had applied before it came back is applied again: additions count twice.
     ApplyAgain,
+    Replication(replication::simulated::Mutation),
     Membership(membership::hooks::Mutation),
 }
 
@@ -158,7 +165,7 @@ pub enum Mutant {
 ///
 /// Not among them, and left to simulator A and the model check: M5 with a lost go-ahead that counts as an abandoned transaction,
 /// which 300 seeds did not notice; a reader that is told before its snapshot is past, which 250 did not; and M10, an append of a deposed leader, which openraft does not let anybody make.
-pub const MUTANTS: [(&str, &str, Mutant); 24] = [
+pub const MUTANTS: [(&str, &str, Mutant); 25] = [
     (
         "M1",
         "commit acknowledged before it is durable",
@@ -192,6 +199,11 @@ pub const MUTANTS: [(&str, &str, Mutant); 24] = [
         Mutant::Request(Omission::Sets),
     ),
     ("delta", "deltas are applied twice after a restart", Mutant::ApplyAgain),
+    (
+        "history",
+        "a standby continues wherever the journals reach its position",
+        Mutant::Replication(replication::simulated::Mutation::OnlyPositions),
+    ),
     (
         "F2",
         "closed timestamps exceed the ceiling",
@@ -256,6 +268,7 @@ pub struct Plan {
     pub sync: u64,
     pub clock_bound: u64,
     pub clocks_beyond: bool,
+    pub has_standbys: bool,
     pub rates: Rates,
     pub segment_bytes: u64,
     pub cache_bytes: u64,
@@ -274,12 +287,14 @@ fn parse_role(text: &str) -> Result<(Role, Share), String> {
 impl Plan {
     /// Draws from a mix by name or from a file; without one, from the mix whose turn it is.
     pub fn new(seed: u64, mix: Option<&str>, mutant: Option<Mutant>) -> Result<Plan, String> {
+        let mix = mix.or(matches!(mutant, Some(Mutant::Replication(_))).then_some(STANDBYS.0));
         let (name, text) = match mix {
             None => {
                 let (name, text) = MIXES[(seed % MIXES.len() as u64) as usize];
                 (name.to_owned(), text.to_owned())
             }
-            Some(wanted) => match MIXES.iter().find(|(name, _)| *name == wanted) {
+            Some(wanted) => match MIXES.iter().chain([&STANDBYS]).find(|(name, _)| *name == wanted)
+            {
                 Some((name, text)) => ((*name).to_owned(), (*text).to_owned()),
                 None => {
                     let text = std::fs::read_to_string(wanted)
@@ -375,6 +390,7 @@ impl Plan {
             sync,
             clock_bound,
             clocks_beyond: random.per_mille(mix.clocks_beyond),
+            has_standbys: mix.standbys,
             rates,
             segment_bytes: random.pick(segment_kib) << 10,
             cache_bytes: random.pick(&[2 << 10, 1 << 20]),

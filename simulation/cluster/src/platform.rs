@@ -17,7 +17,7 @@ use crate::disk::{LyingFiles, SimulatedEngine};
 use crate::node::Setup;
 use crate::plan::Mutant;
 
-const JOURNAL: &str = "/journal";
+pub const JOURNAL: &str = "/journal";
 
 /// A data directory apart from the WAL. It outlives the process.
 #[derive(Default)]

@@ -33,6 +33,10 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     crate::entropy::seed(plan.seed);
     let (seed, mix, strong) = (plan.seed, plan.mix.clone(), !plan.clocks_beyond);
     let mut world = World::new(plan, print);
+    if world.plan.has_standbys {
+        world.run_standbys();
+        return outcome(&world, seed, mix, &Counters::default());
+    }
     world.run();
     let mut faults: Vec<Fault> = Vec::new();
     let mut counters = Counters::default();
@@ -55,6 +59,10 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
         world.trace.fault(fault.to_string());
     }
     compare_replicas(&world);
+    outcome(&world, seed, mix, &counters)
+}
+
+fn outcome(world: &World, seed: u64, mix: String, counters: &Counters) -> Outcome {
     let marks = world.trace.marks().into_iter();
     Outcome {
         seed,

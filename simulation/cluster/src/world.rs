@@ -5,6 +5,8 @@
 //! a few milliseconds at most. In each the network delivers, then each process in turn does everything that is due up to the end of
 //! the tick. Nothing runs at the same time as anything else.
 
+mod standbys;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -442,7 +444,7 @@ impl World {
         for panic in self.panics.lock().drain(..) {
             self.trace.fault(format!("Panic: {panic}"));
         }
-        if self.now.is_multiple_of(LOOK) {
+        if self.now.is_multiple_of(LOOK) && !self.plan.has_standbys {
             self.look();
         }
     }
@@ -531,7 +533,10 @@ impl World {
             skew: machine.skew.clone(),
             begun: self.now,
             pace,
-            delivered: self.delivered.clone(),
+            delivered: match self.plan.has_standbys {
+                true => Delivered::new(self.trace.clone()),
+                false => self.delivered.clone(),
+            },
             trimmed: machine.trimmed.clone(),
             trace: self.trace.clone(),
         };

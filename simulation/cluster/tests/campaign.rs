@@ -64,6 +64,23 @@ fn a_repair_that_removes_the_voter_first_is_detected() {
     assert!(is_detected, "{failed:#?}\nreplay: {}", broken.replay_command(0));
 }
 
+#[test]
+fn a_standby_has_a_prefix_or_an_error_after_rollbacks_wipes_removals_and_failovers() {
+    let done = assert_passes(&Order { plan: Some("standbys".to_owned()), ..order(6) });
+    for what in
+        ["switchover", "failover", "removed", "rolled back", "wiped", "diverged", "rejoined"]
+    {
+        assert!(done.marks.contains_key(&format!("standbys: {what}")), "never: {what}");
+    }
+}
+
+#[test]
+fn a_standby_that_compares_only_positions_is_detected() {
+    let mutant = mutant("a standby continues wherever the journals reach its position");
+    let failed = campaign(&Order { mutant, ..order(24) }, |_| {}).failed;
+    assert!(failed.iter().any(|run| run.faults[0].starts_with("History")), "{failed:#?}");
+}
+
 /// A few of those that `cargo xtask sim --cluster --mutants` tries, each within so many seeds.
 #[test]
 fn parts_that_are_broken_on_purpose_are_noticed() {

@@ -1,0 +1,271 @@
+//! A run of several clusters of one node each, which replicate with the production service.
+//!
+//! | property | holds |
+//! | --- | --- |
+//! | a cluster that is not seeding has the rows that some primary once had | always |
+//! | no standby reports a divergence | until a data directory is rolled back |
+//! | a standby has the rows of its primary, or reports an error | once faults stop |
+//! | a standby that had diverged has the rows of its primary | after `rejoin` |
+
+mod cluster;
+mod directory;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use replication::{Command, Error, Operation, Outcome, Replication, Status};
+use simulation_core::plan::{MILLI, SECOND};
+use topology::ClusterRole;
+
+use self::cluster::{Chain, read_chain};
+use self::directory::Saved;
+use super::{Provision, RECOVERY, World};
+use crate::plan::Mutant;
+
+/// Between two checks of all rows.
+const STEP: u64 = 100 * MILLI;
+/// How long all clusters must look settled. A standby shows no error until it has tried to reach its primary.
+const SETTLED_FOR: u64 = SECOND;
+
+#[derive(Default)]
+struct Site {
+    /// The process for which `service` was started.
+    life: u64,
+    service: Arc<OnceLock<Arc<Replication>>>,
+    copy: Option<Saved>,
+}
+
+struct Run<'a> {
+    world: &'a mut World,
+    sites: Vec<Site>,
+    last_write: Arc<AtomicU64>,
+    has_rolled_back: bool,
+}
+
+impl World {
+    pub(crate) fn run_standbys(&mut self) {
+        let mutation = match self.plan.mutant {
+            Some(Mutant::Replication(mutation)) => Some(mutation),
+            _ => None,
+        };
+        replication::simulated::enter(mutation);
+        let sites = self.machines.iter().map(|_| Site::default()).collect();
+        let mut run =
+            Run { world: self, sites, last_write: Arc::default(), has_rolled_back: false };
+        run.form();
+        run.storm();
+        run.settle();
+    }
+}
+
+impl Run<'_> {
+    fn form(&mut self) {
+        self.world.tick = self.world.plan.tick;
+        let global_id = self.world.wipe(0, None);
+        for index in 0..self.sites.len() {
+            if index > 0 {
+                self.world.wipe(index, Some(global_id));
+            }
+            self.world.provision(index, Provision::InService);
+        }
+        self.require("Liveness: the standbys are not seeded", |run| {
+            (1..run.sites.len())
+                .all(|at| run.status(at).is_some_and(|one| one.role == ClusterRole::Standby))
+        });
+    }
+
+    fn storm(&mut self) {
+        self.world.trace.set_storm(true);
+        let end = self.world.now + self.world.plan.storm;
+        // Idle times matter most: they move journal positions without a commit.
+        let write_chance = self.world.random.pick(&[100, 300, 700]);
+        while self.world.now < end && self.world.trace.faults().is_empty() {
+            if self.world.random.per_mille(write_chance) {
+                self.write();
+            }
+            self.operate();
+            self.step();
+        }
+        self.world.calm();
+    }
+
+    fn operate(&mut self) {
+        let at = self.world.random.index(self.sites.len());
+        let is_primary =
+            |at: &usize| self.status(*at).is_some_and(|one| one.role == ClusterRole::Primary);
+        let primary = (0..self.sites.len()).find(is_primary).unwrap_or(at);
+        // A primary's directory has consumers, so it is chosen more often.
+        let target = self.world.random.pick(&[at, primary]);
+        match self.world.random.below(300) {
+            0..8 => self.execute(at, Command::new(Operation::Switchover), "standbys: switchover"),
+            8..11 => self.execute(at, Command::new(Operation::Failover), "standbys: failover"),
+            11..13 => {
+                let cluster = Some(self.world.cluster_id(at));
+                let remove = Command { cluster, ..Command::new(Operation::RemoveStandby) };
+                self.execute(primary, remove, "standbys: removed");
+            }
+            13..25 => self.sites[target].copy = Some(self.world.copy_directory(target)),
+            25..32 => {
+                let Some(copy) = &self.sites[target].copy else { return };
+                self.world.roll_back(target, copy);
+                self.has_rolled_back = true;
+            }
+            32 => {
+                let global_id = self.status(primary).and_then(|one| one.global_id.parse().ok());
+                let as_standby = self.world.random.per_mille(700);
+                self.world.wipe(at, global_id.filter(|_| as_standby));
+                self.world.trace.mark("standbys: wiped");
+                self.world.start(at);
+            }
+            33..60 if self.status(at).is_some_and(|one| needs_rejoin(&one)) => self.rejoin(at),
+            _ => {}
+        }
+    }
+
+    fn settle(&mut self) {
+        self.write();
+        self.require_settled("History: a standby has neither its primary's rows nor an error");
+        for at in 0..self.sites.len() {
+            let Some(status) = self.status(at).filter(needs_rejoin) else { continue };
+            let source = self.primary_of(&status);
+            let knows_it = |source: Status| {
+                let id = self.world.cluster_id(at).to_string();
+                source.role == ClusterRole::Primary
+                    && source.epoch == status.epoch
+                    && source.standbys.iter().any(|one| one.cluster_id == id)
+            };
+            if source.and_then(|source| self.status(source)).is_some_and(knows_it) {
+                self.rejoin(at);
+                self.require("Liveness: a cluster does not rejoin", |run| run.follows(at));
+            }
+        }
+    }
+
+    fn require_settled(&mut self, violation: &str) {
+        let is_settled = |run: &Run<'_>| {
+            (0..run.sites.len()).all(|at| {
+                run.status(at).is_some_and(|status| {
+                    matches!(status.role, ClusterRole::Primary | ClusterRole::Switching)
+                        || status.error.is_some()
+                        || run.follows(at)
+                })
+            })
+        };
+        let mut since = self.world.now;
+        self.require(violation, |run| {
+            if !is_settled(run) {
+                since = run.world.now;
+            }
+            run.world.now >= since + SETTLED_FOR
+        });
+    }
+
+    fn require(&mut self, violation: &str, mut condition: impl FnMut(&Run<'_>) -> bool) {
+        let end = self.world.now + RECOVERY;
+        while self.world.trace.faults().is_empty() && !condition(self) {
+            if self.world.now >= end {
+                let all = Vec::from_iter((0..self.sites.len()).map(|at| self.status(at)));
+                self.world.trace.fault(format!("{violation}: {all:?}"));
+            }
+            self.step();
+        }
+    }
+
+    fn step(&mut self) {
+        let end = self.world.now + STEP;
+        while self.world.now < end {
+            self.world.tick();
+            (0..self.sites.len()).for_each(|at| self.attach(at));
+        }
+        let trace = &self.world.trace;
+        for at in 0..self.sites.len() {
+            if let Some(Chain::Broken(rows)) = self.chain(at) {
+                trace.fault(format!(
+                    "History: no primary ever had the rows of node {}: {rows}",
+                    at + 1
+                ));
+            }
+            if self.status(at).is_some_and(|status| has_diverged(&status)) {
+                trace.mark("standbys: diverged");
+                if !self.has_rolled_back {
+                    trace.fault(format!("History: node {} reports a false divergence", at + 1));
+                }
+            }
+        }
+    }
+
+    /// Starts replication in a process that has opened its roles.
+    fn attach(&mut self, at: usize) {
+        let (machine, site) = (&self.world.machines[at], &mut self.sites[at]);
+        if site.life == machine.life || machine.opened().is_none() {
+            return;
+        }
+        (site.life, site.service) = (machine.life, Arc::default());
+        let identity = machine.directory.lock().identity.clone().expect("it has opened");
+        let (net, service) = (self.world.net.clone(), site.service.clone());
+        machine.spawn(|node| cluster::replicate(node, identity, net, service));
+    }
+
+    fn service(&self, at: usize) -> Option<&Arc<Replication>> {
+        let (machine, site) = (&self.world.machines[at], &self.sites[at]);
+        site.service.get().filter(|_| machine.opened().is_some() && site.life == machine.life)
+    }
+
+    fn status(&self, at: usize) -> Option<Status> {
+        // The service reads its runtime's clock.
+        let _context = self.world.machines[at].running.as_ref()?.runtime.enter();
+        Some(self.service(at)?.status())
+    }
+
+    fn chain(&self, at: usize) -> Option<Chain> {
+        Some(read_chain(self.world.machines[at].opened()?.member.storage()))
+    }
+
+    fn primary_of(&self, status: &Status) -> Option<usize> {
+        let id = status.primary.as_ref()?.parse().ok()?;
+        (0..self.sites.len()).find(|at| self.world.cluster_id(*at) == id)
+    }
+
+    /// Whether it is a standby with all rows of its primary.
+    fn follows(&self, at: usize) -> bool {
+        let status =
+            self.status(at).filter(|one| one.role == ClusterRole::Standby && one.error.is_none());
+        let source = status.and_then(|status| self.primary_of(&status));
+        source.is_some_and(|source| self.chain(source) == self.chain(at))
+    }
+
+    /// Every cluster is asked to, and its gate decides.
+    fn write(&self) {
+        for at in (0..self.sites.len()).filter(|at| self.service(*at).is_some()) {
+            let id = self.last_write.fetch_add(1, Ordering::SeqCst) + 1;
+            self.world.machines[at].spawn(|node| cluster::write(node, id));
+        }
+    }
+
+    fn rejoin(&self, at: usize) {
+        self.execute(at, Command::new(Operation::Rejoin), "standbys: rejoined");
+    }
+
+    fn execute(&self, at: usize, command: Command, mark: &'static str) {
+        let Some(service) = self.service(at).cloned() else { return };
+        self.world.machines[at].spawn(|node| async move {
+            let command = Command { timeout_ms: Some(3_000), ..command };
+            let outcome = service.execute(&command, &|_| {}).await.outcome;
+            node.trace
+                .line(format_args!("node {}: {:?}: {outcome:?}", node.number, command.operation));
+            if outcome == Outcome::Done {
+                node.trace.mark(mark);
+            }
+        });
+    }
+}
+
+fn has_diverged(status: &Status) -> bool {
+    status.error == Some(Error::Diverged.to_string())
+}
+
+/// The export needs SQL, so a fenced cluster waits for the operator here.
+fn needs_rejoin(status: &Status) -> bool {
+    let is_removed = status.error == Some(Error::Removed.to_string());
+    has_diverged(status) || status.role == ClusterRole::Fenced && !is_removed
+}
