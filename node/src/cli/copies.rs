@@ -1,15 +1,23 @@
 //! `quorate cluster detach` and `quorate node confirm-move`: say what a copied data directory is. No node may run on it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use archive::WallTime;
 use clap::Args;
-use membership::{Identity, NodeState};
+use membership::identity::JoinProgress;
+use membership::{Identity, NodeState, Role};
+use protocol::share::Share;
 use serde::Deserialize;
+use storage::{Storage, StorageOptions};
 
 use super::backup::print_line;
+use super::restore::open_engine;
 use crate::copies;
 use crate::data_directory::{self, ADDRESS_CACHE, DirectoryLock, read_json};
 use crate::exit::{Code, Exit};
+use crate::server::recovery::alone::Departure;
 
 #[derive(Debug, Args)]
 pub struct DetachOptions {
@@ -19,6 +27,10 @@ pub struct DetachOptions {
     /// Proceed even if the directory looks like the original.
     #[arg(long)]
     force: bool,
+    /// For a member of a cluster that was not stopped cleanly: keep its last commits, although they may depend on ones that it
+    /// lacks.
+    #[arg(long)]
+    keep_later_commits: bool,
 }
 
 #[derive(Debug, Args)]
@@ -40,40 +52,75 @@ fn lock(path: &Path) -> Result<(DirectoryLock, Identity), Exit> {
     Ok((lock, identity))
 }
 
-fn has_peers(path: &Path, identity: &Identity) -> Result<bool, Exit> {
+/// The other nodes of its cluster.
+fn peers(path: &Path, identity: &Identity) -> Result<BTreeSet<u32>, Exit> {
     #[derive(Deserialize)]
     struct Cached {
         node: u32,
         standing: NodeState,
     }
     let cached: Option<Vec<Cached>> = read_json(&path.join(ADDRESS_CACHE))?;
+    if identity.joined == Some(JoinProgress::Admitted)
+        || cached.is_none() && identity.joined.is_some()
+    {
+        return Err(Exit::failure(format!(
+            "{} has not finished joining; copy another node",
+            path.display()
+        )));
+    }
     let is_peer = |one: &Cached| one.node != identity.node_id && one.standing != NodeState::Gone;
-    Ok(cached.map_or(identity.joined.is_some(), |all| all.iter().any(is_peer)))
+    Ok(cached.into_iter().flatten().filter(is_peer).map(|one| one.node).collect())
 }
 
 impl DetachOptions {
     pub fn run(&self) -> Result<(), Exit> {
         let (path, shown) = (&self.data_dir, self.data_dir.display());
         let (_lock, identity) = lock(path)?;
-        if has_peers(path, &identity)? {
+        let peers = peers(path, &identity)?;
+        if identity.role.rows(identity.share) != Share::ALL {
             return Err(Exit::failure(format!(
-                "{shown} is one of several nodes, and may lack committed rows; copy such a cluster with quorate restore \
-                 or quorate clone"
+                "{shown} does not hold all rows of its cluster; copy a full node, or use quorate restore or quorate clone"
             )));
         }
         if !self.force && copies::is_original(path)? {
             return Err(Exit::failure(format!(
-                "{shown} is not a copy: it last ran in this place. Use --force to cut it off from its standbys and its \
-                 archive for good"
+                "{shown} is not a copy: it last ran in this place. Use --force to cut it off from its peers, its standbys \
+                 and its archive for good"
             )));
         }
+        let departure = if peers.is_empty() { None } else { self.departure(&identity, peers)? };
         let id = copies::begin_detach(path, &identity)?;
+        if let Some(departure) = &departure {
+            data_directory::update(path, |identity| identity.role = Role::Full)?;
+            departure.store(path)?;
+        }
         print_line(&format!(
             "{shown} is now the independent database {id}, without standbys\n\
              start     quorate start --data-dir {shown}\n\
              backup    off until it gets its own --archive"
         ));
+        if let Some(Departure { complete_until, later_commits, .. }) = departure {
+            let time = WallTime::from_nanos(complete_until.0);
+            print_line(&format!("rows      every commit of the cluster up to {time}"));
+            if later_commits > 0 && !self.keep_later_commits {
+                print_line(&format!(
+                    "dropped   {later_commits} later commits, which may depend on ones that this node lacks; to keep them, \
+                     repeat the command with --keep-later-commits before the first start"
+                ));
+            }
+        }
         Ok(())
+    }
+
+    fn departure(
+        &self,
+        identity: &Identity,
+        peers: BTreeSet<u32>,
+    ) -> Result<Option<Departure>, Exit> {
+        let engine = Arc::new(open_engine(&self.data_dir.join("storage"))?);
+        let storage = Storage::open(engine, StorageOptions::default())
+            .map_err(|error| Exit::failure(format!("could not open storage: {error}")))?;
+        Departure::prepare(&self.data_dir, identity, &storage, peers, self.keep_later_commits)
     }
 }
 

@@ -10,6 +10,7 @@
 //!
 //! The lost nodes are stored in the identity before the log is edited, and are turned away from then on.
 
+pub mod alone;
 pub mod preview;
 
 use std::collections::{BTreeMap, BTreeSet};

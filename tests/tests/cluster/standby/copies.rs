@@ -129,6 +129,34 @@ fn a_copy_of_a_member_is_not_taken_for_it() {
     };
     tests::wait::poll(global::LIMIT, is_refused).expect("the first node refuses the copy");
     assert_eq!(forming::status(&first)["nodes"][1]["node_addr"], address);
-    copy.kill();
-    assert_eq!(exit_code(&copy, &["cluster", "detach"]), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_detached_copy_of_a_member_is_a_database_of_one_node() {
+    let first = Server::start(super::small());
+    let reader = Options::default().with(&["--role", "reader"]);
+    let mut members = forming::join(&first, vec![Options::default(), Options::default(), reader]);
+    run(&first, "create table t (id int primary key); insert into t select generate_series(1, 50)")
+        .await;
+    for member in &mut members[1..] {
+        converge(&first, member, "select count(*) from t").await;
+        member.stop();
+        let mut copy = copy_of(member, Options::default());
+        member.restart();
+        assert_eq!(exit_code(member, &["cluster", "detach"]), Some(6), "the node is running");
+        for _ in 0..2 {
+            assert_eq!(exit_code(&copy, &["cluster", "detach"]), Some(0));
+        }
+        copy.restart();
+        run(&copy, "delete from t where id > 40").await;
+        copy.kill();
+        copy.restart();
+        assert_eq!(try_rows(&copy, "select count(*) from t").await, Some(vec!["40".to_owned()]));
+        assert_eq!(
+            try_rows(&copy, "select count(*) from sys.nodes").await,
+            Some(vec!["1".to_owned()])
+        );
+        assert_unrelated(&copy, &first);
+        assert_eq!(converge(&first, member, "select count(*) from t").await, ["50"]);
+    }
 }
