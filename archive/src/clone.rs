@@ -26,8 +26,17 @@ pub fn open_clone(
             "this clone's base \"{name}\" was deleted from the archive at {archive}"
         ))
     })?;
-    let layers = manifest.layers_at(pin.at)?;
-    let image = Image::new(archive.objects().clone(), layers, pin.at, Some(Arc::default()));
+    open_clone_at(archive, pin.at, local)
+}
+
+/// The same over the rows at any restorable time. Without a pin, reads fail once their layers are compacted away.
+pub fn open_clone_at(
+    archive: &Archive,
+    at: Timestamp,
+    local: Arc<dyn KvEngine>,
+) -> Result<Arc<dyn KvEngine>> {
+    let layers = archive.manifest().layers_at(at)?;
+    let image = Image::new(archive.objects().clone(), layers, at, Some(Arc::default()));
     image.check(0)?;
     Ok(Arc::new(OverlayEngine::new(local, Arc::new(image))))
 }

@@ -54,7 +54,7 @@ pub mod verify;
 
 pub use crate::archive::Archive;
 pub use crate::archiver::{Archiver, OnGap};
-pub use crate::clone::open_clone;
+pub use crate::clone::{open_clone, open_clone_at};
 pub use crate::compaction::Tuning;
 pub use crate::envelope::Key;
 pub use crate::error::{Error, Result};

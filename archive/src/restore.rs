@@ -60,6 +60,17 @@ fn check_consistent(image: &Image) -> Result<()> {
     }
 }
 
+/// An archive that is read-only, or has lost an edit, can still be restored. Returns whether `at` is pinned.
+fn try_pin(archive: &Archive, name: &str, at: Timestamp) -> Result<bool> {
+    match archive.pin(name, PinKind::Restore, at) {
+        Err(error) if error.is_damage() || matches!(error, Error::Unavailable(_)) => {
+            tracing::warn!(%error, "could not pin the restore point; continuing without a pin");
+            Ok(false)
+        }
+        pinned => pinned.map(|()| true),
+    }
+}
+
 /// Runs `work` on the image at `at`, pinned as `name`. Without write access it reruns `work` when layers are compacted away.
 pub fn with_pin<T>(
     archive: &Archive,
@@ -68,13 +79,7 @@ pub fn with_pin<T>(
     mut work: impl FnMut(&Image) -> Result<T>,
 ) -> Result<T> {
     check_version(archive)?;
-    let is_pinned = match archive.pin(name, PinKind::Restore, at) {
-        Err(error) if error.is_damage() || matches!(error, Error::Unavailable(_)) => {
-            tracing::warn!(%error, "could not pin the restore point; continuing without a pin");
-            false
-        }
-        pinned => pinned.map(|()| true)?,
-    };
+    let is_pinned = try_pin(archive, name, at)?;
     let result = loop {
         let result = work(&archive.image(at)?);
         let Err(Error::Missing(file)) = &result else { break result };
@@ -118,7 +123,8 @@ pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) 
     clone_as(archive, name, PinKind::Clone, at, engine)
 }
 
-/// The same with a pin of any kind. That of a restore expires, which suits a clone that is only temporary.
+/// The same with a pin of any kind. That of a restore expires, which suits a clone that is only temporary,
+/// and is left out if the archive cannot take it.
 pub fn clone_as(
     archive: &Archive,
     name: &str,
@@ -127,7 +133,11 @@ pub fn clone_as(
     engine: &DiskEngine,
 ) -> Result<()> {
     check_version(archive)?;
-    archive.pin(name, kind, at)?;
+    if kind == PinKind::Restore {
+        try_pin(archive, name, at)?;
+    } else {
+        archive.pin(name, kind, at)?;
+    }
     let prepare = || {
         let image = archive.image(at)?;
         image.check(CLONE_CHECK_BYTES)?;

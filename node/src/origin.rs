@@ -42,6 +42,9 @@ pub struct Origin {
     pub timestamp: Timestamp,
     pub parent: Parent,
     pub pin: String,
+    /// The clone of `restore --table`, which may have no pin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_temporary: bool,
     /// `None` once the first start has done it.
     pub first_start: Option<FirstStart>,
 }
@@ -73,7 +76,10 @@ pub fn attach_base(directory: &Path, local: Arc<dyn KvEngine>) -> Result<Arc<dyn
         let origin = Origin::read(directory)?
             .ok_or_else(|| Exit::new(Code::Corrupt, "the file is missing"))?;
         let archive = Archive::connect(&origin.archive, origin.key_file.as_deref())?;
-        Ok(archive::open_clone(&archive, &pin, local)?)
+        Ok(match origin.is_temporary {
+            true => archive::open_clone_at(&archive, origin.timestamp, local)?,
+            false => archive::open_clone(&archive, &pin, local)?,
+        })
     };
     attach().map_err(|exit| {
         let code = if exit.code == Code::Corrupt { Code::Corrupt } else { Code::DataDirectory };

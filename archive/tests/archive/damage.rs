@@ -261,3 +261,20 @@ fn a_new_archiver_continues_after_a_lost_edit_and_keeps_what_was_restorable() {
         }
     }
 }
+
+#[test]
+fn a_temporary_clone_needs_no_pin_while_an_edit_is_lost() {
+    let sample = Sample::new(ClusterVersion::V3);
+    let last_edit =
+        sample.store.objects.lock().keys().filter(|name| name.starts_with("edits/")).max().cloned();
+    harm(&sample.store, &last_edit.expect("there are edits"), Harm::Flip);
+    let (archive, at) = (open(&sample.store), sample.targets[0].1);
+    assert!(archive.manifest().loss().is_some());
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let engine = storage::DiskEngine::open(folder.path(), &Default::default()).expect("opens");
+    assert!(archive::restore::clone(&archive, "lasting", at, &engine).is_err());
+    archive::restore::clone_as(&archive, "temporary", archive::PinKind::Restore, at, &engine)
+        .expect("clones");
+    let engine = archive::open_clone_at(&archive, at, Arc::new(engine)).expect("opens");
+    assert_eq!(crate::database::read_engine(engine), pairs(sample.database.state_at(at)));
+}

@@ -204,6 +204,7 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
             time: archive.manifest().wall_time(timestamp),
         },
         pin,
+        is_temporary: false,
         first_start: Some(FirstStart { reset_admin_password, skip_sequences }),
     };
     origin.write(path)?;

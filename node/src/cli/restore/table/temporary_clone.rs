@@ -65,6 +65,7 @@ impl<'a> TemporaryClone<'a> {
             timestamp: at,
             parent: Parent { cluster_id: archive.cluster_id(), time },
             pin: clone.pin.clone(),
+            is_temporary: true,
             first_start: Some(FirstStart { reset_admin_password: true, skip_sequences: 0 }),
         };
         origin.write(&path)?;
