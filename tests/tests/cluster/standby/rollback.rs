@@ -44,3 +44,35 @@ async fn after_a_rollback_that_lost_no_commit_a_standby_skips_nothing() {
     }
     assert_eq!(converge(&primary, &standby, COUNT).await, ["61"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_that_has_diverged_keeps_its_rows_when_the_journals_are_trimmed() {
+    let mut primary = Server::start(small().with(&["--max-journal-retention", "1MiB"]));
+    run(&primary, "create table churn (id int primary key, v text)").await;
+    let mut standby = global::standby(&primary, small());
+    catch_up(&primary, &standby).await;
+    let saved = snapshot(&primary);
+    catch_up(&primary, &standby).await;
+    roll_back(&mut primary, &saved);
+    primary.restart();
+    let has_diverged =
+        |status: &serde_json::Value| status["error"].to_string().contains("have diverged");
+    global::wait_status(&standby, has_diverged);
+    standby.kill();
+
+    let rewrite = "insert into churn values (1, repeat('c', 1000000)) on conflict (id) do update set v = excluded.v";
+    // Each start begins a small segment, so the limit is passed without writing a large one.
+    for round in 0..20 {
+        run(&primary, rewrite).await;
+        if round == 10 {
+            primary.stop();
+            primary.restart();
+        }
+    }
+    let second_segment = primary.data_directory().join("journal/0000000000000002.log");
+    tests::wait::poll(global::LIMIT, || (!second_segment.exists()).then_some(()))
+        .expect("the journal is trimmed");
+    standby.restart();
+    global::wait_status(&standby, has_diverged);
+    assert_eq!(try_rows(&standby, COUNT).await.expect("it serves reads"), ["2"]);
+}
