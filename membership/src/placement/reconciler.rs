@@ -17,11 +17,12 @@ use tokio::time::Instant;
 use super::failure_detector::{Answer, FailureDetector, Liveness};
 use super::regrouping::Regrouping;
 use super::{Placement, Step};
+use crate::NodeState;
 use crate::changes::MembershipChanges;
+use crate::disk::DiskHealth;
 use crate::hooks::Mutation;
 use crate::member::Context;
 use crate::quorum;
-use crate::{DiskHealth, NodeState};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// A leaving node that is unreachable for this long counts as dead.
