@@ -130,6 +130,15 @@ impl Recorder {
         }
     }
 
+    /// Of the first journal's voters.
+    fn hears_a_majority(&self) -> bool {
+        let Ok(status) = self.member.journals().status(JournalId(0)) else { return false };
+        let voters = || status.members.iter().filter(|one| one.votes);
+        let answering = voters()
+            .filter_map(|one| self.member.heartbeats().last_response(one.node.try_into().ok()?));
+        answering.count() * 2 > voters().count()
+    }
+
     fn observe_node(
         &self,
         record: NodeRecord,
@@ -139,7 +148,7 @@ impl Recorder {
         let answers = if heartbeats.last_response(record.node).is_some() {
             silent_since.remove(&record.node);
             Some(true)
-        } else if heartbeats.reaches_majority() {
+        } else if self.hears_a_majority() {
             let since = silent_since.entry(record.node).or_insert_with(Instant::now);
             (since.elapsed() >= SILENCE).then_some(false)
         } else {
