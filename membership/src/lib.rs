@@ -16,7 +16,7 @@
 //! | adding a node | [`join`], `snapshot` |
 //! | replacing a node that has lost its data | [`replacement`] |
 //! | choosing voters and leaders | `placement`, `witness` |
-//! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], [`redundancy`], `stale_data_check`, [`disk`] |
+//! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check`, [`disk`] |
 //! | log compaction | [`trimming`], [`resync`] |
 //! | loss of quorum | [`recovery`] |
 //! | requests that cross nodes | [`commit`], [`remote_reads`] |
@@ -50,7 +50,6 @@ pub mod platform;
 pub mod quorum;
 pub mod record;
 pub mod recovery;
-pub mod redundancy;
 pub mod remote_reads;
 pub mod replacement;
 pub mod resync;
@@ -65,6 +64,7 @@ pub use commands::Command;
 pub use error::{ChangeError, FailureSignal, NodeError};
 pub use identity::Identity;
 pub use member::Member;
+pub use placement::wanted_voters;
 pub use platform::Platform;
 pub use record::{ClusterSettings, Locality, NodeRecord, NodeState, Role};
 pub use view::Membership;

@@ -67,9 +67,9 @@ fn voter_count(eligible: usize, replicas: usize) -> usize {
 }
 
 /// The target voter count once all remaining nodes have caught up.
-pub fn wanted_voters(nodes: &[NodeRecord], settings: &ClusterSettings) -> usize {
+pub fn wanted_voters(nodes: &[NodeRecord], replicas: usize) -> usize {
     let staying = nodes.iter().filter(|record| record.may_vote()).count();
-    voter_count(staying, settings.journal_replicas as usize)
+    voter_count(staying, replicas)
 }
 
 impl Placement<'_> {
@@ -106,7 +106,7 @@ impl Placement<'_> {
     }
 
     fn wanted(&self) -> usize {
-        wanted_voters(self.nodes, self.settings)
+        wanted_voters(self.nodes, self.settings.journal_replicas as usize)
     }
 
     /// The desired voters.

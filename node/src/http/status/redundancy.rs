@@ -22,10 +22,7 @@ impl Redundancy {
         voters_of_journals: &[&[u64]],
         replicas: usize,
     ) -> Redundancy {
-        let eligible = nodes.iter().filter(|one| one.may_vote()).count();
-        // With too few nodes, placement keeps an odd number of voters.
-        let odd = (eligible + eligible % 2).saturating_sub(1);
-        let voters_wanted = if eligible >= replicas { replicas } else { odd };
+        let voters_wanted = membership::wanted_voters(nodes, replicas);
         let available = voters_of_journals
             .iter()
             .map(|voters| working.iter().filter(|one| voters.contains(&one.node.into())).count());
