@@ -1,7 +1,5 @@
 //! What operators do to the clusters of the model: they remove standbys, and copy, roll back and wipe data directories.
 
-use std::rc::Rc;
-
 use protocol::ClusterVersion;
 use uuid::Uuid;
 

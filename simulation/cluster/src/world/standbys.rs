@@ -222,7 +222,7 @@ impl Run<'_> {
     }
 
     fn primary_of(&self, status: &Status) -> Option<usize> {
-        let id = status.primary.as_ref()?.parse().ok()?;
+        let id: uuid::Uuid = status.primary.as_ref()?.parse().ok()?;
         (0..self.sites.len()).find(|at| self.world.cluster_id(*at) == id)
     }
 
