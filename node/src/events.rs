@@ -105,7 +105,6 @@ impl Recorder {
             let nodes = self.member.membership().all().into_iter();
             let nodes = nodes.map(|node| self.observe_node(node, &mut silent_since)).collect();
             match self.term() {
-                None => {}
                 Some(term) if last.as_ref().is_some_and(|last| last.term == term) => {
                     let observation = self.observe(term, nodes);
                     if last.as_ref() != Some(&observation) {
@@ -116,12 +115,11 @@ impl Recorder {
                     }
                 }
                 // A new leader's view must not be older than what its predecessor has recorded.
-                Some(term) => {
-                    if self.catch_up().await.is_ok() {
-                        last = Some(Observation { term, ..Observation::default() });
-                        continue;
-                    }
+                Some(term) if self.catch_up().await.is_ok() => {
+                    last = Some(Observation { term, ..Observation::default() });
+                    continue;
                 }
+                Some(_) | None => {}
             }
             let is_alone = !self.member.membership().is_multi_node();
             let interval = if is_alone { LONE_OBSERVE_INTERVAL } else { OBSERVE_INTERVAL };
