@@ -73,9 +73,10 @@ async fn a_first_node_without_join_returns_after_a_wipe_and_after_a_corrupt_log(
     assert!(damaged.join("node-4/journal").exists() && !damaged.join("node-1").exists());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_only_voter_keeps_its_corrupt_log_and_exits_with_8() {
-    let mut servers = forming::nodes(2, &Options::adjudicators(1));
+#[test]
+fn the_only_voter_keeps_its_corrupt_log_and_exits_with_8() {
+    let mut servers = vec![Server::start(Options::adjudicators(1))];
+    servers.extend(forming::join(&servers[0], vec![Options::default()]));
     servers[0].kill();
     let segment = corrupt_log(&servers[0]);
     servers[0].spawn();
