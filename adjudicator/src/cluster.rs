@@ -568,7 +568,7 @@ impl Shared {
                 () = &mut patience => return outcome,
                 () = tokio::time::sleep(OWNER_POLL) => {}
             }
-            if self.owner(shard) != Owner::Nobody {
+            if !prepares.is_empty() && self.owner(shard) != Owner::Nobody {
                 for (to, prepare) in &prepares {
                     self.try_tell(*to, prepare.clone()).await;
                 }

@@ -173,9 +173,11 @@ pub fn transfers() -> Vec<Scenario> {
     let scenario = |name, requests, budget| Scenario { name, requests, budget, clock_error: 0 };
     let one = Budget { transfers: 1, ..NO_FAULTS };
     let rivals = || vec![writes(1, -1, &[1], EXCLUSIVE), writes(2, 0, &[1], EXCLUSIVE)];
+    let vote = vec![writes(1, -1, &[0, 1], EXCLUSIVE), writes(2, -1, &[1], EXCLUSIVE)];
     let late = vec![writes(1, -1, &[1], EXCLUSIVE), writes(2, 4, &[1], EXCLUSIVE)];
     vec![
         scenario("pair, transfer", pair(), one),
+        scenario("vote, transfer", vote, one),
         scenario("rivals, two transfers", rivals(), Budget { transfers: 2, ..one }),
         scenario("rivals, transfer, retry", rivals(), Budget { timeouts: 1, ..one }),
         scenario("late, transfer", late, Budget { time: 2, ..one }),

@@ -18,7 +18,7 @@ fn handovers_uphold_the_properties() {
 #[test]
 fn each_omitted_rule_of_the_handover_is_caught() {
     for (name, mutation, expected) in [
-        ("pair, transfer", Mutation::HandOverOpenVotes, &[Property::I1][..]),
+        ("vote, transfer", Mutation::HandOverOpenVotes, &[Property::I1][..]),
         ("late, transfer", Mutation::AdoptAtAnyPosition, &[Property::I1, Property::I2]),
         ("lone, transfer, crash", Mutation::AdoptFromAnyTerm, &[Property::F2]),
     ] {
