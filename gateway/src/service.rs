@@ -23,6 +23,7 @@ use session::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use types::{Severity, SqlError, sqlstate};
@@ -93,6 +94,8 @@ pub struct Entrance {
 /// A running gateway. Dropping it leaves it running; [`Gateway::drain`] ends it.
 pub struct Gateway {
     shared: Arc<Shared>,
+    /// The tasks that own the listeners.
+    acceptors: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Gateway {
@@ -135,10 +138,11 @@ impl Gateway {
             directory,
             registry,
         });
+        let mut acceptors = Vec::new();
         for (listener, reads_only) in listeners {
-            tokio::spawn(accept(Arc::clone(&shared), listener, reads_only));
+            acceptors.push(tokio::spawn(accept(Arc::clone(&shared), listener, reads_only)));
         }
-        Ok(Arc::new(Gateway { shared }))
+        Ok(Arc::new(Gateway { shared, acceptors: Mutex::new(acceptors) }))
     }
 
     /// New connections see this certificate and follow these rules; running ones are not touched.
@@ -173,11 +177,13 @@ impl Gateway {
     }
 
     /// Stops accepting, ends each session at its next transaction boundary, and after `limit` ends what is left.
-    /// Returns when all connections are gone.
+    /// Returns when all connections are gone and the addresses can be bound again.
     pub async fn drain(&self, limit: Duration) {
         let shared = &self.shared;
         shared.phase.send_replace(Phase::Closing);
         shared.registry.stop_all(StopReason::Drain);
+        let acceptors = std::mem::take(&mut *self.acceptors.lock());
+        futures::future::join_all(acceptors).await;
         if !shared.admission.wait_until_empty(limit).await {
             shared.registry.stop_all(StopReason::Terminate);
             if !shared.admission.wait_until_empty(TERMINATE_GRACE).await {

@@ -152,9 +152,16 @@ pub async fn serve(
                 sql.bound.clear();
             }
             tracing::warn!("{}", explain(member.membership().node_id(), state));
+            if let Some(gateway) = &gateway {
+                tokio::select! {
+                    () = until_rerouted(gateway) => {}
+                    // `quorate node drain` may have returned already, so this is an ordinary stop.
+                    () = stops.wait() => break,
+                }
+            }
             if let Some(gateway) = gateway.take() {
                 tokio::select! {
-                    () = drain(&gateway) => {}
+                    () = gateway.drain(DRAIN_TIMEOUT) => {}
                     () = stops.wait() => return Ok(Ended::AtOnce),
                 }
             }
@@ -171,21 +178,24 @@ pub async fn serve(
     }
     status.set_phase(Phase::Draining);
     if let Some(gateway) = gateway {
+        let drained = async {
+            until_rerouted(&gateway).await;
+            gateway.drain(DRAIN_TIMEOUT).await;
+        };
         tokio::select! {
-            () = drain(&gateway) => {}
+            () = drained => {}
             () = stops.wait() => return Ok(Ended::AtOnce),
         }
     }
     Ok(Ended::Stopped)
 }
 
-/// Serves the clients that an endpoint sends before it notices that the node is not ready. Then ends all sessions.
-async fn drain(gateway: &Gateway) {
+/// Serves the clients that an endpoint sends before it notices that the node is not ready.
+async fn until_rerouted(gateway: &Gateway) {
     if crate::http::replication::is_polled() {
         let rerouted = gateway.until_no_arrivals(REROUTED_AFTER);
         let _ = tokio::time::timeout(REROUTE_TIMEOUT, rerouted).await;
     }
-    gateway.drain(DRAIN_TIMEOUT).await;
 }
 
 fn explain(node: u32, state: NodeState) -> String {
