@@ -11,7 +11,9 @@ pub fn start(level: &str) {
     // Settings such as `log_statement` decide what the statement log gets.
     let level = format!("statements=info,{level}");
     let filter = EnvFilter::try_from_env("QUORATE_LOG").unwrap_or_else(|_| EnvFilter::new(level));
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // A failed write would be reported with `eprintln!`, which panics when standard error is a file on a full disk.
+    let builder = tracing_subscriber::fmt().log_internal_errors(false);
+    let builder = builder.with_env_filter(filter).with_writer(std::io::stderr);
     let started = match std::io::stderr().is_terminal() {
         true => builder.with_ansi(std::env::var_os("NO_COLOR").is_none()).try_init(),
         false => builder.json().try_init(),

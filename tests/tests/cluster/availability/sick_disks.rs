@@ -107,6 +107,8 @@ async fn a_leader_whose_wal_is_slow_steps_down_and_returns() {
 }
 
 mod needs_setup {
+    use std::io::Write;
+
     use tests::disk::Disk;
     use tests::setup::as_root;
 
@@ -118,6 +120,10 @@ mod needs_setup {
         let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
         let (servers, client) = cluster(options.with(&["--disk-reserve", "128MiB"])).await;
         let filler = disk.fill(0);
+        // The node's log is on the same disk, and its last block still has room.
+        let log = servers[0].data_directory().with_file_name("log");
+        let mut log = std::fs::File::options().append(true).open(log).expect("the log exists");
+        while log.write_all(&[b'\n'; 4096]).is_ok() {}
         write_until(&servers, &client, |leader| leader > 1).await;
         // Storage looks at the free space only after it has written a good deal.
         retry(&client, "create table if not exists pad (id int primary key, body text)").await;
