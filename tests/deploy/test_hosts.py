@@ -1,6 +1,7 @@
 """Three nodes and an endpoint on separate hosts, set up by the commands of the manual, under load and faults."""
 
 import os
+import re
 import shutil
 import socket
 import ssl
@@ -111,6 +112,9 @@ class Hosts(HostCase):
                     f"{len(load.failures) - failures} transactions failed; "
                     f"{len(load.reconnections) - reconnections} reconnections between transactions"
                 )
+                errors = re.findall(r"(?:ERROR|FATAL): +(.*)", "".join(set(load.failures[failures:])))
+                for error in sorted(set(errors)):
+                    report(f"        {error}")
 
     def pass_expiry(self) -> None:
         expiry = max(self.expiry(node) for node in self.nodes)
