@@ -151,6 +151,18 @@ fn a_standby_that_followed_a_rolled_back_primary_does_not_cross_the_fork_of_one_
 }
 
 #[test]
+fn a_switching_primary_that_fails_over_after_its_removal_becomes_independent() {
+    use self::world::Action::{Commit, FailOver, Fetch, Hear, Remove, Request, TakeOver};
+    let budget = Budget { requests: 1, failovers: 1, removals: 1, ..Budget::default() };
+    let mut world = World::new(2, budget);
+    let switchover = [(1, Request), (0, Hear(1, 1)), (1, Fetch), (1, Commit), (1, TakeOver)];
+    for action in [&switchover[..], &[(1, Remove(0)), (0, FailOver)]].concat() {
+        world = world.after(action).unwrap_or_else(|| panic!("{action:?} is impossible"));
+    }
+    assert_eq!(world.settle().map(drop), Ok(()));
+}
+
+#[test]
 fn mutants_are_caught_by_the_model_check_and_the_simulation() {
     for mutation in [Mutation::NoMarker, Mutation::NoEpochCheck, Mutation::AnyMarker] {
         simulated::enter(Some(mutation));

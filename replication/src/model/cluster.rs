@@ -138,6 +138,13 @@ impl Cluster {
         self.directory.is_removed(self.id())
     }
 
+    /// For the report of a violation.
+    pub fn outline(&self) -> String {
+        let timelines = Vec::from_iter(self.state.history().iter().map(|one| one.id));
+        let (id, role, directory) = (self.id(), self.state.role(), &self.directory);
+        format!("{id} {role:?} {timelines:?} {directory:?}, refused by {:?}", self.informants)
+    }
+
     pub fn record(&self) -> Record {
         Record { state: self.state.clone(), directory: Directory::clone(&self.directory) }
     }

@@ -81,7 +81,12 @@ impl World {
             });
         }
         let heard = if is_refused { None } else { receive(&asked, &request).ok()? };
-        let answered = heard.unwrap_or_else(|| asked.clone());
+        let mut answered = heard.unwrap_or_else(|| asked.clone());
+        if answered.state.is_writable() {
+            // A primary lists itself too.
+            let listed = answered.directory.observe(&summary(&answered), answered.state.timeline());
+            answered.directory = listed.ok()?.unwrap_or(answered.directory);
+        }
         let mut next = asker.clone();
         if let Ok(heard) = receive(&asker, &summary(&answered)) {
             next = heard.unwrap_or(next);

@@ -417,7 +417,8 @@ impl World {
             let mut primaries = self.writable();
             primaries.retain(|one| one.directory.global_id == own.directory.global_id);
             let [primary] = primaries[..] else {
-                return Err("there is not exactly one primary".to_owned());
+                let all = Vec::from_iter(self.clusters.iter().map(|one| one.outline()));
+                return Err(format!("there is not exactly one primary: {all:#?}"));
             };
             if own.rows != primary.rows
                 || own.is_read_only && own.state.role() != ClusterRole::Standby

@@ -31,8 +31,10 @@ pub fn after_removal(
     if state.next_step() == Step::Lead {
         let fork = state.history().last()?.fork.as_ref()?;
         // Any other cluster may follow this one already. It then fences the old primary, and this one has to stay.
+        // A switching primary that has failed over is its own old primary.
+        let old_primary = fork.timeline.primary;
         let was_removed_first = timeline.is_forced
-            && informants.contains(&fork.timeline.primary)
+            && (informants.contains(&old_primary) || old_primary == state.cluster())
             && record.others().all(|cluster| informants.contains(&cluster));
         let own = Directory::new(new_global_id).for_new_primary(timeline);
         return was_removed_first.then(|| record.with_directory(own));
