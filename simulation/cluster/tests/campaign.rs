@@ -33,8 +33,15 @@ fn mutant(name: &str) -> Option<usize> {
 /// Checks: I1, I2, L1, D1, D2, F1, A1
 #[test]
 fn whole_nodes_keep_their_promises_under_every_mix_of_faults() {
-    let done = assert_passes(&order(2 * MIXES.len() as u64));
+    let mut done = assert_passes(&order(2 * MIXES.len() as u64));
     assert!(done.committed > 500, "too little happened: {}", done.committed);
+    // Only about a third of this plan's seeds finish a resync before the faults stop.
+    for first in 0..16 {
+        if !done.marks.contains_key("membership: resynced") {
+            let resync = Order { first, plan: Some("resync".to_owned()), ..order(1) };
+            done.marks.extend(assert_passes(&resync).marks);
+        }
+    }
     for mark in
         ["leader changed", "power lost", "refused: conflict"].into_iter().chain(MEMBERSHIP_MARKS)
     {
