@@ -26,6 +26,8 @@ use crate::origin::{FirstStart, Method, Origin};
 /// A running archiver extends the window more often than this, beyond the archive's idle interval.
 const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// An idle archiver notices late that an edit is due, and needs a new connection for it.
+const IDLE_MARGIN: Duration = Duration::from_secs(10);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two progress lines when standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
@@ -145,8 +147,8 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
 
 /// The age of the window's end, without the time for which an idle database's archiver leaves it alone.
 fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
-    WallTime::now().seconds_since(latest)
-        - archive.idle_interval().unwrap_or_default().as_secs_f64()
+    let idle = archive.idle_interval().map_or(Duration::ZERO, |interval| interval + IDLE_MARGIN);
+    WallTime::now().seconds_since(latest) - idle.as_secs_f64()
 }
 
 /// A running archiver also has layer files that no edit names yet, but it goes on to extend the window.
