@@ -204,6 +204,16 @@ impl Authority {
 
     /// Makes a key and a certificate, replacing those in the folder.
     pub fn issue(&self, folder: &Path, request: &Request) -> Result<(), Exit> {
+        self.issue_numbered(folder, request, None)
+    }
+
+    /// The same, with this serial number instead of one that follows from the key.
+    pub fn issue_numbered(
+        &self,
+        folder: &Path,
+        request: &Request,
+        serial: Option<Vec<u8>>,
+    ) -> Result<(), Exit> {
         let key = KeyPair::generate().map_err(failed)?;
         let (addresses, names): (Vec<_>, Vec<_>) =
             request.names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
@@ -218,6 +228,7 @@ impl Authority {
             Kind::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
             _ => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         };
+        params.serial_number = serial.map(Into::into);
         date(&mut params, request.lifetime);
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         self.copy_trusted(folder)?;

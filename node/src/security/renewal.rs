@@ -14,7 +14,7 @@ use super::certificates::OWN_SUBJECT;
 use super::expiry::Chain;
 use super::files::{self, Found};
 use super::issue::{Authority, DAY, Kind, Request, now};
-use super::revocation::Revoked;
+use super::revocation::{Revoked, next_serial};
 use crate::cli::StartOptions;
 use crate::data_directory::write_private;
 use crate::exit::Exit;
@@ -52,7 +52,7 @@ impl Renewal {
     pub fn issue_at_start(&self, names: &[String]) -> Result<(), Exit> {
         let revoked = Revoked::read([self.ca_directory.as_path()])?;
         let sorted = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();
-        self.issue_unless(names, |chain| {
+        self.issue_unless(names, next_serial(None), |chain| {
             chain.signer > Some(0)
                 && !revoked.contains(&chain.own.der)
                 && sorted(&chain.own.names) == sorted(names)
@@ -62,12 +62,14 @@ impl Renewal {
 
     /// Copies the trusted CAs, and replaces the certificate if it is time.
     pub fn follow(&self, names: &[String]) -> Result<(), Exit> {
-        self.issue_unless(names, |chain| chain.signer.is_some())
+        let current = Chain::read(&self.folder).ok().map(|chain| chain.own.der);
+        self.issue_unless(names, next_serial(current.as_ref()), |chain| chain.signer.is_some())
     }
 
     fn issue_unless(
         &self,
         names: &[String],
+        serial: Vec<u8>,
         may_stay: impl Fn(&Chain) -> bool,
     ) -> Result<(), Exit> {
         let rotation = |folder: &Path| std::fs::read(folder.join(ROTATION_FILE)).ok();
@@ -82,7 +84,7 @@ impl Renewal {
         }
         let (subject, names) = (OWN_SUBJECT.to_owned(), names.to_vec());
         let request = Request { kind: Kind::Node, subject, names, lifetime: self.lifetime };
-        authority.issue(&self.folder, &request)?;
+        authority.issue_numbered(&self.folder, &request, Some(serial))?;
         requested.map_or(Ok(()), |last| write_private(&self.folder.join(ROTATION_FILE), &last))
     }
 }

@@ -31,6 +31,31 @@ fn id_of(certificate: &X509Certificate<'_>) -> CertificateId {
     (certificate.issuer().as_raw().to_vec(), certificate.serial.to_bytes_be())
 }
 
+/// The serial numbers of a certificate that a node has issued itself and of its renewals begin with this mark and the same
+/// random bytes. They are revoked together, because open connections still use the earlier ones.
+const SERIES_MARK: &[u8] = b"QREN";
+const SERIES_BYTES: usize = 12;
+const SERIAL_BYTES: usize = 20;
+
+fn series_of(serial: &[u8]) -> Option<&[u8]> {
+    (serial.len() == SERIAL_BYTES && serial.starts_with(SERIES_MARK))
+        .then(|| &serial[..SERIES_BYTES])
+}
+
+/// What an entry of a list revokes.
+fn scope((issuer, serial): CertificateId) -> CertificateId {
+    (issuer, series_of(&serial).unwrap_or(&serial).to_vec())
+}
+
+/// A serial number for the renewal of a certificate, or for the first of a series.
+pub fn next_serial(renewed: Option<&CertificateDer<'_>>) -> Vec<u8> {
+    let parsed = renewed.and_then(|der| X509Certificate::from_der(der).ok());
+    let previous = parsed.map(|(_, parsed)| id_of(&parsed).1).unwrap_or_default();
+    let mut serial = series_of(&previous).unwrap_or(SERIES_MARK).to_vec();
+    serial.resize_with(SERIAL_BYTES, rand::random);
+    serial
+}
+
 fn unusable(file: &Path, reason: impl std::fmt::Display) -> Exit {
     Exit::new(Code::Usage, format!("{} cannot be used: {reason}", file.display()))
 }
@@ -125,7 +150,7 @@ impl Revoked {
     pub fn read<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Result<Revoked, Exit> {
         let mut ids = HashSet::new();
         for folder in folders {
-            ids.extend(read(folder)?.into_iter().map(|(id, _)| id));
+            ids.extend(read(folder)?.into_iter().map(|(id, _)| scope(id)));
         }
         Ok(Revoked(Arc::new(ids)))
     }
@@ -134,7 +159,7 @@ impl Revoked {
     pub fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
         !self.0.is_empty()
             && X509Certificate::from_der(certificate)
-                .map_or(true, |(_, parsed)| self.0.contains(&id_of(&parsed)))
+                .map_or(true, |(_, parsed)| self.0.contains(&scope(id_of(&parsed))))
     }
 
     /// A verifier that also rejects these certificates.

@@ -163,3 +163,24 @@ fn a_revoked_node_certificate_is_listed_everywhere_and_can_be_replaced() {
     let revoked = revocation::Revoked::read([directory.join("node-1").as_path()]).expect("copied");
     assert_eq!([old, own(1), own(2)].map(|one| revoked.contains(&one)), [true, false, false]);
 }
+
+#[test]
+fn a_self_issued_certificate_is_revoked_with_all_its_renewals() {
+    let home = tempfile::tempdir().expect("a directory");
+    let (directory, folder) = (&home.path().join("ca"), home.path().join("own"));
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
+    let renewal = Renewal { ca_directory: directory.clone(), folder, lifetime: DAY };
+    let names = [transport::node_name(1)];
+    let own = || Chain::read(&renewal.folder).expect("readable").own.der;
+    renewal.issue_at_start(&names).expect("issued");
+    let first = own();
+    certs(directory, rotate_with(false, false)).expect("requested");
+    renewal.follow(&names).expect("renewed");
+    let second = own();
+    assert_ne!(first, second);
+    let file = Some(renewal.folder.join("node.crt"));
+    certs(directory, CertCommand::RevokeNode { node_id: None, file }).expect("revoked");
+    renewal.issue_at_start(&names).expect("issued after a restart");
+    let revoked = revocation::Revoked::read([directory.as_path()]).expect("readable");
+    assert_eq!([first, second, own()].map(|one| revoked.contains(&one)), [true, true, false]);
+}
