@@ -127,7 +127,7 @@ pub(crate) struct Service {
     next_token: u64,
     handover: Option<oneshot::Sender<Arc<Handover>>>,
     transfer_ended: Option<oneshot::Receiver<()>>,
-    /// The last append was refused because another node leads.
+    /// The last append was refused because another node leads or the journal is closed.
     deposed: bool,
     append_time: Quantile,
     shared: Arc<Visible>,
@@ -319,7 +319,8 @@ impl Service {
 
     fn step(&mut self, input: Input) {
         if let Input::Appended { result, .. } = &input {
-            self.deposed = matches!(result, Err(JournalError::NotLeader { .. }));
+            self.deposed =
+                matches!(result, Err(JournalError::NotLeader { .. } | JournalError::Closed { .. }));
         }
         let mut outputs = std::mem::take(&mut self.outputs);
         self.machine.step(self.clock.now(), input, &mut outputs);
