@@ -8,10 +8,21 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
 /// Threads for statements that may take long, for each connection thread.
 const BLOCKING_THREADS: usize = 256;
+
+/// The schedulers of gateways that have ended, by thread number, for the next gateway. They keep running, because sessions
+/// start tasks that the node still needs after a drain, such as the connection to another node.
+static RETIRED: Mutex<Vec<(usize, Runtime)>> = Mutex::new(Vec::new());
+
+fn take_retired(number: usize) -> Option<Runtime> {
+    let mut retired = RETIRED.lock();
+    let position = retired.iter().position(|(other, _)| *other == number)?;
+    Some(retired.swap_remove(position).1)
+}
 
 /// All connection threads of a gateway. Without any, connections run where the gateway was started.
 pub struct ConnectionThreads {
@@ -36,6 +47,9 @@ impl ConnectionThreads {
     pub fn start(count: usize) -> std::io::Result<ConnectionThreads> {
         let threads = (0..count)
             .map(|number| {
+                if let Some(runtime) = take_retired(number) {
+                    return Ok(Thread { runtime: Some(runtime), connections: Arc::default() });
+                }
                 let runtime = Builder::new_multi_thread()
                     .worker_threads(1)
                     .max_blocking_threads(BLOCKING_THREADS)
@@ -89,10 +103,8 @@ impl ConnectionThreads {
 
 impl Drop for ConnectionThreads {
     fn drop(&mut self) {
-        for runtime in self.threads.iter_mut().filter_map(|thread| thread.runtime.take()) {
-            // Waiting here could be on a thread that must not.
-            runtime.shutdown_background();
-        }
+        let runtimes = self.threads.iter_mut().filter_map(|thread| thread.runtime.take());
+        RETIRED.lock().extend(runtimes.enumerate());
     }
 }
 
