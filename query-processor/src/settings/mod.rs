@@ -206,7 +206,8 @@ impl Settings {
 
     /// Whether a setting that the application has made up has a value.
     pub fn has_custom(&self) -> bool {
-        self.values.keys().chain(self.reset.keys()).any(|name| find(name).is_none())
+        let is_custom = |name: &String| find(name).is_none() && !IDENTITY.contains(&name.as_str());
+        self.values.keys().chain(self.reset.keys()).any(is_custom)
     }
 
     pub fn formats(&self) -> &Arc<Formats> {
