@@ -41,6 +41,8 @@ pub struct Prepared {
     /// Whether its last execution was quick enough for the connection's own thread.
     pub was_short: Arc<AtomicBool>,
     without_parameters: bool,
+    /// It is planned for its first rows.
+    pub is_cursor: bool,
     plan: Mutex<Option<CachedPlan>>,
     /// A new Parse might infer other parameter types than the plan has, or read other constants.
     differs_from_new: AtomicBool,
@@ -86,6 +88,7 @@ impl Prepared {
             literal_settings: None,
             was_short: Arc::default(),
             without_parameters: false,
+            is_cursor: false,
             plan: Mutex::new(None),
             differs_from_new: AtomicBool::new(false),
             executions: AtomicI64::new(0),
@@ -171,7 +174,13 @@ impl Prepared {
         let settings = self.literal_settings.clone();
         *environment.literal_reading.lock() =
             LiteralReading { settings, may_depend_on_clock: false };
-        let planned = plan(statement, types, self.without_parameters, environment);
+        let options = planner::PlanOptions {
+            parameter_types: types,
+            without_parameters: self.without_parameters,
+            is_cursor: self.is_cursor,
+            ..planner::PlanOptions::default()
+        };
+        let planned = plan_with(statement, &options, environment);
         let reading = std::mem::take(&mut *environment.literal_reading.lock());
         let planned = Arc::new(planned?);
         let differs =
@@ -200,7 +209,15 @@ pub fn plan(
         without_parameters,
         ..planner::PlanOptions::default()
     };
-    let planned = planner::plan_statement(statement, environment, &options)?;
+    plan_with(statement, &options, environment)
+}
+
+fn plan_with(
+    statement: &Statement,
+    options: &planner::PlanOptions<'_>,
+    environment: &StatementEnvironment,
+) -> SqlResult<planner::plan::Statement> {
+    let planned = planner::plan_statement(statement, environment, options)?;
     crate::execution::privileges::check(&planned, environment)?;
     check_view_access(&planned, environment)?;
     Ok(planned)

@@ -75,7 +75,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("cpu_operator_cost", Kind::Real { minimum: 0.0, maximum: f64::MAX }, Context::User, Effect::Applied, "", "0.0025", "Query Tuning / Planner Cost Constants"),
     setting("cpu_tuple_cost", Kind::Real { minimum: 0.0, maximum: f64::MAX }, Context::User, Effect::Applied, "", "0.01", "Query Tuning / Planner Cost Constants"),
     setting("createrole_self_grant", Kind::Text, Context::User, Effect::Applied, "", "", "Client Connection Defaults / Statement Behavior"),
-    setting("cursor_tuple_fraction", Kind::Real { minimum: 0.0, maximum: 1.0 }, Context::User, Effect::Ignored, "", "0.1", "Query Tuning / Other Planner Options"),
+    setting("cursor_tuple_fraction", Kind::Real { minimum: 0.0, maximum: 1.0 }, Context::User, Effect::Applied, "", "0.1", "Query Tuning / Other Planner Options"),
     setting("data_checksums", Kind::Bool, Context::Internal, Effect::ReadOnly, "", "on", "Preset Options"),
     setting("data_directory", Kind::Text, Context::Postmaster, Effect::ReadOnly, "", "", "File Locations"),
     setting("data_directory_mode", Kind::Integer { minimum: 0, maximum: 511 }, Context::Internal, Effect::ReadOnly, "", "448", "Preset Options"),

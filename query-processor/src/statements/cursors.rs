@@ -58,6 +58,8 @@ impl Session {
         let (query, tables) = keyed.unwrap_or_else(|| (declare.query.clone(), Vec::new()));
         let mut prepared =
             arguments.prepare(text, Statement::Query(Box::new(query)), self.services.now());
+        // Under a row goal, rows are locked one at a time.
+        prepared.is_cursor = !declare.hold && declare.query.locking.is_empty();
         let plan = guarded(|| prepared.plan(&environment))?;
         if plan.ctes.iter().any(|cte| cte.modifies) {
             let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";

@@ -21,6 +21,7 @@ pub struct Execution {
     statement: Arc<Statement>,
     source: Source,
     pending: std::vec::IntoIter<Row>,
+    has_begun: bool,
     finished: bool,
 }
 
@@ -70,6 +71,7 @@ impl Execution {
             statement,
             source,
             pending: Vec::new().into_iter(),
+            has_begun: false,
             finished: false,
         })
     }
@@ -77,6 +79,15 @@ impl Execution {
     /// Up to `max_rows` rows (at least one), in the statement's order; `None` at the end.
     pub fn next_batch(&mut self, max_rows: usize) -> SqlResult<Option<Vec<Row>>> {
         let max_rows = max_rows.max(1);
+        if let (false, Source::Live(node)) = (self.has_begun, &mut self.source)
+            && max_rows < BATCH_ROWS.get()
+        {
+            limits::catch(|| {
+                node.expect_rows(&self.statement.root, max_rows);
+                SqlResult::Ok(())
+            })?;
+        }
+        self.has_begun = true;
         if self.pending.len() == 0 {
             match limits::catch(|| self.pull())? {
                 Some(batch) if batch.len() <= max_rows => return Ok(Some(batch)),

@@ -19,6 +19,7 @@ use crate::operators::index_join::IndexJoinState;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::limit::LimitState;
 use crate::operators::lock_rows::LockRowsState;
+use crate::operators::merge_append::MergeAppendState;
 use crate::operators::merge_join::MergeJoinState;
 use crate::operators::nested_loop::NestedLoopState;
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
@@ -35,6 +36,25 @@ pub type Batch = Vec<Row>;
 
 /// Rows in a full batch.
 pub const BATCH_ROWS: Threshold = Threshold::new(256, 1..=16);
+
+/// The sizes of an operator's batches. They are full, unless few rows are expected: then they start small and double.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct BatchSize {
+    small: Option<usize>,
+}
+
+impl BatchSize {
+    pub fn expecting(rows: usize) -> BatchSize {
+        BatchSize { small: Some(rows.max(1)) }
+    }
+
+    pub fn take(&mut self) -> usize {
+        let full = BATCH_ROWS.get();
+        let Some(rows) = self.small.filter(|rows| *rows < full) else { return full };
+        self.small = Some(rows * 2);
+        rows
+    }
+}
 
 /// The running state of a plan node and of all below it.
 pub struct Node {
@@ -63,6 +83,7 @@ pub(crate) enum State {
     IndexJoin(Box<IndexJoinState>),
     SetOperation(Box<SetOperationState>),
     Append(simple::AppendState),
+    MergeAppend(Box<MergeAppendState>),
     Recursive(Box<RecursiveState>),
     BufferScan(BufferScanState),
     Materialize(Box<MaterializeState>),
@@ -105,6 +126,9 @@ impl Node {
             Operator::SetOperation { left, right, .. } => {
                 State::SetOperation(Box::new(SetOperationState::new(left, right)))
             }
+            Operator::Append { inputs, order, .. } if !order.is_empty() => {
+                State::MergeAppend(Box::new(MergeAppendState::new(inputs, order)))
+            }
             Operator::Append { inputs, .. } => State::Append(simple::AppendState::new(inputs)),
             Operator::Recursive { start, .. } => {
                 State::Recursive(Box::new(RecursiveState::new(start)))
@@ -115,8 +139,8 @@ impl Node {
             Operator::Materialize { input } => {
                 State::Materialize(Box::new(MaterializeState::new(input)))
             }
-            Operator::LockRows { input, is_limited, .. } => {
-                State::LockRows(Box::new(LockRowsState::new(input, *is_limited)))
+            Operator::LockRows { input, .. } => {
+                State::LockRows(Box::new(LockRowsState::new(input)))
             }
             Operator::Insert(_)
             | Operator::Update(_)
@@ -175,9 +199,10 @@ impl Node {
             (State::Sort(state), Operator::Sort { input, keys, presorted }) => {
                 state.next(input, keys, *presorted, context)
             }
-            (State::TopN(state), Operator::TopN { input, keys, limit, offset, with_ties }) => {
-                state.next(input, keys, limit, offset.as_ref(), *with_ties, context)
-            }
+            (
+                State::TopN(state),
+                Operator::TopN { input, keys, presorted, limit, offset, with_ties },
+            ) => state.next(input, (keys, *presorted), limit, offset.as_ref(), *with_ties, context),
             (State::Limit(state), Operator::Limit { input, limit, offset, with_ties }) => {
                 state.next(input, limit.as_ref(), offset.as_ref(), with_ties.as_deref(), context)
             }
@@ -196,8 +221,11 @@ impl Node {
             (State::SetOperation(state), Operator::SetOperation { left, right, kind, all }) => {
                 state.next(left, right, *kind, *all, context)
             }
-            (State::Append(state), Operator::Append { inputs, pruning }) => {
+            (State::Append(state), Operator::Append { inputs, pruning, .. }) => {
                 state.next(inputs, pruning.as_deref(), context)
+            }
+            (State::MergeAppend(state), Operator::Append { inputs, pruning, order }) => {
+                state.next(inputs, pruning.as_deref(), order, context)
             }
             (
                 State::Recursive(state),
@@ -218,11 +246,45 @@ impl Node {
         }
     }
 
-    /// Says that perhaps only the first row will be asked for.
-    pub(crate) fn expect_few_rows(&mut self) {
-        match &mut self.state {
-            State::Scan(state) => state.expect_few_rows(),
-            State::Project(rows) => rows.node.expect_few_rows(),
+    /// Says that perhaps only so many rows will be asked for, before the first one is. It holds until a rescan.
+    pub(crate) fn expect_rows(&mut self, plan: &Plan, rows: usize) {
+        limits::check();
+        match (&mut self.state, &plan.operator) {
+            (State::Scan(state), _) => state.expect_rows(rows),
+            (State::Project(state), Operator::Project { input, .. }) => {
+                state.node.expect_rows(input, rows)
+            }
+            (State::Filter(state), Operator::Filter { input, .. }) => {
+                state.input().expect_rows(input, rows)
+            }
+            (State::Limit(state), _) => state.expect_rows(rows),
+            (State::Sort(state), Operator::Sort { input, presorted: 1.., .. }) => {
+                state.input().expect_rows(input, rows.saturating_add(1))
+            }
+            (State::Distinct(state), Operator::Distinct { input }) => {
+                state.input().expect_rows(input, rows)
+            }
+            (State::DistinctOn(state), Operator::DistinctOn { input, .. }) => {
+                state.expect_rows(input, rows)
+            }
+            (State::Aggregate(state), Operator::Aggregate(node)) if node.sorted => {
+                state.expect_rows(&node.input, rows)
+            }
+            (State::Window(state), Operator::Window { input, calls, .. }) => {
+                state.expect_rows(input, calls, rows)
+            }
+            (State::NestedLoop(state), Operator::NestedLoop(join)) => state.expect_rows(join, rows),
+            (State::IndexJoin(state), Operator::IndexJoin(join)) => state.expect_rows(join, rows),
+            (State::Append(state), Operator::Append { inputs, .. }) => {
+                state.expect_rows(inputs, rows)
+            }
+            (State::MergeAppend(state), Operator::Append { inputs, .. }) => {
+                state.expect_rows(inputs, rows)
+            }
+            (State::LockRows(state), Operator::LockRows { input, .. }) => {
+                // Some may be locked by others.
+                state.input().expect_rows(input, rows.saturating_add(3))
+            }
             // Only a hint.
             _ => {}
         }

@@ -10,6 +10,7 @@ pub mod index_join;
 pub mod key_filter;
 pub mod limit;
 pub mod lock_rows;
+pub mod merge_append;
 pub mod merge_join;
 pub mod nested_loop;
 pub mod paged;

@@ -15,6 +15,7 @@ pub mod expression;
 mod families;
 pub mod intrinsics;
 pub mod logical;
+pub mod lookahead;
 pub mod optimize;
 pub mod partitions;
 pub mod plan;
@@ -49,6 +50,8 @@ pub struct PlanOptions<'a> {
     pub prefers_variables: bool,
     /// There are no parameters: one that is named is an error, not one to be declared.
     pub without_parameters: bool,
+    /// The query is a cursor's, whose first rows should come soon.
+    pub is_cursor: bool,
 }
 
 /// Analyzes and plans a statement that reads or writes rows.
@@ -66,7 +69,7 @@ pub fn plan_statement(
         binder.prefers_variables = options.prefers_variables;
         binder.without_parameters = options.without_parameters;
         let bound = binder.statement(statement)?;
-        let mut planned = optimize::modify::plan_statement(binder, bound)?;
+        let mut planned = optimize::modify::plan_statement(binder, bound, options.is_cursor)?;
         if matches!(statement, syntax::ast::Statement::Call(_)) {
             planned.kind = plan::StatementKind::Call;
             (planned.is_trivial, planned.is_self_contained) = (false, false);

@@ -81,6 +81,8 @@ pub enum Operator {
     TopN {
         input: Box<Plan>,
         keys: Vec<SortKey>,
+        /// As for `Sort`. Reading ends with the group that has the last wanted row.
+        presorted: usize,
         limit: Expr,
         offset: Option<Expr>,
         with_ties: bool,
@@ -125,6 +127,8 @@ pub enum Operator {
     Append {
         inputs: Vec<Plan>,
         pruning: Option<Box<Pruning>>,
+        /// If there are keys, every input is sorted by them, and their rows are merged.
+        order: Vec<SortKey>,
     },
     /// WITH RECURSIVE: `step` reads the working table by [`Operator::WorkingTable`] of the same id.
     Recursive {

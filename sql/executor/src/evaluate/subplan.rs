@@ -95,7 +95,10 @@ fn kind_number(kind: &SubPlanKind) -> usize {
 fn run(subplan: &SubPlan, node: &mut Node, row: &[Datum], context: &Context) -> SqlResult<Datum> {
     let plan = &*subplan.plan;
     match &subplan.kind {
-        SubPlanKind::Exists => Ok(Datum::Bool(node.next(plan, context)?.is_some())),
+        SubPlanKind::Exists => {
+            node.expect_rows(plan, 1);
+            Ok(Datum::Bool(node.next(plan, context)?.is_some()))
+        }
         SubPlanKind::Scalar => {
             let mut found = None;
             while let Some(batch) = node.next(plan, context)? {

@@ -19,7 +19,7 @@ use crate::evaluate::Scope;
 use crate::inspect::expression_type;
 use crate::keys::{BorrowedKeys, borrowed_keys, denormalize, hash_all, same};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Batch, BatchSize, Input};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
 
 pub struct AggregateState {
@@ -32,6 +32,7 @@ pub struct AggregateState {
     started: bool,
     /// Of sorted input: the group being built.
     open: Option<Group>,
+    size: BatchSize,
     any_row: bool,
     done: bool,
 }
@@ -377,9 +378,15 @@ impl AggregateState {
             work: Vec::new(),
             started: false,
             open: None,
+            size: BatchSize::default(),
             any_row: false,
             done: false,
         }
+    }
+
+    pub fn expect_rows(&mut self, input: &Plan, rows: usize) {
+        self.size = BatchSize::expecting(rows);
+        self.input.node.expect_rows(input, rows.saturating_add(1));
     }
 
     pub fn next(&mut self, node: &AggregateNode, context: &Context) -> SqlResult<Option<Batch>> {
@@ -498,7 +505,8 @@ impl AggregateState {
         let plain = node.sets[0].is_empty();
         let grouping = Grouping::of(node);
         let scope = context.scope();
-        while batch.len() < BATCH_ROWS.get() && !self.done {
+        let size = self.size.take();
+        while batch.len() < size && !self.done {
             let Some(row) = self.input.next_row(&node.input, context)? else {
                 self.done = true;
                 if plain && !self.any_row {

@@ -7,7 +7,7 @@ use types::{Row, SqlResult};
 use crate::context::Context;
 use crate::keys::{HashKey, KeySet, hash_values, key_of, normalize};
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{Batch, Input, Node};
+use crate::node::{Batch, BatchSize, Input, Node};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
 /// Yields each row when it is first seen. Once the table is full, rows that are not in it go to
@@ -33,6 +33,10 @@ impl DistinctState {
             reader: None,
             input_is_done: false,
         }
+    }
+
+    pub fn input(&mut self) -> &mut Node {
+        &mut self.input
     }
 
     pub fn next(&mut self, input: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
@@ -134,11 +138,17 @@ impl DistinctState {
 pub struct DistinctOnState {
     input: Input,
     last: Option<HashKey>,
+    size: BatchSize,
 }
 
 impl DistinctOnState {
     pub fn new(input: &Plan) -> DistinctOnState {
-        DistinctOnState { input: Input::new(input), last: None }
+        DistinctOnState { input: Input::new(input), last: None, size: BatchSize::default() }
+    }
+
+    pub fn expect_rows(&mut self, input: &Plan, rows: usize) {
+        self.size = BatchSize::expecting(rows);
+        self.input.node.expect_rows(input, rows);
     }
 
     pub fn next(
@@ -148,8 +158,8 @@ impl DistinctOnState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let scope = context.scope();
-        let mut output = Vec::new();
-        while output.len() < 256
+        let (mut output, size) = (Vec::new(), self.size.take());
+        while output.len() < size
             && let Some(row) = self.input.next_row(input, context)?
         {
             let key = key_of(keys, &row, &scope)?;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use planner::plan::{IndexJoin, JoinKind, Plan};
-use protocol::storage::StoredRow;
+use protocol::storage::{ScanCursor, StoredRow};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
@@ -11,16 +11,40 @@ use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::evaluate::holds;
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Input, Node};
+use crate::node::{BATCH_ROWS, Batch, BatchSize, Input, Node};
 use crate::ranges::{KeyRange, scan_ranges};
 
-/// Left rows of one round; a round ends early once its ranges yielded this many entries.
+/// A round ends early once its ranges have yielded this many entries.
 const MAXIMUM_ROUND_ENTRIES: Threshold = Threshold::new(4096, 1..=16);
+/// Entries that a semi- or anti-join with a condition reads for a left row before it looks for a match among them.
+const FIRST_CANDIDATES: Threshold = Threshold::new(16, 1..=2);
 
 pub struct IndexJoinState {
     left: Input,
     ready: std::vec::IntoIter<Row>,
     done: bool,
+    /// Left rows of a round.
+    size: BatchSize,
+    /// The last left row of the previous round, if not all of its partners were read.
+    unfinished: Option<Probe>,
+}
+
+/// The search for the partners of one left row.
+struct Probe {
+    row: Row,
+    ranges: std::vec::IntoIter<KeyRange>,
+    cursor: Option<Box<dyn ScanCursor>>,
+    /// Entries read so far.
+    read: usize,
+    has_matched: bool,
+}
+
+/// What the left rows of a round have found.
+struct Round {
+    lefts: Vec<Row>,
+    points: Vec<(usize, Bytes)>,
+    found: Vec<Found>,
+    reservation: Reservation,
 }
 
 /// Something found for the left row of this number.
@@ -35,7 +59,18 @@ impl IndexJoinState {
     }
 
     pub fn new(left: &Plan) -> IndexJoinState {
-        IndexJoinState { left: Input::new(left), ready: Vec::new().into_iter(), done: false }
+        IndexJoinState {
+            left: Input::new(left),
+            ready: Vec::new().into_iter(),
+            done: false,
+            size: BatchSize::default(),
+            unfinished: None,
+        }
+    }
+
+    pub fn expect_rows(&mut self, join: &IndexJoin, rows: usize) {
+        self.size = BatchSize::expecting(rows);
+        self.left.node.expect_rows(&join.left, rows);
     }
 
     pub fn next(&mut self, join: &IndexJoin, context: &Context) -> SqlResult<Option<Batch>> {
@@ -55,50 +90,37 @@ impl IndexJoinState {
     fn round(&mut self, join: &IndexJoin, context: &Context) -> SqlResult<Batch> {
         let codec = context.codec(&join.scan.relation)?;
         let scope = context.scope();
-        let mut reservation = Reservation::new(context.memory());
-        let mut lefts: Vec<Row> = Vec::new();
-        let mut points: Vec<(usize, Bytes)> = Vec::new();
-        let mut found: Vec<Found> = Vec::new();
-        while lefts.len() < BATCH_ROWS.get() && found.len() < MAXIMUM_ROUND_ENTRIES.get() {
-            let Some(row) = self.left.next_row(&join.left, context)? else {
-                self.done = true;
-                break;
-            };
-            let number = lefts.len();
-            for range in scan_ranges(&join.scan, &codec, &row, &scope)? {
-                match range {
-                    KeyRange::Point(key) => points.push((number, key)),
-                    KeyRange::Range { start, end } => {
-                        let request = ReadRequest {
-                            start,
-                            end,
-                            direction: join.scan.direction,
-                            filter: None,
-                            limit: None,
-                        };
-                        let mut cursor = context.scan(request)?;
-                        loop {
-                            let mut rows = Vec::new();
-                            let more = cursor
-                                .next_batch(&mut rows, BATCH_ROWS.get())
-                                .map_err(read_error)?;
-                            context.check_interrupts()?;
-                            for row in rows {
-                                reservation.require(row.key.len() + row.value.len() + 64)?;
-                                found.push(Found { left: number, row });
-                            }
-                            if !more {
-                                break;
-                            }
-                        }
-                    }
+        let reservation = Reservation::new(context.memory());
+        let mut round =
+            Round { lefts: Vec::new(), points: Vec::new(), found: Vec::new(), reservation };
+        let size = self.size.take();
+        let entries = if size < BATCH_ROWS.get() { size } else { MAXIMUM_ROUND_ENTRIES.get() };
+        let resumed = usize::from(self.unfinished.is_some());
+        let first_has_matched = self.unfinished.as_ref().is_some_and(|probe| probe.has_matched);
+        while round.lefts.len() < size && round.found.len() < entries {
+            let mut probe = match self.unfinished.take() {
+                Some(probe) => probe,
+                None => {
+                    let Some(row) = self.left.next_row(&join.left, context)? else {
+                        self.done = true;
+                        break;
+                    };
+                    let ranges = scan_ranges(&join.scan, &codec, &row, &scope)?.into_iter();
+                    Probe { row, ranges, cursor: None, read: 0, has_matched: false }
                 }
+            };
+            if probe.read_on(join, &mut round, entries, context)? {
+                round.lefts.push(probe.row);
+            } else {
+                round.lefts.push(probe.row.clone());
+                self.unfinished = Some(probe);
+                break;
             }
-            lefts.push(row);
         }
+        let Round { lefts, points, mut found, mut reservation } = round;
         self.read_points(&points, &mut found, context)?;
         let index = index_of(&join.scan, &codec);
-        let (scans, rows) = (lefts.len() as u64, found.len() as u64);
+        let (scans, rows) = ((lefts.len() - resumed) as u64, found.len() as u64);
         context.env().note_read(&join.scan.relation, index, scans, rows);
         found.sort_by_key(|found| found.left);
         let from_rows = reads_rows(&join.scan, &codec)?;
@@ -122,7 +144,14 @@ impl IndexJoinState {
         for row in &rights {
             reservation.grow(row_bytes(row));
         }
-        combine(join, lefts, &owners, rights, context)
+        let ends = (first_has_matched, self.unfinished.is_some());
+        let (output, last_has_matched) = combine(join, lefts, (&owners, rights), ends, context)?;
+        if last_has_matched && needs_one_partner(join) {
+            self.unfinished = None;
+        } else if let Some(probe) = &mut self.unfinished {
+            probe.has_matched = last_has_matched;
+        }
+        Ok(output)
     }
 
     fn read_points(
@@ -145,22 +174,80 @@ impl IndexJoinState {
     }
 }
 
-/// Joins the round's rows; `rights` are grouped by the left row they belong to.
+fn needs_one_partner(join: &IndexJoin) -> bool {
+    matches!(join.kind, JoinKind::Semi | JoinKind::Anti)
+}
+
+impl Probe {
+    /// Reads until the round has `entries`, or until a semi- or anti-join should look for a match. True if nothing is left
+    /// to read.
+    fn read_on(
+        &mut self,
+        join: &IndexJoin,
+        round: &mut Round,
+        entries: usize,
+        context: &Context,
+    ) -> SqlResult<bool> {
+        let left = round.lefts.len();
+        let is_any_enough =
+            needs_one_partner(join) && join.scan.filter.is_none() && join.condition.is_none();
+        let mut room = match needs_one_partner(join) {
+            true if is_any_enough => 1,
+            true => self.read.max(FIRST_CANDIDATES.get()).min(MAXIMUM_ROUND_ENTRIES.get()),
+            false => entries - round.found.len(),
+        };
+        loop {
+            let Some(cursor) = &mut self.cursor else {
+                match self.ranges.next() {
+                    None => return Ok(true),
+                    Some(KeyRange::Point(key)) => round.points.push((left, key)),
+                    Some(KeyRange::Range { start, end }) => {
+                        let (direction, limit) = (join.scan.direction, is_any_enough.then_some(1));
+                        let request = ReadRequest { start, end, direction, filter: None, limit };
+                        self.cursor = Some(context.scan(request)?);
+                    }
+                }
+                continue;
+            };
+            if room == 0 {
+                return Ok(false);
+            }
+            let mut rows = Vec::new();
+            if !cursor.next_batch(&mut rows, room.min(BATCH_ROWS.get())).map_err(read_error)? {
+                self.cursor = None;
+            }
+            context.check_interrupts()?;
+            self.read += rows.len();
+            room = room.saturating_sub(rows.len());
+            for row in rows {
+                round.reservation.require(row.key.len() + row.value.len() + 64)?;
+                round.found.push(Found { left, row });
+            }
+            if is_any_enough && self.read > 0 {
+                return Ok(true);
+            }
+        }
+    }
+}
+
+/// Joins the round's rows; `rights` are grouped by the left row they belong to. The first left row may have matched in an
+/// earlier round, and the last may go on in the next. Also tells whether the last one has matched.
 fn combine(
     join: &IndexJoin,
     lefts: Vec<Row>,
-    owners: &[usize],
-    rights: Vec<Row>,
+    (owners, rights): (&[usize], Vec<Row>),
+    (first_has_matched, last_goes_on): (bool, bool),
     context: &Context,
-) -> SqlResult<Batch> {
+) -> SqlResult<(Batch, bool)> {
     let scope = context.scope();
     let width = join.scan.columns.len();
     let mut output = Vec::with_capacity(lefts.len());
     let mut rights = owners.iter().zip(rights).peekable();
+    let (count, mut matched) = (lefts.len(), false);
     for (number, left) in lefts.into_iter().enumerate() {
-        let mut matched = false;
+        matched = number == 0 && first_has_matched;
         while let Some((_, right)) = rights.next_if(|(owner, _)| **owner == number) {
-            if matched && matches!(join.kind, JoinKind::Semi | JoinKind::Anti) {
+            if matched && needs_one_partner(join) {
                 continue;
             }
             if !holds(join.scan.filter.as_ref(), &right, &scope)? {
@@ -176,6 +263,9 @@ fn combine(
             if matches!(join.kind, JoinKind::Inner | JoinKind::Left) {
                 output.push(row);
             }
+        }
+        if !matched && last_goes_on && number + 1 == count {
+            break;
         }
         match join.kind {
             JoinKind::Inner => {}
@@ -193,5 +283,5 @@ fn combine(
             }
         }
     }
-    Ok(output)
+    Ok((output, matched))
 }

@@ -15,6 +15,7 @@ pub struct LimitState {
     /// Keys and row of the last row within the limit, for WITH TIES.
     last: Option<(Row, Row)>,
     done: bool,
+    expected_rows: Option<usize>,
 }
 
 struct Counts {
@@ -51,7 +52,17 @@ pub(crate) fn row_count(
 
 impl LimitState {
     pub fn new(input: &Plan) -> LimitState {
-        LimitState { input: Node::new(input), counts: None, last: None, done: false }
+        LimitState {
+            input: Node::new(input),
+            counts: None,
+            last: None,
+            done: false,
+            expected_rows: None,
+        }
+    }
+
+    pub fn expect_rows(&mut self, rows: usize) {
+        self.expected_rows = Some(rows);
     }
 
     pub fn rescan(&mut self, input: &Plan, changed: bool) {
@@ -76,6 +87,11 @@ impl LimitState {
             let skip = row_count(offset, context, true)?.unwrap_or(0);
             let left = row_count(limit, context, false)?;
             self.counts = Some(Counts { skip, left });
+            let expected = self.expected_rows.take().map(|rows| rows as u64);
+            if let Some(rows) = left.into_iter().chain(expected).min() {
+                let rows = usize::try_from(rows.saturating_add(skip)).unwrap_or(usize::MAX);
+                self.input.expect_rows(input, rows);
+            }
         }
         let Some(counts) = &mut self.counts else {
             return Ok(None);

@@ -7,7 +7,7 @@ use types::{Row, SqlError, SqlResult, sqlstate};
 
 use crate::context::{Context, internal};
 use crate::locking::{Locked, Mode, outdated};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Batch, Input, Node};
 
 pub struct LockRowsState {
     input: Input,
@@ -16,12 +16,12 @@ pub struct LockRowsState {
 }
 
 impl LockRowsState {
-    pub fn new(input: &Plan, is_limited: bool) -> LockRowsState {
-        let mut input = Input::new(input);
-        if is_limited {
-            input.node.expect_few_rows();
-        }
-        LockRowsState { input, batch_rows: 1 }
+    pub fn new(input: &Plan) -> LockRowsState {
+        LockRowsState { input: Input::new(input), batch_rows: 1 }
+    }
+
+    pub fn input(&mut self) -> &mut Node {
+        &mut self.input.node
     }
 
     /// Under a LIMIT rows pass one at a time, so that those beyond it stay unlocked.

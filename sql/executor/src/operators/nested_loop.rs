@@ -5,7 +5,7 @@ use types::{Datum, Row, SqlResult};
 
 use crate::context::Context;
 use crate::evaluate::{evaluate, evaluate_borrowed};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Batch, BatchSize, Input};
 use crate::spill::{BufferCursor, RowBuffer};
 
 pub struct NestedLoopState {
@@ -15,6 +15,7 @@ pub struct NestedLoopState {
     current: Option<(Row, bool)>,
     right_is_fresh: bool,
     kept: Option<KeptRight>,
+    size: BatchSize,
 }
 
 /// The right side of a RIGHT or FULL join, with a mark per row.
@@ -43,7 +44,13 @@ impl NestedLoopState {
             current: None,
             right_is_fresh: true,
             kept: None,
+            size: BatchSize::default(),
         }
+    }
+
+    pub fn expect_rows(&mut self, join: &NestedLoop, rows: usize) {
+        self.size = BatchSize::expecting(rows);
+        self.left.node.expect_rows(&join.left, rows);
     }
 
     pub fn rescan(&mut self, join: &NestedLoop, changed: bool) {
@@ -60,8 +67,8 @@ impl NestedLoopState {
         }
         let width = join.right.columns.len();
         let mut output = Vec::new();
-        let mut steps = 0usize;
-        while output.len() < BATCH_ROWS.get() {
+        let (mut steps, size) = (0usize, self.size.take());
+        while output.len() < size {
             if self.current.is_none() {
                 // A LATERAL right side may have effects: it runs again only if more rows are wanted.
                 if !join.parameters.is_empty() && !output.is_empty() {
@@ -126,6 +133,9 @@ impl NestedLoopState {
             self.right.rescan(&join.right, !join.parameters.is_empty());
         }
         self.right_is_fresh = false;
+        if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) {
+            self.right.node.expect_rows(&join.right, 1);
+        }
         Ok(())
     }
 

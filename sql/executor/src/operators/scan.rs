@@ -32,7 +32,6 @@ use crate::ranges::{KeyRange, scan_ranges, whole};
 use crate::rows::{RowCodec, split_entry};
 
 const FIRST_BATCH_ROWS: Threshold = Threshold::new(64, 1..=4);
-const FEW_ROWS: Threshold = Threshold::new(4, 1..=2);
 /// A scan that has looked at more rows than this goes on with several threads.
 const PARALLEL_FROM_ROWS: Threshold = Threshold::new(4096, 1..=16);
 /// Groups of helpers are handed on when there are so many.
@@ -49,7 +48,7 @@ pub struct ScanState {
     /// Rows read since the cursor was opened; no number once it is settled that one thread reads them.
     looked_at: Option<usize>,
     batch_rows: usize,
-    expects_few_rows: bool,
+    expected_rows: Option<usize>,
     yielded: u64,
     key_filters: Vec<KeyFilter>,
     partial: Option<Arc<PartialProgram>>,
@@ -86,8 +85,8 @@ impl ScanState {
         self.is_beyond_lists = false;
     }
 
-    pub fn expect_few_rows(&mut self) {
-        self.expects_few_rows = true;
+    pub fn expect_rows(&mut self, rows: usize) {
+        self.expected_rows = Some(rows);
     }
 
     /// Has helpers, should there be any, make groups of what they read.
@@ -109,8 +108,8 @@ impl ScanState {
 
     fn start(&mut self, scan: &Scan, context: &Context) -> SqlResult<()> {
         self.started = true;
-        self.batch_rows =
-            if self.expects_few_rows { FEW_ROWS.get() } else { FIRST_BATCH_ROWS.get() };
+        let expected = self.expected_rows.take().unwrap_or(usize::MAX);
+        self.batch_rows = expected.clamp(1, FIRST_BATCH_ROWS.get());
         if self.prepared.is_none() {
             let codec = context.codec(&scan.relation)?;
             let pushed =

@@ -131,6 +131,10 @@ impl AppendState {
         AppendState { nodes: inputs.iter().map(Node::new).collect(), current: 0, kept: None }
     }
 
+    pub fn expect_rows(&mut self, inputs: &[Plan], rows: usize) {
+        self.nodes.iter_mut().zip(inputs).for_each(|(node, plan)| node.expect_rows(plan, rows));
+    }
+
     pub fn next(
         &mut self,
         inputs: &[Plan],

@@ -13,7 +13,7 @@ use types::{Row, SqlResult};
 use crate::context::Context;
 use crate::keys::SortOrder;
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Batch, Input, Node};
 use crate::spill::{SpillFile, SpillReader, SpillWriter};
 
 /// Runs merged at a time.
@@ -44,6 +44,10 @@ impl SortState {
             ahead: None,
             input_is_done: false,
         }
+    }
+
+    pub fn input(&mut self) -> &mut Node {
+        &mut self.input.node
     }
 
     pub fn next(

@@ -71,7 +71,7 @@ impl TopNState {
     pub fn next(
         &mut self,
         input: &Plan,
-        keys: &[SortKey],
+        (keys, presorted): (&[SortKey], usize),
         limit: &Expr,
         offset: Option<&Expr>,
         with_ties: bool,
@@ -88,7 +88,7 @@ impl TopNState {
                 let mut rows = if limit == Some(0) {
                     Ready::Memory(Vec::new().into_iter())
                 } else {
-                    self.collect(input, keys, count, with_ties, context)?
+                    self.collect(input, (keys, presorted), count, with_ties, context)?
                 };
                 for _ in 0..offset {
                     context.check_interrupts()?;
@@ -111,7 +111,7 @@ impl TopNState {
     fn collect(
         &mut self,
         input: &Plan,
-        keys: &[SortKey],
+        (keys, presorted): (&[SortKey], usize),
         count: usize,
         with_ties: bool,
         context: &Context,
@@ -123,9 +123,26 @@ impl TopNState {
         let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT.get());
         // Once `count` rows are known, a row after the last of them is not wanted.
         let mut worst: Option<Keyed> = None;
-        while let Some(batch) = self.input.next(input, context)? {
+        // Of a presorted input, the last row that can be wanted is in the group of the row with the number `count`.
+        let (mut read, mut last_group): (usize, Option<Row>) = (0, None);
+        if presorted > 0 {
+            self.input.expect_rows(input, count.saturating_add(1));
+        }
+        'input: while let Some(batch) = self.input.next(input, context)? {
             for row in batch {
                 let key = order.keys(keys, &row, &scope)?;
+                if presorted > 0 {
+                    let values = if order.is_plain() { &row } else { &key };
+                    let is_later =
+                        |last: &Row| order.compare_prefix(last, values, presorted).is_ne();
+                    if last_group.as_ref().is_some_and(is_later) {
+                        break 'input;
+                    }
+                    read += 1;
+                    if read == count {
+                        last_group = Some(values.clone());
+                    }
+                }
                 if let Some(worst) = &worst {
                     let relation = order.compare_keyed((&key, &row), (&worst.0, &worst.1));
                     if relation.is_gt() || relation.is_eq() && !with_ties {

@@ -1,4 +1,5 @@
-//! Window functions: partitions are read whole, then every call is computed for each row.
+//! Window functions: partitions are read whole, then every call is computed for each row. If few rows are expected and the
+//! calls look only so far ahead, they are computed over ever longer beginnings of a partition instead.
 //!
 //! Aggregates over frames whose start stays are carried on; moving frames take rows back where the
 //! accumulator can, else each frame is computed anew. What does not fit the budget is
@@ -9,6 +10,7 @@ use std::ops::Range;
 use functions::FunctionBody;
 use functions::definition::{Accumulator, AggregateDef};
 use planner::expression::{Expr, SortKey, WindowCall};
+use planner::lookahead::{Lookahead, lookahead};
 use planner::plan::Plan;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
@@ -26,11 +28,37 @@ pub struct WindowState {
     /// The rows of a partition, and each call's results for them.
     ready: Option<(Drain<Row>, Vec<Drain<Datum>>)>,
     done: bool,
+    /// With the length of the next beginning.
+    early: Option<(Lookahead, usize)>,
+    begun: Option<Begun>,
 }
+
+/// The beginning of a partition that has not been read to its end.
+struct Begun {
+    key: HashKey,
+    rows: Paged<Row>,
+    yielded: usize,
+}
+
+/// Each beginning of a partition is so many times as long as the one before.
+const GROWTH: usize = 8;
 
 impl WindowState {
     pub fn new(input: &Plan) -> WindowState {
-        WindowState { input: Input::new(input), ahead: None, ready: None, done: false }
+        WindowState {
+            input: Input::new(input),
+            ahead: None,
+            ready: None,
+            done: false,
+            early: None,
+            begun: None,
+        }
+    }
+
+    pub fn expect_rows(&mut self, input: &Plan, calls: &[WindowCall], rows: usize) {
+        self.early = lookahead(calls)
+            .map(|ahead| (ahead, rows.saturating_add(ahead.rows).saturating_add(1)));
+        self.input.node.expect_rows(input, self.early.map_or(rows, |(_, length)| length));
     }
 
     pub fn next(
@@ -50,14 +78,38 @@ impl WindowState {
             if self.done {
                 return Ok(None);
             }
-            let Some(rows) = self.read_partition(input, partition_by, context)? else {
+            let yielded = self.begun.as_ref().map_or(0, |begun| begun.yielded);
+            let Some((key, rows)) = self.read_partition(input, partition_by, context)? else {
                 return Ok(None);
             };
             let partition = divide(rows, order_by, context)?;
-            let results =
-                calls.iter().map(|call| compute(call, &partition, context).map(Paged::drain));
-            let results = results.collect::<SqlResult<_>>()?;
-            self.ready = Some((partition.rows.drain(), results));
+            let results = calls.iter().map(|call| compute(call, &partition, context));
+            let results: Vec<Paged<Datum>> = results.collect::<SqlResult<_>>()?;
+            let count = partition.rows.count();
+            let is_whole = self.done || self.ahead.is_some();
+            if is_whole && yielded == 0 {
+                let results = results.into_iter().map(Paged::drain).collect();
+                self.ready = Some((partition.rows.drain(), results));
+                continue;
+            }
+            let mut end = count;
+            if let Some((ahead, length)) = self.early.as_mut().filter(|_| !is_whole) {
+                *length = length.saturating_mul(GROWTH);
+                end = count.saturating_sub(ahead.rows);
+                if ahead.has_peers {
+                    end = end.min(partition.peers(count - 1)?.start);
+                }
+            }
+            let rows = Paged::from_fn(end.saturating_sub(yielded), context, |number| {
+                let mut row = Row::clone(&*partition.rows.get(yielded + number)?);
+                for result in &results {
+                    row.push(Datum::clone(&*result.get(yielded + number)?));
+                }
+                Ok(row)
+            })?;
+            self.ready = Some((rows.drain(), Vec::new()));
+            let yielded = end.max(yielded);
+            self.begun = (!is_whole).then_some(Begun { key, rows: partition.rows, yielded });
         }
     }
 
@@ -80,14 +132,21 @@ impl WindowState {
         input: &Plan,
         partition_by: &[Expr],
         context: &Context,
-    ) -> SqlResult<Option<Paged<Row>>> {
+    ) -> SqlResult<Option<(HashKey, Paged<Row>)>> {
         let scope = context.scope();
         let (mut rows, mut current) = (PagedBuilder::new(context), None);
+        if let Some(begun) = self.begun.take() {
+            let mut earlier = begun.rows.drain();
+            while let Some(row) = earlier.take()? {
+                rows.push(row, context)?;
+            }
+            current = Some(begun.key);
+        }
         if let Some((key, row)) = self.ahead.take() {
             rows.push(row, context)?;
             current = Some(key);
         }
-        loop {
+        while self.early.is_none_or(|(_, length)| rows.count() < length) {
             let Some(row) = self.input.next_row(input, context)? else {
                 self.done = true;
                 break;
@@ -100,7 +159,7 @@ impl WindowState {
             current.get_or_insert(key);
             rows.push(row, context)?;
         }
-        current.map(|_| rows.finish()).transpose()
+        current.map(|key| Ok((key, rows.finish()?))).transpose()
     }
 }
 

@@ -266,6 +266,7 @@ fn an_update_touches_a_row_once() {
         Operator::Append {
             inputs: vec![filtered(&relation, None), filtered(&relation, None)],
             pruning: None,
+            order: Vec::new(),
         },
         4,
     );

@@ -179,7 +179,10 @@ fn with_ctes(root: Plan, ctes: Vec<Cte>) -> Arc<Statement> {
 #[test]
 fn a_with_query_is_computed_once_and_spills() {
     let scan = || plan(Operator::CteScan { id: 0 }, 1);
-    let root = plan(Operator::Append { inputs: vec![scan(), scan()], pruning: None }, 1);
+    let root = plan(
+        Operator::Append { inputs: vec![scan(), scan()], pruning: None, order: Vec::new() },
+        1,
+    );
     let cte = Cte { name: "c".to_owned(), plan: series_plan(1, 5_000), modifies: false };
     let env = MemoryEnv::new(20_000);
     let (rows, _) = run_statement(with_ctes(root, vec![cte]), &env).expect("valid");

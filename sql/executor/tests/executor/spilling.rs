@@ -155,6 +155,7 @@ fn the_first_rows_are_those_of_the_whole_sort() {
             let top = || Operator::TopN {
                 input: Box::new(values(&rows)),
                 keys: keys(),
+                presorted: 0,
                 limit: constant(limit),
                 offset: Some(constant(offset)),
                 with_ties: ties,

@@ -4,7 +4,7 @@ use catalog::IndexKey;
 use protocol::storage::Direction;
 
 use super::deparse::{expression, sort_keys};
-use crate::expression::{Aggregate, Expr};
+use crate::expression::{Aggregate, Expr, SortKey};
 use crate::plan::{
     BitmapSource, ConflictAction, EqualTo, Estimate, JoinKind, Operator, Plan, ProjectSetItem,
     Scan, ScanColumn, SetKind, Statement, Target,
@@ -105,6 +105,15 @@ fn over<'p>(name: &str, plan: &'p Plan, input: Node<'p>) -> Node<'p> {
     let mut node = leaf(name, String::new(), plan.estimate);
     node.outputs.clone_from(&input.outputs);
     node.children.push((None, input));
+    node
+}
+
+fn sort_over<'p>(plan: &'p Plan, input: Node<'p>, keys: &[SortKey], presorted: usize) -> Node<'p> {
+    let mut node = over(if presorted > 0 { "Incremental Sort" } else { "Sort" }, plan, input);
+    node.properties.push(("Sort Key", sort_keys(keys, &node.outputs)));
+    if presorted > 0 {
+        node.properties.push(("Presorted Key", sort_keys(&keys[..presorted], &node.outputs)));
+    }
     node
 }
 
@@ -260,22 +269,12 @@ impl Writer {
                 node
             }
             Operator::Sort { input, keys, presorted } => {
-                let inner = self.node(input);
-                let name = if *presorted > 0 { "Incremental Sort" } else { "Sort" };
-                let mut node = over(name, plan, inner);
-                node.properties.push(("Sort Key", sort_keys(keys, &node.outputs)));
-                if *presorted > 0 {
-                    let presorted = sort_keys(&keys[..*presorted], &node.outputs);
-                    node.properties.push(("Presorted Key", presorted));
-                }
-                node
+                sort_over(plan, self.node(input), keys, *presorted)
             }
-            Operator::TopN { input, keys, .. } => {
+            Operator::TopN { input, keys, presorted, .. } => {
                 // Shown as PostgreSQL would: Limit over Sort.
-                let inner = self.node(input);
-                let mut sort = over("Sort", plan, inner);
+                let mut sort = sort_over(plan, self.node(input), keys, *presorted);
                 sort.estimate.rows = input.estimate.rows;
-                sort.properties.push(("Sort Key", sort_keys(keys, &sort.outputs)));
                 sort.plan = Some(plan);
                 over("Limit", plan, sort)
             }
@@ -416,13 +415,17 @@ impl Writer {
                 node.children = vec![(None, left), (None, right)];
                 node
             }
-            Operator::Append { inputs, .. } => {
-                let mut node = leaf("Append", String::new(), estimate);
+            Operator::Append { inputs, order, .. } => {
+                let name = if order.is_empty() { "Append" } else { "Merge Append" };
+                let mut node = leaf(name, String::new(), estimate);
                 for input in inputs {
                     let child = self.node(input);
                     node.children.push((None, child));
                 }
                 node.outputs = plan.columns.iter().map(|column| column.name.clone()).collect();
+                if !order.is_empty() {
+                    node.properties.push(("Sort Key", sort_keys(order, &node.outputs)));
+                }
                 node
             }
             Operator::Recursive { start, step, .. } => {

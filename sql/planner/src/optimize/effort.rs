@@ -247,8 +247,8 @@ pub fn of_plan(plan: &Plan) -> Effort {
             of_all(&join.condition),
         ]),
         Operator::SetOperation { left, right, .. } => unbounded(&[of_plan(left), of_plan(right)]),
-        Operator::Append { inputs, pruning: None } => {
-            unbounded(&[highest(inputs.iter().map(of_plan))])
+        Operator::Append { inputs, pruning: None, order } => {
+            unbounded(&[highest(inputs.iter().map(of_plan)), of_sort(order)])
         }
         Operator::Append { pruning: Some(_), .. }
         | Operator::VirtualScan { .. }

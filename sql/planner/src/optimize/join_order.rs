@@ -8,9 +8,9 @@
 //! when the third joins. Only equalities within one type family count, because no others are transitive.
 
 use super::index_shape::KeyShape;
-use super::physical::Planner;
+use super::physical::{Need, Planner};
 use super::selectivity::{Comparison, as_column, comparison, stripped};
-use crate::expression::{Call, Expr};
+use crate::expression::{Call, Expr, SortKey};
 use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
 use crate::plan::{Estimate, JoinKind};
@@ -27,6 +27,8 @@ const LOOKUP_RANGE: f64 = 2.0;
 /// What following an entry of a secondary index to its row costs.
 const FETCHED_ROW: f64 = 0.6;
 const READ_ROW: f64 = 0.03;
+/// What a nested loop costs for each pair of rows.
+pub const PAIR: f64 = 0.0125;
 
 /// The cost of looking up the rows that belong to one row of the left side. `holds_row`: no other read follows.
 pub fn lookup_cost(unique: bool, holds_row: bool, found: f64) -> f64 {
@@ -265,6 +267,12 @@ struct Term {
     class: Option<usize>,
 }
 
+pub struct JoinOrder {
+    pub order: Vec<usize>,
+    /// It was chosen for the row goal: only a part of the first input is read.
+    pub stops_early: bool,
+}
+
 /// The order in which to join. The last nodes are the right sides of the filters.
 pub fn best(
     planner: &mut Planner<'_>,
@@ -272,10 +280,12 @@ pub fn best(
     terms: &[Expr],
     classes: &Classes,
     filters: &[Filter],
-) -> Vec<usize> {
+    need: &Need,
+) -> JoinOrder {
     let count = nodes.len();
+    let as_written = || JoinOrder { order: (0..count).collect(), stops_early: count <= 1 };
     if count <= 1 || count > MAXIMUM_INPUTS {
-        return (0..count).collect();
+        return as_written();
     }
     let inner = count - filters.len();
     let mut leaves = Vec::with_capacity(count);
@@ -335,9 +345,30 @@ pub fn best(
     for (place, node) in nodes.iter().enumerate() {
         leaves[place].lookups = lookups(planner, node, place, &terms, &joined);
     }
-    let search = Search { leaves, terms: joined, classes: classes.sets.len() };
-    let found = if count <= MAXIMUM_SEARCH { search.exhaustive() } else { search.greedy() };
-    found.unwrap_or_else(|| (0..count).collect())
+    let mut search =
+        Search { leaves, terms: joined, classes: classes.sets.len(), keeps_order: false };
+    let whole = |leaf: &Leaf| (leaf.depends == 0).then_some((leaf.rows, leaf.cost));
+    let starts: Vec<Start> = search.leaves.iter().map(whole).collect();
+    let Some(mut all_rows) = search.best(&starts) else { return as_written() };
+    if let Some(limit) = need.limit.filter(|limit| *limit < all_rows.rows) {
+        let fraction = limit / all_rows.rows;
+        let start = |(node, leaf): (&Logical, &Leaf)| {
+            let is_own = |key: &SortKey| walk::all_columns(&key.expression, &|id| node.makes(id));
+            let mut own = need.clone();
+            own.keep_order_while(is_own);
+            own.limit.filter(|_| leaf.depends == 0)?;
+            Some((leaf.rows * fraction, planner.first_rows_cost(node, &own.order, fraction)?))
+        };
+        let starts: Vec<Start> = nodes.iter().zip(&search.leaves).map(start).collect();
+        search.keeps_order = !need.order.is_empty();
+        if search.keeps_order {
+            all_rows.cost += planner.settings.sort_cost(all_rows.rows);
+        }
+        if let Some(first_rows) = search.best(&starts).filter(|one| one.cost <= all_rows.cost) {
+            return JoinOrder { order: first_rows.order, stops_early: true };
+        }
+    }
+    JoinOrder { order: all_rows.order, stops_early: false }
 }
 
 /// The inputs whose columns some terms use.
@@ -475,32 +506,56 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
         Logical::Join(join) => {
             let (left, left_cost) = size(planner, &join.left);
             let (right, right_cost) = size(planner, &join.right);
-            let kept = planner.estimator(left.max(right)).all(&join.on);
-            let all = left * right * kept;
-            let rows = match join.kind {
-                JoinKind::Inner => all,
-                JoinKind::Left => all.max(left),
-                JoinKind::Right => all.max(right),
-                JoinKind::Full => all.max(left + right),
-                JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
-                    let is_right = |id| join.right.makes(id);
-                    let partnered = partnered(planner, &join.on, &is_right, left, right);
-                    left * kept_fraction(join.kind, partnered)
-                }
-            };
-            (rows.max(1.0), left_cost + right_cost + (left + right) * planner.settings.cpu_row)
+            let rows = joined_rows(planner, join.kind, (&join.right, &join.on), (left, right));
+            (rows, left_cost + right_cost + (left + right) * planner.settings.cpu_row)
         }
         _ => (200.0, 100.0),
     }
+}
+
+/// The rows of a join whose sides have these numbers of rows.
+pub fn joined_rows(
+    planner: &Planner<'_>,
+    kind: JoinKind,
+    (right_side, on): (&Logical, &[Expr]),
+    (left, right): (f64, f64),
+) -> f64 {
+    let all = left * right * planner.estimator(left.max(right)).all(on);
+    let rows = match kind {
+        JoinKind::Inner => all,
+        JoinKind::Left => all.max(left),
+        JoinKind::Right => all.max(right),
+        JoinKind::Full => all.max(left + right),
+        JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
+            let is_right = |id| right_side.makes(id);
+            left * kept_fraction(kind, partnered(planner, on, &is_right, left, right))
+        }
+    };
+    rows.max(1.0)
+}
+
+/// The rows and the cost of an input, if it can be the first.
+type Start = Option<(f64, f64)>;
+
+struct Found {
+    order: Vec<usize>,
+    rows: f64,
+    cost: f64,
 }
 
 struct Search {
     leaves: Vec<Leaf>,
     terms: Vec<Term>,
     classes: usize,
+    /// The rows must stay in the order of the first input, so there are no hash joins.
+    keeps_order: bool,
 }
 
 impl Search {
+    fn best(&self, starts: &[Start]) -> Option<Found> {
+        if starts.len() <= MAXIMUM_SEARCH { self.exhaustive(starts) } else { self.greedy(starts) }
+    }
+
     /// Rows and cost after one more input; `None` if it needs columns of one that is not there yet.
     fn extend(&self, set: u64, rows: f64, cost: f64, place: usize) -> Option<(f64, f64)> {
         let leaf = &self.leaves[place];
@@ -527,17 +582,20 @@ impl Search {
             None => (rows * leaf.rows * selectivity).max(1.0),
         };
         let hash = leaf.cost + (rows + leaf.rows * 1.5) * 0.01;
-        let step = if equal { hash.min(look_up) } else { leaf.cost + rows * leaf.rows * 0.0125 };
+        let pairs = leaf.cost + rows.max(1.0) * leaf.rows * PAIR;
+        let step = match (equal, self.keeps_order) {
+            (true, false) => hash.min(look_up),
+            (true, true) => pairs.min(look_up),
+            (false, _) => pairs,
+        };
         Some((out, cost + step + out * 0.01))
     }
 
-    fn exhaustive(&self) -> Option<Vec<usize>> {
+    fn exhaustive(&self, starts: &[Start]) -> Option<Found> {
         let count = self.leaves.len();
         let mut table: Vec<Option<(f64, f64, usize)>> = vec![None; 1 << count];
-        for (place, leaf) in self.leaves.iter().enumerate() {
-            if leaf.depends == 0 {
-                table[1 << place] = Some((leaf.rows, leaf.cost, place));
-            }
+        for (place, start) in starts.iter().enumerate() {
+            table[1 << place] = start.map(|(rows, cost)| (rows, cost, place));
         }
         for set in 1..table.len() {
             let Some((rows, cost, _)) = table[set] else {
@@ -554,16 +612,17 @@ impl Search {
         }
         let mut order = Vec::with_capacity(count);
         let mut set = table.len() - 1;
+        let (rows, cost, _) = table[set]?;
         while set != 0 {
             let (_, _, last) = table[set]?;
             order.push(last);
             set &= !(1 << last);
         }
         order.reverse();
-        Some(order)
+        Some(Found { order, rows, cost })
     }
 
-    fn greedy(&self) -> Option<Vec<usize>> {
+    fn greedy(&self, starts: &[Start]) -> Option<Found> {
         let count = self.leaves.len();
         let mut order = Vec::with_capacity(count);
         let (mut set, mut rows, mut cost) = (0u64, 1.0, 0.0);
@@ -571,12 +630,8 @@ impl Search {
             let (place, step) = (0..count)
                 .filter(|place| set >> place & 1 == 0)
                 .filter_map(|place| {
-                    let leaf = &self.leaves[place];
-                    let step = if set == 0 {
-                        (leaf.depends == 0).then_some((leaf.rows, leaf.cost))
-                    } else {
-                        self.extend(set, rows, cost, place)
-                    };
+                    let step =
+                        if set == 0 { starts[place] } else { self.extend(set, rows, cost, place) };
                     step.map(|step| (place, step))
                 })
                 .min_by(|a, b| a.1.1.total_cmp(&b.1.1))?;
@@ -584,7 +639,7 @@ impl Search {
             set |= 1 << place;
             (rows, cost) = step;
         }
-        Some(order)
+        Some(Found { order, rows, cost })
     }
 }
 

@@ -5,7 +5,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
 use super::failures::ordered_conjunction;
-use super::join_order::{self, free_columns};
+use super::join_order::{self, PAIR, free_columns, lookup_cost, size};
 use super::physical::{Need, Physical, Planner};
 use super::push::substituted;
 use super::selectivity::{Comparison, comparison};
@@ -34,7 +34,6 @@ pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResul
             return planner.plan(cluster.rebuild().projected(wanted), &need);
         }
     }
-    need.limit = None;
     let Cluster { mut leaves, mut terms, rights, filters, .. } = cluster;
     if leaves.is_empty() {
         // All inputs were one row without columns, which the semi- and anti-joins still have to filter.
@@ -43,12 +42,13 @@ pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResul
     let mut classes = join_order::Classes::of(planner, &leaves, &mut terms);
     let inner = leaves.len();
     leaves.extend(rights);
-    let order = join_order::best(planner, &mut leaves, &terms, &classes, &filters);
+    let best = join_order::best(planner, &mut leaves, &terms, &classes, &filters, &need);
+    need.limit = need.limit.filter(|_| best.stops_early);
     let mut filters: Vec<Option<join_order::Filter>> = filters.into_iter().map(Some).collect();
     let mut slots: Vec<Option<Logical>> = leaves.into_iter().map(Some).collect();
     let mut current: Option<Logical> = None;
     let mut remaining = terms;
-    for place in order {
+    for place in best.order {
         let Some(leaf) = slots[place].take() else {
             continue;
         };
@@ -196,15 +196,24 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     let mut free = Vec::new();
     free_columns(&mut right, &mut free);
     let lateral = free.iter().any(|id| left.makes(*id));
+    let is_reference = planner.settings.is_reference;
+    // Only the left side of a join keeps its order and can look up the other.
+    if kind == JoinKind::Right
+        && !lateral
+        && !is_reference
+        && (!has_keys(&on, &left, &right)
+            || need.limit.is_some()
+            || size(planner, &right).0 * lookup_cost(false, false, 1.0) < size(planner, &left).1)
+    {
+        std::mem::swap(&mut left, &mut right);
+        kind = JoinKind::Left;
+        free.clear();
+        free_columns(&mut right, &mut free);
+    }
     // What comes from further out goes the same way as what comes from the left.
     // A join that keeps its right side reads that once for all left rows, with the outer values that the whole join has.
     let keeps_right = matches!(kind, JoinKind::Right | JoinKind::Full);
     let parameterized = !free.is_empty() && (lateral || !keeps_right);
-    let is_reference = planner.settings.is_reference;
-    if kind == JoinKind::Right && !lateral && !is_reference && !has_keys(&on, &left, &right) {
-        std::mem::swap(&mut left, &mut right);
-        kind = JoinKind::Left;
-    }
     let mut left_need = side_need(&both, &left);
     left_need = left_need.with(
         free.iter()
@@ -213,13 +222,17 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             .collect::<Vec<Expr>>()
             .iter(),
     );
-    if !lateral
-        && matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti)
-        && need.order.iter().all(|key| walk::all_columns(&key.expression, &|id| left.makes(id)))
-    {
+    if !matches!(kind, JoinKind::Right | JoinKind::Full) {
         left_need.order.clone_from(&need.order);
         left_need.limit = need.limit;
+        left_need.keep_order_while(|key| walk::all_columns(&key.expression, &|id| left.makes(id)));
     }
+    // May be less than one row, if that has many partners.
+    let mut left_goal = left_need.limit.map(|limit| {
+        let sides = (size(planner, &left).0, size(planner, &right).0);
+        limit * sides.0 / join_order::joined_rows(planner, kind, (&right, &on), sides)
+    });
+    left_need.limit = left_goal.map(|goal| goal.max(1.0));
     let right_need = side_need(&both, &right);
     let candidate = match (&right, lateral) {
         (Logical::Table(table), false)
@@ -243,11 +256,20 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
         .collect();
     let left_plan = planner.plan(left, &left_need)?;
     let left_rows = left_plan.plan.estimate.rows;
+    left_goal = left_goal.filter(|goal| {
+        *goal < left_rows && planner.presorted(&left_plan, &left_need.order).streams()
+    });
+    let keeps_order = left_goal.is_some() && !need.order.is_empty();
     let only_left = matches!(kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
     if let (Some((access, residual)), Logical::Table(table)) = (&candidate, &right) {
         let by_row = access.index.is_none_or(|at| table.relation.indexes[at].primary);
-        let per_row =
-            join_order::lookup_cost(access.unique, by_row || access.index_only, access.read);
+        // The first partner decides a semi- or anti-join.
+        let read = match only_left && residual.is_empty() {
+            true => access.read / access.estimate.rows.max(1.0),
+            false => access.read,
+        };
+        let cost_of = |read| lookup_cost(access.unique, by_row || access.index_only, read);
+        let per_row = cost_of(read);
         let look_up =
             left_plan.plan.estimate.total_cost + planner.settings.round_trip + left_rows * per_row;
         let alone = planner
@@ -260,7 +282,12 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             + alone.0
             + (left_rows + alone.1 * 1.5) * planner.settings.cpu_row
             + if planner.settings.hash_join { 0.0 } else { DISABLED };
-        if look_up < hash || keys.is_empty() {
+        let starts_sooner = left_goal.is_some_and(|goal| {
+            let per_right_row =
+                if keeps_order { goal.max(1.0) * PAIR } else { 1.5 * planner.settings.cpu_row };
+            goal.max(1.0) * cost_of(read * goal.min(1.0)) < alone.0 + alone.1 * per_right_row
+        });
+        if look_up < hash || keys.is_empty() || starts_sooner {
             let is_right = |id| right.makes(id);
             let partnered = join_order::partnered(planner, &on, &is_right, left_rows, alone.1);
             let (access, residual, table) = (access.clone(), residual.clone(), table.clone());
@@ -311,7 +338,13 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     } else {
         left_plan.order.clone()
     };
-    let hashable = !keys.is_empty() && frame.is_empty() && !parameterized;
+    // A hash join that spills loses the order of its left side, so all of that would be read and sorted.
+    let loops_sooner =
+        left_goal.filter(|_| keeps_order && settings.nested_loop).is_some_and(|goal| {
+            goal.max(1.0) * right_rows * PAIR
+                < left_estimate.total_cost * (1.0 - goal / left_rows) + settings.sort_cost(rows)
+        });
+    let hashable = !keys.is_empty() && frame.is_empty() && !parameterized && !loops_sooner;
     if hashable && (settings.hash_join || !settings.merge_join || !sortable(kind)) {
         let condition = finish_condition(planner, condition, &layout)?;
         let (mut left_keys, mut right_keys) = (Vec::new(), Vec::new());

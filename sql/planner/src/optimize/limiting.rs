@@ -5,7 +5,7 @@ use types::{Datum, SqlResult, SqlType, oid};
 use super::failures::may_fail;
 use super::physical::{Need, Physical, Planner};
 use crate::expression::{Expr, SortKey};
-use crate::logical::Limit;
+use crate::logical::{Limit, Logical};
 use crate::plan::{Estimate, Operator, Plan, SetKind};
 use crate::walk;
 
@@ -22,7 +22,7 @@ impl Planner<'_> {
             _ => None,
         };
         let mut inner =
-            need.clone().with(limit.with_ties.iter().flatten().map(|key| &key.expression));
+            need.unordered().with(limit.with_ties.iter().flatten().map(|key| &key.expression));
         inner.limit = match (&limit.limit, total) {
             (None, _) => None,
             (Some(_), Some(total)) => Some(total as f64),
@@ -52,14 +52,14 @@ impl Planner<'_> {
         }
         if ties.is_none()
             && !is_reference
-            && let (Operator::Sort { input: below, keys, .. }, Some(count)) =
+            && let (Operator::Sort { input: below, keys, presorted: 0 }, Some(count)) =
                 (&mut input.plan.operator, &count)
         {
             self.use_nearest(below, keys, count, offset.as_ref(), wanted);
         }
         let (layout, order) = (input.layout, input.order);
         let operator = match input.plan.operator {
-            Operator::Sort { input: below, keys, .. }
+            Operator::Sort { input: below, keys, presorted }
                 if count.is_some()
                     && !is_reference
                     && ties.as_deref().is_none_or(|ties| ties_alike(&keys, ties)) =>
@@ -67,6 +67,7 @@ impl Planner<'_> {
                 Operator::TopN {
                     input: below,
                     keys,
+                    presorted,
                     limit: count.take().unwrap_or(Expr::Constant {
                         value: Datum::Int8(i64::MAX),
                         ty: SqlType::new(oid::INT8),
@@ -104,6 +105,12 @@ impl Planner<'_> {
                 let mut wanted = wanted.iter();
                 columns.retain(|_| wanted.next() == Some(&true));
             }
+            return self.append(operation.inputs, operation.columns, None, need);
+        }
+        if operation.kind == SetKind::Union {
+            let columns = operation.columns.clone();
+            operation.all = true;
+            return self.distinct(Logical::SetOperation(Box::new(operation)), columns, need);
         }
         let mut inputs = Vec::with_capacity(operation.inputs.len());
         let mut estimate = Estimate::default();
@@ -111,37 +118,18 @@ impl Planner<'_> {
             let planned = self.plan(input, &Need::of(&columns))?;
             let planned = self.exactly(planned, &columns)?;
             estimate.total_cost += planned.plan.estimate.total_cost;
-            estimate.rows += planned.plan.estimate.rows;
-            inputs.push(planned.plan);
+            inputs.push(Box::new(planned.plan));
         }
-        let append = operation.kind == SetKind::Union;
-        let operator = if append {
-            Operator::Append { inputs, pruning: None }
-        } else {
-            let (Some(right), Some(left)) = (inputs.pop(), inputs.pop()) else {
-                return Err(types::SqlError::new(
-                    types::sqlstate::INTERNAL_ERROR,
-                    "a set operation requires two inputs",
-                ));
-            };
-            estimate.rows = left.estimate.rows;
-            Operator::SetOperation {
-                left: Box::new(left),
-                right: Box::new(right),
-                kind: operation.kind,
-                all: operation.all,
-            }
+        let (Some(right), Some(left)) = (inputs.pop(), inputs.pop()) else {
+            return Err(types::SqlError::new(
+                types::sqlstate::INTERNAL_ERROR,
+                "a set operation requires two inputs",
+            ));
         };
-        let made = self.physical(operator, operation.columns, estimate, Vec::new());
-        if !append || operation.all {
-            return Ok(made);
-        }
-        let mut estimate = made.plan.estimate;
-        estimate.total_cost += estimate.rows * self.settings.cpu_operator * 2.0;
-        estimate.startup_cost = estimate.total_cost;
-        let layout = made.layout;
-        let operator = Operator::Distinct { input: Box::new(made.plan) };
-        Ok(self.physical(operator, layout, estimate, Vec::new()))
+        estimate.rows = left.estimate.rows;
+        let operator =
+            Operator::SetOperation { left, right, kind: operation.kind, all: operation.all };
+        Ok(self.physical(operator, operation.columns, estimate, Vec::new()))
     }
 }
 

@@ -1,13 +1,17 @@
 //! From logical tree to physical plan: rewriting, choice of access paths and joins, costs.
 
 pub mod access;
+mod aggregation;
+mod append;
 pub mod bitmap;
 pub mod cost;
 pub mod decorrelate;
 pub mod disjunctions;
+mod distinct;
 mod effort;
 mod expression_statistics;
 pub mod extended;
+mod extremes;
 mod failures;
 pub mod finish;
 pub mod fold;
@@ -25,7 +29,9 @@ pub mod patterns;
 pub mod physical;
 mod postpone;
 pub mod push;
+mod row_goal;
 pub mod selectivity;
 mod semi_join;
 pub mod shaping;
 pub mod sublinks;
+mod windows;

@@ -17,7 +17,7 @@ use crate::plan::{
 };
 
 /// Plans a bound statement.
-pub fn plan_statement(binder: Binder<'_>, bound: Bound) -> SqlResult<Statement> {
+pub fn plan_statement(binder: Binder<'_>, bound: Bound, is_cursor: bool) -> SqlResult<Statement> {
     let parameters: Vec<SqlType> = binder.parameter_types()?;
     let mut planner = Planner {
         catalog: binder.catalog,
@@ -35,7 +35,7 @@ pub fn plan_statement(binder: Binder<'_>, bound: Bound) -> SqlResult<Statement> 
     drop_unused_markers(&mut bound, &mut planner.columns);
     let mut ctes = Vec::new();
     for cte in std::mem::take(&mut planner.columns.ctes) {
-        let plan = planner.bound(cte.bound)?;
+        let plan = planner.bound(cte.bound, false)?;
         planner.cte_rows.push(plan.estimate.rows);
         ctes.push(Cte { name: cte.name, plan, modifies: cte.modifies });
     }
@@ -46,7 +46,7 @@ pub fn plan_statement(binder: Binder<'_>, bound: Bound) -> SqlResult<Statement> 
         Bound::Delete(_) => StatementKind::Delete,
         Bound::Merge(_) => StatementKind::Merge,
     };
-    let root = planner.bound(bound)?;
+    let root = planner.bound(bound, is_cursor)?;
     // A target of which no column is read need not be readable.
     let mut relations = planner.columns.relations;
     relations.retain(|used| used.access != Access::Select || !used.columns.is_empty());
@@ -82,11 +82,13 @@ fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
 }
 
 impl Planner<'_> {
-    fn bound(&mut self, bound: Bound) -> SqlResult<Plan> {
+    fn bound(&mut self, bound: Bound, is_cursor: bool) -> SqlResult<Plan> {
         match bound {
             Bound::Query { input, outputs } => {
                 let columns: Vec<ColumnId> = outputs.iter().map(|output| output.id).collect();
-                let planned = self.plan_tree(input, &Need::of(&columns))?;
+                let mut need = Need::of(&columns);
+                need.limit = if is_cursor { self.cursor_goal(&input) } else { None };
+                let planned = self.plan_tree(input, &need)?;
                 let planned = self.exactly(planned, &columns)?;
                 let mut plan = planned.plan;
                 let named: Vec<OutputColumn> = plan

@@ -1,8 +1,73 @@
 //! Which order satisfies which.
 
 use crate::expression::{Expr, SortKey};
-use crate::plan::{JoinKind, Operator, Plan, Scan, ScanColumn};
+use crate::plan::{EqualTo, JoinKind, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
+
+/// Sort keys without constants and repetitions, and how many of the first ones an input is ordered by.
+pub struct Presorted {
+    pub keys: Vec<SortKey>,
+    pub ready: usize,
+}
+
+impl Presorted {
+    pub fn is_complete(&self) -> bool {
+        self.ready == self.keys.len()
+    }
+
+    /// Whether sorted rows come before all of the input is read.
+    pub fn streams(&self) -> bool {
+        self.ready > 0 || self.is_complete()
+    }
+}
+
+pub fn ascending(expression: Expr) -> SortKey {
+    SortKey { expression, descending: false, nulls_first: false }
+}
+
+/// An order that brings equal values of the `groups` together and starts like `wanted`: for each key, the position of its
+/// group and the key. The flag tells whether it has the first wanted key, if there is one.
+pub fn grouping_order(groups: &[Expr], wanted: &[SortKey]) -> (Vec<(usize, SortKey)>, bool) {
+    let mut order: Vec<(usize, SortKey)> = Vec::with_capacity(groups.len());
+    let leading = wanted.iter().map_while(|key| {
+        let position = groups.iter().position(|group| walk::same(group, &key.expression))?;
+        Some((position, key.clone()))
+    });
+    let serves = wanted.is_empty() || leading.clone().next().is_some();
+    for (position, key) in leading.chain(groups.iter().cloned().map(ascending).enumerate()) {
+        if order.iter().all(|known| known.0 != position) {
+            order.push((position, key));
+        }
+    }
+    (order, serves)
+}
+
+/// Whether an index condition gives this position the same value in all rows of a run of the plan.
+pub fn has_one_value(plan: &Plan, position: usize) -> bool {
+    limits::check();
+    let of_input = |input: &Plan| position < input.columns.len() && has_one_value(input, position);
+    match &plan.operator {
+        Operator::Scan(scan) => scans_one_value(scan, position),
+        Operator::Filter { input, .. } | Operator::LockRows { input, .. } => of_input(input),
+        Operator::Project { input, expressions } => {
+            matches!(expressions.get(position), Some(Expr::Column { index, .. }) if has_one_value(input, *index))
+        }
+        Operator::IndexJoin(join) => of_input(&join.left),
+        Operator::NestedLoop(join) => {
+            !matches!(join.kind, JoinKind::Right | JoinKind::Full) && of_input(&join.left)
+        }
+        // Not knowing it only costs a sort.
+        _ => false,
+    }
+}
+
+fn scans_one_value(scan: &Scan, position: usize) -> bool {
+    let (Some(index), [range]) = (scan.index, scan.ranges.as_slice()) else { return false };
+    let Some(ScanColumn::Attribute(attribute)) = scan.columns.get(position) else { return false };
+    let key = catalog::IndexKey::Column(scan.relation.columns[*attribute].number);
+    let mut equal = range.equal.iter().zip(&scan.relation.indexes[index].columns);
+    equal.any(|(to, column)| matches!(to, EqualTo::Value(_)) && column.key == key)
+}
 
 /// How many of the wanted keys the given order provides, from the first on. `constant` columns need no order, and where
 /// NULLs come does not matter for those that are `never_null`.

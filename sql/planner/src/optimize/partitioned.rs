@@ -1,4 +1,4 @@
-//! Reading a partitioned table: the partitions that its conditions leave, one after the other.
+//! Reading a partitioned table: the partitions that its conditions leave.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use types::{Datum, SqlResult, SqlType, oid};
 
 use super::physical::{Need, Physical, Planner};
 use super::push::renamed;
+use super::row_goal::mapped;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Logical, PartitionedTable, SetOperation};
 use crate::partitions::Pruning;
@@ -43,19 +44,10 @@ impl Planner<'_> {
                 }
             };
         }
-        let mut plans = Vec::with_capacity(inputs.len());
-        let mut estimate = Estimate::default();
-        for (number, (mut input, columns)) in (1..).zip(inputs) {
-            set_alias(&mut input, &format!("{}_{number}", table.alias));
-            let own: Vec<ColumnId> = pairs(&operation.columns, &columns)
-                .filter(|(root, _)| need.has(*root))
-                .map(|(_, own)| own)
-                .collect();
-            let planned = self.plan(input, &Need { limit: need.limit, ..Need::of(&own) })?;
-            let planned = self.exactly(planned, &own)?;
-            estimate.total_cost += planned.plan.estimate.total_cost;
-            estimate.rows += planned.plan.estimate.rows;
-            plans.push(planned.plan);
+        for (number, (input, columns)) in (1..).zip(&mut inputs) {
+            set_alias(input, &format!("{}_{number}", table.alias));
+            let own = pairs(&operation.columns, columns).filter(|(root, _)| need.has(*root));
+            *columns = own.map(|(_, own)| own).collect();
         }
         let pruning = match pruning.has_unknowns() {
             true => {
@@ -64,8 +56,7 @@ impl Planner<'_> {
             }
             false => None,
         };
-        let operator = Operator::Append { inputs: plans, pruning };
-        Ok(self.physical(operator, wanted, estimate, Vec::new()))
+        self.append(inputs, wanted, pruning, need)
     }
 
     /// A single partition is read as if the table were it.
@@ -79,12 +70,8 @@ impl Planner<'_> {
         let to = |from: &[ColumnId], to: &[ColumnId], id: ColumnId| {
             pairs(from, to).find(|pair| pair.0 == id).map_or(id, |pair| pair.1)
         };
-        let order = |keys: &[SortKey], from: &[ColumnId], to: &[ColumnId]| -> Vec<SortKey> {
-            let keys = keys.iter().map(|key| SortKey {
-                expression: renamed(key.expression.clone(), from, to),
-                ..key.clone()
-            });
-            keys.collect()
+        let order = |keys: &[SortKey], from: &[ColumnId], to: &[ColumnId]| {
+            mapped(keys, |key| renamed(key, from, to))
         };
         let columns: Vec<ColumnId> = need.columns.iter().map(|id| to(root, own, *id)).collect();
         let inner =

@@ -11,9 +11,10 @@ use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::failures::ordered_conjunction;
 use super::index_shape::IndexShape;
-use super::order::{never_null, provided};
+use super::join_order::size;
+use super::order::{Presorted, has_one_value, never_null, provided};
 use super::selectivity::{Estimator, as_column};
-use super::{disjunctions, fold, joins, postpone, push, sublinks};
+use super::{disjunctions, fold, joins, postpone, push, sublinks, windows};
 use crate::catalog_view::{CatalogView, Statistics};
 use crate::expression::{ExecParameter, Expr, SortKey};
 use crate::logical::{ColumnId, Columns, Logical, Table};
@@ -40,8 +41,9 @@ impl Physical {
 pub struct Need {
     /// Sorted, without duplicates.
     pub columns: Vec<ColumnId>,
+    /// A wish: the node above sorts what does not come in this order.
     pub order: Vec<SortKey>,
-    /// Rows that will be read, if few.
+    /// The row goal: how many rows will be read if they come in that order, or in that of its first keys.
     pub limit: Option<f64>,
 }
 
@@ -64,6 +66,21 @@ impl Need {
         self.columns.sort_unstable();
         self.columns.dedup();
         self
+    }
+
+    /// The row goal, if rows in this order can serve it.
+    pub(super) fn goal_in(&self, order: &[SortKey]) -> Option<f64> {
+        let first = &self.order[..self.order.len().min(1)];
+        self.limit.filter(|_| provided(order, first, &|_| true, &|_| false) == first.len())
+    }
+
+    /// The first keys of the order, as far as they pass the test. The row goal is lost with the first key.
+    pub(super) fn keep_order_while(&mut self, test: impl Fn(&SortKey) -> bool) {
+        let kept = self.order.iter().take_while(|key| test(key)).count();
+        if kept == 0 && !self.order.is_empty() {
+            self.limit = None;
+        }
+        self.order.truncate(kept);
     }
 
     pub(super) fn unordered(&self) -> Need {
@@ -158,7 +175,7 @@ impl<'a> Planner<'a> {
             Logical::Join(join) => joins::plan_join(self, *join, need),
             Logical::Filter { input, conditions } => {
                 // Conditions directly above inner joins take part in their planning.
-                let inner = need.clone().with(&conditions);
+                let mut inner = need.clone().with(&conditions);
                 let input = match *input {
                     Logical::Join(mut join)
                         if join.kind == crate::plan::JoinKind::Inner
@@ -168,8 +185,15 @@ impl<'a> Planner<'a> {
                         join.on.extend(conditions);
                         return joins::plan_join(self, *join, need);
                     }
+                    window @ Logical::Window { .. } if !self.settings.is_reference => {
+                        windows::limited_by_rank(window, &conditions)
+                    }
                     other => other,
                 };
+                if let Some(limit) = &mut inner.limit {
+                    let kept = self.estimator(size(self, &input).0).all(&conditions);
+                    *limit /= kept.max(f64::EPSILON);
+                }
                 let input = self.plan(input, &inner)?;
                 self.filter(input, conditions)
             }
@@ -177,95 +201,15 @@ impl<'a> Planner<'a> {
             Logical::Project { input, items } => self.project(*input, items, need),
             Logical::ProjectSet { input, calls } => self.project_set(*input, calls, need),
             Logical::Aggregate(aggregation) => self.aggregate(*aggregation, need),
-            Logical::Window { input, partition, order, mut calls } => {
-                calls.retain(|(id, call)| {
-                    need.has(*id)
-                        || call.arguments.iter().chain(&call.filter).any(walk::is_volatile)
-                });
-                if calls.is_empty() {
-                    return self.plan(*input, need);
-                }
-                let mut keys: Vec<SortKey> = partition
-                    .iter()
-                    .map(|key| SortKey {
-                        expression: key.clone(),
-                        descending: false,
-                        nulls_first: false,
-                    })
-                    .collect();
-                keys.extend(order.iter().cloned());
-                let mut inner = need.unordered().with(keys.iter().map(|key| &key.expression));
-                for (_, call) in &calls {
-                    let mut copy = call.clone();
-                    let mut used = Vec::new();
-                    walk::window_mut(&mut copy, &mut |expr| used.push(expr.clone()));
-                    inner = inner.with(&used);
-                }
-                inner.columns.retain(|id| calls.iter().all(|call| call.0 != *id));
-                inner.order.clone_from(&keys);
-                let input = self.plan(*input, &inner)?;
-                let input = self.sorted(input, &keys)?;
-                let (mut partition, mut order) = (partition, order);
-                for key in &mut partition {
-                    self.finish(key, &input.layout)?;
-                }
-                self.finish_keys(&mut order, &input.layout)?;
-                let mut layout = input.layout.clone();
-                let mut finished = Vec::with_capacity(calls.len());
-                for (id, call) in &mut calls {
-                    let mut failure = Ok(());
-                    let layout_in = &input.layout;
-                    walk::window_mut(call, &mut |expr| {
-                        if failure.is_ok() {
-                            failure = self.finish(expr, layout_in);
-                        }
-                    });
-                    failure?;
-                    layout.push(*id);
-                    finished.push(call.clone());
-                }
-                let mut estimate = input.plan.estimate;
-                estimate.total_cost +=
-                    estimate.rows * self.settings.cpu_row * finished.len() as f64;
-                let kept = input.order.clone();
-                let operator = Operator::Window {
-                    input: Box::new(input.plan),
-                    partition,
-                    order,
-                    calls: finished,
-                };
-                Ok(self.physical(operator, layout, estimate, kept))
+            Logical::Window { input, partition, order, calls } => {
+                self.window(*input, (partition, order), calls, need)
             }
-            Logical::Distinct { input, columns } => {
-                let mut inner = Need::of(&columns);
-                inner.order.clone_from(&need.order);
-                let input = self.plan(*input, &inner)?;
-                let input = self.exactly(input, &columns)?;
-                let mut estimate = input.plan.estimate;
-                estimate.total_cost += estimate.rows * self.settings.cpu_operator * 2.0;
-                estimate.startup_cost = estimate.total_cost;
-                let keys: Vec<Expr> = columns.iter().map(|id| self.columns.column(*id)).collect();
-                estimate.rows = self.estimator(estimate.rows).groups(keys.iter());
-                let operator = Operator::Distinct { input: Box::new(input.plan) };
-                Ok(self.physical(operator, columns, estimate, Vec::new()))
-            }
-            Logical::DistinctOn { input, keys, .. } => {
-                let inner = need.clone().with(&keys);
-                let input = self.plan(*input, &inner)?;
-                let mut estimate = input.plan.estimate;
-                estimate.rows = self.estimator(estimate.rows).groups(keys.iter());
-                let mut keys = keys;
-                for key in &mut keys {
-                    self.finish(key, &input.layout)?;
-                }
-                let (layout, order) = (input.layout, input.order);
-                let operator = Operator::DistinctOn { input: Box::new(input.plan), keys };
-                Ok(self.physical(operator, layout, estimate, order))
-            }
+            Logical::Distinct { input, columns } => self.distinct(*input, columns, need),
+            Logical::DistinctOn { input, keys, .. } => self.distinct_on(*input, keys, need),
             Logical::Sort { input, keys } => {
                 let mut inner = need.unordered().with(keys.iter().map(|key| &key.expression));
                 inner.order.clone_from(&keys);
-                inner.limit = need.limit;
+                inner.limit = need.goal_in(&keys);
                 let input = self.plan(*input, &inner)?;
                 self.sorted(input, &keys)
             }
@@ -366,24 +310,13 @@ impl<'a> Planner<'a> {
             return self.virtual_table(table, &wanted, need);
         }
         let accesses = self.accesses(&table, &[], &|id| wanted.has(id));
-        let not_null = |expr: &Expr| {
-            let attribute = as_column(expr).and_then(|id| id.checked_sub(table.first));
-            attribute.and_then(|at| table.relation.columns.get(at)).is_some_and(|own| own.not_null)
-        };
         let mut best: Option<(f64, Access)> = None;
         for access in accesses {
-            let constant = |expr: &Expr| is_fixed(expr, &table.filter);
-            let ready = !need.order.is_empty()
-                && provided(&access.order, &need.order, &not_null, &constant) == need.order.len();
-            let mut total = access.estimate.total_cost;
-            let rows = access.estimate.rows;
-            if !need.order.is_empty() && !ready {
-                total += self.settings.sort_cost(rows);
-            } else if let Some(limit) = need.limit {
-                let part = (limit / rows.max(1.0)).min(1.0);
-                let startup = access.estimate.startup_cost;
-                total = startup + (total - startup) * part;
-            }
+            let Estimate { total_cost, rows, .. } = access.estimate;
+            let fraction = need.limit.map_or(1.0, |limit| limit / rows.max(1.0));
+            let total = self
+                .first_rows_of_access(&table, &access, &need.order, fraction)
+                .unwrap_or_else(|| total_cost + self.settings.sort_cost(rows));
             if best.as_ref().is_none_or(|known| total < known.0) {
                 best = Some((total, access));
             }
@@ -543,6 +476,25 @@ impl<'a> Planner<'a> {
 
     /// The input in this order: as it is, or sorted.
     pub fn sorted(&mut self, input: Physical, keys: &[SortKey]) -> SqlResult<Physical> {
+        let presorted = self.presorted(&input, keys);
+        if presorted.is_complete() {
+            return Ok(input);
+        }
+        let mut finished = presorted.keys.clone();
+        self.finish_keys(&mut finished, &input.layout)?;
+        let mut estimate = input.plan.estimate;
+        let groups = self.groups_of(&presorted.keys[..presorted.ready], estimate.rows);
+        let total = estimate.total_cost + self.sort_in_groups(estimate.rows, groups);
+        estimate.startup_cost += (total - estimate.startup_cost) / groups;
+        estimate.total_cost = total + estimate.rows * self.settings.cpu_operator;
+        let layout = input.layout;
+        let input = Box::new(input.plan);
+        let operator = Operator::Sort { input, keys: finished, presorted: presorted.ready };
+        Ok(self.physical(operator, layout, estimate, presorted.keys))
+    }
+
+    /// How much of this order the input has already.
+    pub(super) fn presorted(&self, input: &Physical, keys: &[SortKey]) -> Presorted {
         let mut unique: Vec<SortKey> = Vec::with_capacity(keys.len());
         for key in keys {
             let again = unique.iter().any(|known| walk::same(&known.expression, &key.expression));
@@ -550,29 +502,19 @@ impl<'a> Planner<'a> {
                 unique.push(key.clone());
             }
         }
-        let fixed = fixed_columns(&input.plan);
-        let constant = |expr: &Expr| match expr {
-            Expr::Column { index, .. } => {
-                input.layout.iter().position(|id| id == index).is_some_and(|at| fixed.contains(&at))
-            }
-            _ => false,
+        let constant = |expr: &Expr| {
+            let Expr::Column { index, .. } = expr else { return false };
+            let position = input.layout.iter().position(|id| id == index);
+            position.is_some_and(|position| has_one_value(&input.plan, position))
         };
-        let ready = match self.settings.is_reference {
+        let mut ready = match self.settings.is_reference {
             true => 0,
             false => provided(&input.order, &unique, &|key| input.is_never_null(key), &constant),
         };
-        if ready == unique.len() {
-            return Ok(input);
+        if ready < unique.len() && unique[..ready].iter().all(|key| constant(&key.expression)) {
+            ready = 0;
         }
-        let mut finished = unique.clone();
-        self.finish_keys(&mut finished, &input.layout)?;
-        let mut estimate = input.plan.estimate;
-        estimate.startup_cost = estimate.total_cost + self.settings.sort_cost(estimate.rows);
-        estimate.total_cost = estimate.startup_cost + estimate.rows * self.settings.cpu_operator;
-        let layout = input.layout;
-        let operator =
-            Operator::Sort { input: Box::new(input.plan), keys: finished, presorted: ready };
-        Ok(self.physical(operator, layout, estimate, unique))
+        Presorted { keys: unique, ready }
     }
 
     pub(super) fn finish_keys(
@@ -606,37 +548,4 @@ fn function_rows(calls: &[crate::plan::SetCall]) -> f64 {
             }
         })
         .fold(1.0, f64::max)
-}
-
-/// Whether a column is compared for equality with a constant.
-fn is_fixed(expr: &Expr, terms: &[Expr]) -> bool {
-    let Some(id) = as_column(expr) else {
-        return false;
-    };
-    terms.iter().any(|term| {
-        matches!(super::selectivity::comparison(term),
-            Some((left, super::selectivity::Comparison::Equal, right))
-                if as_column(left) == Some(id) && walk::all_columns(right, &|_| false)
-                    || as_column(right) == Some(id) && walk::all_columns(left, &|_| false))
-    })
-}
-
-/// Output positions of a scan that have one value only.
-fn fixed_columns(plan: &Plan) -> Vec<usize> {
-    let Operator::Scan(scan) = &plan.operator else {
-        return Vec::new();
-    };
-    let (Some(index), Some(range)) = (scan.index, scan.ranges.first()) else {
-        return Vec::new();
-    };
-    let mut fixed = Vec::new();
-    for (to, column) in range.equal.iter().zip(&scan.relation.indexes[index].columns) {
-        if let (crate::plan::EqualTo::Value(_), catalog::IndexKey::Column(number)) =
-            (to, &column.key)
-        {
-            let attribute = ScanColumn::Attribute(*number as usize - 1);
-            fixed.extend(scan.columns.iter().position(|known| *known == attribute));
-        }
-    }
-    fixed
 }

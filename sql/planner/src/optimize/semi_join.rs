@@ -3,7 +3,7 @@
 use types::SqlResult;
 
 use super::access::Access;
-use super::join_order::{free_columns, lookup_cost, size};
+use super::join_order::{free_columns, joined_rows, lookup_cost, size};
 use super::joins::{equal_sides, index_join, lookup, plan_pair, side_need};
 use super::physical::{Need, Physical, Planner};
 use super::selectivity::{as_column, comparison};
@@ -37,7 +37,8 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
         None => access.estimate.total_cost.max(SCAN_COST_MIN),
     };
     let alone = planner.accesses(table, &[], &|id| table_need.has(id)).into_iter().map(cost_alone);
-    if subquery_rows(planner, &join.right) * per_row >= alone.fold(f64::INFINITY, f64::min) {
+    let alone = alone.chain(first_rows_cost(planner, &join, need)).fold(f64::INFINITY, f64::min);
+    if subquery_rows(planner, &join.right) * per_row >= alone {
         return plan_pair(planner, join, need);
     }
     keys.sort_unstable();
@@ -48,6 +49,17 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
     let estimate = values.plan.estimate;
     let cost = estimate.total_cost + planner.settings.round_trip + estimate.rows * per_row;
     index_join(planner, JoinKind::Inner, values, table, access, residual, &table_need, cost, 1.0)
+}
+
+/// What the row goal costs if the table is read in the wanted order, and each row looks up its partner.
+fn first_rows_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64> {
+    let (limit, Logical::Table(subquery)) = (need.limit?, &join.right) else { return None };
+    lookup(planner, subquery, &join.left, &join.on, &Need::default())?;
+    let sides = (size(planner, &join.left).0, size(planner, &join.right).0);
+    let fraction =
+        (limit / joined_rows(planner, join.kind, (&join.right, &join.on), sides)).min(1.0);
+    let lookups = sides.0 * fraction * lookup_cost(false, true, 1.0);
+    Some(planner.first_rows_cost(&join.left, &need.order, fraction)? + lookups)
 }
 
 /// The subquery's column in an equality, if values that DISTINCT keeps apart cannot match the same row, nor the reverse.

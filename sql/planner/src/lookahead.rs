@@ -1,0 +1,69 @@
+//! How many later rows of its partition the result of a window function depends on.
+//!
+//! If that is bounded, the first results can be computed before the whole partition is read.
+
+use functions::FunctionBody;
+use types::{Datum, oid};
+
+use crate::expression::{Expr, FrameBound, FrameMode, WindowCall};
+use crate::walk;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lookahead {
+    pub rows: usize,
+    /// Also all rows that sort as the current one does.
+    pub has_peers: bool,
+}
+
+/// The lookahead of all calls together. `None` if one needs the whole partition, or must not be evaluated twice.
+pub fn lookahead<'c>(calls: impl IntoIterator<Item = &'c WindowCall>) -> Option<Lookahead> {
+    calls.into_iter().try_fold(Lookahead::default(), |all, call| {
+        let own = of_call(call)?;
+        Some(Lookahead { rows: all.rows.max(own.rows), has_peers: all.has_peers || own.has_peers })
+    })
+}
+
+fn of_call(call: &WindowCall) -> Option<Lookahead> {
+    let has_effects = |value: &Expr| walk::is_volatile(value) || walk::has_subplan(value);
+    if !is_builtin(call) || call.arguments.iter().chain(&call.filter).any(has_effects) {
+        return None;
+    }
+    if matches!(call.function.body, FunctionBody::Aggregate(_)) {
+        return of_frame(call);
+    }
+    let offset = || call.arguments.get(1).map_or(Some(1), integer);
+    let forward = match &*call.function.name {
+        "row_number" | "rank" | "dense_rank" => 0,
+        "lag" => offset()?.saturating_neg(),
+        "lead" => offset()?,
+        "first_value" | "last_value" | "nth_value" => return of_frame(call),
+        // The others depend on the size of the partition.
+        _ => return None,
+    };
+    let rows = usize::try_from(forward).unwrap_or(0);
+    (rows == 0 || !call.ignore_nulls).then_some(Lookahead { rows, has_peers: false })
+}
+
+fn of_frame(call: &WindowCall) -> Option<Lookahead> {
+    let has_peers = call.frame.mode != FrameMode::Rows;
+    let rows = match &call.frame.end {
+        FrameBound::UnboundedPreceding | FrameBound::Preceding(..) | FrameBound::CurrentRow => 0,
+        FrameBound::Following(offset, _) if !has_peers => usize::try_from(integer(offset)?).ok()?,
+        FrameBound::Following(..) | FrameBound::UnboundedFollowing => return None,
+    };
+    Some(Lookahead { rows, has_peers })
+}
+
+pub(crate) fn is_builtin(call: &WindowCall) -> bool {
+    call.function.oid < oid::FIRST_USER_OID
+}
+
+/// The value of an integer constant.
+pub(crate) fn integer(value: &Expr) -> Option<i64> {
+    match value {
+        Expr::Constant { value: Datum::Int2(value), .. } => Some(i64::from(*value)),
+        Expr::Constant { value: Datum::Int4(value), .. } => Some(i64::from(*value)),
+        Expr::Constant { value: Datum::Int8(value), .. } => Some(*value),
+        _ => None,
+    }
+}

@@ -1,0 +1,118 @@
+//! Plans `min` and `max` without GROUP BY as reads of the first row in an index's order.
+//!
+//! The aggregate stays above that row, so that no row gives NULL.
+
+use types::{Datum, SqlResult, SqlType, oid};
+
+use super::join_order::size;
+use super::physical::{Need, Physical, Planner};
+use super::push::push;
+use super::selectivity::stripped;
+use crate::expression::{Aggregate, Expr, SortKey};
+use crate::logical::{Aggregation, Limit, Logical};
+use crate::plan::{Estimate, JoinKind, NestedLoop, Operator};
+use crate::{families, tree, walk};
+
+impl Planner<'_> {
+    /// One aggregation over at most one row for each aggregate, if all are extremes and that costs less.
+    pub(super) fn extreme_probes(&mut self, whole: &mut Aggregation) -> Option<Vec<Aggregation>> {
+        let is_one_group = whole.keys.is_empty() && whole.sets.len() == 1 && whole.mask.is_none();
+        if !is_one_group || whole.failed.is_some() || self.settings.is_reference {
+            return None;
+        }
+        let keys = whole.aggregates.iter().map(|(_, call)| self.extreme_key(call));
+        let keys: Vec<SortKey> = keys.collect::<Option<_>>()?;
+        if keys.is_empty()
+            || !is_scan(&whole.input)
+            || tree::is_volatile(&mut whole.input, &mut self.columns.subqueries)
+        {
+            return None;
+        }
+        let (rows, mut budget) = size(self, &whole.input);
+        budget += rows * self.settings.cpu_operator * keys.len() as f64;
+        let mut probes = Vec::with_capacity(keys.len());
+        for (key, call) in keys.into_iter().zip(&whole.aggregates) {
+            let operand = Box::new(key.expression.clone());
+            let input = push(whole.input.clone(), vec![Expr::IsNull { operand, negated: true }]);
+            let fraction = 1.0 / size(self, &input).0;
+            // NULLs are left out, so the index may have them at either end.
+            let orders = [key.clone(), SortKey { nulls_first: !key.nulls_first, ..key }];
+            let costs = orders.into_iter().filter_map(|key| {
+                Some((self.first_rows_cost(&input, std::slice::from_ref(&key), fraction)?, key))
+            });
+            let (cost, key) = costs.min_by(|a, b| a.0.total_cmp(&b.0))?;
+            budget -= cost;
+            let one = Expr::Constant { value: Datum::Int8(1), ty: SqlType::new(oid::INT8) };
+            let input = Logical::Sort { input: Box::new(input), keys: vec![key] };
+            let first = Limit { input, limit: Some(one), offset: None, with_ties: None };
+            probes.push(Aggregation {
+                input: Logical::Limit(Box::new(first)),
+                keys: Vec::new(),
+                sets: whole.sets.clone(),
+                aggregates: vec![call.clone()],
+                mask: None,
+                failed: None,
+            });
+        }
+        (budget > 0.0).then_some(probes)
+    }
+
+    /// The order whose first value is the aggregate's result.
+    fn extreme_key(&self, call: &Aggregate) -> Option<SortKey> {
+        let descending = match &*call.function.name {
+            "min" => false,
+            "max" => true,
+            _ => return None,
+        };
+        let [argument] = call.arguments.as_slice() else { return None };
+        let is_plain = call.function.oid < oid::FIRST_USER_OID
+            && call.filter.is_none()
+            && call.order_by.is_empty()
+            && !walk::is_volatile(argument)
+            && !walk::has_subplan(argument)
+            && !families::is_composite(self.catalog.types(), argument);
+        let expression = stripped(argument).clone();
+        is_plain.then_some(SortKey { expression, descending, nulls_first: descending })
+    }
+
+    /// The single rows of the probes, side by side.
+    pub(super) fn extremes(&mut self, probes: Vec<Aggregation>) -> SqlResult<Physical> {
+        let mut joined: Option<Physical> = None;
+        for probe in probes {
+            let right = self.groups(probe, &Need::default())?;
+            joined = Some(match joined {
+                None => right,
+                Some(left) => {
+                    let cost = left.plan.estimate.total_cost + right.plan.estimate.total_cost;
+                    let estimate =
+                        Estimate { startup_cost: cost, total_cost: cost, rows: 1.0, width: 0 };
+                    let layout = [left.layout, right.layout].concat();
+                    let join = NestedLoop {
+                        left: left.plan,
+                        right: right.plan,
+                        kind: JoinKind::Inner,
+                        parameters: Vec::new(),
+                        condition: None,
+                    };
+                    let operator = Operator::NestedLoop(Box::new(join));
+                    self.physical(operator, layout, estimate, Vec::new())
+                }
+            });
+        }
+        Ok(joined.expect("there is a probe for each of at least one aggregate"))
+    }
+}
+
+/// Whether the tree only filters and projects rows of tables.
+fn is_scan(node: &Logical) -> bool {
+    limits::check();
+    match node {
+        Logical::Table(_) => true,
+        Logical::Filter { input, .. }
+        | Logical::Project { input, .. }
+        | Logical::Barrier { input } => is_scan(input),
+        Logical::SetOperation(operation) => operation.inputs.iter().all(|input| is_scan(&input.0)),
+        // Anything else is aggregated as it is.
+        _ => false,
+    }
+}
