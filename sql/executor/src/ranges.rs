@@ -6,11 +6,16 @@ use limits::Checked;
 use planner::plan::{Bound, EqualTo, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
 use types::{Datum, SqlResult};
 
-use crate::context::internal;
+use crate::context::{internal, read_error};
+use crate::environment::ReadRequest;
 use crate::evaluate::{Scope, evaluate};
 use crate::rows::{IndexCodec, RowCodec};
+
+/// A skip scan that finds more values than this reads all entries instead.
+const SKIPPED_VALUES_MAX: Threshold = Threshold::new(4096, 1..=4);
 
 /// Keys to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,17 +76,57 @@ pub fn scan_ranges(
         return Ok(disjoint(points.collect()));
     }
     let index = index.ok_or_else(|| internal("range scan on a table without a primary key"))?;
-    let mut ranges = Vec::with_capacity(scan.ranges.len());
-    for range in &scan.ranges {
-        index_range(range, codec, index, row, scope, &mut ranges)?;
-    }
-    if ranges.len() > 1 {
-        ranges = disjoint(ranges);
-    }
+    let mut ranges = index_ranges(&scan.ranges, codec, index, row, scope)?;
     if scan.direction == Direction::Descending {
         ranges.reverse();
     }
     Ok(ranges)
+}
+
+/// The keys of an index that any of the conditions selects, ascending.
+pub fn index_ranges(
+    conditions: &[IndexRange],
+    codec: &RowCodec,
+    index: &IndexCodec,
+    row: &[Datum],
+    scope: &Scope<'_>,
+) -> SqlResult<Vec<KeyRange>> {
+    let mut ranges = Vec::with_capacity(conditions.len());
+    for range in conditions {
+        index_range(range, codec, index, row, scope, &mut ranges)?;
+    }
+    Ok(if ranges.len() > 1 { disjoint(ranges) } else { ranges })
+}
+
+/// The `prefixes`, each with every value that follows it in the index; `None` if there are too many.
+fn with_each_value(
+    prefixes: &[Vec<u8>],
+    column: &KeyColumn,
+    scope: &Scope<'_>,
+) -> SqlResult<Option<Vec<Vec<u8>>>> {
+    let Some(context) = scope.context else { return Ok(None) };
+    let mut found = Vec::new();
+    for prefix in prefixes {
+        let (mut start, end) = (Bytes::copy_from_slice(prefix), after(prefix));
+        while start < end {
+            context.check_interrupts()?;
+            let (direction, limit) = (Direction::Ascending, Some(1));
+            let request = ReadRequest { start, end: end.clone(), direction, filter: None, limit };
+            let (mut cursor, mut first) = (context.scan(request)?, Vec::new());
+            while cursor.next_batch(&mut first, 1).map_err(read_error)? && first.is_empty() {}
+            let Some(entry) = first.first() else { break };
+            let mut rest = &entry.key[prefix.len()..];
+            if found.len() >= SKIPPED_VALUES_MAX.get()
+                || key::decode_column(&mut rest, column).is_err()
+            {
+                return Ok(None);
+            }
+            let value = entry.key[..entry.key.len() - rest.len()].to_vec();
+            start = after(&value);
+            found.push(value);
+        }
+    }
+    Ok(Some(found))
 }
 
 /// Sorts ranges and joins those that overlap.
@@ -140,6 +185,18 @@ fn index_range(
                     key::encode_column(&Datum::Null, column, prefix)?;
                 }
             }
+            EqualTo::Each => {
+                has_null = true;
+                let Some(longer) = with_each_value(&prefixes, column, scope)? else {
+                    let all = |prefix: Vec<u8>| KeyRange::Range {
+                        end: after(&prefix),
+                        start: prefix.into(),
+                    };
+                    out.extend(prefixes.into_iter().map(all));
+                    return Ok(());
+                };
+                prefixes = longer;
+            }
             EqualTo::AnyOf(expression) => {
                 let Datum::Array(array) = evaluate(expression, row, scope)? else {
                     return Ok(());
@@ -161,7 +218,7 @@ fn index_range(
             }
         }
     }
-    let bounded = range.low.is_some() || range.high.is_some();
+    let bounded = range.low.is_some() || range.high.is_some() || range.not_null;
     if !bounded {
         let complete = range.equal.len() == index.columns.len();
         let is_point =

@@ -86,6 +86,7 @@ fn point_plan(statement: &Statement) -> Option<(&Scan, Option<&[Expr]>)> {
         walk(expression, &mut |part| asks |= matches!(part, Expr::SubPlan(_)));
         asks
     };
-    let has_subquery = scan.filter.iter().chain(expressions.into_iter().flatten()).any(asks);
+    let has_subquery =
+        scan.filter.iter().chain(expressions.into_iter().flatten()).chain(range.values()).any(asks);
     (is_point && !has_subquery).then_some((scan, expressions))
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use functions::{EvalContext, FunctionBody, FunctionDef, FunctionKind, Volatility};
-use types::datetime::Zone;
+use types::datetime::{self, DAY_MICROSECONDS, SECOND_MICROSECONDS, Zone};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::expression::{Call, Expr};
@@ -30,6 +30,29 @@ pub(crate) static AS_TIMESTAMP: FunctionDef =
 /// Likewise a date or `timestamp`, as operators compare it with a `timestamptz`.
 pub(crate) static AS_TIMESTAMPTZ: FunctionDef =
     define("timestamptz", FunctionBody::Scalar(as_timestamptz));
+
+/// `(timestamptz, is high)`: a bound on the `timestamp` values that are not below it, or with `is high` not above it.
+pub(crate) static TIMESTAMP_BOUND: FunctionDef = define(
+    "timestamp_bound",
+    FunctionBody::Scalar(|session, arguments| {
+        Ok(local_bound(session, arguments).map_or(Datum::Null, Datum::Timestamp))
+    }),
+);
+/// Likewise on `date` values, for a `timestamp` or `timestamptz`.
+pub(crate) static DATE_BOUND: FunctionDef = define(
+    "date_bound",
+    FunctionBody::Scalar(|session, arguments| {
+        let day = |local| match local {
+            i64::MIN => i32::MIN,
+            finite if finite < datetime::END_TIMESTAMP => {
+                finite.div_euclid(DAY_MICROSECONDS) as i32
+            }
+            i64::MAX => i32::MAX,
+            _ => (datetime::END_TIMESTAMP / DAY_MICROSECONDS) as i32,
+        };
+        Ok(local_bound(session, arguments).map(day).map_or(Datum::Null, Datum::Date))
+    }),
+);
 
 /// The version stamp of the rows that the session's transaction writes.
 pub fn transaction_stamp(session: &dyn EvalContext) -> u32 {
@@ -84,6 +107,21 @@ fn as_timestamptz(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
         return Ok(Datum::Null);
     }
     functions::moment(&arguments[0], true, &Zone::of(session.formats())).map(Datum::TimestampTz)
+}
+
+/// Around a change of the zone's offset, local times are not in the order of their instants. So the bound takes the least
+/// or the greatest offset of the surrounding days.
+fn local_bound(session: &dyn EvalContext, arguments: &[Datum]) -> Option<i64> {
+    let instant = match arguments[0] {
+        Datum::TimestampTz(instant) if instant != i64::MIN && instant != i64::MAX => instant,
+        Datum::TimestampTz(local) | Datum::Timestamp(local) => return Some(local),
+        _ => return None,
+    };
+    let zone = Zone::of(session.formats());
+    let offsets = (-2..=2).map(|days| zone.offset_at(instant + days * DAY_MICROSECONDS));
+    let offset =
+        if matches!(arguments[1], Datum::Bool(true)) { offsets.max() } else { offsets.min() };
+    Some(instant.saturating_add(i64::from(offset?) * SECOND_MICROSECONDS))
 }
 
 fn check_record(

@@ -58,7 +58,9 @@ fn restricting(comparison: selectivity::Comparison) -> Option<Comparison> {
 }
 
 fn is_free(value: &Expr) -> bool {
-    walk::all_columns(value, &|_| false) && !walk::has_subplan(value) && !walk::is_volatile(value)
+    walk::all_columns(value, &|_| false)
+        && !walk::has_correlated_subplan(value)
+        && !walk::is_volatile(value)
 }
 
 /// The keys of all levels, to be found in conditions over the root's columns.

@@ -239,7 +239,7 @@ pub struct Scan {
     pub filter: Option<Expr>,
     /// A constant bound on the rows wanted, after filtering.
     pub limit: Option<u64>,
-    /// Inverted indexes say which rows to read, in storage order; `index` and `ranges` are empty then.
+    /// Indexes say which rows to read, in storage order; `index` and `ranges` are empty then.
     pub bitmap: Option<Box<Bitmap>>,
     /// An approximate index on vectors says which rows are worth a look, for a sort by distance above that wants a few;
     /// `index` is that index then, and `ranges` are empty.
@@ -281,7 +281,7 @@ impl Effort {
     }
 }
 
-/// How inverted indexes find a scan's rows. They find all for which the conditions hold, and perhaps others: the
+/// How inverted indexes, or several indexes together, find a scan's rows. They find all for which the conditions hold, and perhaps others: the
 /// scan's filter has all conditions, those of the indexes included.
 #[derive(Clone)]
 pub struct Bitmap {
@@ -305,6 +305,14 @@ pub enum BitmapSource {
         condition: Expr,
         estimate: Estimate,
     },
+    /// Ranges of a B-tree or hash index.
+    Ranges {
+        index: usize,
+        ranges: Vec<IndexRange>,
+        /// Over the scan's columns: for EXPLAIN.
+        condition: Expr,
+        estimate: Estimate,
+    },
     And(Vec<BitmapSource>),
     Or(Vec<BitmapSource>),
 }
@@ -313,7 +321,7 @@ impl BitmapSource {
     /// The position of the first index that it reads.
     pub fn first_index(&self) -> Option<usize> {
         match self {
-            BitmapSource::Index { index, .. } => Some(*index),
+            BitmapSource::Index { index, .. } | BitmapSource::Ranges { index, .. } => Some(*index),
             BitmapSource::And(sources) | BitmapSource::Or(sources) => {
                 sources.first()?.first_index()
             }
@@ -334,14 +342,35 @@ pub enum ScanColumn {
     Xmax,
 }
 
-/// A range of an index: leading columns equal, then at most one column bounded. Values have exactly the column's type. A NULL bound or equal value matches nothing unless `equal_nulls`.
+/// A range of an index: leading columns equal, then at most one column bounded. Values have the column's type, or one whose keys are alike. A NULL bound or equal value matches nothing.
 #[derive(Clone, Default)]
 pub struct IndexRange {
     pub equal: Vec<EqualTo>,
     pub low: Option<Bound>,
     pub high: Option<Bound>,
+    /// The column after the equal ones is not NULL. A bound implies that.
+    pub not_null: bool,
     /// The one row with this key in storage, of whatever index; the rest is empty.
     pub row: Option<Expr>,
+}
+
+impl IndexRange {
+    pub fn values(&self) -> impl Iterator<Item = &Expr> {
+        let equal = self.equal.iter().filter_map(|to| match to {
+            EqualTo::Value(value) | EqualTo::AnyOf(value) => Some(value),
+            EqualTo::IsNull | EqualTo::Each => None,
+        });
+        equal.chain(self.low.iter().chain(&self.high).map(|end| &end.value)).chain(&self.row)
+    }
+
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let equal = self.equal.iter_mut().filter_map(|to| match to {
+            EqualTo::Value(value) | EqualTo::AnyOf(value) => Some(value),
+            EqualTo::IsNull | EqualTo::Each => None,
+        });
+        let bounds = self.low.iter_mut().chain(&mut self.high).map(|end| &mut end.value);
+        equal.chain(bounds).chain(&mut self.row)
+    }
 }
 
 #[derive(Clone)]
@@ -350,6 +379,8 @@ pub enum EqualTo {
     /// `= ANY (array)`: one look-up per distinct element, in the index's order.
     AnyOf(Expr),
     IsNull,
+    /// A skip scan: each value that the index has. If there are too many, the later conditions are not applied.
+    Each,
 }
 
 #[derive(Clone)]
@@ -445,7 +476,7 @@ pub struct IndexJoin {
     pub left: Plan,
     /// Inner, Left, Semi or Anti.
     pub kind: JoinKind,
-    /// What is read for each left row; `ranges` is one range whose `equal` values are over the left row. Its filter is over the scan's columns.
+    /// What is read for each left row; the values of its ranges are over the left row. Its filter is over the scan's columns.
     pub scan: Scan,
     /// Further condition over left ++ scan columns.
     pub condition: Option<Expr>,

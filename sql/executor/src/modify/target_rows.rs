@@ -1,7 +1,7 @@
 //! Reads the rows that UPDATE or DELETE will change, and locks them in batches if writes take locks.
 
 use bytes::Bytes;
-use planner::plan::{EqualTo, LockWait, Operator, Plan, Scan};
+use planner::plan::{IndexRange, LockWait, Operator, Plan, Scan};
 use planner::walk::has_subplan;
 use types::{Row, SqlResult};
 
@@ -100,12 +100,5 @@ fn filters_one_table(plan: &Plan) -> bool {
 }
 
 fn has_computed_range(scan: &Scan) -> bool {
-    scan.ranges.iter().any(|range| {
-        let equal = range.equal.iter().filter_map(|equal| match equal {
-            EqualTo::Value(value) | EqualTo::AnyOf(value) => Some(value),
-            EqualTo::IsNull => None,
-        });
-        let bounds = range.low.iter().chain(&range.high).map(|bound| &bound.value);
-        equal.chain(bounds).chain(&range.row).any(has_subplan)
-    })
+    scan.ranges.iter().flat_map(IndexRange::values).any(has_subplan)
 }

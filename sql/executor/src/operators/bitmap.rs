@@ -1,4 +1,4 @@
-//! Which rows inverted indexes name for a condition.
+//! Which rows inverted indexes, or several indexes together, name for a condition.
 //!
 //! An entry's rows are one range of keys, in the order of the rows. For AND the shortest of them is
 //! read first and the others are asked for its rows only, if those are few. Rows are kept as the
@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use functions::inverted::EntryQuery;
-use planner::plan::{BitmapSource, Scan};
+use planner::plan::{BitmapSource, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::{Direction, StoredRow};
 use types::SqlResult;
@@ -17,8 +17,8 @@ use crate::environment::ReadRequest;
 use crate::evaluate::evaluate;
 use crate::memory::Reservation;
 use crate::node::BATCH_ROWS;
-use crate::ranges::{KeyRange, whole};
-use crate::rows::{RowCodec, entry_bytes, entry_prefix_bytes, split_entry};
+use crate::ranges::{KeyRange, index_ranges, whole};
+use crate::rows::{RowCodec, entry_bytes, entry_prefix_bytes, split_entry, suffix_of};
 
 /// What a `Bytes` costs beside what it holds.
 const SUFFIX_OVERHEAD_BYTES: usize = 48;
@@ -72,6 +72,7 @@ impl Reader<'_> {
                 let query = class.query(operator, &value)?;
                 self.query(*index, *column, &query)
             }
+            BitmapSource::Ranges { index, ranges, .. } => self.ranges(*index, ranges),
             BitmapSource::And(sources) => {
                 let mut found = None;
                 for source in sources {
@@ -94,6 +95,32 @@ impl Reader<'_> {
                 Ok(Some(sorted(found)))
             }
         }
+    }
+
+    /// The rows in ranges of a B-tree or hash index.
+    fn ranges(&mut self, index: usize, conditions: &[IndexRange]) -> SqlResult<Rows> {
+        let index = self.codec.index(index)?;
+        let ranges = match conditions.is_empty() {
+            true => vec![whole(self.codec, index.number)],
+            false => index_ranges(conditions, self.codec, index, &[], &self.context.scope())?,
+        };
+        let (mut rows, mut points) = (Vec::new(), Vec::new());
+        for range in ranges {
+            match range {
+                _ if self.beyond => return Ok(None),
+                KeyRange::Point(key) if index.primary => rows.push(key.slice(PREFIX_BYTES..)),
+                KeyRange::Point(key) => points.push(key),
+                KeyRange::Range { start, end } => {
+                    rows.extend(self.entries((start, end), usize::MAX, index.primary)?.rows);
+                }
+            }
+        }
+        for keys in points.chunks(BATCH_ROWS.get()) {
+            for value in self.context.multi_get(keys)?.into_iter().flatten() {
+                rows.push(Bytes::copy_from_slice(split_entry(&value)?.0));
+            }
+        }
+        Ok(Some(sorted(rows)))
     }
 
     fn query(&mut self, index: usize, column: usize, query: &EntryQuery) -> SqlResult<Rows> {
@@ -198,9 +225,19 @@ impl Reader<'_> {
     /// The same for all keys from `start` through those that begin with `last`.
     fn postings(&mut self, start: Bytes, last: &[u8], wanted: usize) -> SqlResult<Posting> {
         let end = prefix_end(last).ok_or_else(|| internal("index entry has no upper bound"))?;
+        self.entries((start, end.into()), wanted, false)
+    }
+
+    /// The same for a range of keys, which with `are_rows` are those of the rows themselves.
+    fn entries(
+        &mut self,
+        (start, end): (Bytes, Bytes),
+        wanted: usize,
+        are_rows: bool,
+    ) -> SqlResult<Posting> {
         let mut cursor = self.context.scan(ReadRequest {
             start,
-            end: end.into(),
+            end,
             direction: Direction::Ascending,
             filter: None,
             limit: None,
@@ -213,7 +250,8 @@ impl Reader<'_> {
             let more = cursor.next_batch(&mut stored, BATCH_ROWS.get()).map_err(read_error)?;
             let mut bytes = 0;
             for entry in &stored {
-                let suffix = split_entry(&entry.value)?.0;
+                let suffix =
+                    if are_rows { suffix_of(&entry.key)? } else { split_entry(&entry.value)?.0 };
                 bytes += suffix.len() + SUFFIX_OVERHEAD_BYTES;
                 rows.push(Bytes::copy_from_slice(suffix));
             }

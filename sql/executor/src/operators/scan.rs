@@ -3,7 +3,7 @@
 //! Four ways: ranges of the rows themselves (the filter runs in storage), single keys (one
 //! `multi_get` for a batch of them), and ranges of a secondary index (entries first, then the rows
 //! of a batch of entries with one `multi_get`, unless the entries hold all that is needed), and the
-//! rows that inverted indexes name ([`super::bitmap`]).
+//! rows that a bitmap names ([`super::bitmap`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -283,8 +283,9 @@ impl ScanState {
     }
 
     fn take_points(&mut self) -> Vec<Bytes> {
-        let mut keys = Vec::new();
-        while keys.len() < BATCH_ROWS.get() {
+        let (mut keys, wanted) = (Vec::new(), self.batch_rows);
+        self.batch_rows = (wanted * 2).min(BATCH_ROWS.get());
+        while keys.len() < wanted {
             match self.ranges.pop_front() {
                 Some(KeyRange::Point(key)) => keys.push(key),
                 Some(range) => {

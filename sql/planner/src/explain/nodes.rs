@@ -1,13 +1,15 @@
 //! A plan as nodes with names and properties.
 
-use catalog::IndexKey;
+use std::sync::Arc;
+
+use catalog::{Index, IndexKey, Relation};
 use protocol::storage::Direction;
 
 use super::deparse::{expression, sort_keys};
 use crate::expression::{Aggregate, Expr, SortKey};
 use crate::plan::{
-    BitmapSource, ConflictAction, EqualTo, Estimate, JoinKind, Operator, Plan, ProjectSetItem,
-    Scan, ScanColumn, SetKind, Statement, Target,
+    BitmapSource, ConflictAction, EqualTo, Estimate, IndexRange, JoinKind, Operator, Plan,
+    ProjectSetItem, Scan, ScanColumn, SetKind, Statement, Target,
 };
 use crate::walk;
 
@@ -33,7 +35,7 @@ pub struct Node<'p> {
 
 pub fn statement(statement: &Statement) -> Node<'_> {
     let names: Vec<String> = statement.ctes.iter().map(|cte| cte.name.clone()).collect();
-    let mut writer = Writer { ctes: names, subplans: 0, several: false };
+    let mut writer = Writer { ctes: names, subplans: Vec::new(), several: false };
     let tables = count_tables(&statement.root);
     writer.several = tables > 1;
     let mut ctes = Vec::new();
@@ -81,7 +83,8 @@ fn count_tables(plan: &Plan) -> usize {
 
 struct Writer {
     ctes: Vec<String>,
-    subplans: usize,
+    /// Those shown so far. One plan may stand in several expressions.
+    subplans: Vec<*const Plan>,
     /// Columns are qualified.
     several: bool,
 }
@@ -151,9 +154,12 @@ impl Writer {
             collect(expr, &mut found);
         }
         for plan in found {
-            self.subplans += 1;
+            if self.subplans.contains(&Arc::as_ptr(&plan.plan)) {
+                continue;
+            }
+            self.subplans.push(Arc::as_ptr(&plan.plan));
             let label = if plan.parameters.is_empty() { "InitPlan" } else { "SubPlan" };
-            let label = format!("{label} {}", self.subplans);
+            let label = format!("{label} {}", self.subplans.len());
             let inner = self.node(&plan.plan);
             node.children.push((Some(label), inner));
         }
@@ -546,45 +552,16 @@ impl Writer {
             })
             .collect();
         let index = scan.index.map(|index| &relation.indexes[index]).or(relation.primary_key());
-        let mut terms = Vec::new();
-        if let (Some(index), Some(range)) = (index, scan.ranges.first()) {
-            let name = |position: usize| match index.columns.get(position).map(|column| &column.key)
-            {
-                Some(IndexKey::Column(number)) => {
-                    relation.columns[*number as usize - 1].name.clone()
-                }
-                Some(IndexKey::Expression { sql, .. }) => catalog::bound::key_label(sql),
-                None => String::new(),
-            };
-            for (position, to) in range.equal.iter().enumerate() {
-                let column = name(position);
-                terms.push(match to {
-                    EqualTo::Value(value) => format!("({column} = {})", expression(value, left)),
-                    EqualTo::AnyOf(array) => {
-                        format!("({column} = ANY ({}))", expression(array, left))
-                    }
-                    EqualTo::IsNull => format!("({column} IS NULL)"),
-                });
-            }
-            let column = name(range.equal.len());
-            if let Some(low) = &range.low {
-                let sign = if low.inclusive { ">=" } else { ">" };
-                terms.push(format!("({column} {sign} {})", expression(&low.value, left)));
-            }
-            if let Some(high) = &range.high {
-                let sign = if high.inclusive { "<=" } else { "<" };
-                terms.push(format!("({column} {sign} {})", expression(&high.value, left)));
-            }
-        }
+        let conditions =
+            scan.ranges.iter().filter_map(|range| range_text(relation, index?, range, left));
+        let condition = joined(conditions.collect(), " OR ");
         if let Some(row) = scan.ranges.first().and_then(|range| range.row.as_ref()) {
             let condition = format!("(ctid = {})", expression(row, left));
             node.properties.push(("TID Cond", condition));
         }
-        match terms.len() {
-            0 => {}
-            1 => node.properties.push(("Index Cond", terms.remove(0))),
-            _ => node.properties.push(("Index Cond", format!("({})", terms.join(" AND ")))),
-        }
+        node.properties.extend(condition.map(|condition| ("Index Cond", condition)));
+        let values = scan.ranges.iter().flat_map(IndexRange::values);
+        self.subplans(&values.chain(&scan.filter).collect::<Vec<_>>(), &mut node);
         if let Some(nearest) = &scan.nearest {
             let distance = strip(expression(&nearest.condition, &node.outputs));
             node.properties.push(("Order By", distance));
@@ -614,6 +591,48 @@ impl Writer {
         }
         node
     }
+}
+
+fn range_text(
+    relation: &Relation,
+    index: &Index,
+    range: &IndexRange,
+    left: &[String],
+) -> Option<String> {
+    let mut terms = Vec::new();
+    let name = |position: usize| match index.columns.get(position).map(|column| &column.key) {
+        Some(IndexKey::Column(number)) => relation.columns[*number as usize - 1].name.clone(),
+        Some(IndexKey::Expression { sql, .. }) => catalog::bound::key_label(sql),
+        None => String::new(),
+    };
+    for (position, to) in range.equal.iter().enumerate() {
+        let column = name(position);
+        terms.push(match to {
+            EqualTo::Each => continue,
+            EqualTo::Value(value) => format!("({column} = {})", expression(value, left)),
+            EqualTo::AnyOf(array) => {
+                format!("({column} = ANY ({}))", expression(array, left))
+            }
+            EqualTo::IsNull => format!("({column} IS NULL)"),
+        });
+    }
+    let column = name(range.equal.len());
+    if let Some(low) = &range.low {
+        let sign = if low.inclusive { ">=" } else { ">" };
+        terms.push(format!("({column} {sign} {})", expression(&low.value, left)));
+    }
+    if let Some(high) = &range.high {
+        let sign = if high.inclusive { "<=" } else { "<" };
+        terms.push(format!("({column} {sign} {})", expression(&high.value, left)));
+    }
+    if range.not_null {
+        terms.push(format!("({column} IS NOT NULL)"));
+    }
+    joined(terms, " AND ")
+}
+
+fn joined(mut terms: Vec<String>, separator: &str) -> Option<String> {
+    if terms.len() > 1 { Some(format!("({})", terms.join(separator))) } else { terms.pop() }
 }
 
 /// The partitions that an UPDATE or DELETE reads, with their names in the statement.
@@ -658,7 +677,8 @@ fn written_partitions(target: &Target, input: &Plan) -> Vec<String> {
 fn bitmap_node<'p>(scan: &Scan, source: &BitmapSource, outputs: &[String]) -> Node<'p> {
     let estimate = crate::optimize::bitmap::estimate(source);
     let (name, parts) = match source {
-        BitmapSource::Index { index, condition, .. } => {
+        BitmapSource::Index { index, condition, .. }
+        | BitmapSource::Ranges { index, condition, .. } => {
             let index = &scan.relation.indexes[*index].name;
             let mut node = leaf("Bitmap Index Scan", format!(" on {index}"), estimate);
             node.facts.push(("Index Name", index.clone()));

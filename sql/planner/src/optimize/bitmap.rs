@@ -1,5 +1,4 @@
-//! Reading the rows that inverted indexes name: one index, several that must all agree, or for OR one
-//! for each side.
+//! Reading the rows that indexes name: one inverted index, several indexes that must all agree, or for OR one for each side.
 
 use catalog::IndexState;
 use functions::inverted::{EntryQuery, InvertedClass};
@@ -7,11 +6,13 @@ use types::Datum;
 
 use super::access::Access;
 use super::cost::{self, DISABLED};
+use super::index_conditions::is_known;
+use super::index_search::{Searched, parts_of, picked};
 use super::physical::Planner;
 use super::selectivity::stripped;
 use crate::expression::Expr;
 use crate::logical::Table;
-use crate::plan::{BitmapSource, Estimate};
+use crate::plan::{BitmapSource, Estimate, IndexRange};
 use crate::walk;
 use protocol::storage::Direction;
 
@@ -55,46 +56,66 @@ fn swapped(operator: &str) -> Option<&'static str> {
 }
 
 impl Planner<'_> {
-    /// The cheapest way through inverted indexes, if the table has any that a condition fits.
+    /// The cheapest combination of indexes. `plain` are the accesses without a bitmap, of which the first reads all rows.
     pub(super) fn bitmap_access(
         &self,
         table: &Table,
         terms: &[&Expr],
-        whole: &Access,
+        plain: &[Access],
         pages: f64,
     ) -> Option<Access> {
-        let keys = self.inverted_keys(table, terms);
-        if keys.is_empty() {
+        if plain.iter().any(|access| access.unique) {
             return None;
         }
-        let mut found: Vec<(usize, BitmapSource)> = Vec::new();
-        for (place, term) in terms.iter().enumerate() {
-            if let Some(source) = self.bitmap_source(table, term, &keys, whole.read, pages) {
-                found.push((place, source));
-            }
+        let (whole, keys) = (&plain[0], self.inverted_keys(table, terms));
+        let size = (whole.read, pages);
+        let of_term = |term: &&Expr| self.bitmap_source(table, term, (&keys, terms), size);
+        let mut found: Vec<BitmapSource> = terms.iter().filter_map(of_term).collect();
+        let searches = plain
+            .iter()
+            .filter(|access| access.direction == Direction::Ascending && !access.ranges.is_empty());
+        // A guess could have all rows of one index read, although another has few.
+        if found.len() + searches.clone().count() > 1
+            && self.statistics(table.relation.oid).is_some()
+        {
+            found.extend(searches.filter_map(|access| {
+                let mut estimate = self.ranges_estimate(access.read, 1.0, pages);
+                estimate.total_cost += access.estimate.startup_cost;
+                Some(BitmapSource::Ranges {
+                    index: access.index?,
+                    ranges: access.ranges.clone(),
+                    condition: walk::conjunction(access.consumed.clone())?,
+                    estimate,
+                })
+            }));
         }
         // The most selective first; others join as long as the whole gets cheaper.
-        found.sort_by(|left, right| {
-            estimate(&left.1).rows.total_cmp(&estimate(&right.1).rows).then(left.0.cmp(&right.0))
-        });
-        let mut chosen: Option<(f64, Estimate, Vec<(usize, BitmapSource)>)> = None;
+        found.sort_by(|left, right| estimate(left).rows.total_cmp(&estimate(right).rows));
+        let (mut sources, mut recheck) = (Vec::new(), Vec::<Expr>::new());
+        let mut chosen: Option<(f64, Estimate)> = None;
         for candidate in found {
-            let mut with = chosen.as_ref().map_or_else(Vec::new, |known| known.2.clone());
-            with.push(candidate);
-            let sources: Vec<BitmapSource> = with.iter().map(|known| known.1.clone()).collect();
+            let mut own = Vec::new();
+            walk::conjuncts(condition(&candidate), &mut own);
+            if own.iter().any(|term| is_repeated(term, &recheck)) {
+                continue;
+            }
+            sources.push(candidate);
             let index = combined(&sources, whole.read, true);
             let total = self.heap_cost(&index, pages, terms.len());
-            if chosen.as_ref().is_none_or(|known| total < known.0) {
-                chosen = Some((total, index, with));
+            if chosen.is_none_or(|known| total < known.0) {
+                chosen = Some((total, index));
+                recheck.extend(own);
+            } else {
+                sources.pop();
             }
         }
-        let (total, index, chosen) = chosen?;
-        let consumed = chosen.iter().map(|known| terms[known.0].clone()).collect();
-        let recheck: Vec<Expr> = chosen.iter().map(|known| condition(&known.1)).collect();
+        // One B-tree is read without a bitmap.
+        let (total, index) =
+            chosen.filter(|_| !matches!(sources[..], [BitmapSource::Ranges { .. }]))?;
+        let consumed = recheck.clone();
         let is_rechecked = |term: &Expr| recheck.iter().any(|known| walk::same(known, term));
         let rest: Vec<Expr> =
             terms.iter().filter(|term| !is_rechecked(term)).map(|term| (*term).clone()).collect();
-        let mut sources: Vec<BitmapSource> = chosen.into_iter().map(|known| known.1).collect();
         let source = match sources.len() {
             1 => sources.remove(0),
             _ => BitmapSource::And(sources),
@@ -103,7 +124,7 @@ impl Planner<'_> {
         Some(Access {
             index: None,
             index_only: false,
-            range: None,
+            ranges: Vec::new(),
             direction: Direction::Ascending,
             rest: whole.rest.clone(),
             order: whole.order.clone(),
@@ -142,23 +163,29 @@ impl Planner<'_> {
         &self,
         table: &Table,
         term: &Expr,
-        keys: &[InvertedKey],
-        rows: f64,
-        pages: f64,
+        (keys, terms): (&[InvertedKey], &[&Expr]),
+        (rows, pages): (f64, f64),
     ) -> Option<BitmapSource> {
         limits::check();
         match term {
             Expr::Or(sides) => {
                 let mut sources = Vec::with_capacity(sides.len());
                 for side in sides {
-                    sources.push(self.bitmap_source(table, side, keys, rows, pages)?);
+                    let inverted = self.bitmap_source(table, side, (keys, terms), (rows, pages));
+                    let ranges = self.ranges_of_side(table, side, terms, (rows, pages));
+                    let fewer = |a: &BitmapSource, b: &BitmapSource| {
+                        estimate(a).rows.total_cmp(&estimate(b).rows)
+                    };
+                    sources.push(inverted.into_iter().chain(ranges).min_by(fewer)?);
                 }
                 Some(BitmapSource::Or(sources))
             }
             Expr::And(parts) => {
                 let mut sources: Vec<BitmapSource> = parts
                     .iter()
-                    .filter_map(|part| self.bitmap_source(table, part, keys, rows, pages))
+                    .filter_map(|part| {
+                        self.bitmap_source(table, part, (keys, terms), (rows, pages))
+                    })
                     .collect();
                 match sources.len() {
                     0 => None,
@@ -166,7 +193,7 @@ impl Planner<'_> {
                     _ => Some(BitmapSource::And(sources)),
                 }
             }
-            Expr::Call(call) => {
+            Expr::Call(call) if !keys.is_empty() => {
                 let operator = crate::explain::deparse::operator_name(call.function.oid)?;
                 let [left, right] = call.arguments.as_slice() else {
                     return None;
@@ -177,7 +204,7 @@ impl Planner<'_> {
                     let operator = operator.filter(|name| key.class.has_operator(name))?;
                     let fits = walk::same(stripped(value), stripped(&key.key))
                         && call.function.arguments.iter().all(|ty| key.class.takes_operand(*ty))
-                        && self.is_argument(table, argument);
+                        && is_known(argument, table);
                     if !fits {
                         return None;
                     }
@@ -198,11 +225,53 @@ impl Planner<'_> {
         }
     }
 
-    /// Known before the table is read.
-    fn is_argument(&self, table: &Table, expr: &Expr) -> bool {
-        walk::all_columns(expr, &|id| id < table.first || id >= table.end())
-            && !walk::is_volatile(expr)
-            && !walk::has_subplan(expr)
+    /// The best ranges of a B-tree for one side of an OR. They may also use the table's other `terms`.
+    fn ranges_of_side(
+        &self,
+        table: &Table,
+        side: &Expr,
+        terms: &[&Expr],
+        (rows, pages): (f64, f64),
+    ) -> Option<BitmapSource> {
+        let mut all = parts_of(side);
+        let own = all.len();
+        all.extend(terms.iter().filter(|term| !matches!(term, Expr::Or(_))));
+        let mut best: Option<BitmapSource> = None;
+        for (position, index) in table.relation.indexes.iter().enumerate() {
+            if index.state != IndexState::Valid || index.is_inverted() || index.is_vector() {
+                continue;
+            }
+            let shape = self.index_shape(table, position);
+            let Some(shape) = shape.filter(|shape| shape.has_all(self, &all)) else { continue };
+            let needs_side = !shape.predicate.is_empty() && !shape.has_all(self, terms);
+            for search in self.index_searches(Searched { table, index, shape: &shape, rows }, &all)
+            {
+                if !needs_side && !search.used[..own].contains(&true) {
+                    continue;
+                }
+                let kept = cost::whole_rows(rows * search.fraction);
+                if best.as_ref().is_none_or(|known| kept < estimate(known).rows) {
+                    let consumed = picked(&all, &search.used).into_iter().cloned().collect();
+                    best = Some(BitmapSource::Ranges {
+                        index: position,
+                        ranges: search.ranges,
+                        condition: walk::conjunction(consumed).unwrap_or_else(|| side.clone()),
+                        estimate: self.ranges_estimate(
+                            kept,
+                            search.lookups + search.skips * 8.0,
+                            pages,
+                        ),
+                    });
+                }
+            }
+        }
+        best
+    }
+
+    fn ranges_estimate(&self, kept: f64, lookups: f64, pages: f64) -> Estimate {
+        let mut estimate = self.index_estimate(kept, 1.0, pages);
+        estimate.total_cost += (lookups - 1.0) * self.settings.round_trip;
+        estimate
     }
 
     fn index_estimate(&self, kept: f64, lookups: f64, pages: f64) -> Estimate {
@@ -253,7 +322,9 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
 fn condition(source: &BitmapSource) -> Expr {
     let all = |parts: &[BitmapSource]| parts.iter().map(condition).collect();
     match source {
-        BitmapSource::Index { condition, .. } => condition.clone(),
+        BitmapSource::Index { condition, .. } | BitmapSource::Ranges { condition, .. } => {
+            condition.clone()
+        }
         BitmapSource::And(parts) => Expr::And(all(parts)),
         BitmapSource::Or(parts) => Expr::Or(all(parts)),
     }
@@ -262,7 +333,7 @@ fn condition(source: &BitmapSource) -> Expr {
 /// The estimate of a part of a bitmap.
 pub fn estimate(source: &BitmapSource) -> Estimate {
     match source {
-        BitmapSource::Index { estimate, .. } => *estimate,
+        BitmapSource::Index { estimate, .. } | BitmapSource::Ranges { estimate, .. } => *estimate,
         BitmapSource::And(parts) => combined(parts, f64::MAX, true),
         BitmapSource::Or(parts) => combined(parts, f64::MAX, false),
     }
@@ -286,13 +357,36 @@ fn combined(parts: &[BitmapSource], table_rows: f64, all: bool) -> Estimate {
     total
 }
 
-/// Calls `visit` with each index of a bitmap: argument and condition.
+/// Whether a condition on the same columns is known already, so that this one would not narrow the search as estimated.
+fn is_repeated(term: &Expr, known: &[Expr]) -> bool {
+    let columns = |expr: &Expr| {
+        let mut found = Vec::new();
+        walk::columns(expr, &mut |id| found.push(id));
+        found
+    };
+    let is_or = |expr: &Expr| matches!(expr, Expr::Or(_));
+    known.iter().any(|other| {
+        walk::same(term, other)
+            || (is_or(term) || is_or(other))
+                && columns(term).iter().any(|id| columns(other).contains(id))
+    })
+}
+
+/// Calls `visit` with each expression of a bitmap, and tells whether it is a condition over the scan's columns.
 pub fn parts_mut(
     source: &mut BitmapSource,
-    visit: &mut dyn FnMut(&mut Expr, &mut Expr) -> types::SqlResult<()>,
+    visit: &mut dyn FnMut(&mut Expr, bool) -> types::SqlResult<()>,
 ) -> types::SqlResult<()> {
     match source {
-        BitmapSource::Index { argument, condition, .. } => visit(argument, condition),
+        BitmapSource::Index { argument, condition, .. } => {
+            visit(argument, false)?;
+            visit(condition, true)
+        }
+        BitmapSource::Ranges { ranges, condition, .. } => {
+            let mut values = ranges.iter_mut().flat_map(IndexRange::values_mut);
+            values.try_for_each(|value| visit(value, false))?;
+            visit(condition, true)
+        }
         BitmapSource::And(parts) | BitmapSource::Or(parts) => {
             parts.iter_mut().try_for_each(|part| parts_mut(part, visit))
         }

@@ -7,7 +7,9 @@ use functions::{FunctionBody, FunctionDef, Volatility};
 use types::Datum;
 
 use crate::expression::{Aggregate, Expr, SortKey, SubPlanKind};
-use crate::plan::{Check, ConflictAction, EqualTo, Operator, Plan, PolicyCheck, Scan, Target};
+use crate::plan::{
+    Check, ConflictAction, EqualTo, IndexRange, Operator, Plan, PolicyCheck, Scan, Target,
+};
 use crate::walk;
 
 /// Volatile functions that never wait long.
@@ -132,20 +134,14 @@ fn of_scan_expressions(scan: &Scan) -> Effort {
     if scan.bitmap.is_some() || scan.nearest.is_some() {
         return Effort::General;
     }
-    let bounds = scan.ranges.iter().flat_map(|range| {
-        let equal = range.equal.iter().filter_map(|to| match to {
-            EqualTo::Value(value) | EqualTo::AnyOf(value) => Some(value),
-            EqualTo::IsNull => None,
-        });
-        equal.chain(range.low.iter().chain(&range.high).map(|end| &end.value)).chain(&range.row)
-    });
+    let bounds = scan.ranges.iter().flat_map(IndexRange::values);
     of_all(bounds.chain(&scan.filter))
 }
 
 fn is_unique_lookup(scan: &Scan) -> bool {
     let Some(index) = scan.index.map(|index| &scan.relation.indexes[index]) else { return false };
     index.unique
-        && !scan.ranges.is_empty()
+        && (1..=TRIVIAL_VALUES).contains(&scan.ranges.len())
         && scan.ranges.iter().all(|range| {
             range.equal.len() == index.columns.len()
                 && range.equal.iter().all(|to| matches!(to, EqualTo::Value(_)))

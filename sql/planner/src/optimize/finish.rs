@@ -78,7 +78,13 @@ impl Planner<'_> {
                 return Ok(());
             }
             Expr::SubPlan(plan) => {
+                // The executor runs a plan without parameters once, so all copies of the expression have one value.
                 if let Operator::CteScan { id } = plan.plan.operator
+                    && let Some(known) =
+                        self.init_plans.get(&id).filter(|_| plan.parameters.is_empty())
+                {
+                    plan.plan = Arc::clone(known);
+                } else if let Operator::CteScan { id } = plan.plan.operator
                     && let Some(subquery) = self.columns.subqueries[id].take()
                 {
                     let frames = std::mem::take(&mut self.frames);
@@ -92,7 +98,10 @@ impl Planner<'_> {
                     let planned = self.exactly(planned, &columns)?;
                     self.frames = frames;
                     plan.plan = Arc::new(planned.plan);
-                    // The same expression may stand in several places: each plans its own copy.
+                    if plan.parameters.is_empty() {
+                        self.init_plans.insert(id, Arc::clone(&plan.plan));
+                    }
+                    // With parameters, each copy of the expression has its own plan.
                     self.columns.subqueries[id] = Some(crate::logical::Subquery {
                         input: backup,
                         columns: subquery.columns,

@@ -7,9 +7,11 @@
 //! Columns that must be equal form classes: `a = b AND b = c` allows to join `a` with `c` first, and says nothing new
 //! when the third joins. Only equalities within one type family count, because no others are transitive.
 
+use super::access::index_joinable;
 use super::index_shape::KeyShape;
 use super::physical::{Need, Planner};
 use super::selectivity::{Comparison, as_column, comparison, stripped};
+use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SortKey};
 use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
@@ -86,6 +88,8 @@ struct Leaf {
     /// Of a semi- or anti-join's right side: the fraction of rows that it keeps.
     keeps: Option<f64>,
     lookups: Vec<Lookup>,
+    /// If it is not a table: sets of inputs that give it a key, with the cost of the rows for one key.
+    keyed: Vec<(u64, f64)>,
 }
 
 /// A semi- or anti-join over a cluster of inner joins.
@@ -319,7 +323,15 @@ pub fn best(
             Logical::Table(table) if !table.relation.is_virtual() => planner.table_size(table).0,
             _ => rows,
         };
-        leaves.push(Leaf { rows, all_rows, cost, depends, keeps, lookups: Vec::new() });
+        leaves.push(Leaf {
+            rows,
+            all_rows,
+            cost,
+            depends,
+            keeps,
+            lookups: Vec::new(),
+            keyed: Vec::new(),
+        });
     }
     let terms: Vec<&Expr> =
         terms.iter().chain(filters.iter().flat_map(|filter| &filter.on)).collect();
@@ -344,6 +356,13 @@ pub fn best(
         .collect();
     for (place, node) in nodes.iter().enumerate() {
         leaves[place].lookups = lookups(planner, node, place, &terms, &joined);
+        if !matches!(node, Logical::Table(_)) {
+            let keyed = terms.iter().zip(&joined).filter_map(|(term, about)| {
+                let cost = planner.cost_by_keys(node, std::slice::from_ref(*term))?;
+                Some((about.set & !(1 << place), cost))
+            });
+            leaves[place].keyed = keyed.filter(|(others, _)| *others != 0).collect();
+        }
     }
     let mut search =
         Search { leaves, terms: joined, classes: classes.sets.len(), keeps_order: false };
@@ -403,9 +422,14 @@ fn lookups(
     let estimator = planner.estimator(planner.table_size(table).0);
     // The other side of an equality of this column with what the input itself does not make.
     let equals = |term: &Expr, key: &KeyShape| {
-        let Some((left, Comparison::Equal, right)) = comparison(term) else { return false };
         let is_outside = |other: &Expr| walk::all_columns(other, &|id| !node.makes(id));
         let is_key = |side: &Expr| walk::same(stripped(side), stripped(&key.expression));
+        if let Expr::AnyAll { operand, array, function, all: false } = term {
+            return operator_name(function.oid) == Some("=")
+                && is_key(operand)
+                && is_outside(array);
+        }
+        let Some((left, Comparison::Equal, right)) = comparison(term) else { return false };
         is_key(left) && is_outside(right) || is_key(right) && is_outside(left)
     };
     let key_column = |key: &KeyShape| {
@@ -461,7 +485,7 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
         }
         Logical::Filter { input, conditions } => {
             let (rows, cost) = size(planner, input);
-            let kept = planner.estimator(rows).all(conditions);
+            let kept = kept_of(planner, input, rows, conditions);
             ((rows * kept).max(1.0), cost + rows * planner.settings.cpu_operator)
         }
         Logical::Barrier { input } => size(planner, input),
@@ -507,9 +531,34 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
             let (left, left_cost) = size(planner, &join.left);
             let (right, right_cost) = size(planner, &join.right);
             let rows = joined_rows(planner, join.kind, (&join.right, &join.on), (left, right));
-            (rows, left_cost + right_cost + (left + right) * planner.settings.cpu_row)
+            let by_keys = |outer_rows: f64, outer_cost: f64, inner: &Logical| {
+                Some(outer_cost + outer_rows * planner.cost_by_keys(inner, &join.on)?)
+            };
+            let by_left = index_joinable(join.kind).then(|| by_keys(left, left_cost, &join.right));
+            let by_right = matches!(join.kind, JoinKind::Inner | JoinKind::Right)
+                .then(|| by_keys(right, right_cost, &join.left));
+            let hash = left_cost + right_cost + (left + right) * planner.settings.cpu_row;
+            (rows, by_left.into_iter().chain(by_right).flatten().fold(hash, f64::min))
         }
         _ => (200.0, 100.0),
+    }
+}
+
+/// The fraction of the input's `rows` that satisfy the conditions.
+pub fn kept_of(planner: &Planner<'_>, input: &Logical, rows: f64, conditions: &[Expr]) -> f64 {
+    planner.estimator(rows).all(conditions).max(least_kept(input, conditions))
+}
+
+/// A test for the NULLs of a left join keeps what an anti-join would, even if the table's own column has none.
+pub fn least_kept(input: &Logical, conditions: &[Expr]) -> f64 {
+    let Logical::Join(join) = input else { return 0.0 };
+    let is_unmatched = |term: &Expr| {
+        matches!(term, Expr::IsNull { operand, negated: false }
+            if as_column(operand).is_some_and(|id| join.right.makes(id)))
+    };
+    match join.kind == JoinKind::Left && conditions.iter().any(is_unmatched) {
+        true => kept_fraction(JoinKind::Anti, 1.0),
+        false => 0.0,
     }
 }
 
@@ -565,7 +614,8 @@ impl Search {
         let after = set | 1 << place;
         let (mut selectivity, mut equal) = (1.0, false);
         let per_row = leaf.lookups.iter().filter_map(|lookup| lookup.cost(set, leaf.all_rows));
-        let look_up = 0.5 + rows * per_row.fold(f64::INFINITY, f64::min);
+        let keyed = leaf.keyed.iter().filter(|(others, _)| others & !set == 0).map(|one| one.1);
+        let look_up = 0.5 + rows * per_row.chain(keyed).fold(f64::INFINITY, f64::min);
         let mut of_class = vec![1.0f64; self.classes];
         for term in &self.terms {
             if term.set & !after == 0 && term.set >> place & 1 == 1 && term.set & set != 0 {
@@ -585,8 +635,7 @@ impl Search {
         let pairs = leaf.cost + rows.max(1.0) * leaf.rows * PAIR;
         let step = match (equal, self.keeps_order) {
             (true, false) => hash.min(look_up),
-            (true, true) => pairs.min(look_up),
-            (false, _) => pairs,
+            (true, true) | (false, _) => pairs.min(look_up),
         };
         Some((out, cost + step + out * 0.01))
     }

@@ -5,19 +5,23 @@ use types::{SqlError, SqlResult, sqlstate};
 use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
 use super::failures::ordered_conjunction;
+use super::join_keys::RUN;
 use super::join_order::{self, PAIR, free_columns, lookup_cost, size};
 use super::physical::{Need, Physical, Planner};
 use super::push::substituted;
 use super::selectivity::{Comparison, comparison};
-use super::semi_join;
-use crate::expression::Expr;
+use super::{join_removal, semi_join};
+use crate::expression::{ExecParameter, Expr};
 use crate::logical::{ColumnId, Join, Logical, Table};
 use crate::plan::{Estimate, HashJoin, IndexJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
 use crate::{families, walk};
 
-pub fn plan_join(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
+pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult<Physical> {
     if planner.settings.is_reference {
         return plan_pair(planner, join, need);
+    }
+    if join_removal::is_useless(planner, &mut join, need) {
+        return planner.plan(join.left, need);
     }
     if join.kind != JoinKind::Inner && !filters_cluster(&join) {
         let plan = if join.kind == JoinKind::Semi { semi_join::plan } else { plan_pair };
@@ -287,7 +291,14 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
                 if keeps_order { goal.max(1.0) * PAIR } else { 1.5 * planner.settings.cpu_row };
             goal.max(1.0) * cost_of(read * goal.min(1.0)) < alone.0 + alone.1 * per_right_row
         });
-        if look_up < hash || keys.is_empty() || starts_sooner {
+        let pairs = left_plan.plan.estimate.total_cost + alone.0 + left_rows * alone.1 * PAIR;
+        let is_equal = access.consumed.iter().any(|term| {
+            matches!(comparison(term), Some((_, Comparison::Equal, _)))
+                && on.iter().any(|joining| walk::same(joining, term))
+        });
+        if starts_sooner
+            || if keys.is_empty() { is_equal || look_up < pairs } else { look_up < hash }
+        {
             let is_right = |id| right.makes(id);
             let partnered = join_order::partnered(planner, &on, &is_right, left_rows, alone.1);
             let (access, residual, table) = (access.clone(), residual.clone(), table.clone());
@@ -304,12 +315,22 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             );
         }
     }
-    if parameterized {
-        planner.frames.push(Vec::new());
+    let runs = left_goal.unwrap_or(left_rows).max(1.0);
+    let may_push_keys =
+        index_joinable(kind) && !lateral && !is_reference && planner.settings.nested_loop;
+    if let Some(keyed) = may_push_keys.then(|| planner.keyed(&mut right, &on, runs)).flatten() {
+        let limit = (only_left && keyed.on.is_empty()).then_some(1.0);
+        let need = Need { limit, ..right_need.clone() };
+        let (right_plan, mut parameters) = plan_right(planner, keyed.right, &need, parameterized)?;
+        let (right_rows, whole_cost) = size(planner, &right);
+        if runs * (right_plan.plan.estimate.total_cost + RUN) < whole_cost {
+            parameters.extend(keyed.parameters);
+            let rows =
+                join_order::joined_rows(planner, kind, (&right, &on), (left_rows, right_rows));
+            return nested_loop(planner, kind, (left_plan, right_plan), parameters, keyed.on, rows);
+        }
     }
-    let right_plan = planner.plan(right, &right_need);
-    let frame = if parameterized { planner.frames.pop().unwrap_or_default() } else { Vec::new() };
-    let right_plan = right_plan?;
+    let (right_plan, parameters) = plan_right(planner, right, &right_need, parameterized)?;
     let mut layout = left_plan.layout.clone();
     layout.extend(right_plan.layout.iter().copied());
     let right_columns = right_plan.layout.clone();
@@ -333,18 +354,13 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     let mut estimate =
         Estimate { startup_cost: left_estimate.startup_cost, total_cost: total, rows, width: 0 };
     let out_layout = if only_left { left_plan.layout.clone() } else { layout.clone() };
-    let order = if matches!(kind, JoinKind::Right | JoinKind::Full) {
-        Vec::new()
-    } else {
-        left_plan.order.clone()
-    };
     // A hash join that spills loses the order of its left side, so all of that would be read and sorted.
     let loops_sooner =
         left_goal.filter(|_| keeps_order && settings.nested_loop).is_some_and(|goal| {
             goal.max(1.0) * right_rows * PAIR
                 < left_estimate.total_cost * (1.0 - goal / left_rows) + settings.sort_cost(rows)
         });
-    let hashable = !keys.is_empty() && frame.is_empty() && !parameterized && !loops_sooner;
+    let hashable = !keys.is_empty() && !parameterized && !loops_sooner;
     if hashable && (settings.hash_join || !settings.merge_join || !sortable(kind)) {
         let condition = finish_condition(planner, condition, &layout)?;
         let (mut left_keys, mut right_keys) = (Vec::new(), Vec::new());
@@ -439,14 +455,51 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             "FULL JOIN is only supported with merge-joinable or hash-joinable join conditions",
         ));
     }
-    let mut parameters = Vec::with_capacity(frame.len());
-    for (id, slot) in frame {
-        let mut value = planner.columns.column(id);
-        planner.finish(&mut value, &left_plan.layout)?;
-        parameters.push((slot, value));
+    nested_loop(planner, kind, (left_plan, right_plan), parameters, on, rows)
+}
+
+/// The plan of a right side and, if it is `parameterized`, the values that it wants from outside.
+fn plan_right(
+    planner: &mut Planner<'_>,
+    right: Logical,
+    need: &Need,
+    parameterized: bool,
+) -> SqlResult<(Physical, Vec<(ExecParameter, Expr)>)> {
+    if parameterized {
+        planner.frames.push(Vec::new());
     }
-    let all: Vec<Expr> = on;
-    let condition = finish_condition(planner, all, &layout)?;
+    let planned = planner.plan(right, need);
+    let frame = if parameterized { planner.frames.pop().unwrap_or_default() } else { Vec::new() };
+    let parameters = frame.into_iter().map(|(id, slot)| (slot, planner.columns.column(id)));
+    Ok((planned?, parameters.collect()))
+}
+
+fn nested_loop(
+    planner: &mut Planner<'_>,
+    kind: JoinKind,
+    (left_plan, right_plan): (Physical, Physical),
+    mut parameters: Vec<(ExecParameter, Expr)>,
+    on: Vec<Expr>,
+    rows: f64,
+) -> SqlResult<Physical> {
+    for (_, value) in &mut parameters {
+        planner.finish(value, &left_plan.layout)?;
+    }
+    let layout = [&left_plan.layout[..], &right_plan.layout].concat();
+    let condition = finish_condition(planner, on, &layout)?;
+    let only_left = matches!(kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
+    let out_layout = if only_left { left_plan.layout } else { layout };
+    let keeps_right = matches!(kind, JoinKind::Right | JoinKind::Full);
+    let order = if keeps_right { Vec::new() } else { left_plan.order };
+    let settings = planner.settings;
+    let (left_estimate, right_estimate) = (left_plan.plan.estimate, right_plan.plan.estimate);
+    let (left_rows, right_rows) = (left_estimate.rows, right_estimate.rows);
+    let mut estimate = Estimate {
+        startup_cost: left_estimate.startup_cost,
+        total_cost: left_estimate.total_cost + right_estimate.total_cost,
+        rows,
+        width: 0,
+    };
     let mut inner = right_plan.plan;
     let repeated = parameters.is_empty() && !matches!(inner.operator, Operator::Values { .. });
     if repeated && settings.materialize {
@@ -524,7 +577,7 @@ pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Optio
     }
 }
 
-/// An index of the right table that the join's equalities look rows up by, and the terms it does not cover.
+/// An index of the right table that the join's conditions look rows up by, and the terms it does not cover.
 pub(super) fn lookup(
     planner: &Planner<'_>,
     table: &Table,
@@ -533,10 +586,11 @@ pub(super) fn lookup(
     need: &Need,
 ) -> Option<(Access, Vec<Expr>)> {
     let (usable, residual): (Vec<Expr>, Vec<Expr>) = on.iter().cloned().partition(|term| {
-        matches!(comparison(term), Some((_, Comparison::Equal, _)))
-            && !walk::is_volatile(term)
-            && !walk::has_subplan(term)
+        !walk::is_volatile(term)
             && !walk::all_columns(term, &|id| !left.makes(id))
+            && (!table.guarded
+                || !walk::leaks(term)
+                || matches!(comparison(term), Some((_, Comparison::Equal, _))))
     });
     if usable.is_empty() {
         return None;
@@ -545,13 +599,10 @@ pub(super) fn lookup(
     let accesses = planner.accesses(table, &usable, &|id| wanted.has(id));
     let mut best: Option<Access> = None;
     for access in accesses {
-        let Some(range) = &access.range else {
-            continue;
-        };
-        let only_values = range.equal.iter().all(|to| matches!(to, crate::plan::EqualTo::Value(_)));
-        let bounded = range.low.is_some() || range.high.is_some();
+        let mut columns = access.ranges.iter().flat_map(|range| &range.equal);
+        let skips = columns.any(|to| matches!(to, crate::plan::EqualTo::Each));
         let joins = access.consumed.iter().any(|term| usable.iter().any(|on| walk::same(on, term)));
-        if !only_values || bounded || !joins {
+        if skips || !joins {
             continue;
         }
         if best.as_ref().is_none_or(|known| access.estimate.total_cost < known.estimate.total_cost)

@@ -1,6 +1,7 @@
 //! Plans of INSERT, UPDATE, DELETE and MERGE, and of whole statements.
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 
 use types::{SqlResult, SqlType};
 
@@ -27,6 +28,7 @@ pub fn plan_statement(binder: Binder<'_>, bound: Bound, is_cursor: bool) -> SqlR
         cte_rows: Vec::new(),
         working_rows: Vec::new(),
         shapes: RefCell::default(),
+        init_plans: HashMap::new(),
     };
     let mut bound = bound;
     if !planner.settings.is_reference {

@@ -62,11 +62,18 @@ pub fn has_one_value(plan: &Plan, position: usize) -> bool {
 }
 
 fn scans_one_value(scan: &Scan, position: usize) -> bool {
-    let (Some(index), [range]) = (scan.index, scan.ranges.as_slice()) else { return false };
+    let (Some(index), Some(first)) = (scan.index, scan.ranges.first()) else { return false };
     let Some(ScanColumn::Attribute(attribute)) = scan.columns.get(position) else { return false };
     let key = catalog::IndexKey::Column(scan.relation.columns[*attribute].number);
-    let mut equal = range.equal.iter().zip(&scan.relation.indexes[index].columns);
-    equal.any(|(to, column)| matches!(to, EqualTo::Value(_)) && column.key == key)
+    let columns = &scan.relation.indexes[index].columns;
+    let Some(at) = columns.iter().position(|column| column.key == key) else { return false };
+    scan.ranges.iter().all(|range| match (first.equal.get(at), range.equal.get(at)) {
+        (Some(EqualTo::Value(one)), Some(EqualTo::Value(other))) => {
+            scan.ranges.len() == 1 || walk::same(one, other)
+        }
+        (Some(EqualTo::IsNull), Some(EqualTo::IsNull)) => true,
+        _ => false,
+    })
 }
 
 /// How many of the wanted keys the given order provides, from the first on. `constant` columns need no order, and where

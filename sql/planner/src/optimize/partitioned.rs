@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::cost::whole_rows;
+use super::equal_values::among;
+use super::join_keys::is_partition_key;
 use super::physical::{Need, Physical, Planner};
 use super::push::renamed;
 use super::row_goal::mapped;
@@ -15,12 +18,16 @@ use crate::plan::{Estimate, Operator, OutputColumn, Plan};
 impl Planner<'_> {
     pub(super) fn partitioned_table(
         &mut self,
-        table: PartitionedTable,
+        mut table: PartitionedTable,
         operation: SetOperation,
         need: &Need,
     ) -> SqlResult<Physical> {
-        let mut pruning =
-            Pruning::new(self.catalog.types(), &table.levels, table.ways, &table.conditions);
+        let mut pruning = Pruning::new(
+            self.catalog.types(),
+            &table.levels,
+            std::mem::take(&mut table.ways),
+            &table.conditions,
+        );
         let constants = |value: &Expr| {
             Ok(match value {
                 Expr::Constant { value, .. } => Some(value.clone()),
@@ -56,7 +63,18 @@ impl Planner<'_> {
             }
             false => None,
         };
-        self.append(inputs, wanted, pruning, need)
+        let reads_one = pruning.is_some()
+            && operation
+                .columns
+                .iter()
+                .any(|id| is_partition_key(&table, *id) && among(&table.conditions, *id).is_some());
+        let share = if reads_one { 1.0 / inputs.len() as f64 } else { 1.0 };
+        let mut planned = self.append(inputs, wanted, pruning, need)?;
+        let estimate = &mut planned.plan.estimate;
+        estimate.startup_cost *= share;
+        estimate.total_cost *= share;
+        estimate.rows = whole_rows(estimate.rows * share);
+        Ok(planned)
     }
 
     /// A single partition is read as if the table were it.

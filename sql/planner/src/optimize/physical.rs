@@ -11,14 +11,16 @@ use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::failures::ordered_conjunction;
 use super::index_shape::IndexShape;
-use super::join_order::size;
+use super::join_order::{kept_of, least_kept, size};
 use super::order::{Presorted, has_one_value, never_null, provided};
 use super::selectivity::{Estimator, as_column};
-use super::{disjunctions, fold, joins, postpone, push, sublinks, windows};
+use super::{disjunctions, fold, joins, postpone, push, semi_join, sublinks, windows};
 use crate::catalog_view::{CatalogView, Statistics};
 use crate::expression::{ExecParameter, Expr, SortKey};
 use crate::logical::{ColumnId, Columns, Logical, Table};
-use crate::plan::{Bitmap, Estimate, LockTarget, Operator, OutputColumn, Plan, Scan, ScanColumn};
+use crate::plan::{
+    Bitmap, Estimate, IndexRange, LockTarget, Operator, OutputColumn, Plan, Scan, ScanColumn,
+};
 use crate::walk;
 
 /// A plan with what its columns are and how its rows are ordered.
@@ -99,6 +101,8 @@ pub struct Planner<'a> {
     pub working_rows: Vec<f64>,
     /// By a table's first column and an index's position: its expressions are read once.
     pub shapes: RefCell<HashMap<(ColumnId, usize), Option<Arc<IndexShape>>>>,
+    /// The plans of subqueries without parameters, by their place in [`Columns::subqueries`].
+    pub init_plans: HashMap<usize, Arc<Plan>>,
 }
 
 impl<'a> Planner<'a> {
@@ -120,6 +124,7 @@ impl<'a> Planner<'a> {
         sublinks::flatten(&mut node, &mut self.columns);
         let mut node = push::push(node, Vec::new());
         postpone::projections(&mut node, &mut self.columns.subqueries);
+        semi_join::drive_by_subqueries(self, &mut node);
         self.plan(node, need)
     }
 
@@ -191,11 +196,16 @@ impl<'a> Planner<'a> {
                     other => other,
                 };
                 if let Some(limit) = &mut inner.limit {
-                    let kept = self.estimator(size(self, &input).0).all(&conditions);
-                    *limit /= kept.max(f64::EPSILON);
+                    *limit /=
+                        kept_of(self, &input, size(self, &input).0, &conditions).max(f64::EPSILON);
                 }
+                let least = least_kept(&input, &conditions);
                 let input = self.plan(input, &inner)?;
-                self.filter(input, conditions)
+                let rows = input.plan.estimate.rows;
+                let mut filtered = self.filter(input, conditions)?;
+                let estimate = &mut filtered.plan.estimate;
+                estimate.rows = estimate.rows.max((rows * least).round());
+                Ok(filtered)
             }
             Logical::Barrier { input } => self.plan(*input, need),
             Logical::Project { input, items } => self.project(*input, items, need),
@@ -331,9 +341,21 @@ impl<'a> Planner<'a> {
     }
 
     /// The scan of a chosen access; yields what is needed above and by its own filter.
-    pub fn scan(&mut self, table: &Table, access: Access, need: &Need) -> SqlResult<Physical> {
+    pub fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
+        // A subquery would keep the whole filter from running in storage.
+        let stays = table.guarded || access.bitmap.is_some();
+        let above: Vec<Expr> =
+            access.rest.extract_if(.., |term| !stays && walk::has_subplan(term)).collect();
+        let need = if above.is_empty() { need } else { &need.clone().with(&above) };
         let (scan, layout, order, estimate) = self.scan_parts(table, access, need, &[])?;
-        Ok(self.physical(Operator::Scan(Box::new(scan)), layout, estimate, order))
+        let scan = self.physical(Operator::Scan(Box::new(scan)), layout, estimate, order);
+        if above.is_empty() {
+            return Ok(scan);
+        }
+        let rows = scan.plan.estimate.rows;
+        let mut filtered = self.filter(scan, above)?;
+        filtered.plan.estimate.rows = rows;
+        Ok(filtered)
     }
 
     pub fn scan_parts(
@@ -347,23 +369,9 @@ impl<'a> Planner<'a> {
         let layout: Vec<ColumnId> =
             (table.first..table.end()).filter(|id| wanted.has(*id)).collect();
         let columns: Vec<ScanColumn> = layout.iter().map(|id| table.scan_column(*id)).collect();
-        let mut ranges = Vec::new();
-        if let Some(mut range) = access.range {
-            for to in &mut range.equal {
-                match to {
-                    crate::plan::EqualTo::Value(value) | crate::plan::EqualTo::AnyOf(value) => {
-                        self.finish(value, left)?;
-                    }
-                    crate::plan::EqualTo::IsNull => {}
-                }
-            }
-            for bound in range.low.iter_mut().chain(&mut range.high) {
-                self.finish(&mut bound.value, left)?;
-            }
-            if let Some(row) = &mut range.row {
-                self.finish(row, left)?;
-            }
-            ranges.push(range);
+        let mut ranges = access.ranges;
+        for value in ranges.iter_mut().flat_map(IndexRange::values_mut) {
+            self.finish(value, left)?;
         }
         let mut filter = ordered_conjunction(access.rest);
         if let Some(filter) = &mut filter {
@@ -397,9 +405,8 @@ impl<'a> Planner<'a> {
         layout: &[ColumnId],
     ) -> SqlResult<Bitmap> {
         let mut source = found.source;
-        bitmap::parts_mut(&mut source, &mut |argument, condition| {
-            self.finish(argument, left)?;
-            self.finish(condition, layout)
+        bitmap::parts_mut(&mut source, &mut |part, is_condition| {
+            self.finish(part, if is_condition { layout } else { left })
         })?;
         let mut recheck =
             walk::conjunction(found.recheck).expect("a bitmap is made from a condition");

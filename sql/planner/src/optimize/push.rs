@@ -2,9 +2,10 @@
 
 use functions::FunctionKind;
 
-use super::disjunctions;
 use super::failures::may_fail_for;
+use super::index_conditions::is_known;
 use super::selectivity::{as_column, comparison};
+use super::{disjunctions, equal_values};
 use crate::expression::Expr;
 use crate::families::Family;
 use crate::logical::{ColumnId, Logical, Table};
@@ -21,14 +22,16 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             push(*input, all)
         }
         Logical::Table(mut table) => {
-            // A condition with a subquery stays above the scan, and so do later ones that it may protect.
-            let mut follows_subquery = false;
+            // A subquery over the table's rows stays above the scan. So do later conditions that any subquery may protect.
+            let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
             let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
+                let is_protected = follows_subquery && may_fail_without_index(term, &table);
                 if walk::has_subplan(term) {
                     follows_subquery |= uses_any(term) && !walk::has_correlated_subplan(term);
-                    return false;
+                    if !may_be_index_key(term, &table) {
+                        return false;
+                    }
                 }
-                let is_protected = follows_subquery && may_fail_without_index(term, &table);
                 !is_protected
                     && !walk::is_volatile(term)
                     && uses_any(term)
@@ -103,7 +106,8 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             let (through, above): (Vec<Expr>, Vec<Expr>) =
                 conditions.into_iter().partition(|term| {
                     !walk::is_volatile(term)
-                        && !walk::has_subplan(term)
+                        && (!walk::has_subplan(term)
+                            || operation.kind == SetKind::Union && !has_subplan_over_rows(term))
                         && uses_any(term)
                         && (operation.kind != SetKind::Except || only_compares(term))
                 });
@@ -156,6 +160,17 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
         | Logical::Cte { .. }
         | Logical::WorkingTable { .. }) => leaf.filtered(conditions),
     }
+}
+
+/// Whether the subqueries of a term have their values before the table is read, and an index could use them.
+fn may_be_index_key(term: &Expr, table: &Table) -> bool {
+    let is_late = |part: &Expr| matches!(part, Expr::SubPlan(_)) && !is_known(part, table);
+    !table.relation.is_virtual() && !table.relation.indexes.is_empty() && !walk::any(term, &is_late)
+}
+
+fn has_subplan_over_rows(term: &Expr) -> bool {
+    walk::has_correlated_subplan(term)
+        || walk::any(term, &|part| matches!(part, Expr::SubPlan(_)) && uses_any(part))
 }
 
 /// Whether the term may fail for a row of the table, and no index could search by it.
@@ -283,7 +298,15 @@ fn push_join(join: crate::logical::Join, conditions: Vec<Expr>) -> Logical {
             _ => above.push(term),
         }
     }
+    if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
+        let known = |id| right.makes(id).then(|| equal_values::among(&to_right, id))?;
+        equal_values::transfer(&mut stay, &known, (&left, &mut to_left));
+    }
     let left = push(left, to_left);
+    if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti) {
+        let known = |id| equal_values::within(&left, id);
+        equal_values::transfer(&mut stay, &known, (&right, &mut to_right));
+    }
     let right = push(right, to_right);
     Logical::Join(Box::new(crate::logical::Join { kind, left, right, on: stay })).filtered(above)
 }

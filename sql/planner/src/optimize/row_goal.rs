@@ -195,13 +195,14 @@ pub fn mapped(order: &[SortKey], map: impl Fn(Expr) -> Expr) -> Vec<SortKey> {
     order.iter().map(|key| SortKey { expression: map(key.expression.clone()), ..*key }).collect()
 }
 
-/// Whether a column of the table is compared for equality with a value from outside it.
-fn is_fixed(expr: &Expr, table: &Table) -> bool {
+/// Whether a column of the table is NULL, or equal to a value from outside it.
+pub fn is_fixed(expr: &Expr, table: &Table) -> bool {
     let Some(id) = as_column(expr) else { return false };
     let is_outside =
         |value: &Expr| walk::all_columns(value, &|id| !(table.first..table.end()).contains(&id));
     table.filter.iter().any(|term| {
-        matches!(comparison(term), Some((left, Comparison::Equal, right))
+        matches!(term, Expr::IsNull { operand, negated: false } if as_column(operand) == Some(id))
+            || matches!(comparison(term), Some((left, Comparison::Equal, right))
             if as_column(left) == Some(id) && is_outside(right)
                 || as_column(right) == Some(id) && is_outside(left))
     })

@@ -8,7 +8,7 @@ use types::Datum;
 
 use super::patterns;
 use crate::catalog_view::{CatalogView, ColumnStatistics};
-use crate::expression::{Call, Expr};
+use crate::expression::{Call, Expr, RowOperator};
 use crate::logical::{ColumnFacts, ColumnId};
 use crate::walk::same_datum;
 
@@ -287,6 +287,19 @@ impl Estimator<'_> {
             }
             Expr::Column { index, .. } => self.common(*index, &Datum::Bool(true)).unwrap_or(0.5),
             Expr::BooleanTest { .. } => 0.5,
+            Expr::RowCompare { operator, pairs } => pairs.first().map_or(0.5, |(left, right)| {
+                let kind = match operator {
+                    RowOperator::Equal => Comparison::Equal,
+                    RowOperator::NotEqual => Comparison::NotEqual,
+                    RowOperator::Less | RowOperator::LessOrEqual => Comparison::LessOrEqual,
+                    RowOperator::Greater | RowOperator::GreaterOrEqual => {
+                        Comparison::GreaterOrEqual
+                    }
+                };
+                let value =
+                    if let Expr::Constant { value, .. } = right { Some(value) } else { None };
+                self.compared(as_column(left), kind, value)
+            }),
             Expr::InList { operand, list, negated, .. } => {
                 let column = as_column(operand);
                 let one = |item: &Expr| match (column, item) {

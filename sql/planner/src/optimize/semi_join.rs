@@ -32,9 +32,9 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
     let holds_row =
         access.index_only || access.index.is_none_or(|at| table.relation.indexes[at].primary);
     let per_row = lookup_cost(access.unique, holds_row, access.read);
-    let cost_alone = |access: Access| match access.range {
-        Some(_) => access.estimate.total_cost,
-        None => access.estimate.total_cost.max(SCAN_COST_MIN),
+    let cost_alone = |access: Access| match access.ranges.is_empty() && access.bitmap.is_none() {
+        false => access.estimate.total_cost,
+        true => access.estimate.total_cost.max(SCAN_COST_MIN),
     };
     let alone = planner.accesses(table, &[], &|id| table_need.has(id)).into_iter().map(cost_alone);
     let alone = alone.chain(first_rows_cost(planner, &join, need)).fold(f64::INFINITY, f64::min);
@@ -49,6 +49,29 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
     let estimate = values.plan.estimate;
     let cost = estimate.total_cost + planner.settings.round_trip + estimate.rows * per_row;
     index_join(planner, JoinKind::Inner, values, table, access, residual, &table_need, cost, 1.0)
+}
+
+/// Does the same where the other side is not a table: such semi-joins become inner joins with the distinct values.
+pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
+    for input in node.inputs_mut() {
+        drive_by_subqueries(planner, input);
+    }
+    let Logical::Join(join) = node else { return };
+    if join.kind != JoinKind::Semi || matches!(join.left, Logical::Table(_)) {
+        return;
+    }
+    let mut free = Vec::new();
+    free_columns(&mut join.right, &mut free);
+    let keys: Option<Vec<ColumnId>> = join.on.iter().map(|term| right_key(term, join)).collect();
+    let per_row = planner.cost_by_keys(&join.left, &join.on);
+    let (Some(mut keys), Some(per_row), true) = (keys, per_row, free.is_empty()) else { return };
+    if subquery_rows(planner, &join.right) * per_row < size(planner, &join.left).1 {
+        keys.sort_unstable();
+        keys.dedup();
+        let input = Box::new(std::mem::replace(&mut join.right, Logical::one_row()));
+        join.right = Logical::Distinct { input, columns: keys };
+        join.kind = JoinKind::Inner;
+    }
 }
 
 /// What the row goal costs if the table is read in the wanted order, and each row looks up its partner.

@@ -1,0 +1,89 @@
+//! Carries a known value across a join's equality: with `a.id = 5`, `b.a_id = a.id` becomes `b.a_id = 5`.
+//!
+//! The second table can then be searched, pruned and ordered by itself. Only equalities within one type family count,
+//! because no others are transitive.
+
+use super::push::substituted;
+use super::selectivity::{Comparison, comparison};
+use crate::expression::Expr;
+use crate::families::Family;
+use crate::logical::{ColumnId, Logical};
+use crate::plan::JoinKind;
+use crate::walk::{self, type_of};
+
+/// Replaces the equalities of `on` for which a value is `known` by `conditions` on the other `side`.
+pub fn transfer(
+    on: &mut Vec<Expr>,
+    known: &dyn Fn(ColumnId) -> Option<Expr>,
+    (side, conditions): (&Logical, &mut Vec<Expr>),
+) {
+    on.retain(|term| {
+        let Some((left, Comparison::Equal, right)) = comparison(term) else { return true };
+        let derive = |from: &Expr, to: &Expr| {
+            let (from, to) = (column_in(from)?, column_in(to)?);
+            let (Expr::Column { index: source, .. }, Expr::Column { index: target, .. }) =
+                (from, to)
+            else {
+                return None;
+            };
+            if type_of(from).oid != type_of(to).oid || !side.makes(*target) || side.makes(*source) {
+                return None;
+            }
+            let family = Family::of_comparison(term)?;
+            let equality =
+                known(*source).filter(|one| Family::of_comparison(one) == Some(family))?;
+            Some(substituted(equality, &[(*source, to.clone())]))
+        };
+        let Some(derived) = derive(left, right).or_else(|| derive(right, left)) else {
+            return true;
+        };
+        if !conditions.iter().any(|other| walk::same(other, &derived)) {
+            conditions.push(derived);
+        }
+        false
+    });
+}
+
+fn column_in(operand: &Expr) -> Option<&Expr> {
+    Some(super::selectivity::stripped(operand)).filter(|one| matches!(one, Expr::Column { .. }))
+}
+
+/// The term that equates the column with one value for all rows.
+pub fn among(terms: &[Expr], column: ColumnId) -> Option<Expr> {
+    let is_column = |operand: &Expr| super::selectivity::as_column(operand) == Some(column);
+    let is_value = |operand: &Expr| {
+        walk::all_columns(operand, &|_| false)
+            && !walk::is_volatile(operand)
+            && !walk::has_correlated_subplan(operand)
+    };
+    let found = terms.iter().find(|term| {
+        matches!(comparison(term), Some((left, Comparison::Equal, right))
+            if is_column(left) && is_value(right) || is_column(right) && is_value(left))
+    });
+    found.cloned()
+}
+
+/// As [`among`], for the conditions that all rows of a tree have passed.
+pub fn within(node: &Logical, column: ColumnId) -> Option<Expr> {
+    limits::check();
+    match node {
+        Logical::Table(table) => among(&table.filter, column).filter(|_| node.makes(column)),
+        Logical::Filter { input, conditions } => among(conditions, column)
+            .filter(|_| node.makes(column))
+            .or_else(|| within(input, column)),
+        Logical::Project { input, .. } | Logical::Barrier { input } => within(input, column),
+        Logical::SetOperation(operation) => {
+            among(&operation.partitions.as_ref()?.conditions, column).filter(|_| node.makes(column))
+        }
+        Logical::Join(join) => match join.kind {
+            JoinKind::Inner => within(&join.left, column).or_else(|| within(&join.right, column)),
+            JoinKind::Left | JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
+                within(&join.left, column)
+            }
+            JoinKind::Right => within(&join.right, column),
+            JoinKind::Full => None,
+        },
+        // Not knowing a value only leaves the equality to the join.
+        _ => None,
+    }
+}

@@ -1,0 +1,290 @@
+//! What one condition says about one column of a B-tree or hash index.
+
+use functions::{CastContext, CastPath, apply_cast, find_cast};
+use types::{Array, Datum, Oid, SqlType, oid};
+
+use super::index_shape::KeyShape;
+use super::physical::Planner;
+use super::selectivity::{Comparison, comparison, stripped};
+use crate::expression::{Cast, Expr};
+use crate::families::{self, Family};
+use crate::intrinsics;
+use crate::logical::Table;
+use crate::plan::{Bound, EqualTo};
+use crate::walk::{self, type_of};
+
+#[derive(Clone, Copy)]
+pub enum Condition<'e> {
+    Term(&'e Expr),
+    /// One pair of a row comparison. Both operands have one type.
+    Compared(&'e Expr, Comparison, &'e Expr),
+}
+
+pub enum Use {
+    Equal(EqualTo),
+    NotNull,
+    /// The flag tells whether all keys between the bounds satisfy the condition.
+    Between(Option<Bound>, Option<Bound>, bool),
+}
+
+/// Whether a value can be computed before the table is read. A subquery without parameters runs once, wherever it stands.
+pub fn is_known(value: &Expr, table: &Table) -> bool {
+    walk::all_columns(value, &|id| !(table.first..table.end()).contains(&id))
+        && !walk::is_volatile(value)
+}
+
+impl Planner<'_> {
+    /// Whether values of the type contain a `tsvector` or `tsquery`. Their keys are in the order of their text, which is not
+    /// the order of their operators.
+    pub(super) fn holds_text_search(&self, ty: types::Oid) -> bool {
+        limits::check();
+        let ty = functions::type_catalog::base_type(self.catalog.types(), ty);
+        if ty < oid::FIRST_USER_OID {
+            return matches!(
+                ty,
+                oid::TSVECTOR | oid::TSQUERY | oid::TSVECTOR_ARRAY | oid::TSQUERY_ARRAY
+            );
+        }
+        let element = functions::type_catalog::element_type(self.catalog.types(), ty);
+        if element != 0 {
+            return self.holds_text_search(element);
+        }
+        self.catalog.user_type_by_oid(ty).is_some_and(|user| {
+            matches!(&user.kind, catalog::UserTypeKind::Composite(fields)
+                if fields.iter().any(|field| self.holds_text_search(field.1)))
+        })
+    }
+
+    /// The other side of a comparison as a value that the index can be searched by.
+    fn search_value(&self, value: &Expr, ty: Oid, key: &KeyShape) -> Option<Expr> {
+        let alike = || has_same_keys(key, type_of(value).oid).then(|| value.clone());
+        self.value_of_type(value, ty).or_else(alike)
+    }
+
+    fn value_of_type(&self, value: &Expr, ty: Oid) -> Option<Expr> {
+        if type_of(stripped(value)).oid == ty {
+            return Some(stripped(value).clone());
+        }
+        let source = type_of(value).oid;
+        let constant = match (value, Family::of(source), Family::of(ty)) {
+            (Expr::Constant { value, .. }, Family::Text, Family::Text) => value.clone(),
+            // A constant may also become narrower, if it fits.
+            (Expr::Constant { value, .. }, Family::Integer, Family::Integer) => {
+                let path = find_cast(self.catalog.types(), source, ty, CastContext::Assignment)?;
+                apply_cast(self.catalog.evaluation(), &path, value, -1, false).ok()?
+            }
+            _ => return families::converted(value, ty),
+        };
+        Some(Expr::Constant { value: constant, ty: SqlType::new(ty) })
+    }
+
+    /// The keys of a domain over `char(n)` keep their padding, so only a value of the same domain finds its equals.
+    fn padded_domain_value<'e>(
+        &self,
+        key: &KeyShape,
+        operand: &Expr,
+        other: &'e Expr,
+    ) -> Option<&'e Expr> {
+        let (Expr::Cast(operand), Expr::Cast(other)) = (operand, other) else { return None };
+        let is_of_domain = |cast: &Cast| {
+            matches!(cast.path, CastPath::Relabel { target: oid::BPCHAR })
+                && cast.ty.modifier < 0
+                && type_of(&cast.operand).oid == key.ty.oid
+        };
+        let fits = is_of_domain(operand)
+            && is_of_domain(other)
+            && walk::same(&operand.operand, &key.expression)
+            && self.catalog.evaluation().domain_modifier(key.ty.oid) >= 0;
+        fits.then_some(&other.operand)
+    }
+
+    pub(super) fn index_use(
+        &self,
+        table: &Table,
+        condition: Condition<'_>,
+        key: &KeyShape,
+    ) -> Option<Use> {
+        let term = match condition {
+            Condition::Term(term) => term,
+            Condition::Compared(..) if self.holds_text_search(key.ty.oid) => return None,
+            Condition::Compared(left, kind, right) => {
+                return self.comparison_use(table, (unwidened(left), kind, unwidened(right)), key);
+            }
+        };
+        let ty = key.ty;
+        if matches!(term, Expr::Call(call) if !call.function.name.ends_with("_eq"))
+            && self.holds_text_search(ty.oid)
+        {
+            return None;
+        }
+        let free = |expr: &Expr| is_known(expr, table);
+        let is_key = |expr: &Expr| walk::same(stripped(expr), stripped(&key.expression));
+        match term {
+            Expr::IsNull { operand, negated }
+                if is_key(operand) && !families::is_composite(self.catalog.types(), operand) =>
+            {
+                match negated {
+                    false => Some(Use::Equal(EqualTo::IsNull)),
+                    true => (!key.not_null).then_some(Use::NotNull),
+                }
+            }
+            Expr::InList { operand, list, equal, negated: false } if is_key(operand) => {
+                if Family::of_operator(equal).is_none() || !list.iter().all(free) {
+                    return None;
+                }
+                let element = searched_type(key, operand);
+                let items: Option<Vec<Expr>> =
+                    list.iter().map(|item| self.search_value(item, element, key)).collect();
+                let items = items?;
+                let array = functions::type_catalog::array_type(self.catalog.types(), element);
+                let values: Option<Vec<Datum>> = items
+                    .iter()
+                    .map(|item| match item {
+                        Expr::Constant { value, .. } => Some(value.clone()),
+                        _ => None,
+                    })
+                    .collect();
+                Some(Use::Equal(EqualTo::AnyOf(match values {
+                    Some(values) => Expr::Constant {
+                        value: Datum::Array(Array::from_elements(element, values).into()),
+                        ty: SqlType::new(array),
+                    },
+                    None => Expr::Array { elements: items, element, nested: false },
+                })))
+            }
+            Expr::AnyAll { operand, array, function, all: false } if is_key(operand) => {
+                let equal = crate::explain::deparse::operator_name(function.oid) == Some("=");
+                let element =
+                    functions::type_catalog::element_type(self.catalog.types(), type_of(array).oid);
+                let fits = element == searched_type(key, operand)
+                    || has_same_keys(key, element)
+                    || Family::of_operator(function) == Some(Family::Text);
+                (equal && fits && free(array))
+                    .then(|| Use::Equal(EqualTo::AnyOf((**array).clone())))
+            }
+            _ if ty.oid == oid::BOOL && is_key(term) => {
+                Some(Use::Equal(EqualTo::Value(Expr::Constant {
+                    value: Datum::Bool(true),
+                    ty: SqlType::new(oid::BOOL),
+                })))
+            }
+            Expr::Not(inner) if is_key(inner) => Some(Use::Equal(EqualTo::Value(Expr::Constant {
+                value: Datum::Bool(false),
+                ty: SqlType::new(oid::BOOL),
+            }))),
+            Expr::Call(call) => match comparison(term) {
+                Some(parts) => self.comparison_use(table, parts, key),
+                None => like_prefix(call, key),
+            },
+            _ => None,
+        }
+    }
+
+    fn comparison_use(
+        &self,
+        table: &Table,
+        (left, kind, right): (&Expr, Comparison, &Expr),
+        key: &KeyShape,
+    ) -> Option<Use> {
+        let search = |operand: &Expr, kind: Comparison, other: &Expr| {
+            if !walk::same(stripped(operand), stripped(&key.expression)) {
+                let value = self.padded_domain_value(key, operand, other)?;
+                let fits = kind == Comparison::Equal && is_known(value, table);
+                return fits.then(|| Use::Equal(EqualTo::Value(value.clone())));
+            }
+            if !is_known(other, table) {
+                return None;
+            }
+            let ty = searched_type(key, operand);
+            let Some(value) = self.search_value(other, ty, key) else {
+                return local_time_use(ty, kind, other);
+            };
+            let bound = |inclusive| Some(Bound { value: value.clone(), inclusive });
+            Some(match kind {
+                Comparison::Equal => Use::Equal(EqualTo::Value(value)),
+                Comparison::NotEqual => return None,
+                Comparison::Greater => Use::Between(bound(false), None, true),
+                Comparison::GreaterOrEqual => Use::Between(bound(true), None, true),
+                Comparison::Less => Use::Between(None, bound(false), true),
+                Comparison::LessOrEqual => Use::Between(None, bound(true), true),
+            })
+        };
+        search(left, kind, right).or_else(|| search(right, kind.swapped(), left))
+    }
+}
+
+/// Integers of all widths have the same keys, and so do floats. The keys of a domain tell the width.
+fn has_same_keys(key: &KeyShape, ty: Oid) -> bool {
+    matches!(
+        (Family::of(key.ty.oid), Family::of(ty)),
+        (Family::Integer, Family::Integer) | (Family::Float, Family::Float)
+    )
+}
+
+/// Without the conversion to a wider integer that a row comparison adds.
+fn unwidened(operand: &Expr) -> &Expr {
+    let Expr::Cast(cast) = operand else { return operand };
+    match (type_of(&cast.operand).oid, cast.ty.oid) {
+        (oid::INT2, oid::INT4 | oid::INT8) | (oid::INT4, oid::INT8) => &cast.operand,
+        _ => operand,
+    }
+}
+
+/// A `date` or `timestamp` key against a value of a more exact type. Several keys may equal the value, or none.
+fn local_time_use(ty: Oid, kind: Comparison, value: &Expr) -> Option<Use> {
+    let function = match (ty, type_of(value).oid) {
+        (oid::DATE, oid::TIMESTAMP | oid::TIMESTAMPTZ) => &intrinsics::DATE_BOUND,
+        (oid::TIMESTAMP, oid::TIMESTAMPTZ) => &intrinsics::TIMESTAMP_BOUND,
+        _ => return None,
+    };
+    let bound = |is_high| {
+        let is_high = Expr::Constant { value: Datum::Bool(is_high), ty: SqlType::new(oid::BOOL) };
+        let value = intrinsics::call(function, vec![value.clone(), is_high], SqlType::new(ty));
+        Some(Bound { value, inclusive: true })
+    };
+    Some(match kind {
+        Comparison::Equal => Use::Between(bound(false), bound(true), false),
+        Comparison::NotEqual => return None,
+        Comparison::Greater | Comparison::GreaterOrEqual => Use::Between(bound(false), None, false),
+        Comparison::Less | Comparison::LessOrEqual => Use::Between(None, bound(true), false),
+    })
+}
+
+/// The type of the values that an index is searched by: the key's own, or what the operator sees in it, such as the type
+/// under a domain.
+fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
+    let compared = type_of(operand).oid;
+    if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }
+}
+
+/// `column LIKE 'prefix%'`: strings are ordered by their bytes.
+fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<Use> {
+    let ty = key.ty;
+    if crate::explain::deparse::operator_name(call.function.oid) != Some("~~")
+        || !matches!(ty.oid, oid::TEXT | oid::VARCHAR)
+    {
+        return None;
+    }
+    let [operand, Expr::Constant { value: Datum::Text(pattern), .. }] = call.arguments.as_slice()
+    else {
+        return None;
+    };
+    if !walk::same(stripped(operand), stripped(&key.expression)) {
+        return None;
+    }
+    let end = pattern.find(['%', '_', '\\'])?;
+    if end == 0 || pattern.as_bytes()[end] == b'\\' {
+        return None;
+    }
+    let prefix = &pattern[..end];
+    let mut last: Vec<char> = prefix.chars().collect();
+    let top = last.pop()?;
+    let next = (u32::from(top) + 1..=0x10_ffff).find_map(char::from_u32)?;
+    last.push(next);
+    let text = |text: String| Expr::Constant { value: Datum::text(text), ty: SqlType::new(ty.oid) };
+    Some(Use::Between(
+        Some(Bound { value: text(prefix.to_owned()), inclusive: true }),
+        Some(Bound { value: text(last.into_iter().collect()), inclusive: false }),
+        false,
+    ))
+}

@@ -1,0 +1,271 @@
+//! The ranges of one B-tree or hash index that a table's conditions select.
+//!
+//! Besides the range of its leading columns, an OR or a row comparison gives one range for each alternative, and a skip
+//! scan one for each value of a leading column that has no condition.
+
+use types::Datum;
+
+use super::implied::implied;
+use super::index_conditions::{Condition, Use};
+use super::index_shape::{IndexShape, KeyShape};
+use super::physical::Planner;
+use super::selectivity::{Comparison, as_column};
+use crate::expression::{Expr, RowOperator};
+use crate::logical::Table;
+use crate::plan::{EqualTo, IndexRange};
+
+/// A skip scan is considered if the skipped columns have at most so many combinations of values.
+const SKIPPED_VALUES_MAX: f64 = 1_000.0;
+
+pub struct IndexSearch {
+    /// Without any, the whole index is read.
+    pub ranges: Vec<IndexRange>,
+    /// For each term, whether the ranges depend on it, and whether all their rows satisfy it.
+    pub used: Vec<bool>,
+    pub guaranteed: Vec<bool>,
+    /// Leading columns that have one value, or only NULL, in all rows that satisfy the terms.
+    pub equal_columns: usize,
+    /// It finds at most one row.
+    pub unique: bool,
+    /// The share of the table's rows that are in the ranges.
+    pub fraction: f64,
+    /// How many ranges are read, once arrays are known.
+    pub lookups: f64,
+    /// How many values a skip scan has to find first.
+    pub skips: f64,
+}
+
+/// One index of a table.
+#[derive(Clone, Copy)]
+pub struct Searched<'a> {
+    pub table: &'a Table,
+    pub index: &'a catalog::Index,
+    pub shape: &'a IndexShape,
+    pub rows: f64,
+}
+
+/// One range, with a flag for each condition as in [`IndexSearch`].
+struct Matched {
+    range: IndexRange,
+    used: Vec<bool>,
+    exact: Vec<bool>,
+}
+
+impl Planner<'_> {
+    /// The first is that of the leading columns, even if they have no condition.
+    pub(super) fn index_searches(&self, of: Searched<'_>, terms: &[&Expr]) -> Vec<IndexSearch> {
+        let conditions: Vec<Condition<'_>> =
+            terms.iter().map(|term| Condition::Term(term)).collect();
+        let leading = self.search_of(of, terms, self.matched(of, &conditions, 0));
+        let mut found = Vec::new();
+        if !leading.unique {
+            for place in 0..terms.len() {
+                found.extend(self.alternatives(of, (terms, &conditions), place, &leading));
+            }
+            found.extend(self.skip_scan(of, (terms, &conditions), &leading));
+        }
+        found.insert(0, leading);
+        found
+    }
+
+    /// The range of the index's leading columns. Up to `skipped` columns without any condition are passed over.
+    fn matched(&self, of: Searched<'_>, conditions: &[Condition<'_>], skipped: usize) -> Matched {
+        let none = vec![false; conditions.len()];
+        let mut found = Matched { range: IndexRange::default(), used: none.clone(), exact: none };
+        let mut skips = skipped;
+        for key in &of.shape.keys {
+            let uses = conditions.iter().enumerate().filter_map(|(place, condition)| {
+                Some((place, self.index_use(of.table, *condition, key)?))
+            });
+            let mut uses: Vec<(usize, Use)> = uses.collect();
+            let equal = uses.iter().position(|one| matches!(one.1, Use::Equal(EqualTo::Value(_))));
+            let equal =
+                equal.or_else(|| uses.iter().position(|one| matches!(one.1, Use::Equal(_))));
+            if let Some((place, Use::Equal(to))) = equal.map(|at| uses.swap_remove(at)) {
+                (found.used[place], found.exact[place]) = (true, true);
+                found.range.equal.push(to);
+            } else if uses.is_empty() && skips > 0 {
+                skips -= 1;
+                found.range.equal.push(EqualTo::Each);
+            } else {
+                if of.index.is_ordered() {
+                    found.add_bounds(uses);
+                }
+                break;
+            }
+        }
+        found
+    }
+
+    fn search_of(&self, of: Searched<'_>, terms: &[&Expr], matched: Matched) -> IndexSearch {
+        let Matched { range, used, exact } = matched;
+        let is_single = |to: &&EqualTo| matches!(to, EqualTo::Value(_) | EqualTo::IsNull);
+        let values = range.equal.iter().filter(|to| matches!(to, EqualTo::Value(_))).count();
+        IndexSearch {
+            equal_columns: range.equal.iter().take_while(is_single).count(),
+            unique: of.index.unique && values == of.index.columns.len(),
+            fraction: self.fraction(of, picked(terms, &used)),
+            lookups: lookups(&range),
+            skips: 0.0,
+            ranges: if used.contains(&true) { vec![range] } else { Vec::new() },
+            used,
+            guaranteed: exact,
+        }
+    }
+
+    /// The share of the table's rows that are in the index and satisfy these terms.
+    fn fraction(&self, of: Searched<'_>, consumed: Vec<&Expr>) -> f64 {
+        let is_new = |part: &&Expr| !implied(self.catalog.types(), part, &consumed);
+        let met = consumed.iter().copied().chain(of.shape.predicate.iter().filter(is_new));
+        self.estimator(of.rows).all(&met.cloned().collect::<Vec<Expr>>())
+    }
+
+    /// One range for each alternative of the term at `place`, if each of them narrows the search.
+    fn alternatives(
+        &self,
+        of: Searched<'_>,
+        (terms, conditions): (&[&Expr], &[Condition<'_>]),
+        place: usize,
+        leading: &IndexSearch,
+    ) -> Option<IndexSearch> {
+        let arms = arms_of(terms[place]).filter(|arms| !arms.is_empty())?;
+        let mut search = IndexSearch {
+            ranges: Vec::with_capacity(arms.len()),
+            used: vec![true; terms.len()],
+            guaranteed: vec![true; terms.len()],
+            equal_columns: leading.equal_columns,
+            unique: false,
+            fraction: 0.0,
+            lookups: 0.0,
+            skips: 0.0,
+        };
+        for arm in arms {
+            let all: Vec<Condition<'_>> = arm.iter().chain(conditions).copied().collect();
+            let mut matched = self.matched(of, &all, 0);
+            if !matched.used[..arm.len()].contains(&true) {
+                return None;
+            }
+            let consumed = picked(&all, &matched.used).into_iter().filter_map(|one| match one {
+                Condition::Term(term) => Some(term),
+                Condition::Compared(..) => None,
+            });
+            search.fraction += self.fraction(of, consumed.collect());
+            matched.used[arm.len() + place] = true;
+            matched.exact[arm.len() + place] = !matched.exact[..arm.len()].contains(&false);
+            for term in 0..terms.len() {
+                search.used[term] &= matched.used[arm.len() + term];
+                search.guaranteed[term] &= matched.exact[arm.len() + term];
+            }
+            search.lookups += lookups(&matched.range);
+            search.ranges.push(matched.range);
+        }
+        search.fraction = match terms[place] {
+            Expr::RowCompare { .. } => self.fraction(of, picked(terms, &search.used)),
+            _ => search.fraction.min(1.0),
+        };
+        Some(search)
+    }
+
+    /// Passes over the fewest columns that let one more condition narrow the search, if they have few values.
+    fn skip_scan(
+        &self,
+        of: Searched<'_>,
+        (terms, conditions): (&[&Expr], &[Condition<'_>]),
+        leading: &IndexSearch,
+    ) -> Option<IndexSearch> {
+        if of.shape.keys.len() < 2 || !of.index.is_ordered() || !leading.used.contains(&false) {
+            return None;
+        }
+        let statistics = self.statistics(of.table.relation.oid)?;
+        let matched = (1..of.shape.keys.len())
+            .map(|skipped| self.matched(of, conditions, skipped))
+            .find(|matched| matched.used != leading.used)?;
+        let values = |key: &KeyShape| {
+            let column = as_column(&key.expression)?;
+            statistics.column(self.columns.facts[column].attribute)?;
+            Some(self.estimator(of.rows).distinct(column))
+        };
+        let keys = matched.range.equal.iter().zip(&of.shape.keys);
+        let skipped = keys.filter(|(to, _)| matches!(to, EqualTo::Each));
+        let combinations = skipped.map(|(_, key)| values(key)).product::<Option<f64>>()?;
+        let mut search = self.search_of(of, terms, matched);
+        search.skips = search.lookups * combinations;
+        search.guaranteed.clone_from(&leading.guaranteed);
+        (combinations <= SKIPPED_VALUES_MAX).then_some(search)
+    }
+}
+
+impl Matched {
+    /// Takes the first lower and the first upper bound.
+    fn add_bounds(&mut self, uses: Vec<(usize, Use)>) {
+        let range = &mut self.range;
+        for (place, found) in uses {
+            match found {
+                Use::Between(low, high, is_exact) => {
+                    if low.is_some() && range.low.is_some()
+                        || high.is_some() && range.high.is_some()
+                    {
+                        continue;
+                    }
+                    range.low = low.or(range.low.take());
+                    range.high = high.or(range.high.take());
+                    (self.used[place], self.exact[place]) = (true, is_exact);
+                }
+                Use::NotNull => {
+                    range.not_null = true;
+                    (self.used[place], self.exact[place]) = (true, true);
+                }
+                Use::Equal(_) => {}
+            }
+        }
+    }
+}
+
+/// The alternatives of an OR or a row comparison: the term is true exactly if all conditions of one of them are.
+fn arms_of(term: &Expr) -> Option<Vec<Vec<Condition<'_>>>> {
+    if let Expr::Or(arms) = term {
+        let conditions = |arm| parts_of(arm).into_iter().map(Condition::Term).collect();
+        return Some(arms.iter().map(conditions).collect());
+    }
+    let Expr::RowCompare { operator, pairs } = term else { return None };
+    let (earlier, last) = match operator {
+        RowOperator::Less => (Comparison::Less, Comparison::Less),
+        RowOperator::LessOrEqual => (Comparison::Less, Comparison::LessOrEqual),
+        RowOperator::Greater => (Comparison::Greater, Comparison::Greater),
+        RowOperator::GreaterOrEqual => (Comparison::Greater, Comparison::GreaterOrEqual),
+        RowOperator::Equal | RowOperator::NotEqual => return None,
+    };
+    let arm = |decisive: usize| {
+        let kind = if decisive + 1 == pairs.len() { last } else { earlier };
+        let pairs = pairs[..=decisive].iter().enumerate().map(|(position, (left, right))| {
+            let kind = if position == decisive { kind } else { Comparison::Equal };
+            Condition::Compared(left, kind, right)
+        });
+        pairs.collect()
+    };
+    Some((0..pairs.len()).map(arm).collect())
+}
+
+/// The operands of an AND, or the condition itself.
+pub fn parts_of(condition: &Expr) -> Vec<&Expr> {
+    limits::check();
+    match condition {
+        Expr::And(parts) => parts.iter().flat_map(parts_of).collect(),
+        other => vec![other],
+    }
+}
+
+pub fn picked<T: Copy>(all: &[T], flags: &[bool]) -> Vec<T> {
+    all.iter().zip(flags).filter(|(_, flag)| **flag).map(|(one, _)| *one).collect()
+}
+
+fn lookups(range: &IndexRange) -> f64 {
+    let of_column = |to: &EqualTo| match to {
+        EqualTo::AnyOf(Expr::Constant { value: Datum::Array(array), .. }) => {
+            array.elements.len().max(1) as f64
+        }
+        EqualTo::AnyOf(_) => 10.0,
+        EqualTo::Value(_) | EqualTo::IsNull | EqualTo::Each => 1.0,
+    };
+    range.equal.iter().map(of_column).product()
+}

@@ -1,0 +1,150 @@
+//! Pushes a join's keys into a right side that is not a plain table, such as a grouped view or a partitioned table.
+//!
+//! That side then runs once for each left row, with the row's keys as parameters, instead of once in full.
+
+use catalog::IndexState;
+
+use super::join_order::{lookup_cost, size};
+use super::physical::Planner;
+use super::push::push;
+use super::row_goal::is_fixed;
+use super::selectivity::{Comparison, as_column, comparison};
+use crate::expression::{ExecParameter, Expr};
+use crate::logical::{ColumnId, Logical, PartitionedTable, SetOperation, Table};
+use crate::{tree, walk};
+
+/// What starting a right side again costs.
+pub const RUN: f64 = 1.0;
+
+/// A right side with the keys pushed into it.
+pub struct Keyed {
+    pub right: Logical,
+    /// Over the left row.
+    pub parameters: Vec<(ExecParameter, Expr)>,
+    /// The join's other conditions.
+    pub on: Vec<Expr>,
+}
+
+/// If the term equates a column of `side` with a value from outside it: the column, and the position of the value.
+pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
+    let (left, Comparison::Equal, right) = comparison(term)? else { return None };
+    if walk::is_volatile(term) || walk::has_subplan(term) {
+        return None;
+    }
+    [(left, right, 1), (right, left, 0)].into_iter().find_map(|(own, other, position)| {
+        let column = as_column(own).filter(|id| side.makes(*id))?;
+        walk::all_columns(other, &|id| !side.makes(id)).then_some((column, position))
+    })
+}
+
+impl Planner<'_> {
+    /// The right side for so many `runs`, if these should cost less than reading all of it.
+    pub(super) fn keyed(&mut self, right: &mut Logical, on: &[Expr], runs: f64) -> Option<Keyed> {
+        if matches!(right, Logical::Table(_))
+            || runs * self.cost_by_keys(right, on)? >= size(self, right).1
+            || tree::is_volatile(right, &mut self.columns.subqueries)
+        {
+            return None;
+        }
+        let (mut parameters, mut pushed, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        for mut term in on.iter().cloned() {
+            if let (Some((_, position)), Expr::Call(call)) = (key_of(&term, right), &mut term) {
+                let (id, value) = (self.columns.slot(), &mut call.arguments[position]);
+                let parameter = Expr::ExecParameter { id, ty: walk::type_of(value) };
+                parameters.push((id, std::mem::replace(value, parameter)));
+                pushed.push(term);
+            } else {
+                others.push(term);
+            }
+        }
+        Some(Keyed { right: push(right.clone(), pushed), parameters, on: others })
+    }
+
+    /// The cost of the rows of `side` for one row of the other; `None` if no key leads to an index or to a partition.
+    pub(super) fn cost_by_keys(&self, side: &Logical, on: &[Expr]) -> Option<f64> {
+        let columns = on.iter().filter_map(|term| key_of(term, side));
+        let costs = columns.filter_map(|(column, _)| self.cost_by_column(side, column));
+        costs.min_by(f64::total_cmp).map(|cost| cost + RUN)
+    }
+
+    /// Follows the ways that [`push`] takes with an equality on the column.
+    fn cost_by_column(&self, node: &Logical, column: ColumnId) -> Option<f64> {
+        limits::check();
+        let is_among = |keys: &[Expr]| keys.iter().any(|key| as_column(key) == Some(column));
+        let source = |items: &[(ColumnId, Expr)]| match items.iter().find(|item| item.0 == column) {
+            Some(item) => as_column(&item.1),
+            None => Some(column),
+        };
+        match node {
+            Logical::Table(table) => self.cost_by_index(table, column),
+            Logical::Filter { input, .. }
+            | Logical::Barrier { input }
+            | Logical::Sort { input, .. }
+            | Logical::Distinct { input, .. }
+            | Logical::ProjectSet { input, .. } => self.cost_by_column(input, column),
+            Logical::Project { input, items } => self.cost_by_column(input, source(items)?),
+            Logical::Aggregate(aggregation) if aggregation.sets.len() == 1 => {
+                self.cost_by_column(&aggregation.input, source(&aggregation.keys)?)
+            }
+            Logical::Window { input, partition: keys, .. }
+            | Logical::DistinctOn { input, keys, .. } => {
+                is_among(keys).then(|| self.cost_by_column(input, column))?
+            }
+            // The other side is looked up in turn.
+            Logical::Join(join) => {
+                let side = if join.left.makes(column) { &join.left } else { &join.right };
+                self.cost_by_column(side, column).map(|cost| cost * 2.0)
+            }
+            Logical::SetOperation(operation) => self.cost_by_union_column(operation, column),
+            Logical::Aggregate(_)
+            | Logical::Values { .. }
+            | Logical::Function { .. }
+            | Logical::Cte { .. }
+            | Logical::WorkingTable { .. }
+            | Logical::Limit(_)
+            | Logical::Recursive(_)
+            | Logical::Lock { .. } => None,
+        }
+    }
+
+    fn cost_by_index(&self, table: &Table, column: ColumnId) -> Option<f64> {
+        let terms: Vec<&Expr> = table.filter.iter().collect();
+        let indexes = table.relation.indexes.iter().enumerate().filter(|(position, index)| {
+            let is_usable =
+                index.state == IndexState::Valid && !index.is_inverted() && !index.is_vector();
+            let shape = is_usable.then(|| self.index_shape(table, *position)).flatten();
+            shape.is_some_and(|shape| {
+                let mut open = shape.keys.iter().filter(|key| !is_fixed(&key.expression, table));
+                open.next().is_some_and(|key| as_column(&key.expression) == Some(column))
+                    && shape.has_all(self, &terms)
+            })
+        });
+        let costs = indexes.map(|(_, index)| {
+            let rows = self.table_size(table).0;
+            let found = (rows / self.estimator(rows).distinct(column)).max(1.0);
+            lookup_cost(index.unique && index.columns.len() == 1, index.primary, found)
+        });
+        costs.min_by(f64::total_cmp).filter(|_| !table.relation.is_virtual())
+    }
+
+    fn cost_by_union_column(&self, operation: &SetOperation, column: ColumnId) -> Option<f64> {
+        let position = operation.columns.iter().position(|id| *id == column)?;
+        let prunes =
+            operation.partitions.as_ref().is_some_and(|table| is_partition_key(table, column));
+        let (mut total, mut searches) = (0.0, false);
+        for (input, columns) in &operation.inputs {
+            let cost = self.cost_by_column(input, columns[position]);
+            searches |= cost.is_some();
+            total += cost.unwrap_or_else(|| size(self, input).1);
+        }
+        let read = if prunes { total / operation.inputs.len().max(1) as f64 } else { total };
+        (searches || prunes).then_some(read)
+    }
+}
+
+/// Whether one value of the column is in one partition of the table itself.
+pub fn is_partition_key(table: &PartitionedTable, column: ColumnId) -> bool {
+    table.levels.first().is_some_and(
+        |level| matches!(level.key.as_slice(), [only] if as_column(only) == Some(column)),
+    )
+}
