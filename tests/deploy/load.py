@@ -38,6 +38,9 @@ class Load:
 
     def client(self, number: int) -> None:
         options = ["-n", "-f", str(self.script), "-t", str(TRANSACTIONS_PER_RUN), "--verbose-errors", "--log"]
+        # One client connects for each transaction. It is never idle, so a drain must not end it.
+        connects_anew = number == 0
+        options += ["--connect"] if connects_anew else []
         command = self.host.enter(["pgbench", *options, f"--log-prefix={self.scratch}/client{number}", self.url])
         variables = ENVIRONMENT | self.variables | {"PGOPTIONS": "-c quorate.concurrency=locking"}
         while not self.is_stopping:
@@ -50,13 +53,13 @@ class Load:
                         self.failures.append(done.stderr)
                 log.unlink()
             if done.returncode != 0:
-                self.classify(done.stderr)
+                self.classify(done.stderr, may_reconnect=not connects_anew)
                 time.sleep(0.05)
 
-    def classify(self, printed: str) -> None:
+    def classify(self, printed: str, may_reconnect: bool) -> None:
         aborted = re.search(r"aborted in command (\d+)", printed)
         is_outside = int(aborted[1]) == self.begin if aborted else "connection to server" in printed
-        (self.reconnections if is_outside else self.failures).append(printed)
+        (self.reconnections if is_outside and may_reconnect else self.failures).append(printed)
         if aborted and int(aborted[1]) == self.end:
             self.in_doubt.append(printed)
 

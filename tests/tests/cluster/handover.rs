@@ -73,6 +73,23 @@ async fn locks_and_their_queues_outlast_a_drain_and_the_exit_of_the_old_leader()
     assert!(nodes[1..].iter().filter_map(adopted).sum::<f64>() >= 1.0, "{}", nodes[0].log());
 }
 
+/// A node connects to the leader's lock table when a session first needs it, and that connection must outlast the sessions.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_obtains_locks_after_it_was_drained() {
+    let nodes = cluster();
+    run(&connect(&nodes[0]).await, SETUP).await;
+    let update = "begin; update t set n = n + 1; commit";
+    run(&connect(&nodes[1]).await, update).await;
+    let is_open = || std::net::TcpStream::connect(nodes[1].sql_address()).is_ok();
+    change(&nodes, 1, "drain");
+    poll(LIMIT, || (!is_open()).then_some(())).expect("the SQL port closes");
+    change(&nodes, 1, "undrain");
+    poll(LIMIT, || is_open().then_some(())).expect("the SQL port opens");
+    let client = connect(&nodes[1]).await;
+    run(&client, update).await;
+    assert_eq!(rows(&client, "select distinct n from t").await, ["2"]);
+}
+
 /// Opens a connection for each transaction, and has no retry loop.
 async fn transact(config: Config, stop: Arc<AtomicBool>, committed: Arc<AtomicU64>) {
     while !stop.load(Ordering::Relaxed) {
