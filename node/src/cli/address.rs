@@ -19,6 +19,10 @@ pub fn failed_lookup(error: &clap::Error) -> Option<&AddressError> {
     matches!(cause, AddressError::Unresolved { .. }).then_some(cause)
 }
 
+fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}
+
 /// An address to listen on, and the host name that it was given as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAddress {
@@ -34,9 +38,10 @@ impl ListenAddress {
 
     /// Where to listen so that other hosts can use the name. A machine often maps its own name to a loopback address,
     /// as Debian does with 127.0.1.1, while the others resolve it to one of its interfaces.
+    ///
+    /// Which one is unknown here, so the result covers them all. It is only for ports that authenticate every request.
     pub fn for_other_hosts(&self) -> SocketAddr {
-        let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let socket = self.widened(host_name.trim());
+        let socket = self.widened(&host_name());
         if let Some(name) = self.name().filter(|_| socket != self.socket) {
             tracing::warn!(
                 "{name} resolves to {} on this machine; listening on {socket} so that other hosts can connect",
@@ -44,6 +49,18 @@ impl ListenAddress {
             );
         }
         socket
+    }
+
+    /// The address as it resolved, for a port that must not be open on more interfaces than were named.
+    pub fn exactly(&self, flag: &str) -> SocketAddr {
+        if let Some(name) = self.name().filter(|_| self.widened(&host_name()) != self.socket) {
+            tracing::warn!(
+                "{name} resolves to {} on this machine, so other hosts cannot reach {flag}; give an interface's address, \
+                 or 0.0.0.0 for all",
+                self.socket.ip()
+            );
+        }
+        self.socket
     }
 
     fn widened(&self, host_name: &str) -> SocketAddr {
@@ -172,6 +189,14 @@ mod tests {
             let address = ListenAddress { socket, name: name.map(str::to_owned) };
             assert_eq!(address.widened("db1").to_string(), expected, "{name:?} {resolved}");
         }
+    }
+
+    #[test]
+    fn an_exact_address_stays_on_loopback() {
+        let socket = SocketAddr::from((DEBIAN_OWN_ADDRESS, 9));
+        let address = ListenAddress { socket, name: Some("db1".to_owned()) };
+        assert!(address.for_other_hosts().ip().is_unspecified());
+        assert_eq!(address.exactly("--http-addr"), socket);
     }
 
     #[test]

@@ -76,15 +76,17 @@ fn tag_address(text: &str) -> Result<(String, ListenAddress), String> {
 
 impl EndpointOptions {
     fn config(&self) -> Result<Config, Exit> {
-        let mut listeners = vec![(Service::Writer, self.writer_addr.for_other_hosts())];
-        listeners
-            .extend(self.reader_addr.iter().map(|one| (Service::Reader, one.for_other_hosts())));
+        // The nodes behind it may be insecure, or trust the endpoint's address.
+        let mut listeners = vec![(Service::Writer, self.writer_addr.exactly("--writer-addr"))];
+        listeners.extend(
+            self.reader_addr.iter().map(|one| (Service::Reader, one.exactly("--reader-addr"))),
+        );
         for (tag, address) in &self.tag_addr {
             let service = Service::Tag(tag.clone());
             if listeners.iter().any(|(other, _)| *other == service) {
                 return Err(Exit::new(Code::Usage, format!("--tag-addr names \"{tag}\" twice")));
             }
-            listeners.push((service, address.for_other_hosts()));
+            listeners.push((service, address.exactly("--tag-addr")));
         }
         Ok(Config {
             seeds: self.seeds.iter().filter(|seed| !seed.is_empty()).cloned().collect(),

@@ -51,7 +51,8 @@ impl Listeners {
                 ));
             }
         }
-        let http = bind(socket(&options.http_addr), "--http-addr").await?;
+        // Its status routes have no authentication.
+        let http = bind(options.http_addr.exactly("--http-addr"), "--http-addr").await?;
         let nodes = bind(socket(&options.node_addr), "--node-addr").await?;
         let listeners = Listeners { sql, http, nodes };
         listeners.warn_of_unreachable_addresses(options)?;
