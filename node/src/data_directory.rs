@@ -464,7 +464,7 @@ fn read_identity(marker: &Path) -> Result<Identity, Exit> {
     })
 }
 
-fn temporary_path(path: &Path) -> PathBuf {
+pub(crate) fn temporary_path(path: &Path) -> PathBuf {
     path.with_extension("new")
 }
 

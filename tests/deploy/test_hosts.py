@@ -16,7 +16,7 @@ from harness import ENVIRONMENT, PSQL, run, wait_for
 from hosts import FREEZE, MEMORY, NODES, THAW, Host, HostCase, control_disk, main, manual
 from load import Load
 
-# Longer than the set-up. A node renews its certificate when a third is left.
+# Longer than the set-up. A node renews its certificate when half is left.
 CERTIFICATE_LIFETIME = "90s"
 # The host of the endpoint and the clients; the manual's name for it.
 ENDPOINT = "db.example.com"
@@ -136,7 +136,9 @@ class Hosts(HostCase):
             subprocess.run(["fallocate", "--length=2G", filler], env=ENVIRONMENT, capture_output=True)
             disk = os.statvfs(filler)
             self.assertLess(disk.f_bavail * disk.f_frsize, 1 << 20)
+            expiry = self.expiry(leader)
             self.wait_until_replaced(leader, other)
+            wait_for("a renewal on the full disk", lambda: self.expiry(leader) > expiry)
         finally:
             filler.unlink()
         self.restart_if_ended(leader)

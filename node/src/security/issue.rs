@@ -204,15 +204,16 @@ impl Authority {
 
     /// Makes a key and a certificate, replacing those in the folder.
     pub fn issue(&self, folder: &Path, request: &Request) -> Result<(), Exit> {
-        self.issue_numbered(folder, request, None)
+        self.issue_numbered(folder, request, None, write_private)
     }
 
-    /// The same, with this serial number instead of one that follows from the key.
+    /// The same, with this serial number instead of one that follows from the key. `write` replaces each of the two files.
     pub fn issue_numbered(
         &self,
         folder: &Path,
         request: &Request,
         serial: Option<Vec<u8>>,
+        write: fn(&Path, &[u8]) -> Result<(), Exit>,
     ) -> Result<(), Exit> {
         let key = KeyPair::generate().map_err(failed)?;
         let (addresses, names): (Vec<_>, Vec<_>) =
@@ -232,8 +233,8 @@ impl Authority {
         date(&mut params, request.lifetime);
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         self.copy_trusted(folder)?;
-        write_private(&folder.join(request.kind.key_file()), key.serialize_pem().as_bytes())?;
+        write(&folder.join(request.kind.key_file()), key.serialize_pem().as_bytes())?;
         let file = folder.join(request.kind.certificate_file());
-        write_private(&file, certificate.pem().as_bytes())
+        write(&file, certificate.pem().as_bytes())
     }
 }

@@ -5,6 +5,8 @@
 //! its signer is no longer trusted, or when half of the lifetime has passed.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,6 +29,18 @@ pub const ROTATION_FILE: &str = "ca.rotated";
 /// Asks the nodes that use this directory for new certificates.
 pub fn request_rotation(ca_directory: &Path) -> Result<(), Exit> {
     write_private(&ca_directory.join(ROTATION_FILE), format!("{}\n", now().as_nanos()).as_bytes())
+}
+
+/// If no new file can be made, as on a full disk, overwrites the old one, whose block has room. A crash can tear that write,
+/// but the next start issues another certificate.
+fn replace(path: &Path, bytes: &[u8]) -> Result<(), Exit> {
+    let overwrite = || {
+        let mut file = File::options().write(true).open(path)?;
+        file.write_all(bytes)?;
+        file.set_len(bytes.len() as u64)?;
+        file.sync_all()
+    };
+    write_private(path, bytes).or_else(|exit| overwrite().map_err(|_| exit))
 }
 
 pub struct Renewal {
@@ -84,7 +98,7 @@ impl Renewal {
         }
         let (subject, names) = (OWN_SUBJECT.to_owned(), names.to_vec());
         let request = Request { kind: Kind::Node, subject, names, lifetime: self.lifetime };
-        authority.issue_numbered(&self.folder, &request, Some(serial))?;
+        authority.issue_numbered(&self.folder, &request, Some(serial), replace)?;
         requested.map_or(Ok(()), |last| write_private(&self.folder.join(ROTATION_FILE), &last))
     }
 }

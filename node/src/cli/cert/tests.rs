@@ -184,3 +184,20 @@ fn a_self_issued_certificate_is_revoked_with_all_its_renewals() {
     let revoked = revocation::Revoked::read([directory.as_path()]).expect("readable");
     assert_eq!([first, second, own()].map(|one| revoked.contains(&one)), [true, true, false]);
 }
+
+#[test]
+fn a_certificate_is_renewed_although_no_file_can_be_created() {
+    let home = tempfile::tempdir().expect("a directory");
+    let (directory, folder) = (&home.path().join("ca"), home.path().join("own"));
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
+    let renewal = Renewal { ca_directory: directory.clone(), folder, lifetime: DAY };
+    let names = [transport::node_name(1), "a-name-that-makes-the-old-file-longer".to_owned()];
+    renewal.issue_at_start(&names).expect("issued");
+    for file in Kind::Node.files(&renewal.folder) {
+        std::fs::create_dir_all(crate::data_directory::temporary_path(&file)).expect("in the way");
+    }
+    let renewal = Renewal { lifetime: DAY * 4, ..renewal };
+    renewal.follow(&names[..1]).expect("renewed");
+    assert!(Chain::read(&renewal.folder).expect("readable").own.days_left >= 3);
+    CertificateStore::open(CertificateFiles::of_directory(&renewal.folder)).expect("the key fits");
+}
